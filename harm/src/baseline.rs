@@ -1,7 +1,7 @@
-//! How a command uses watches when there are no faults.
+//! How a command uses watches and leased keys when there are no faults.
 //!
-//! A watch that is dropped on purpose while its member is unreachable looks like one that was lost. The command's run
-//! without faults shows which watches it means to keep.
+//! A watch or a lease that is dropped on purpose while its member is unreachable looks like one that was lost. The
+//! command's run without faults shows which of them it means to keep.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,37 +12,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::clients::{Clients, Process};
 use crate::keys::KeyRange;
-use crate::watches;
+use crate::{leases, watches};
 
-/// The maximum number of entries. Watches of other keys count as not seen.
-const WATCHES_MAX: usize = 1_000;
+/// The maximum number of entries in a table. Further key ranges count as not seen.
+const ENTRIES_MAX: usize = 1_000;
 
-/// The watches of a command's run without faults. Empty if there was no such run.
+/// What a command kept in its run without faults. Empty if there was no such run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Baseline {
-    watches: Vec<BaselineWatch>,
+    pub(crate) watches: UsageTable,
+    pub(crate) leased_keys: UsageTable,
 }
 
-/// All watches that the processes of one program had of one key range.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UsageTable(Vec<UsageEntry>);
+
+/// How all processes of one program used one key range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct BaselineWatch {
+struct UsageEntry {
     program: String,
     key: Bytes,
     range_end: Bytes,
-    usage: WatchUsage,
+    usage: KeyUsage,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WatchUsage {
-    /// If every watch stayed open until its process exited: the shortest lifetime, in nanoseconds. Otherwise 0.
+pub(crate) struct KeyUsage {
+    /// For how many nanoseconds the watch was open, or the lease was renewed. 0 unless it lasted until the process
+    /// exited.
     pub kept_for: u64,
     /// Whether a process canceled a watch, and later started another from the current revision.
     pub skips_events: bool,
 }
 
-impl WatchUsage {
-    /// Combines two usages into the one that expects less of a watch.
+impl KeyUsage {
+    /// Combines two usages into the one that expects less of the program.
     fn merge(self, other: Self) -> Self {
         Self {
             kept_for: self.kept_for.min(other.kept_for),
@@ -59,27 +64,37 @@ impl Baseline {
 
     pub(crate) fn of(run: &Run<'_>) -> Self {
         let clients = Clients::of(run);
+        Self {
+            watches: UsageTable::of(&clients, |process| watches::usages(run, process)),
+            leased_keys: UsageTable::of(&clients, leases::usages),
+        }
+    }
+}
+
+impl UsageTable {
+    fn of<'a>(
+        clients: &Clients<'a>,
+        usages_of: impl Fn(&Process<'a>) -> Vec<(KeyRange<'a>, KeyUsage)>,
+    ) -> Self {
         let mut usages = BTreeMap::new();
         for process in clients.processes() {
-            for (range, usage) in watches::usages(run, process) {
+            for (range, usage) in usages_of(process) {
                 let merged = usages.entry((process.program, range.key, range.end));
                 let merged = merged.or_insert(usage);
                 *merged = usage.merge(*merged);
             }
         }
-        let usages = usages.into_iter().take(WATCHES_MAX);
-        let watches = usages.map(|((program, key, range_end), usage)| BaselineWatch {
+        let usages = usages.into_iter().take(ENTRIES_MAX);
+        let entries = usages.map(|((program, key, range_end), usage)| UsageEntry {
             program: program.to_owned(),
             key: key.clone(),
             range_end: range_end.clone(),
             usage,
         });
-        Self {
-            watches: watches.collect(),
-        }
+        Self(entries.collect())
     }
 
-    /// How the process's program used its watches of `range`. `watched` are all ranges that the process watches now.
+    /// How the process's program used `range`. `current` are the ranges that the process uses in the same way now.
     ///
     /// Keys may contain a random part. A range that the baseline lacks is therefore matched with the ranges of the same
     /// length that only the baseline has.
@@ -87,22 +102,21 @@ impl Baseline {
         &self,
         process: &Process<'_>,
         range: KeyRange<'_>,
-        watched: &[KeyRange<'_>],
-    ) -> WatchUsage {
-        let mut own = (self.watches.iter()).filter(|watch| watch.program == process.program);
-        let renamed = own.clone().filter(|watch| {
-            watch.key.as_slice().len() == range.key.as_slice().len()
-                && watch.range_end.as_slice().len() == range.end.as_slice().len()
-                && !watched.iter().any(|other| watch.is_of(*other))
+        current: &[KeyRange<'_>],
+    ) -> Option<KeyUsage> {
+        let mut own = (self.0.iter()).filter(|entry| entry.program == process.program);
+        let renamed = own.clone().filter(|entry| {
+            entry.key.as_slice().len() == range.key.as_slice().len()
+                && entry.range_end.as_slice().len() == range.end.as_slice().len()
+                && !current.iter().any(|other| entry.is_of(*other))
         });
-        let same = own.find(|watch| watch.is_of(range));
-        same.map(|watch| watch.usage)
-            .or_else(|| renamed.map(|watch| watch.usage).reduce(WatchUsage::merge))
-            .unwrap_or_default()
+        let same = own.find(|entry| entry.is_of(range));
+        same.map(|entry| entry.usage)
+            .or_else(|| renamed.map(|entry| entry.usage).reduce(KeyUsage::merge))
     }
 }
 
-impl BaselineWatch {
+impl UsageEntry {
     fn is_of(&self, range: KeyRange<'_>) -> bool {
         self.key == *range.key && self.range_end == *range.end
     }

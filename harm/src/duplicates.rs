@@ -8,7 +8,7 @@ use checker::run::Class;
 
 use crate::CLOSE_SKEW;
 use crate::clients::{ClientRequest, Process};
-use crate::finding::{ClientFinding, Evidence, Findings, HarmKind};
+use crate::finding::{ClientFinding, Evidence, Findings, HarmKind, Severity};
 use crate::keys::{deletes, is_unconditional_write};
 use crate::revisions::{Ordering, Revision, Revisions};
 
@@ -30,7 +30,11 @@ pub(crate) fn check<'a>(process: &Process<'a>, revisions: &Revisions<'a>, findin
             }
         }
         if let Some(finding) = released_twice(process, key, writes, revisions) {
-            findings.add(process.id, "release".to_owned(), finding);
+            findings.add(
+                process.id,
+                "release".to_owned(),
+                (Severity::Mistake, finding),
+            );
         }
     }
 }
@@ -43,12 +47,14 @@ fn first_written_key(request: &Request) -> Option<&Bytes> {
 }
 
 /// Checks consecutive identical writes of one key. `writes` are all of the process's writes of that key.
+///
+/// The result is a note unless the retry undid another write: by itself, repeating a put leaves the same value.
 fn applied_twice<'a>(
     process: &Process<'a>,
     writes: &[ClientRequest<'a>],
     attempts: &[ClientRequest<'a>],
     revisions: &Revisions<'a>,
-) -> Option<ClientFinding> {
+) -> Option<(Severity, ClientFinding)> {
     let write = attempts[0].request;
     if !is_unconditional_write(write)
         || attempts
@@ -112,9 +118,9 @@ fn applied_twice<'a>(
     let consequence = if overwritten.is_some() {
         "The retry undid a write that another client had made in between."
     } else {
-        "Watchers see the change twice, and the retry would undo any write made in between."
+        "Nothing was lost here, but watchers see the change twice, and a write in between would have been undone."
     };
-    Some(ClientFinding {
+    let finding = ClientFinding {
         kind: HarmKind::DuplicateWrite,
         client: process.describe(last_attempt),
         member: first_attempt.member.to_owned(),
@@ -131,7 +137,8 @@ fn applied_twice<'a>(
         until: last.known_at,
         occurrences: 1,
         evidence,
-    })
+    };
+    Some((Severity::mistake_if(overwritten.is_some()), finding))
 }
 
 /// Finds a delete of a lock key that was repeated after the client had acquired the lock again. The proof that the

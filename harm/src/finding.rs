@@ -100,14 +100,33 @@ impl Evidence {
     }
 }
 
-/// Collects findings, and merges those of one kind, process and subject.
+/// Whether harm is certainly a mistake of the program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Severity {
+    Mistake,
+    /// A correct program could have sent the same requests.
+    Note,
+}
+
+impl Severity {
+    pub(crate) fn mistake_if(is_proven: bool) -> Self {
+        if is_proven { Self::Mistake } else { Self::Note }
+    }
+}
+
+/// Collects findings and notes, and merges those of one kind, process and subject.
 #[derive(Default)]
-pub(crate) struct Findings(BTreeMap<(HarmKind, u32, String), ClientFinding>);
+pub(crate) struct Findings(BTreeMap<(Severity, HarmKind, u32, String), ClientFinding>);
 
 impl Findings {
-    pub(crate) fn add(&mut self, process: u32, subject: String, mut finding: ClientFinding) {
+    pub(crate) fn add(
+        &mut self,
+        process: u32,
+        subject: String,
+        (severity, mut finding): (Severity, ClientFinding),
+    ) {
         finding.evidence.sort_by_key(|evidence| evidence.at);
-        match self.0.entry((finding.kind, process, subject)) {
+        match self.0.entry((severity, finding.kind, process, subject)) {
             Entry::Vacant(entry) => drop(entry.insert(finding)),
             Entry::Occupied(entry) => {
                 let first = entry.into_mut();
@@ -120,8 +139,9 @@ impl Findings {
         }
     }
 
-    pub(crate) fn into_sorted(self) -> Vec<ClientFinding> {
-        let mut findings = Vec::from_iter(self.0.into_values());
+    pub(crate) fn sorted(&self, severity: Severity) -> Vec<ClientFinding> {
+        let selected = self.0.iter().filter(|((own, ..), _)| *own == severity);
+        let mut findings = Vec::from_iter(selected.map(|(_, finding)| finding.clone()));
         findings.sort_by_key(|finding| finding.from);
         findings.truncate(FINDINGS_MAX);
         findings

@@ -22,8 +22,8 @@ use checker::run::Run;
 
 pub use self::baseline::Baseline;
 use self::clients::Clients;
-use self::finding::Findings;
 pub use self::finding::{ClientFinding, ClientReport, Evidence, HarmKind};
+use self::finding::{Findings, Severity};
 use self::revisions::{Ordering, Revisions};
 
 /// Nanoseconds per millisecond, the unit of the run's clock.
@@ -35,6 +35,9 @@ const REACTION_TIME: u64 = 2_000 * MS;
 /// A client can react to a closed connection this long before the proxy has recorded that it closed.
 const CLOSE_SKEW: u64 = 100 * MS;
 
+/// A watch or a lease that ends this shortly before its process exits has ended as part of that exit.
+const EXIT_TIME: u64 = 500 * MS;
+
 /// Finds the harm that external clients suffered in a run. The report of a run without external clients is empty.
 pub fn find(run: &Run<'_>, baseline: &Baseline) -> ClientReport {
     if !run.has_external_clients() {
@@ -42,25 +45,18 @@ pub fn find(run: &Run<'_>, baseline: &Baseline) -> ClientReport {
     }
     let clients = Clients::of(run);
     let revisions = Revisions::of(run);
-    let (mut findings, mut notes) = (Findings::default(), Findings::default());
+    let mut findings = Findings::default();
     // If the store contradicted itself, its revisions prove nothing about a client.
     if revisions.ordering != Ordering::Violated {
         for process in clients.processes() {
-            watches::check(
-                run,
-                process,
-                &revisions,
-                baseline,
-                &mut findings,
-                &mut notes,
-            );
+            watches::check(run, process, &revisions, baseline, &mut findings);
             duplicates::check(process, &revisions, &mut findings);
         }
-        leases::check(run, &clients, &revisions, &mut findings);
+        leases::check(run, &clients, &revisions, baseline, &mut findings);
     }
     ClientReport {
-        findings: findings.into_sorted(),
-        notes: notes.into_sorted(),
+        findings: findings.sorted(Severity::Mistake),
+        notes: findings.sorted(Severity::Note),
         limits: limits::describe(run, &clients, revisions.ordering),
     }
 }

@@ -10,7 +10,7 @@ use checker::run::{Class, Op};
 
 use super::{Expiry, OwnerId, Owners, creation_of, lock_name};
 use crate::clients::ClientRequest;
-use crate::finding::{ClientFinding, Evidence, Findings, HarmKind, key_list, seconds};
+use crate::finding::{ClientFinding, Evidence, Findings, HarmKind, Severity, key_list, seconds};
 use crate::keys::is_unconditional_write;
 use crate::revisions::{Cause, Revisions};
 
@@ -61,7 +61,11 @@ pub(super) fn check<'a>(
             })
         });
         if let Some(finding) = candidate.describe(&history, owners) {
-            findings.add(owner.process, candidate.lock.to_string(), finding);
+            findings.add(
+                owner.process,
+                candidate.lock.to_string(),
+                (Severity::Mistake, finding),
+            );
         }
     }
 }

@@ -12,6 +12,8 @@ use checker::history::{Bytes, EventKind, KeyValue, Outcome, Request, Response};
 use checker::run::{Class, Op, OperationId, Run};
 use checker::verdict::Guarantee;
 
+pub(crate) use self::registrations::usages;
+use crate::baseline::Baseline;
 use crate::clients::{ClientRequest, Clients, Process};
 use crate::finding::{Evidence, Findings, key_list};
 use crate::keys::{KeyRange, compared, deletes, reads};
@@ -47,6 +49,7 @@ pub(crate) fn check<'a>(
     run: &Run<'_>,
     clients: &Clients<'a>,
     revisions: &Revisions<'a>,
+    baseline: &Baseline,
     findings: &mut Findings,
 ) {
     let is_expiry = |revision: &&Revision<'_>| matches!(revision.cause, Cause::Expiry { .. });
@@ -62,7 +65,7 @@ pub(crate) fn check<'a>(
     );
     locks::check(&expiries, &owners, revisions, findings);
     for expiry in &expiries {
-        if let Some(finding) = registrations::check(expiry, &owners, revisions) {
+        if let Some(finding) = registrations::check(expiry, &owners, revisions, baseline) {
             findings.add(expiry.process.id, "registration".to_owned(), finding);
         }
     }

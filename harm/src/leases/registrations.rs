@@ -1,31 +1,41 @@
 //! Detects a client whose lease expired during a fault despite keep-alives, and that never recreated the lease's keys.
 
-use checker::history::Request;
+use std::collections::{BTreeMap, HashMap};
+
+use checker::history::{Bytes, Request, Response};
 use checker::run::Class;
 
 use super::{Expiry, Owners, lock_name, reports_lease_gone};
-use crate::clients::ClientRequest;
-use crate::finding::{ClientFinding, Evidence, HarmKind, key_list, seconds};
+use crate::baseline::{Baseline, KeyUsage};
+use crate::clients::{ClientRequest, Process};
+use crate::finding::{ClientFinding, Evidence, HarmKind, Severity, key_list, seconds};
 use crate::keys::{KeyRange, reads};
 use crate::revisions::Revisions;
-use crate::{MS, REACTION_TIME};
+use crate::{EXIT_TIME, MS, REACTION_TIME};
 
+/// The range end of a single key.
+static NO_END: Bytes = Bytes::EMPTY;
+
+/// The result is a note if the program may have let the keys go on purpose.
 pub(super) fn check<'a>(
     expiry: &Expiry<'_, 'a>,
     owners: &Owners<'_, 'a>,
     revisions: &Revisions<'a>,
-) -> Option<ClientFinding> {
+    baseline: &Baseline,
+) -> Option<(Severity, ClientFinding)> {
     let process = expiry.process;
     let (renewal, ttl) = expiry.last_renewal()?;
     if !was_renewing(expiry, renewal) {
         return None;
     }
-    // A client that requests another lease is recovering.
+    // A client that is still requesting another lease, or has attached any key to one, is recovering.
     let later = process.requests_since(renewal.call + 1);
-    if later
-        .iter()
-        .any(|request| matches!(request.request, Request::LeaseGrant { .. }))
-    {
+    let new_grant =
+        (later.iter()).rfind(|request| matches!(request.request, Request::LeaseGrant { .. }));
+    let uses_new_lease = |request: &ClientRequest<'_>| {
+        (request.request.puts()).any(|put| ![0, expiry.lease].contains(&put.lease))
+    };
+    if new_grant.is_some_and(|grant| grant.class != Class::Ok || later.iter().any(uses_new_lease)) {
         return None;
     }
 
@@ -43,11 +53,8 @@ pub(super) fn check<'a>(
         .requests_since(expiry.gone_at)
         .iter()
         .find(is_served);
-    let served = served.map(|request| {
-        request
-            .latest()
-            .saturating_add(ttl.unsigned_abs().saturating_mul(500 * MS))
-    });
+    let half_ttl = ttl.unsigned_abs().saturating_mul(500 * MS);
+    let served = served.map(|request| request.latest().saturating_add(half_ttl));
     let last = expiry.requests.last()?.connection;
     let reconnected = (last.closed < process.alive_until && !last.closed_by_client)
         .then(|| process.reaction_deadline(last.member, last.closed, REACTION_TIME))
@@ -58,6 +65,8 @@ pub(super) fn check<'a>(
         .chain(served)
         .map(|at| at.saturating_add(REACTION_TIME));
     let deadline = informed.chain(reconnected).min()?;
+    let deadline =
+        deadline.max(new_grant.map_or(0, |grant| grant.latest().saturating_add(REACTION_TIME)));
 
     let lost = Vec::from_iter(expiry.keys().filter(|kv| {
         let mut changes = revisions
@@ -82,20 +91,46 @@ pub(super) fn check<'a>(
     if lost.is_empty() {
         return None;
     }
+    // A client that tries to renew a lease after its expiry still wanted it.
+    let has_kept_trying = told.is_some() && new_grant.is_none();
+    let current = Vec::from_iter(usages(process).into_iter().map(|(range, _)| range));
+    let is_wanted = lost.iter().any(|kv| {
+        let mut requests = expiry.requests.iter();
+        let put = requests.find(|request| request.request.puts().any(|put| put.key == kv.key));
+        let age = renewal.call.saturating_sub(put.map_or(0, |put| put.call));
+        match baseline
+            .leased_keys
+            .usage(process, KeyRange::new(&kv.key, &NO_END), &current)
+        {
+            Some(KeyUsage { kept_for: 0, .. }) => false,
+            Some(usage) => has_kept_trying || usage.kept_for > age.saturating_add(half_ttl),
+            None => has_kept_trying,
+        }
+    });
+    let reaction = if new_grant.is_some() {
+        "with a new lease, but attached no key to it"
+    } else {
+        "without requesting a new lease"
+    };
+    let doubt = if is_wanted {
+        ""
+    } else {
+        " It may no longer have needed the keys."
+    };
     let keys = key_list(lost.iter().map(|kv| &kv.key));
     let mut evidence = expiry.evidence();
     evidence.push(Evidence::event(
         process.alive_until,
         format!("the process is still running, without {keys}"),
     ));
-    Some(ClientFinding {
+    let finding = ClientFinding {
         kind: HarmKind::ExpiredLease,
         client: process.describe(renewal),
         member: renewal.member.to_owned(),
         title: format!("A lease expired, and its owner never put {keys} again"),
         detail: format!(
             "Lease {:x} was last renewed at {} and had expired by {}, which deleted {keys}. The process ran for another \
-             {} without requesting a new lease.",
+             {} {reaction}.{doubt}",
             expiry.lease,
             seconds(renewal.call),
             seconds(expiry.gone_at),
@@ -108,7 +143,50 @@ pub(super) fn check<'a>(
         until: process.alive_until,
         occurrences: 1,
         evidence,
-    })
+    };
+    Some((Severity::mistake_if(is_wanted), finding))
+}
+
+/// For how long a process kept each key alive that it put with a lease.
+pub(crate) fn usages<'a>(process: &Process<'a>) -> Vec<(KeyRange<'a>, KeyUsage)> {
+    let mut first_puts = BTreeMap::new();
+    // The time of each lease's last renewal, and the time at which the lease ends.
+    let mut leases = HashMap::new();
+    let mut deletions = HashMap::new();
+    for request in &process.requests {
+        for put in request.op.request.puts().filter(|put| put.lease != 0) {
+            first_puts
+                .entry((&put.key, put.lease))
+                .or_insert(request.call);
+        }
+        match (request.op.request, request.response()) {
+            (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl, .. })) => {
+                let ttl = ttl.unsigned_abs().saturating_mul(1_000 * MS);
+                leases.insert(*id, (request.call, request.call.saturating_add(ttl)));
+            }
+            (Request::LeaseRevoke { id }, _) => {
+                leases
+                    .entry(*id)
+                    .and_modify(|(_, end)| *end = request.call.min(*end));
+            }
+            (Request::Delete(delete), _) => {
+                deletions.insert(&delete.key, request.call);
+            }
+            _ => {}
+        }
+    }
+    Vec::from_iter(first_puts.into_iter().map(|((key, lease), put_at)| {
+        let deleted_at = deletions.get(key).copied().filter(|at| *at > put_at);
+        let kept = leases.get(&lease).filter(|(_, end)| {
+            let end = deleted_at.map_or(*end, |at| at.min(*end));
+            end.saturating_add(EXIT_TIME) >= process.alive_until
+        });
+        let usage = KeyUsage {
+            kept_for: kept.map_or(0, |(renewed_at, _)| renewed_at.saturating_sub(put_at)),
+            ..KeyUsage::default()
+        };
+        (KeyRange::new(key, &NO_END), usage)
+    }))
 }
 
 /// Whether the client meant to keep the lease, as opposed to letting it expire.

@@ -95,6 +95,41 @@ fn registered() -> (Script, Connection) {
 
 const UNREGISTERED: [&str; 1] = ["A lease expired, and its owner never put nodes/east again"];
 
+/// A run without faults in which the service renews its lease for a while, and exits `idle_ms` after the last renewal.
+fn service_baseline(idle_ms: u64) -> crate::Baseline {
+    let (mut script, service) = registered();
+    for _ in 0..10 {
+        script.wait(600);
+        script.send(service, Request::LeaseKeepAlive { id: 5 });
+    }
+    script.wait(idle_ms);
+    script.into_baseline()
+}
+
+#[test]
+fn a_key_must_be_restored_only_if_the_program_keeps_it_without_faults() {
+    let note = format!("Note: {}", UNREGISTERED[0]);
+    for (baseline, expected) in [
+        (service_baseline(0), UNREGISTERED[0]),
+        (service_baseline(5_000), &note),
+        (crate::Baseline::default(), &note),
+    ] {
+        for grants_again in [false, true] {
+            let (mut script, service) = registered();
+            script.baseline = baseline.clone();
+            script.lose_request(service, Request::LeaseKeepAlive { id: 5 });
+            script.wait(2_500);
+            script.expire(5);
+            script.send(service, put("result", "done"));
+            if grants_again {
+                script.grant(service, 6);
+            }
+            script.wait(5_000);
+            assert_eq!(script.titles(), [expected], "{grants_again}");
+        }
+    }
+}
+
 #[test]
 fn a_service_that_learns_of_an_expiry_must_register_again() {
     let titles = |registers_again, run_ms| {
@@ -119,6 +154,7 @@ fn a_service_that_learns_of_an_expiry_must_register_again() {
 fn a_lease_may_expire_on_purpose_but_not_because_its_connection_broke() {
     for (breaks, expected) in [(true, UNREGISTERED.to_vec()), (false, vec![])] {
         let (mut script, service) = registered();
+        script.baseline = service_baseline(0);
         if breaks {
             script.disconnect(service, false);
         }

@@ -1,4 +1,4 @@
-use checker::history::{ClientEventKind, UnmodelledEffect, WatchRequest};
+use checker::history::{ClientEventKind, RangeRequest, Request, UnmodelledEffect, WatchRequest};
 
 use super::NOTHING;
 use super::script::{
@@ -105,6 +105,33 @@ fn a_new_list_makes_up_for_missed_events_but_a_final_assertion_does_not() {
         script.send(reader, list("job/"));
         assert_eq!(script.titles().len(), findings, "{process} {delay_ms}");
     }
+}
+
+#[test]
+fn reading_single_keys_makes_up_for_their_events() {
+    for (keys, expected) in [
+        (&["job/a", "job/b", "job/c"][..], vec![]),
+        (&["job/a", "job/b"], vec!["A watch of job/* missed 1 event"]),
+    ] {
+        let (mut script, _) = broken();
+        let reader = script.connect(WATCHER, "m2");
+        for key in keys {
+            let get = RangeRequest {
+                key: (*key).into(),
+                ..Default::default()
+            };
+            script.send(reader, Request::Range(get));
+        }
+        assert_eq!(reopen(script, WATCHER, 0).titles(), expected);
+    }
+}
+
+#[test]
+fn a_watch_may_start_at_the_revision_of_a_list_by_another_process() {
+    let (mut script, _) = broken();
+    let child = script.connect(3, "m2");
+    let listed = script.send(child, list("job/"));
+    assert_eq!(reopen(script, WATCHER, listed + 1).titles(), NOTHING);
 }
 
 #[test]

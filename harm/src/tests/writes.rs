@@ -2,10 +2,15 @@ use super::NOTHING;
 use super::script::{Script, delete, if_created_at, leased_put, put};
 
 #[test]
-fn a_retry_is_harm_only_if_both_attempts_took_effect() {
-    for (is_applied, expected) in [
-        (true, vec!["A write of order took effect twice"]),
-        (false, vec![]),
+fn a_retry_is_harm_only_if_it_undid_another_write() {
+    for (is_applied, is_overwritten, expected) in [
+        (true, true, vec!["A write of order took effect twice"]),
+        (
+            true,
+            false,
+            vec!["Note: A write of order took effect twice"],
+        ),
+        (false, true, vec![]),
     ] {
         let mut script = Script::default();
         let client = script.connect(1, "m1");
@@ -13,6 +18,10 @@ fn a_retry_is_harm_only_if_both_attempts_took_effect() {
             script.lose_response(client, put("order", "17"));
         } else {
             script.lose_request(client, put("order", "17"));
+        }
+        if is_overwritten {
+            let other = script.connect(2, "m2");
+            script.send(other, put("order", "18"));
         }
         script.send(client, put("order", "17"));
         assert_eq!(script.titles(), expected);

@@ -3,10 +3,11 @@
 use checker::history::Request;
 use checker::run::Class;
 
+use super::reads::KeyReads;
 use super::{ClientWatch, WatchEnd, describe_lost};
-use crate::baseline::WatchUsage;
+use crate::baseline::KeyUsage;
 use crate::clients::{ClientRequest, Process};
-use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
+use crate::finding::{ClientFinding, Evidence, HarmKind, Severity, seconds};
 use crate::keys::{KeyRange, reads};
 use crate::revisions::Revisions;
 use crate::{CLOSE_SKEW, MS, REACTION_TIME};
@@ -17,21 +18,16 @@ const RETRY_TIME: u64 = 10_000 * MS;
 /// How long a process may wait before its first retry, for its watch to count as lost. Exceeds common retry delays.
 const FIRST_RETRY_TIME: u64 = 3_500 * MS;
 
-pub(super) enum Abandonment {
-    /// The program keeps this watch when there are no faults, and had enough time to reopen it.
-    Proven(ClientFinding),
-    /// The program may have dropped the watch on purpose, or have been waiting to retry.
-    Possible(ClientFinding),
-}
-
 /// Checks a watch that was interrupted. `usage` is how the program uses that watch without faults.
+///
+/// The result is a note if the program may have dropped the watch on purpose, or may have been waiting to retry.
 pub(super) fn check<'a>(
     process: &Process<'a>,
     group: &[ClientWatch<'a>],
     watch: &ClientWatch<'a>,
     revisions: &Revisions<'a>,
-    usage: WatchUsage,
-) -> Option<Abandonment> {
+    usage: KeyUsage,
+) -> Option<(Severity, ClientFinding)> {
     let is_resumed = group
         .iter()
         .any(|other| other.was_interrupted() && watch.follows(other));
@@ -58,7 +54,10 @@ pub(super) fn check<'a>(
     let later = revisions.since(watch.next_revision);
     let while_alive =
         &later[..later.partition_point(|revision| revision.known_at <= process.alive_until)];
-    let events = Vec::from_iter(watch.events(while_alive));
+    let polled = KeyReads::of(process.requests_since(watch.ended_at), watch.range());
+    let events = watch.events(while_alive);
+    let events =
+        Vec::from_iter(events.filter(|event| polled.revision_of(&event.change.kv.key).is_none()));
     // A process that moved on to other work, and whose keys stopped changing, may no longer have needed the watch.
     let is_waiting = process
         .requests_since(last.ended_at.saturating_add(REACTION_TIME))
@@ -109,11 +108,7 @@ pub(super) fn check<'a>(
         occurrences: 1,
         evidence,
     };
-    Some(if is_wanted && had_time {
-        Abandonment::Proven(finding)
-    } else {
-        Abandonment::Possible(finding)
-    })
+    Some((Severity::mistake_if(is_wanted && had_time), finding))
 }
 
 /// Whether the process turned to another watch of these keys, or to reading them. A single successful read after the

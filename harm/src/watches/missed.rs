@@ -1,8 +1,9 @@
 //! A watch was interrupted, and the next one started too late.
 
 use checker::history::words::count;
-use checker::run::Class;
+use checker::run::{Class, Run};
 
+use super::reads::KeyReads;
 use super::{ClientWatch, WatchEnd, describe_lost};
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
@@ -11,6 +12,7 @@ use crate::revisions::Revisions;
 use crate::{CLOSE_SKEW, REACTION_TIME};
 
 pub(super) fn check<'a>(
+    run: &Run<'_>,
     process: &Process<'a>,
     group: &[ClientWatch<'a>],
     watch: &ClientWatch<'a>,
@@ -21,7 +23,22 @@ pub(super) fn check<'a>(
     let listed = listed_revision(process, watch, successor);
     let later = revisions.since(watch.next_revision.max(listed + 1));
     let skipped = &later[..later.partition_point(|revision| revision.number < resumed)];
-    let events = Vec::from_iter(watch.events(skipped));
+    let deadline = successor.request.call.saturating_add(REACTION_TIME);
+    let requests = process
+        .requests_since(watch.ended_at.saturating_sub(CLOSE_SKEW))
+        .iter();
+    let read = KeyReads::of(
+        requests.take_while(|request| request.call <= deadline),
+        watch.range(),
+    );
+    let events = Vec::from_iter(
+        watch
+            .events(skipped)
+            .filter(|event| read.revision_of(&event.change.kv.key) < Some(event.revision.number)),
+    );
+    if !events.is_empty() && starts_at_any_list(run, watch, successor) {
+        return None;
+    }
     let (lost, mut evidence) = describe_lost(&events)?;
 
     let start = match successor.start_revision() {
@@ -93,6 +110,22 @@ fn find_late_successor<'g, 'a>(
         return None;
     }
     Some(successor)
+}
+
+/// Whether the new watch starts at the revision of a list that any process made in between, such as a child process.
+fn starts_at_any_list(run: &Run<'_>, watch: &ClientWatch<'_>, successor: &ClientWatch<'_>) -> bool {
+    let between = watch.ended_at..successor.request.call;
+    run.traffic().iter().any(|op| {
+        between.contains(&op.call)
+            && op.revision().is_some_and(|revision| {
+                (revision..=revision + 1).contains(&successor.start_revision())
+            })
+            && reads(op.request).any(|read| {
+                !read.count_only
+                    && read.revision <= 0
+                    && KeyRange::new(&read.key, &read.range_end).covers(watch.range())
+            })
+    })
 }
 
 /// The highest revision at which the process learned the state of the watched keys by other means, or 0.

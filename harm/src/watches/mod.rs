@@ -2,6 +2,7 @@
 
 mod abandoned;
 mod missed;
+mod reads;
 mod stalled;
 
 use std::collections::{BTreeMap, HashMap};
@@ -10,13 +11,12 @@ use checker::history::words::{Detail, count, quote, range};
 use checker::history::{ErrorOrigin, EventKind, Outcome, WatchResponse};
 use checker::run::{Run, Watch};
 
-use self::abandoned::Abandonment;
-use crate::baseline::{Baseline, WatchUsage};
+use crate::baseline::{Baseline, KeyUsage};
 use crate::clients::{ClientRequest, Process};
-use crate::finding::{Evidence, Findings};
+use crate::finding::{Evidence, Findings, Severity};
 use crate::keys::KeyRange;
 use crate::revisions::{Cause, Change, Revision, Revisions};
-use crate::{CLOSE_SKEW, MS};
+use crate::{CLOSE_SKEW, EXIT_TIME, MS};
 
 /// gRPC status codes.
 const CANCELED: i32 = 1;
@@ -24,9 +24,6 @@ const DEADLINE_EXCEEDED: i32 = 4;
 
 /// A response that the proxy saw this shortly before a connection broke may not have reached the client.
 const DELIVERY_TIME: u64 = 250 * MS;
-
-/// A watch that ends this shortly before its process exits has ended as part of that exit.
-const EXIT_TIME: u64 = 500 * MS;
 
 /// One watch of a client process.
 struct ClientWatch<'a> {
@@ -64,42 +61,35 @@ pub(crate) fn check<'a>(
     revisions: &Revisions<'a>,
     baseline: &Baseline,
     findings: &mut Findings,
-    notes: &mut Findings,
 ) {
     let groups = group_watches(run, process);
     let watched = Vec::from_iter(groups.iter().map(|group| group[0].range()));
     for group in &groups {
         for watch in group {
             if let Some(note) = stalled::check(run, process, watch, revisions) {
-                notes.add(process.id, watch.keys(), note);
+                findings.add(process.id, watch.keys(), (Severity::Note, note));
             }
             if !watch.was_interrupted() {
                 continue;
             }
-            let usage = baseline.usage(process, watch.range(), &watched);
+            let usage = baseline.watches.usage(process, watch.range(), &watched);
+            let usage = usage.unwrap_or_default();
             if usage.skips_events || skips_on_purpose(group) {
                 continue;
             }
-            if let Some(finding) = missed::check(process, group, watch, revisions) {
-                findings.add(process.id, watch.keys(), finding);
-                continue;
-            }
-            match abandoned::check(process, group, watch, revisions, usage) {
-                Some(Abandonment::Proven(finding)) => {
-                    findings.add(process.id, watch.keys(), finding)
-                }
-                Some(Abandonment::Possible(note)) => notes.add(process.id, watch.keys(), note),
-                None => {}
+            let missed = missed::check(run, process, group, watch, revisions);
+            let lost = missed
+                .map(|finding| (Severity::Mistake, finding))
+                .or_else(|| abandoned::check(process, group, watch, revisions, usage));
+            if let Some(lost) = lost {
+                findings.add(process.id, watch.keys(), lost);
             }
         }
     }
 }
 
 /// How a process used its watches of each key range.
-pub(crate) fn usages<'a>(
-    run: &'a Run<'a>,
-    process: &Process<'a>,
-) -> Vec<(KeyRange<'a>, WatchUsage)> {
+pub(crate) fn usages<'a>(run: &'a Run<'a>, process: &Process<'a>) -> Vec<(KeyRange<'a>, KeyUsage)> {
     let kept_for = |watch: &ClientWatch<'_>| {
         if watch.end == WatchEnd::Voluntary && watch.lasted_until_exit(process) {
             (watch.ended_at.min(process.alive_until)).saturating_sub(watch.request.call)
@@ -109,7 +99,7 @@ pub(crate) fn usages<'a>(
     };
     let groups = group_watches(run, process);
     Vec::from_iter(groups.iter().map(|group| {
-        let usage = WatchUsage {
+        let usage = KeyUsage {
             kept_for: group.iter().map(kept_for).min().unwrap_or(0),
             skips_events: skips_on_purpose(group),
         };

@@ -4,6 +4,7 @@ use checker::history::words::{Detail, answer, count, request};
 use checker::history::{Outcome, Phase, Request};
 use checker::run::Op;
 use checker::verdict::Exit;
+use scenarios::plan::Event;
 
 use super::{
     CommandEnd, MetFault, STORE_EXIT, TestOutcome, TestRecord, TestResult, TestRun, is_store_fault,
@@ -74,7 +75,13 @@ fn summarize_run(
     let run = report.run;
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
     let spans = faults::spans(&run.recorded.faults.list, healed);
-    let exposure = faults::exposure(run, &spans);
+    let mut exposure = faults::exposure(run, &spans);
+    for (span, requests) in &mut exposure.faults {
+        if *requests == 0 && span.from < record.ended_at && is_triggered_by_write(span, report) {
+            *requests = 1;
+            exposure.requests += 1;
+        }
+    }
     let describe = |(span, requests): &(&FaultSpan<'_>, usize)| {
         let step = report.plan.steps.get(span.step);
         let is_client_fault = step.is_some_and(|step| step.action.is_client_fault());
@@ -117,6 +124,17 @@ fn summarize_run(
         ineffective: ineffective.collect(),
         store_exit: store_exit(report).code(),
     }
+}
+
+/// Whether a fault starts in reaction to a write. That write meets the fault, although it is recorded as complete.
+fn is_triggered_by_write(span: &FaultSpan<'_>, report: &Report<'_>) -> bool {
+    let when = report
+        .plan
+        .steps
+        .get(span.step)
+        .and_then(|step| step.when.as_ref());
+    span.action == "lose_response"
+        || when.is_some_and(|when| matches!(when.event, Event::Revision { .. }))
 }
 
 /// The exit code that the checks of the store give, ignoring the command's result that [`TestResult::amend`] adds.
