@@ -131,7 +131,8 @@ fn applied_twice<'a>(
             and(applied.iter().map(|(_, revision)| revision.number.to_string()))
         ),
         advice: "A write without a response may have taken effect. Retry it in a transaction that compares the \
-                 key's mod revision, and check whether your client library retries writes by itself."
+                 key's mod revision from before the first attempt. If that comparison fails, the first attempt may \
+                 have succeeded. Check whether your client library retries writes by itself."
             .to_owned(),
         from: attempts[0].call,
         until: last.known_at,

@@ -135,6 +135,19 @@ fn a_watch_may_start_at_the_revision_of_a_list_by_another_process() {
 }
 
 #[test]
+fn a_watch_from_now_misses_the_events_after_the_preceding_list() {
+    let (mut script, writer) = broken();
+    let reader = script.connect(WATCHER, "m2");
+    script.send(reader, list("job/"));
+    script.send(writer, put("job/z", "1"));
+    let report = reopen(script, WATCHER, 0).report();
+    let finding = &report.findings[0];
+    assert_eq!(finding.title, "A watch of job/* missed 1 event");
+    let reaction = "read the keys at revision 7, but then watched from the current revision instead of revision 8";
+    assert!(finding.detail.contains(reaction), "{finding}");
+}
+
+#[test]
 fn continuing_at_the_compact_revision_misses_events() {
     for (lists, expected) in [
         (true, vec![]),

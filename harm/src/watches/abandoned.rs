@@ -4,7 +4,7 @@ use checker::history::Request;
 use checker::run::Class;
 
 use super::reads::KeyReads;
-use super::{ClientWatch, WatchEnd, describe_lost};
+use super::{COMPACTION_ADVICE, ClientWatch, WatchEnd, describe_lost};
 use crate::baseline::KeyUsage;
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, HarmKind, Severity, seconds};
@@ -89,6 +89,13 @@ pub(super) fn check<'a>(
         (true, false) => "It may have been waiting to retry: let it run longer to find out.",
         (false, _) => "It may no longer have needed the watch.",
     };
+    let advice = match watch.end {
+        WatchEnd::Compacted { .. } => COMPACTION_ADVICE,
+        _ => {
+            "When a watch ends with an error, reopen it from the revision after its last event. Not every client \
+              library does that for you."
+        }
+    };
     let finding = ClientFinding {
         kind: HarmKind::AbandonedWatch,
         client: process.describe(&watch.request),
@@ -100,9 +107,7 @@ pub(super) fn check<'a>(
             watch.end.describe(),
             seconds(process.alive_until.saturating_sub(watch.ended_at))
         ),
-        advice: "When a watch ends with an error, reopen it from the revision after its last event. Not every \
-                 client library does that for you."
-            .to_owned(),
+        advice: advice.to_owned(),
         from: watch.ended_at,
         until: process.alive_until,
         occurrences: 1,

@@ -1,10 +1,11 @@
 //! A watch was interrupted, and the next one started too late.
 
+use checker::history::Request;
 use checker::history::words::count;
 use checker::run::{Class, Run};
 
 use super::reads::KeyReads;
-use super::{ClientWatch, WatchEnd, describe_lost};
+use super::{COMPACTION_ADVICE, ClientWatch, WatchEnd, describe_lost};
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
 use crate::keys::{KeyRange, compared, may_write, reads};
@@ -45,15 +46,31 @@ pub(super) fn check<'a>(
         ..=0 => "the current revision".to_owned(),
         start => format!("revision {start}"),
     };
-    let (when, advice) = match watch.end {
-        WatchEnd::Compacted { .. } => (
-            " after a compaction",
-            "After a compaction error, read the keys again and watch from that response's revision plus 1.",
-        ),
+    let (when, mut advice) = match watch.end {
+        WatchEnd::Compacted { .. } => (" after a compaction", COMPACTION_ADVICE),
         _ => (
             "",
             "Resume a watch from the revision after the last event that it delivered, or read the keys again.",
         ),
+    };
+    let mut since_end = process.requests_since(watch.ended_at).iter();
+    let list = since_end.find(|request| {
+        request.call < successor.request.call
+            && request.revision() == Some(listed)
+            && lists(request.request, watch.range())
+    });
+    let reaction = if let Some(list) = list {
+        advice = "Start a watch at the revision of the preceding read plus 1. Otherwise it misses what changes in between.";
+        evidence.push(Evidence::request(list, &format!("reads revision {listed}")));
+        format!(
+            "read the keys at revision {listed}, but then watched from {start} instead of revision {}",
+            listed + 1
+        )
+    } else {
+        format!(
+            "reopened it from {start} instead of revision {}, without reading the keys again",
+            watch.next_revision
+        )
     };
     evidence.extend(watch.interruption());
     let remark = format!("starts at revision {resumed}");
@@ -68,11 +85,9 @@ pub(super) fn check<'a>(
             count(events.len(), "event")
         ),
         detail: format!(
-            "The watch ended at {} because {}. The client reopened it from {start} instead of revision {}, without \
-             reading the keys again, and never received {lost}.",
+            "The watch ended at {} because {}. The client {reaction}, and never received {lost}.",
             seconds(watch.ended_at),
-            watch.end.describe(),
-            watch.next_revision
+            watch.end.describe()
         ),
         advice: advice.to_owned(),
         from: watch.ended_at,
@@ -112,6 +127,15 @@ fn find_late_successor<'g, 'a>(
     Some(successor)
 }
 
+/// Whether a request reads the current state of all keys in a range.
+fn lists(request: &Request, range: KeyRange<'_>) -> bool {
+    reads(request).any(|read| {
+        !read.count_only
+            && read.revision <= 0
+            && KeyRange::new(&read.key, &read.range_end).covers(range)
+    })
+}
+
 /// Whether the new watch starts at the revision of a list that any process made in between, such as a child process.
 fn starts_at_any_list(run: &Run<'_>, watch: &ClientWatch<'_>, successor: &ClientWatch<'_>) -> bool {
     let between = watch.ended_at..successor.request.call;
@@ -120,11 +144,7 @@ fn starts_at_any_list(run: &Run<'_>, watch: &ClientWatch<'_>, successor: &Client
             && op.revision().is_some_and(|revision| {
                 (revision..=revision + 1).contains(&successor.start_revision())
             })
-            && reads(op.request).any(|read| {
-                !read.count_only
-                    && read.revision <= 0
-                    && KeyRange::new(&read.key, &read.range_end).covers(watch.range())
-            })
+            && lists(op.request, watch.range())
     })
 }
 

@@ -25,6 +25,9 @@ const DEADLINE_EXCEEDED: i32 = 4;
 /// A response that the proxy saw this shortly before a connection broke may not have reached the client.
 const DELIVERY_TIME: u64 = 250 * MS;
 
+const COMPACTION_ADVICE: &str =
+    "After a compaction error, read the keys again and watch from that response's revision plus 1.";
+
 /// One watch of a client process.
 struct ClientWatch<'a> {
     request: ClientRequest<'a>,

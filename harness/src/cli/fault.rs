@@ -16,8 +16,8 @@ Examples, in a command that `gauntlet test` runs:
   gauntlet fault heal
   curl -fsS -X POST \"$GAUNTLET_CONTROL/kill/leader\"
 
-Actions and fields are those of scenario files (docs/scenarios.md). The call returns when the fault has taken effect, and
-prints the members that it acted on.
+Actions and fields are those of scenario files (docs/scenarios.md). The call returns when the
+fault has taken effect, and prints the members that it acted on.
 
 Exit codes: 0 the fault took effect, 2 it had no effect, 64 invalid action or no running test.";
 
@@ -25,7 +25,7 @@ Exit codes: 0 the fault took effect, 2 it had no effect, 64 invalid action or no
 pub(super) struct Args {
     /// The action, such as kill, restart, pause, cut, heal, lose_response or expire_leases.
     action: String,
-    /// The members (leader, follower, m2, all, all but m2), and the action's other fields as NAME=VALUE.
+    /// One target (such as leader, follower, m2, all, or all but m2), and the action's other fields as NAME=VALUE.
     #[arg(value_name = "TARGET|NAME=VALUE")]
     arguments: Vec<String>,
     /// Print the result as one JSON object.

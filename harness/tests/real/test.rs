@@ -112,6 +112,9 @@ async fn request_each_fault() {
     put(&connect(), "a", 0).await.unwrap_err();
     assert_eq!(try_fault("defragment m1").status.code(), Some(2));
     fault("heal");
+    for without_effect in ["restart m1", "resume m1"] {
+        assert_eq!(try_fault(without_effect).status.code(), Some(2));
+    }
 
     fault("lose_response within=10min");
     put(&connect(), "lost", 0).await.unwrap_err();
@@ -229,6 +232,19 @@ fn a_short_command_is_repeated_until_it_meets_a_fault() {
     assert_eq!(result["headline"], "Your command passed under 1 fault.");
     assert_eq!(result["run"]["faults"][0]["action"], "slow_link");
     assert!(result["other_runs"].as_array().unwrap().len() >= 2);
+}
+
+#[test]
+fn the_write_whose_response_is_lost_meets_that_fault() {
+    let gauntlet = Gauntlet::new();
+    let script = r#""$GAUNTLET" fault lose_response within=10min && ! "$@""#;
+    let mut command = test_command(&gauntlet, "", &[], script);
+    let output = command
+        .env("GAUNTLET", env!("CARGO_BIN_EXE_gauntlet"))
+        .output()
+        .unwrap();
+    let result = result_of(&output, 0);
+    assert_eq!(result["run"]["faults"][0]["action"], "lose_response");
 }
 
 #[test]

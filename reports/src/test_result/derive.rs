@@ -108,7 +108,13 @@ fn summarize_run(
         let why = span.details.last()?;
         match span.state {
             FaultState::Failed => Some(format!("{} failed: {why}", span.action)),
-            _ if span.action == NO_EFFECT => Some(format!("No effect of {why}")),
+            _ if span.action == NO_EFFECT => {
+                let is_repetition = spans.iter().any(|earlier| {
+                    earlier.from < span.from && why.split(':').next() == Some(earlier.action)
+                });
+                let which = if is_repetition { "a later " } else { "" };
+                Some(format!("No effect of {which}{why}"))
+            }
             _ => None,
         }
     });

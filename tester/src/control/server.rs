@@ -33,6 +33,25 @@ const REQUEST_BYTES_MAX: usize = 1 << 14;
 /// How long a client may take to send its request.
 const READ_LIMIT: Duration = Duration::from_secs(30);
 
+/// The actions that cannot be requested: they need preparation before the run, the checker must find them in the plan,
+/// or they act on gauntlet's own clients.
+const SCENARIO_ONLY: [&str; 14] = [
+    "arm",
+    "clients_pause",
+    "clients_resume",
+    "corrupt_value",
+    "disk_fault",
+    "downgrade",
+    "expect",
+    "flip_bit",
+    "gofail",
+    "repair_value",
+    "request",
+    "sleep",
+    "swap",
+    "token_lifetime",
+];
+
 /// An HTTP status, and the reason for it.
 type Rejection = (StatusCode, String);
 
@@ -182,13 +201,11 @@ async fn handle(
     let seed = state
         .seed
         .wrapping_add(state.requests.load(Ordering::Relaxed) as u64);
-    let action = scenarios::parse_action(&decode(name), &fields, members, seed).map_err(invalid)?;
-    if needs_scenario(&action) {
-        return Err(invalid(format!(
-            "{} works only in a scenario file",
-            action.name()
-        )));
+    let name = decode(name).replace('-', "_");
+    if SCENARIO_ONLY.contains(&name.as_str()) {
+        return Err(invalid(format!("{name} works only in a scenario file")));
     }
+    let action = scenarios::parse_action(&name, &fields, members, seed).map_err(invalid)?;
     // A task of its own completes the action even if the client disconnects.
     let injected = tokio::spawn(async move { state.inject(&action).await }).await;
     injected.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
@@ -209,28 +226,6 @@ impl ControlState {
             )
         })
     }
-}
-
-/// Whether an action is available only in a scenario file, and not on request: it needs preparation before the run, the
-/// checker must find it in the plan, or it acts on gauntlet's own clients.
-fn needs_scenario(action: &Action) -> bool {
-    matches!(
-        action,
-        Action::Swap { .. }
-            | Action::Downgrade { .. }
-            | Action::Arm(_)
-            | Action::Gofail { .. }
-            | Action::FlipBit { .. }
-            | Action::CorruptValue { .. }
-            | Action::RepairValue { .. }
-            | Action::Request(_)
-            | Action::Expect(_)
-            | Action::TokenLifetime { .. }
-            | Action::DiskFault(_)
-            | Action::ClientsPause
-            | Action::ClientsResume
-            | Action::Sleep
-    )
 }
 
 /// Compares in a time that does not depend on where the texts differ.
@@ -255,4 +250,14 @@ fn decode(text: &str) -> String {
     percent_decode_str(&text.replace('+', " "))
         .decode_utf8_lossy()
         .into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_scenario_only_action_exists() {
+        for name in super::SCENARIO_ONLY {
+            assert!(scenarios::plan::about(name).is_some(), "{name}");
+        }
+    }
 }
