@@ -121,6 +121,7 @@ fn a_key_must_be_restored_only_if_the_program_keeps_it_without_faults() {
             script.wait(2_500);
             script.expire(5);
             script.send(service, put("result", "done"));
+            script.send(service, put("log", "done"));
             if grants_again {
                 script.grant(service, 6);
             }
