@@ -169,6 +169,12 @@ impl Response {
     /// Fails unless the response has every field of `pattern`. `null` stands for an absent field.
     pub(crate) fn expect(self, pattern: Value) -> ProbeResult<Self> {
         match find_mismatch("", &self.body, &pattern) {
+            // The store's reason says more than the field that differs.
+            Some(_) if self.body["canceled"] == true => {
+                let reason = self.body["cancelReason"].as_str().unwrap_or_default();
+                let detail = format!("the watch was canceled: {reason}");
+                Err(self.request.fail(FailureKind::Rejected, detail))
+            }
             Some(detail) => Err(self.request.fail(FailureKind::Different, detail)),
             None => Ok(self),
         }

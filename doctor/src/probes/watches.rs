@@ -8,7 +8,7 @@ use crate::prober::{ProbeResult, Prober, WatchStream};
 /// Opens a watch that must be created.
 pub(super) async fn open(prober: &Prober, create: Value) -> ProbeResult<WatchStream> {
     let (stream, response) = prober.watch(create).await?;
-    response.expect(json!({"cancelReason": null, "canceled": false, "created": true}))?;
+    response.expect(json!({"canceled": false, "created": true}))?;
     Ok(stream)
 }
 
@@ -174,7 +174,7 @@ pub(super) async fn chosen_id(prober: &Prober) -> ProbeResult {
         .watch(prober.in_prefix(json!({"watchId": 77})))
         .await?;
     response
-        .expect(json!({"cancelReason": null, "watchId": 77}))
+        .expect(json!({"canceled": false, "watchId": 77}))
         .map(drop)
 }
 
