@@ -341,10 +341,12 @@ pub(crate) async fn come_to_rest(
 fn start_clients(plan: &Plan, admin: &Admin, shared: &Shared) -> JoinSet<anyhow::Result<()>> {
     let mut clients = JoinSet::new();
     let traffic = Arc::new(plan.traffic.clone());
+    let has_filters = !lacks(plan, Feature::WatchOptions);
     for watcher in &plan.traffic.watchers {
         let (plan, traffic) = (watcher.clone(), traffic.clone());
         let run = async move |endpoint: Endpoint, recorder, shared| {
-            let watcher = Watcher::new(&plan, &traffic, &endpoint, recorder, shared)?;
+            let mut watcher = Watcher::new(&plan, &traffic, &endpoint, recorder, shared)?;
+            watcher.uses_filters = has_filters;
             Ok(watcher.run().await?)
         };
         let member = watcher.member.clone();

@@ -5,6 +5,7 @@ use std::path::Path;
 use scenarios::plan::{StoreKind, StorePin};
 use scenarios::stores::file::StoreFile;
 use scenarios::stores::{Feature, Without};
+use semver::Version;
 
 use super::{SubjectError, deployed, embedded_release};
 use crate::cluster::{Program, Template};
@@ -14,7 +15,9 @@ pub(super) fn resolve(
     command: &str,
     lacks: &mut Without,
 ) -> Result<(StorePin, Program), SubjectError> {
-    let (name, arguments) = Template::parse(command, &embedded_release())?;
+    let wrapped = wrapped_etcd([command], Path::new(""));
+    let (name, arguments) =
+        Template::parse(command, wrapped.as_ref().unwrap_or(&embedded_release()))?;
     lacks.add(lacks_by_command(&arguments));
     let binary = deploy::find_program(&name, Path::new(""));
     let binary = binary.map_err(|error| SubjectError::Named(error.to_string()))?;
@@ -23,7 +26,7 @@ pub(super) fn resolve(
         version: String::new(),
         sha256: install::sha256_of(&binary)?,
         kind: StoreKind::Command,
-        wrapped_etcd: wrapped_etcd([command], Path::new("")),
+        wrapped_etcd: wrapped.iter().map(Version::to_string).collect(),
         ..StorePin::default()
     };
     let program = Program {
@@ -34,13 +37,16 @@ pub(super) fn resolve(
     Ok((pin, program))
 }
 
-/// The release of the etcd binary that one of these commands runs, or names by its path. Empty if there is none.
-pub(super) fn wrapped_etcd<'a>(commands: impl IntoIterator<Item = &'a str>, dir: &Path) -> String {
+/// The release of the etcd binary that one of these commands runs, or names by its path.
+pub(super) fn wrapped_etcd<'a>(
+    commands: impl IntoIterator<Item = &'a str>,
+    dir: &Path,
+) -> Option<Version> {
     let commands = commands.into_iter().filter_map(shlex::split);
     let words = commands.flat_map(|words| words.into_iter().enumerate());
     let names = words.filter(|(index, word)| *index == 0 || word.contains('/'));
     let files = names.filter_map(|(_, name)| deploy::find_program(&name, dir).ok());
-    install::release_among(files).map_or_else(String::new, |release| release.to_string())
+    install::release_among(files)
 }
 
 pub(super) fn resolve_file(

@@ -34,7 +34,15 @@ pub(super) fn resolve(
         &member_placeholders(),
     )?);
     let release = etcd_release(file)?;
-    let flags = FlagSet::of_release(release.as_ref().unwrap_or(&embedded_release()));
+    let of_services = file.services.iter().map(|service| &service.command);
+    let local_commands = file.command.iter().chain(of_services).map(String::as_str);
+    let wrapped = wrapped_etcd(local_commands, &deployment.dir);
+    let flags = FlagSet::of_release(
+        release
+            .as_ref()
+            .or(wrapped.as_ref())
+            .unwrap_or(&embedded_release()),
+    );
     let placeholders = [member_placeholders(), deployment.placeholders.clone()].concat();
     let parse = |command: &str| {
         let (name, arguments) = Template::split(command, &flags, &placeholders)?;
@@ -73,11 +81,9 @@ pub(super) fn resolve(
         .file_name()
         .unwrap_or_default()
         .to_string_lossy();
-    let of_services = file.services.iter().map(|service| &service.command);
-    let local_commands = file.command.iter().chain(of_services).map(String::as_str);
     let pin = StorePin {
         spec: format!("cmd-file:{path}"),
-        wrapped_etcd: wrapped_etcd(local_commands, &deployment.dir),
+        wrapped_etcd: wrapped.iter().map(Version::to_string).collect(),
         version: file.version.clone(),
         sha256: combined_hash(Path::new(path), &program.binary)?,
         kind: release.map_or(StoreKind::Command, |_| StoreKind::Etcd),

@@ -1,7 +1,47 @@
-//! Members that share a service.
+//! The examples of stores other than plain etcd, and members that share a service.
+
+use std::process::Command;
+
+use serde_json::Value;
 
 use super::{etcd, example, results, verdict_on};
 use crate::support::{Gauntlet, dir_of, processes_naming, text};
+
+/// The `ci` job of an example, with its known-bug file.
+fn job(gauntlet: &Gauntlet, name: &str) -> Command {
+    let (store, known) = (
+        example(gauntlet, name, &[]),
+        format!("examples/{name}/known.toml"),
+    );
+    gauntlet.command(&[
+        "ci",
+        "kubernetes",
+        "--json",
+        "--seed",
+        "1",
+        "--store",
+        &store,
+        "--known",
+        &known,
+    ])
+}
+
+fn assert_green(job: &mut Command) {
+    let output = job.output().unwrap();
+    let [stdout, stderr] =
+        [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(output.status.success(), "{stdout}{stderr}");
+    let results: Value = serde_json::from_str(&stdout).unwrap();
+    assert_eq!(results["cells"].as_array().unwrap().len(), 1, "{stdout}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.4"]
+fn the_job_of_grpc_proxy_is_green() {
+    let gauntlet = Gauntlet::new();
+    let etcd = etcd(&gauntlet, "3.7.4");
+    assert_green(job(&gauntlet, "grpc-proxy").env("PATH", etcd.parent().unwrap()));
+}
 
 #[test]
 #[ignore = "needs etcd 3.7.4"]
@@ -17,6 +57,7 @@ fn the_member_behind_grpc_proxies_is_a_target_of_faults() {
         "{runs:#?}"
     );
     let dir = dir_of(&runs[0]);
+    assert!(text(&dir.join("plan.toml")).contains("wrapped_etcd = \"3.7.4\""));
     let log = text(&dir.join("services/etcd/log"));
     assert_eq!(log.matches("starting an etcd server").count(), 2);
 
@@ -31,6 +72,44 @@ fn the_member_behind_grpc_proxies_is_a_target_of_faults() {
 
 mod kine {
     use super::*;
+    use crate::doctor::{differences, examine};
+
+    #[test]
+    #[ignore = "needs kine 0.17.6 in PATH"]
+    fn the_job_of_kine_on_sqlite_is_green() {
+        assert_green(&mut job(&Gauntlet::new(), "kine-sqlite"));
+    }
+
+    #[test]
+    #[ignore = "needs kine 0.17.6 in PATH, and PostgreSQL"]
+    fn the_job_of_kine_on_postgresql_is_green() {
+        assert_green(&mut job(&Gauntlet::new(), "kine-postgres"));
+    }
+
+    #[test]
+    #[ignore = "needs kine 0.17.6 in PATH"]
+    fn a_hunt_obeys_the_store_file_that_doctor_writes_for_the_binary() {
+        let gauntlet = Gauntlet::new();
+        let (table, _) = examine(&gauntlet, &["kine", "--write", "kine.toml"]);
+        assert_eq!(table["store"], "kine 0.17.6");
+        assert!(
+            differences(&table).contains(&("delete-range", "rejected")),
+            "{table:#}"
+        );
+        // Without the file, kine's own key and the option that it rejects would spoil this sequence.
+        let requests = r#"{"members":1,"clients":1}
+            {"call":"KV/Put","request":{"key":"YQ==","value":"MQ=="}}
+            {"call":"KV/Range","request":{"key":"AA==","rangeEnd":"AA==","serializable":true}}"#;
+        std::fs::write(gauntlet.out.path().join("requests.jsonl"), requests).unwrap();
+        let replay = gauntlet.call(&[
+            "hunt",
+            "--replay",
+            "requests.jsonl",
+            "--store",
+            "cmd-file:kine.toml",
+        ]);
+        assert!(replay.status.success(), "{replay:?}");
+    }
 
     /// The verdicts on durability of successive runs in which PostgreSQL is killed.
     fn durability(synchronous_commit: &str) -> impl Iterator<Item = String> {

@@ -28,6 +28,8 @@ pub struct Watcher {
     /// The request with which a watch cache resumes.
     next: Option<WatchRequest>,
     opened: tokio::sync::watch::Sender<bool>,
+    /// Whether some watches filter their events.
+    pub(crate) uses_filters: bool,
 }
 
 #[derive(Clone)]
@@ -95,6 +97,7 @@ impl Watcher {
             },
             next: None,
             opened: tokio::sync::watch::Sender::new(false),
+            uses_filters: true,
         })
     }
 
@@ -187,7 +190,7 @@ impl Watcher {
         let list = Request::Range(RangeRequest {
             key: watch.key.clone(),
             range_end: watch.range_end.clone(),
-            limit: if streams { 0 } else { LIST_MAX },
+            limit: if streams || is_turns { 0 } else { LIST_MAX },
             stream: streams,
             ..Default::default()
         });
@@ -238,8 +241,8 @@ impl Watcher {
             start_revision,
             prev_kv: self.rng.random_bool(0.5),
             progress_notify: self.rng.random_bool(0.5),
-            filter_put: filter == 0,
-            filter_delete: filter == 1,
+            filter_put: self.uses_filters && filter == 0,
+            filter_delete: self.uses_filters && filter == 1,
             fragment: self.rng.random_bool(0.5),
             stream: None,
             require_leader: false,
