@@ -163,7 +163,7 @@ async fn version(
 
 #[tokio::test]
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
-async fn keys_and_leases() {
+async fn key_and_lease_errors_match_the_table() {
     use RequestKind as K;
     use request_op::Request::{RequestPut as P, RequestRange as R};
     let member = Member::start();
@@ -323,10 +323,11 @@ async fn keys_and_leases() {
     );
 }
 
-/// Shows why this error is only a claim: #18667 reproduces on a single member. Fixed in 3.7.
+/// Shows why this error does not guarantee that the request had no effect: #18667 reproduces on a
+/// single member. Fixed in 3.7.
 #[tokio::test]
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
-async fn a_refused_transaction_takes_effect_at_replay() {
+async fn rejected_transaction_takes_effect_on_wal_replay() {
     use request_op::Request::{RequestPut as P, RequestRange as R};
     let mut member = Member::start();
     let mut kv = KvClient::new(member.connect().await);
@@ -355,7 +356,7 @@ async fn a_refused_transaction_takes_effect_at_replay() {
 
 #[tokio::test]
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
-async fn auth() {
+async fn auth_errors_match_the_table() {
     use RequestKind as K;
     let member = Member::start();
     let channel = member.connect().await;
@@ -559,7 +560,7 @@ async fn auth() {
 
 #[tokio::test]
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
-async fn membership() {
+async fn membership_errors_match_the_table() {
     use RequestKind as K;
     let member = Member::start();
     let channel = member.connect().await;

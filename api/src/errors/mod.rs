@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_that_pass_are_in_the_table_and_not_final() {
+    fn transient_errors_are_in_the_table_and_not_final() {
         for message in TRANSIENT {
             let rows: Vec<_> = RULES.iter().filter(|row| row.message == *message).collect();
             assert!(!rows.is_empty(), "{message}");
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_store_says_of_its_state_is_final_and_what_it_says_of_time_is_not() {
+    fn state_errors_are_final_but_timeouts_and_auth_errors_are_not() {
         let learners = "etcdserver: too many learner members in cluster";
         let late = "etcdserver: request timed out";
         let denied = "etcdserver: permission denied";

@@ -85,7 +85,7 @@ fn set() -> FileSet {
     FileSet::decode(api::pb::DESCRIPTORS).expect("descriptors")
 }
 
-/// `package.Message`, or `package.Message.Enum` for what is nested.
+/// Message and enum types by name: `package.Message`, or `package.Message.Enum` if nested.
 #[derive(Default)]
 struct Types {
     fields: BTreeMap<String, Vec<Field>>,

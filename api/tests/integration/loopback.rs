@@ -1,5 +1,5 @@
-//! Generated client and generated server talk to each other over a loopback socket: unary calls,
-//! a stream in both directions, and an error with its code and message.
+//! The generated client and server over a loopback socket: unary calls, a bidirectional stream, and
+//! an error with its code and message.
 
 use std::sync::{Arc, Mutex};
 

@@ -22,7 +22,7 @@ fn is_source(source: &str) -> bool {
 }
 
 #[test]
-fn no_two_rules_answer_the_same_error() {
+fn no_two_rules_match_the_same_error() {
     let mut ids = HashSet::new();
     let mut keys = HashSet::new();
     for rule in RULES {
@@ -44,7 +44,7 @@ fn no_two_rules_answer_the_same_error() {
 }
 
 #[test]
-fn every_rule_is_sourced_and_says_something() {
+fn every_rule_has_a_source_a_class_and_valid_codes() {
     for rule in RULES {
         assert!(!rule.sources.is_empty(), "{} has no source", rule.id);
         for source in rule.sources {
@@ -61,7 +61,7 @@ fn every_rule_is_sourced_and_says_something() {
 }
 
 #[test]
-fn messages_are_those_of_etcd() {
+fn messages_have_etcds_prefixes() {
     for rule in RULES {
         let internal = rule.message.starts_with("auth: ") || rule.message.starts_with("raft ");
         // Errors that etcd does not map go out as Unknown with their internal text.
@@ -76,7 +76,7 @@ fn messages_are_those_of_etcd() {
 }
 
 #[test]
-fn an_unmapped_error_is_not_the_mapped_one() {
+fn unmapped_auth_errors_have_the_class_of_their_mapped_forms() {
     // The mapped and unmapped forms of an error must have the same class.
     for rule in RULES
         .iter()
@@ -113,7 +113,7 @@ fn lookups_find_each_row_by_its_key_only() {
 }
 
 #[test]
-fn what_may_have_taken_effect_is_unknown() {
+fn errors_after_which_a_request_may_have_applied_are_unknown() {
     let unknown = [
         (code::UNAVAILABLE, "etcdserver: request timed out"),
         (
@@ -154,7 +154,7 @@ fn what_may_have_taken_effect_is_unknown() {
 }
 
 #[test]
-fn a_transaction_at_an_old_revision_is_a_claim() {
+fn compacted_error_is_definite_for_a_range_but_not_for_a_transaction() {
     let compacted = "etcdserver: mvcc: required revision has been compacted";
     let class = |kind| classify(kind, code::OUT_OF_RANGE, compacted).class;
     assert_eq!(class(RequestKind::Txn), ErrorClass::Refused);
@@ -164,7 +164,7 @@ fn a_transaction_at_an_old_revision_is_a_claim() {
 }
 
 #[test]
-fn the_auth_layer_only_claims() {
+fn auth_rejections_are_not_classified_as_definite() {
     for rule in RULES {
         let denies = errors::is_permission_denied(rule.codes[0], rule.message)
             || errors::is_invalid_auth_token(rule.codes[0], rule.message)
@@ -185,7 +185,7 @@ fn a_promotion_is_definite_only_before_the_proposal() {
 }
 
 #[test]
-fn recognisers_know_the_rows() {
+fn error_predicates_match_exactly_their_rules() {
     let rule = |id| errors::rule(id).expect(id);
     type Test = fn(i32, &str) -> bool;
     let pairs: [(Test, &[&str]); 9] = [
@@ -225,7 +225,7 @@ fn recognisers_know_the_rows() {
 }
 
 #[test]
-fn revision_rows_stand_in_the_order_of_the_kinds() {
+fn revision_table_has_one_sourced_row_per_kind_in_order() {
     for (index, row) in ROWS.iter().enumerate() {
         assert_eq!(row.kind as usize, index);
         assert_eq!(meaning(row.kind), row);
@@ -234,12 +234,12 @@ fn revision_rows_stand_in_the_order_of_the_kinds() {
             assert!(is_source(source), "{:?}: {source:?}", row.kind);
         }
     }
-    // The last kind: none is missing.
+    // `Downgrade` is the last kind, so no row is missing.
     assert_eq!(ROWS.len(), ResponseKind::Downgrade as usize + 1);
 }
 
 #[test]
-fn only_what_is_set_at_apply_orders() {
+fn only_exact_revisions_order_operations() {
     use ResponseKind as K;
     let exact = [
         K::RangeLinearizable,
@@ -274,7 +274,7 @@ fn transactions_without_linearizable_ranges_are_local() {
         ResponseKind::txn(false, true),
         ResponseKind::TxnReadLinearizable
     );
-    // Comparisons alone: no operation at all.
+    // A transaction with comparisons but no operations.
     assert_eq!(
         ResponseKind::txn(false, false),
         ResponseKind::TxnReadSerializable
@@ -284,7 +284,7 @@ fn transactions_without_linearizable_ranges_are_local() {
 }
 
 #[test]
-fn what_was_seen_fits_what_is_reported() {
+fn measured_revisions_are_consistent_with_the_table() {
     let releases: HashSet<_> = SEEN.iter().map(|seen| seen.release).collect();
     assert_eq!(releases, HashSet::from(["3.4.23", "3.5.1", "3.5.16"]));
     for row in ROWS {
@@ -328,7 +328,7 @@ fn bounds_follow_from_the_meaning() {
 
 /// Since 3.6, errors about a member's state use FailedPrecondition instead of Unavailable.
 #[test]
-fn a_refusal_is_definite_under_the_codes_of_all_releases() {
+fn learner_and_not_capable_errors_are_definite_under_both_codes() {
     for message in [
         "etcdserver: not capable",
         "etcdserver: rpc not supported for learner",

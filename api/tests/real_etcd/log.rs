@@ -41,7 +41,7 @@ struct Named {
     name: String,
 }
 
-/// api/etcdserverpb/raft_internal.proto at v3.5.16, as far as the test sends requests.
+/// The fields of api/etcdserverpb/raft_internal.proto at v3.5.16 that this test's requests use.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Proposal {
     #[prost(message, optional, tag = "100")]

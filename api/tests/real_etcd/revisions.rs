@@ -47,7 +47,7 @@ struct Tally {
 
 #[tokio::test]
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
-async fn revisions_under_concurrent_writes() {
+async fn header_revisions_match_the_table_under_concurrent_writes() {
     let cluster = Cluster::start();
     let channels = cluster.connect().await;
     let seen = Arc::new(Seen::default());

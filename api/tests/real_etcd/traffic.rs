@@ -1,4 +1,4 @@
-//! Clients of three members, and what they received.
+//! Clients of three members, and the responses that they received.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
@@ -23,7 +23,7 @@ const SWITCHES: usize = 3;
 /// A response, with the known bounds on its revision.
 pub(super) struct Answer {
     pub(super) kind: K,
-    /// Its name in the log, or none if it is not there.
+    /// The request's name in the WAL, or `None` if it bypasses raft.
     pub(super) name: Option<String>,
     pub(super) revision: i64,
     /// The greatest revision acknowledged before the request was sent.
@@ -96,7 +96,7 @@ impl Seen {
         .await;
     }
 
-    /// Puts on a key of its own, until the others are done.
+    /// Puts to its own key until the other clients are done.
     pub(super) async fn traffic(&self, channel: Channel, own: String) {
         let mut kv = KvClient::new(channel);
         for n in 0_u32.. {
@@ -189,7 +189,7 @@ impl Seen {
     }
 
     async fn compact(&self, kv: &mut KvClient<Channel>, physical: bool) {
-        // Told apart by parity afterwards.
+        // The revision's parity later identifies a physical compaction.
         let revision = (self.acknowledged.load(SeqCst) - 20) / 2 * 2 + i64::from(physical);
         let answer = kv.compact(pb::CompactionRequest { revision, physical });
         let name = Some(format!("compact {revision}"));
@@ -292,7 +292,7 @@ impl Seen {
             let answer = maintenance.alarm(pb::AlarmRequest::default());
             self.ask(K::Alarm, name("alarm"), |a| a.header.as_ref(), answer)
                 .await;
-            // From 3.5.
+            // `AuthStatus` exists since 3.5.
             let mut auth = AuthClient::new(channel.clone());
             let answer = auth.auth_status(pb::AuthStatusRequest {});
             self.ask(
@@ -305,7 +305,7 @@ impl Seen {
         }
     }
 
-    /// Switches auth on and off, and logs in meanwhile.
+    /// Enables and disables auth repeatedly, and logs in while it is enabled.
     pub(super) async fn switches(&self, channels: &[Channel]) {
         let mut auth = AuthClient::new(channels[0].clone());
         let root = || "root".to_owned();
