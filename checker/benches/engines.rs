@@ -1,6 +1,6 @@
-//! Times of the checker's engines on generated histories, and of the plain search on the largest
-//! of them that it finishes. It is the thread's processor time that is measured: all engines run on
-//! one thread, and the machine may be busy with other things.
+//! Benchmarks the checker's engines on generated histories, and a naive search on the largest of
+//! those that it can finish. Measures thread CPU time, because every engine is single-threaded and
+//! the machine may be busy.
 
 #[path = "support/plain.rs"]
 mod plain;
@@ -30,7 +30,7 @@ fn holds(records: &[Record]) -> bool {
     )
 }
 
-/// Name of a case: clients, and percent of unknown results.
+/// Names a case by its number of clients and its percentage of unknown results.
 fn case(clients: u32, unknown: bool) -> String {
     format!("{clients} clients/{} % unknown", u8::from(unknown))
 }
@@ -58,7 +58,7 @@ fn revision_order(criterion: &mut Criterion, name: &str, mixed: bool) {
     group.finish();
 }
 
-/// Puts and gets in little memory, on a history that is loaded.
+/// Benchmarks the low-memory engine for puts and gets on a history that is already loaded.
 fn loaded(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("puts and gets in little memory");
     group.sampling_mode(SamplingMode::Flat);
@@ -147,7 +147,7 @@ fn by_zones(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The plain search, on what it finishes within a million configurations.
+/// Benchmarks the naive search on histories that are small enough for it to finish.
 fn plain_search(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("plain search");
     group.sampling_mode(SamplingMode::Flat);
@@ -175,7 +175,7 @@ fn plain_search(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Ratios of the plain search to the engines, on the largest case that it finishes.
+/// Prints how much slower the naive search is than each engine, on cases that it can finish.
 fn ratios() {
     println!("\nplain search : engine, medians of 5, one run each in turn");
     for (operations, clients) in [(1_000, 8), (1_000, 32), (10_000, 8), (10_000, 32)] {
@@ -226,7 +226,7 @@ fn ratio(
     );
 }
 
-/// A history that is made when it is first asked for: cases that are filtered out cost nothing.
+/// A history that is generated on first use, so that cases that are filtered out cost nothing.
 struct Once<T, F>(std::cell::OnceCell<T>, F);
 
 fn once<T, F: Fn() -> T>(make: F) -> Once<T, F> {

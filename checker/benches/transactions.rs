@@ -1,4 +1,4 @@
-//! Time of the check of list-append transactions, in the thread's processor time, and how it grows.
+//! Benchmarks the list-append transaction check in thread CPU time, and how that time scales.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ fn legal(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Every hundredth read of more than three elements lacks the last.
+/// Drops the last element from every hundredth read of more than three elements.
 fn stale(transactions: &mut [Transaction]) {
     let operations = transactions.iter_mut().flat_map(|t| &mut t.operations);
     let reads = operations.filter_map(|op| match op {
@@ -71,7 +71,7 @@ fn violated(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Least squares on a double logarithmic scale: time grows as size to this power.
+/// Estimates the exponent k in time = size^k by least squares on a log-log scale.
 fn exponent() {
     let mut points = Vec::new();
     for size in [1_000, 4_000, 16_000, 64_000, 256_000, 1_000_000] {

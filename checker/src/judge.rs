@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn anomalies_of_transactions_decide_or_are_listed() {
+    fn transaction_anomalies_set_the_verdict_or_are_added_to_its_findings() {
         let mut opinion = transactions::second_opinion(&[], &[], &transactions::Options::default());
         opinion.violations.push(stale());
         let mut decided = report(Verdict::Inconclusive);

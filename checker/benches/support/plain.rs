@@ -1,4 +1,4 @@
-//! Histories of puts and gets in the smallest form, and the plain search over them.
+//! Compact histories of puts and gets, and a naive linearizability search over them.
 
 use std::collections::HashMap;
 
@@ -8,13 +8,13 @@ use checker::zones::{Kind, Operation, Value, project};
 
 use testkit::wgl::{Model, Timed, is_linearizable};
 
-/// The plain search gives up beyond these.
+/// The naive search gives up after this many configurations.
 const CONFIGURATIONS_MAX: usize = 200_000;
 
 /// Operations on numbered registers with numbered values.
 pub(crate) type Registers = Vec<Operation<u32, u64>>;
 
-/// The projection of a history of puts and gets, with numbers instead of names.
+/// Projects a history of puts and gets onto registers, with numbers for keys and values.
 pub(crate) fn registers(records: &[Record]) -> Registers {
     let number = |value: Value<'_>| match value {
         Value::Put(value) => number(value),
@@ -33,7 +33,7 @@ pub(crate) fn registers(records: &[Record]) -> Registers {
     operations.collect()
 }
 
-/// The same history in little memory, with its revisions.
+/// Converts a history to the dense representation, which keeps revisions.
 pub(crate) fn dense(records: &[Record]) -> Dense {
     let ends = records.iter().filter_map(|record| match record {
         Record::Return(end) => Some((end.id, end)),
@@ -68,7 +68,7 @@ pub(crate) fn dense(records: &[Record]) -> Dense {
     dense
 }
 
-/// The number after the first letter.
+/// Parses the number that follows the first letter of a name.
 fn number(name: &Bytes) -> u64 {
     let text = std::str::from_utf8(&name.as_slice()[1..]).expect("digits");
     text.parse().expect("digits")
@@ -88,7 +88,7 @@ impl Model for Register {
     }
 }
 
-/// The search, for each register alone.
+/// Searches each register separately.
 pub(crate) fn search_registers(registers: &Registers) -> Option<bool> {
     let mut by_key: HashMap<u32, Vec<Timed<Kind<u64>>>> = HashMap::new();
     for op in registers {
@@ -105,16 +105,16 @@ pub(crate) fn search_registers(registers: &Registers) -> Option<bool> {
     Some(true)
 }
 
-/// A put or get with the revision of its answer.
+/// A put or get with the revision of its response.
 pub(crate) struct Seen {
     key: usize,
-    /// The value put, or seen with the revision that made it.
+    /// The value written, if this is a put.
     put: Option<u64>,
     got: (u64, i64),
     revision: i64,
 }
 
-/// The revision, and the value and revision of each of ten keys.
+/// The store's revision, and the value and mod revision of each of ten keys.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     revision: i64,
@@ -143,7 +143,7 @@ impl Model for Revisions {
     }
 }
 
-/// The history of a run in which nothing was lost.
+/// Converts a history in which every request got a response.
 pub(crate) fn with_revisions(records: &[Record]) -> Vec<Timed<Seen>> {
     let mut calls: HashMap<u64, (u64, &Request)> = HashMap::new();
     let mut history = Vec::new();
@@ -186,7 +186,7 @@ fn seen(request: &Request, response: &Response) -> Seen {
     }
 }
 
-/// The search, over all keys at once.
+/// Searches all keys together.
 pub(crate) fn search_revisions(history: &[Timed<Seen>]) -> Option<bool> {
     let initial = State {
         revision: 1,

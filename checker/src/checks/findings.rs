@@ -143,7 +143,7 @@ mod tests {
     use crate::verdict::FINDINGS_MAX;
 
     #[test]
-    fn a_check_holds_only_if_it_judged_something_and_names_what_it_did_not() {
+    fn check_holds_only_with_coverage_and_reports_what_it_skipped() {
         let report = |judged| {
             let mut findings = Findings::default();
             findings.judged(judged, "read");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_remarks_pushes_out_no_proof_and_is_counted() {
+    fn excess_remarks_are_counted_and_never_displace_a_violation() {
         let mut findings = Findings::default();
         for _ in 0..FINDINGS_MAX + 7 {
             findings.remark(Finding::new("remark", vec![]));

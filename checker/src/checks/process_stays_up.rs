@@ -382,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crash_is_placed_by_the_stack_of_either_logger() {
+    fn crash_site_is_read_from_plain_and_json_stack_traces() {
         let plain = [
             "panic: runtime error: invalid memory address",
             "goroutine 194 [running]:",

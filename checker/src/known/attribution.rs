@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_of_just_what_a_bug_of_the_scenario_breaks_is_as_it_does() {
+    fn known_bug_of_the_scenario_explains_only_the_guarantees_that_it_violates() {
         let diverged = || {
             vec![
                 check(Linearizable, Inconclusive, vec![other()]),
@@ -585,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn bugs_of_one_scenario_are_distinguished_by_their_findings_or_not_at_all() {
+    fn bugs_of_one_scenario_are_told_apart_by_signature_or_listed_as_alternatives() {
         let bug = |name, marks: &[&str]| KnownBug {
             marks: marks.iter().map(ToString::to_string).collect(),
             ..bug(name, Frequency::Always, &[Watch])
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_that_shows_rarely_is_a_hint_and_no_excuse() {
+    fn rarely_reproducing_bug_is_a_hint_and_does_not_make_a_violation_known() {
         let rare = bug("etcd #3", Frequency::Sometimes, &[Durable]);
         let lost = vec![check(Durable, Holds, vec![other()])];
         let (text, exit, _) = describe(lost, &[rare]);
@@ -614,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_leaves_behind_is_known_with_it_and_another_crash_is_not() {
+    fn consequences_of_a_known_crash_are_known_but_another_crash_is_new() {
         use Guarantee::{Live, ProcessStaysUp};
         let members = ["m1", "m2", "m3"]
             .map(|name| json!({"name": name, "id": "1", "learner": false, "version": ""}));

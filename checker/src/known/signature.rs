@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_is_emptied_by_a_last_delete_of_all_its_keys() {
+    fn emptied_precondition_needs_a_final_delete_of_all_keys() {
         let delete = |from: &str, revision| {
             let answer = json!({"op": "delete", "header": header(revision), "deleted": 1});
             let request = json!({"op": "delete", "key": from, "range_end": "\u{0}"});
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_is_known_by_the_function_that_it_was_in() {
+    fn crash_signature_matches_by_function() {
         let mut crash = finding("exit", &["m1"]);
         crash.facts.site = "auth.(*authStore).Check < etcdserver.apply".into();
         let recorded = run(Vec::new(), &[]);
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_write_before_a_forced_start_is_lost_by_it() {
+    fn force_new_cluster_explains_the_loss_of_only_the_last_write() {
         let steps = [("force_new_cluster", "m1", 500)];
         let recorded = run(vec![put("a", 2), put("b", 3), put("c", 4)], &steps);
         let lost = |operations: &[u64]| {
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_diverges_after_it_rejected_a_write_for_its_read() {
+    fn read_rejected_in_a_transaction_explains_only_that_members_divergence() {
         let txn = json!({"op": "txn", "compare": [], "failure": [], "success": [
             {"op": "put", "key": "b", "value": "v"}, {"op": "range", "key": "a", "revision": 2}]});
         let refused = json!({"status": "error", "code": 11, "origin": "server",

@@ -52,7 +52,7 @@ fn five() -> Store {
 }
 
 #[test]
-fn puts_keep_the_books() {
+fn puts_and_deletes_update_revisions_and_versions() {
     let mut store = Store::new();
     assert_eq!(store.revision(), 1);
     store.apply(&put("a", "1")).unwrap();
@@ -118,7 +118,7 @@ fn a_put_can_keep_value_or_lease() {
 }
 
 #[test]
-fn a_lease_takes_its_keys_with_it_at_one_revision() {
+fn lease_revocation_deletes_its_keys_in_one_revision() {
     let mut store = Store::new();
     store.grant(7).unwrap();
     for key in ["a", "b", "c"] {
@@ -141,7 +141,7 @@ fn a_lease_takes_its_keys_with_it_at_one_revision() {
 }
 
 #[test]
-fn ranges_limits_counts_and_order() {
+fn ranges_respect_bounds_limit_count_and_sort_order() {
     let mut store = five();
     assert_eq!(keys(&read(&mut store, range("b", ""))), ["b"]);
     assert_eq!(keys(&read(&mut store, range("b", "d"))), ["b", "c"]);
@@ -206,7 +206,7 @@ fn ranges_limits_counts_and_order() {
 }
 
 #[test]
-fn filters_cut_the_answer_but_not_the_count() {
+fn revision_filters_reduce_the_keys_but_not_the_count() {
     let mut store = five();
     let some = RangeRequest {
         min_mod_revision: 3,
@@ -221,7 +221,7 @@ fn filters_cut_the_answer_but_not_the_count() {
 }
 
 #[test]
-fn the_past_is_kept_until_compacted() {
+fn past_revisions_are_readable_until_compacted() {
     let mut store = five();
     store.apply(&put("a", "new")).unwrap();
     let at = |revision| RangeRequest {
@@ -260,7 +260,7 @@ fn guard(key: &str, end: &str, result: CompareResult, target: CompareTarget) -> 
 }
 
 #[test]
-fn guards() {
+fn comparisons_are_evaluated_as_in_etcd() {
     use CompareResult::{Equal, Greater, Less, NotEqual};
     use CompareTarget::{Create, Lease, Mod, Value, Version};
     let mut store = five();
@@ -346,7 +346,7 @@ fn a_transaction_sees_its_own_writes_and_makes_one_revision() {
 }
 
 #[test]
-fn a_refused_branch_changes_nothing() {
+fn rejected_transaction_changes_nothing() {
     let mut store = five();
     let keep = PutRequest {
         ignore_value: true,
@@ -372,7 +372,7 @@ fn a_refused_branch_changes_nothing() {
 }
 
 #[test]
-fn an_empty_effect_makes_no_revision() {
+fn transaction_without_changes_creates_no_revision() {
     let mut store = five();
     let nothing = DeleteRequest {
         key: "x".into(),
@@ -387,7 +387,7 @@ fn an_empty_effect_makes_no_revision() {
 }
 
 #[test]
-fn undoing_restores_everything() {
+fn rollback_restores_the_checkpointed_state() {
     let mut store = Store::new();
     store.grant(1).unwrap();
     let leased = PutRequest {
@@ -458,7 +458,7 @@ fn equal_sort_values_may_come_in_any_order() {
 }
 
 #[test]
-fn an_unanswered_transaction_has_the_effect_of_an_answered_one() {
+fn transaction_has_the_same_effect_with_or_without_a_response() {
     let txn = |success| TxnRequest {
         success,
         ..Default::default()

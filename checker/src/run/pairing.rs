@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_counted_not_hidden() {
+    fn inconsistent_records_are_counted() {
         let recorded = Recorded {
             history: Records::whole(vec![
                 invoke(0, 10),

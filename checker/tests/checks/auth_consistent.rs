@@ -13,7 +13,7 @@ const BAD_PASSWORD: (i32, &str) = (
 );
 
 #[test]
-fn equal_answers_hold() {
+fn equal_responses_hold() {
     let mut sim = Sim::new();
     sim.liveness();
     sim.probe_auth();
@@ -23,7 +23,7 @@ fn equal_answers_hold() {
 }
 
 #[test]
-fn a_member_that_takes_no_token_is_named() {
+fn member_that_rejects_valid_tokens_is_named() {
     let mut sim = Sim::new();
     sim.liveness();
     for member in ALL {
@@ -90,7 +90,7 @@ fn permissions_and_passwords_must_agree() {
 }
 
 #[test]
-fn whoever_lists_other_roles_is_named() {
+fn member_that_lists_different_roles_is_named() {
     let records = |m3: &str| {
         let mut sim = Sim::new();
         sim.liveness();
@@ -126,7 +126,7 @@ fn whoever_lists_other_roles_is_named() {
 }
 
 #[test]
-fn a_wrong_password_must_be_refused() {
+fn wrong_password_must_be_rejected() {
     let mut sim = Sim::new();
     sim.liveness();
     sim.probe_auth();
@@ -150,7 +150,7 @@ fn a_wrong_password_must_be_refused() {
 }
 
 #[test]
-fn a_token_from_before_a_change_of_password_must_be_refused() {
+fn token_issued_before_a_password_change_must_be_rejected() {
     let records = |wrong: &str| {
         let mut sim = Sim::new();
         sim.liveness();
@@ -174,7 +174,7 @@ fn a_token_from_before_a_change_of_password_must_be_refused() {
 }
 
 #[test]
-fn the_last_conclusive_answer_counts() {
+fn last_conclusive_response_counts() {
     let mut sim = Sim::new();
     sim.liveness();
     sim.allowed("m1", End::Error(BAD_TOKEN));
@@ -185,7 +185,7 @@ fn the_last_conclusive_answer_counts() {
 }
 
 #[test]
-fn what_all_members_refuse_is_no_disagreement() {
+fn request_rejected_by_every_member_is_inconclusive() {
     let mut sim = Sim::new();
     sim.liveness();
     for member in ALL {
@@ -200,7 +200,7 @@ fn what_all_members_refuse_is_no_disagreement() {
 }
 
 #[test]
-fn a_voter_that_was_not_asked_or_did_not_answer_is_inconclusive() {
+fn unprobed_or_unresponsive_voter_is_inconclusive() {
     let mut sim = Sim::new();
     sim.liveness();
     sim.log_in("m1", End::Ok);
@@ -224,7 +224,7 @@ fn a_voter_that_was_not_asked_or_did_not_answer_is_inconclusive() {
 }
 
 #[test]
-fn a_member_that_lags_is_not_accused() {
+fn lagging_member_is_inconclusive() {
     let mut sim = Sim::new();
     sim.phase(Phase::Liveness);
     sim.ask(Purpose::LivenessCatchUp, 0, "m1", None, status(), End::Ok);
@@ -248,7 +248,7 @@ fn a_member_that_lags_is_not_accused() {
 }
 
 #[test]
-fn an_answered_write_shows_that_a_member_had_caught_up() {
+fn acknowledged_write_proves_that_a_member_caught_up() {
     let run = |shown: bool| {
         let mut sim = Sim::new();
         sim.phase(Phase::Liveness);
@@ -273,7 +273,7 @@ fn an_answered_write_shows_that_a_member_had_caught_up() {
 }
 
 #[test]
-fn a_refusal_of_roots_liveness_requests_is_serving_but_proves_the_disagreement() {
+fn rejected_root_liveness_request_violates_auth_consistency_but_not_liveness() {
     let run = |fresh: bool| {
         let mut sim = Sim::new();
         sim.phase(Phase::Liveness);
@@ -326,7 +326,7 @@ fn a_refusal_of_roots_liveness_requests_is_serving_but_proves_the_disagreement()
 }
 
 #[test]
-fn without_auth_it_does_not_apply_and_cut_short_it_is_undecided() {
+fn check_is_skipped_without_auth_and_inconclusive_without_probes() {
     expect(&Sim::new().finish(), AuthConsistent, NotRun);
     let mut sim = Sim::new();
     sim.enable_auth();
@@ -342,7 +342,7 @@ fn without_auth_it_does_not_apply_and_cut_short_it_is_undecided() {
 }
 
 #[test]
-fn learners_refuse_log_ins_rightly() {
+fn learners_may_reject_logins() {
     let mut sim = Sim::new();
     sim.learners.insert("m3");
     sim.membership();
@@ -357,7 +357,7 @@ fn learners_refuse_log_ins_rightly() {
 }
 
 #[test]
-fn a_probe_that_was_refused_and_took_effect_is_seen_in_the_contents() {
+fn rejected_probe_that_took_effect_is_found_in_the_final_contents() {
     let mut sim = Sim::new();
     sim.liveness();
     sim.probe_auth();

@@ -43,7 +43,7 @@ fn each_hash(records: &mut Recorded, member: &str, edit: impl Fn(&mut HashKvResp
     });
 }
 
-/// Issue #13883: a follower refuses writes that the others apply.
+/// Simulates etcd #13883: a follower rejects writes that the other members apply.
 fn stale_permissions() -> Sim {
     let mut sim = Sim::new();
     while sim.stores["m1"].revision < 120 {
@@ -66,7 +66,7 @@ fn stale_permissions() -> Sim {
 }
 
 #[test]
-fn a_member_that_left_out_writes_is_named_with_its_distance() {
+fn member_that_skipped_writes_is_reported_with_its_revision_lag() {
     let records = stale_permissions().finish();
     let report = expect(&records, Converges, Violated);
     says(
@@ -112,7 +112,7 @@ fn a_member_that_repeated_writes_is_ahead() {
 }
 
 #[test]
-fn two_members_cannot_outvote_each_other() {
+fn two_diverged_members_do_not_identify_the_faulty_one() {
     let mut sim = Sim::new();
     sim.stores.remove("m3");
     sim.membership();
@@ -127,7 +127,7 @@ fn two_members_cannot_outvote_each_other() {
 }
 
 #[test]
-fn equal_revisions_do_not_hide_other_content() {
+fn different_contents_at_equal_revisions_are_reported() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.stores
@@ -167,7 +167,7 @@ fn equal_revisions_do_not_hide_other_content() {
 }
 
 #[test]
-fn a_hash_alone_can_differ() {
+fn hash_mismatch_alone_is_a_violation() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     let mut records = sim.finish();
@@ -179,7 +179,7 @@ fn a_hash_alone_can_differ() {
 }
 
 #[test]
-fn after_a_compaction_a_hash_alone_must_differ_for_a_second() {
+fn hash_mismatch_after_a_compaction_must_persist_to_be_a_violation() {
     let differ = |apart: u64| {
         let mut sim = Sim::new();
         sim.compacted = 2;
@@ -212,9 +212,10 @@ fn compacted_revisions_must_agree() {
     );
 }
 
-/// etcd 3.7.4, `hashStorage.HashByRev`: the hash of an interrupted compaction is not kept, that of another is.
+/// See `hashStorage.HashByRev` in etcd 3.7.4: a compaction caches its hash unless it is
+/// interrupted.
 #[test]
-fn a_hash_that_was_kept_names_the_compaction_before() {
+fn cached_hash_may_report_the_previous_compact_revision() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.liveness();
@@ -229,7 +230,7 @@ fn a_hash_that_was_kept_names_the_compaction_before() {
 }
 
 #[test]
-fn what_is_missing_is_inconclusive_and_says_why() {
+fn missing_status_hash_or_contents_is_inconclusive_with_a_reason() {
     for purpose in [
         Purpose::ConvergenceStatus,
         Purpose::ConvergenceHash,
@@ -265,7 +266,7 @@ fn members_at_different_applied_indexes_are_not_compared() {
 }
 
 #[test]
-fn a_pair_that_stands_equal_is_compared_though_a_third_lags() {
+fn members_at_the_same_applied_index_are_compared_while_a_third_lags() {
     let mut sim = Sim::new();
     sim.client("m1", None, put("k", "v"), &["m1"], End::Ok);
     *sim.applied.get_mut("m3").unwrap() -= 1;
@@ -279,7 +280,7 @@ fn a_pair_that_stands_equal_is_compared_though_a_third_lags() {
 }
 
 #[test]
-fn a_member_still_moving_is_not_judged() {
+fn member_that_is_still_applying_is_inconclusive() {
     let mut sim = Sim::new();
     sim.liveness();
     for round in 0..2 {
@@ -305,7 +306,7 @@ fn a_member_still_moving_is_not_judged() {
 }
 
 #[test]
-fn learners_refuse_hashes_rightly_and_removed_members_do_not_count() {
+fn learners_may_reject_hash_requests_and_removed_members_are_ignored() {
     let mut sim = Sim::new();
     sim.learners.insert("m3");
     sim.membership();
@@ -320,7 +321,7 @@ fn learners_refuse_hashes_rightly_and_removed_members_do_not_count() {
 }
 
 #[test]
-fn a_future_revision_on_a_member_behind_its_equals_adds_nothing() {
+fn future_revision_error_from_a_diverged_member_adds_no_finding() {
     let mut records = stale_permissions().finish();
     each_answer(&mut records, Purpose::ConvergenceHash, "m2", |outcome| {
         *outcome = Outcome::Error {
@@ -337,7 +338,7 @@ fn a_future_revision_on_a_member_behind_its_equals_adds_nothing() {
 }
 
 #[test]
-fn a_single_member_has_nothing_to_converge_with() {
+fn check_is_skipped_for_a_single_member() {
     let mut sim = Sim::new();
     sim.stores.retain(|name, _| *name == "m1");
     sim.membership();
@@ -345,7 +346,7 @@ fn a_single_member_has_nothing_to_converge_with() {
 }
 
 #[test]
-fn a_member_must_agree_with_itself() {
+fn serializable_and_linearizable_contents_of_a_member_must_agree() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.liveness();

@@ -1,4 +1,4 @@
-//! What members say whose disks lie, by the plan.
+//! Verdicts for runs whose plan corrupts the data that a member reads from disk.
 
 use checker::history::{Cause, FaultPhase, FaultRecord, How, ObservationRecord, ProcessEventKind};
 use checker::judge::Options;
@@ -9,7 +9,7 @@ use testkit::cluster::Sim;
 
 const NIL: &str = "panic: runtime error: index out of range [7] with length 3";
 
-/// Judges a run in which a step flips bits in data that m1 reads, from this time on.
+/// Checks a run in which a step flips bits in m1's disk reads from time `at` on.
 fn judge(mut records: Recorded, at: u64) -> Judgement {
     let step = |phase| FaultRecord::Fault {
         step: 0,
@@ -44,7 +44,7 @@ fn end(sim: &mut Sim, member: &str, how: How, says: &str) {
 }
 
 #[test]
-fn what_was_seen_after_bits_were_flipped_is_no_accusation() {
+fn anomaly_after_injected_bit_flips_is_inconclusive() {
     let judged = judge(goes_back().finish(), 0);
     assert_eq!(judged.verdict, Verdict::Inconclusive, "{judged:#?}");
     let watch = judged.checks.iter();
@@ -60,8 +60,8 @@ fn what_was_seen_after_bits_were_flipped_is_no_accusation() {
 }
 
 #[test]
-fn bits_that_nobody_read_excuse_nothing() {
-    // The last end of a process says all that acted on it.
+fn bit_flips_that_were_never_read_do_not_excuse_a_violation() {
+    // The exit record of a process lists every fault that affected it.
     let judged = |how: How| {
         let mut records = goes_back().finish();
         for record in &mut records.observations.list {
@@ -77,7 +77,7 @@ fn bits_that_nobody_read_excuse_nothing() {
 }
 
 #[test]
-fn a_mistake_in_the_program_is_its_own_unless_it_read_flipped_bits() {
+fn runtime_panic_is_a_violation_unless_the_member_read_flipped_bits() {
     let judged = |member| {
         let mut sim = Sim::new();
         end(&mut sim, member, How::Damaged, NIL);

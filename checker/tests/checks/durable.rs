@@ -11,7 +11,7 @@ use testkit::cluster::{ALL, End, NO_LEASE, Sim, delete, everything, put, put_lea
 const NOBODY: &[&str] = &[];
 
 #[test]
-fn a_write_that_one_member_left_out_is_lost_there() {
+fn write_missing_on_one_member_is_reported_for_that_member() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "old");
     let lost = sim.client("m1", None, put("k", "new"), &["m1", "m3"], End::Ok);
@@ -72,7 +72,7 @@ fn an_older_value_is_a_loss_and_a_concurrent_one_is_not() {
 }
 
 #[test]
-fn a_timed_out_write_may_come_last_and_a_definite_failure_may_not() {
+fn timed_out_write_may_take_effect_last_but_a_failed_write_may_not() {
     let mut sim = Sim::new();
     let slow = sim.invoke("m1", None, put("k", "slow"));
     sim.end(slow, "m1", &put("k", "slow"), End::Timeout);
@@ -95,7 +95,7 @@ fn a_timed_out_write_may_come_last_and_a_definite_failure_may_not() {
 }
 
 #[test]
-fn a_write_without_an_answer_may_come_last() {
+fn write_without_a_response_may_take_effect_last() {
     let mut sim = Sim::new();
     sim.invoke("m1", None, put("k", "open"));
     sim.put("m2", "k", "quick");
@@ -104,7 +104,7 @@ fn a_write_without_an_answer_may_come_last() {
 }
 
 #[test]
-fn absence_takes_a_delete_that_can_come_after() {
+fn missing_key_needs_a_delete_that_can_follow_the_put() {
     let gone = |explain: fn(&mut Sim)| {
         let mut sim = Sim::new();
         explain(&mut sim);
@@ -157,7 +157,7 @@ fn a_range_delete_covers_its_keys_and_no_others() {
 }
 
 #[test]
-fn a_lease_removes_what_is_attached_once_it_can_have_ended() {
+fn leased_key_may_be_missing_only_after_revocation_or_expiry() {
     let leased = |ttl: i64, revoke: bool, wait: u64| {
         let mut sim = Sim::new();
         sim.client("m1", None, Request::LeaseGrant { id: 7, ttl }, ALL, End::Ok);
@@ -178,7 +178,7 @@ fn a_lease_removes_what_is_attached_once_it_can_have_ended() {
 }
 
 #[test]
-fn a_later_write_without_the_lease_outlives_it() {
+fn key_overwritten_without_its_lease_must_survive_the_revocation() {
     let mut sim = Sim::new();
     sim.client(
         "m1",
@@ -206,7 +206,7 @@ fn a_deleted_key_does_not_come_back() {
 }
 
 #[test]
-fn values_come_from_somewhere() {
+fn value_that_no_request_wrote_is_a_violation() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.stores.get_mut("m2").unwrap().put("ghost", "boo", 0);
@@ -219,7 +219,7 @@ fn values_come_from_somewhere() {
 }
 
 #[test]
-fn a_value_with_two_writers_is_as_new_as_the_newer() {
+fn value_written_twice_is_attributed_to_the_later_write() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "same");
     sim.put("m1", "k", "other");
@@ -282,7 +282,7 @@ fn a_transaction_writes_the_branch_it_took() {
 }
 
 #[test]
-fn the_harness_writes_too() {
+fn writes_by_the_harness_are_taken_into_account() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "traffic");
     sim.ask(
@@ -297,7 +297,7 @@ fn the_harness_writes_too() {
 }
 
 #[test]
-fn a_member_that_lags_is_not_accused() {
+fn lagging_member_is_inconclusive_without_a_linearizable_read() {
     let lagging = |quorum: bool| {
         let mut sim = Sim::new();
         sim.client("m1", None, put("k", "v"), &["m1", "m2"], End::Ok);
@@ -333,7 +333,7 @@ fn a_member_that_lags_is_not_accused() {
 }
 
 #[test]
-fn where_the_others_are_not_seen_none_is_known_to_be_newest() {
+fn member_is_not_assumed_current_when_the_others_do_not_respond() {
     let mut sim = Sim::new();
     sim.client("m1", None, put("k", "v"), &["m1", "m2"], End::Ok);
     *sim.applied.get_mut("m3").unwrap() -= 1;
@@ -368,7 +368,7 @@ fn where_the_others_are_not_seen_none_is_known_to_be_newest() {
 }
 
 #[test]
-fn a_prefix_or_missing_content_proves_nothing() {
+fn truncated_history_or_missing_contents_is_inconclusive() {
     let mut sim = Sim::new();
     sim.client("m1", None, put("k", "v"), NOBODY, End::Ok);
     let mut records = sim.finish();

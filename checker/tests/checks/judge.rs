@@ -111,7 +111,7 @@ fn the_strongest_verdict_wins() {
     );
 }
 
-/// A run in which every check finds something of its own.
+/// A run that violates each guarantee in a separate way.
 pub(crate) fn everything_broken() -> Recorded {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
@@ -189,7 +189,7 @@ fn no_check_hides_another() {
 }
 
 #[test]
-fn what_a_scenario_is_about_has_to_be_put_to_the_test() {
+fn run_is_inconclusive_if_a_targeted_guarantee_was_not_exercised() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.liveness();
@@ -219,7 +219,7 @@ fn what_a_scenario_is_about_has_to_be_put_to_the_test() {
 }
 
 #[test]
-fn a_prefix_never_holds_and_stays_violated() {
+fn truncated_run_never_holds_but_keeps_its_violations() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     let mut records = sim.finish();
@@ -253,7 +253,7 @@ fn a_prefix_never_holds_and_stays_violated() {
 }
 
 #[test]
-fn every_prefix_of_a_sound_run_is_sound_and_never_holds() {
+fn every_prefix_of_a_correct_run_is_inconclusive() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.client("m2", Some("alice"), put("z", "w"), &[], End::Error(DENIED));
@@ -279,7 +279,7 @@ fn every_prefix_of_a_sound_run_is_sound_and_never_holds() {
 }
 
 #[test]
-fn a_whole_sound_run_holds_with_exit_0() {
+fn complete_correct_run_holds_with_exit_code_0() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     let judgement = judge(&sim.finish());
@@ -291,7 +291,7 @@ fn a_whole_sound_run_holds_with_exit_0() {
 }
 
 #[test]
-fn a_history_cut_short_is_judged_up_to_where_it_ends() {
+fn truncated_history_is_checked_up_to_its_end() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     let lost = put("k", "lost");
@@ -324,7 +324,7 @@ fn a_history_cut_short_is_judged_up_to_where_it_ends() {
 }
 
 #[test]
-fn observations_cut_short_accuse_nobody_of_what_the_harness_did() {
+fn truncated_observations_do_not_turn_harness_writes_into_violations() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     let before = sim.observations.len();
@@ -349,7 +349,7 @@ fn observations_cut_short_accuse_nobody_of_what_the_harness_did() {
     }
 }
 
-/// A run as it is after a SIGKILL of the harness: what was recorded until then, and a mark.
+/// The records that remain if the harness is killed with SIGKILL at time `at`.
 fn killed(whole: &Recorded, at: u64) -> Recorded {
     let mut records = whole.clone();
     let by_then = |record: &Record| match record {
@@ -379,7 +379,7 @@ fn killed(whole: &Recorded, at: u64) -> Recorded {
 }
 
 #[test]
-fn a_killed_run_keeps_what_it_proved_and_accuses_nobody_of_what_was_in_flight() {
+fn killed_run_keeps_proven_violations_and_tolerates_in_flight_requests() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     let nemesis = put("k", "nemesis");
@@ -426,7 +426,7 @@ fn operations_are_counted_by_kind_and_result() {
 }
 
 #[test]
-fn what_the_plan_counts_on_must_have_happened() {
+fn run_is_inconclusive_unless_every_step_ran_and_a_request_succeeded() {
     let step = |phase, detail: &str| FaultRecord::Fault {
         step: 0,
         at: 1,
@@ -483,7 +483,7 @@ fn what_the_plan_counts_on_must_have_happened() {
 }
 
 #[test]
-fn most_rounds_that_begin_have_to_be_whole() {
+fn most_started_rounds_must_succeed() {
     let step = |step, phase| FaultRecord::Fault {
         step,
         at: 0,

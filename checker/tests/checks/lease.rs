@@ -16,10 +16,10 @@ const GRANT: Request = Request::LeaseGrant { id: 7, ttl: 60 };
 const REVOKE: Request = Request::LeaseRevoke { id: 7 };
 const RENEW: Request = Request::LeaseKeepAlive { id: 7 };
 
-/// A renewal that nobody may answer so.
+/// A renewal after a revocation, which must not succeed.
 pub(crate) const RENEWED_LATE: [Request; 3] = [GRANT, REVOKE, RENEW];
 
-/// What clients ask one after the other, each through another member.
+/// Sends the requests sequentially, rotating through the members.
 fn asked(requests: &[(Request, End)]) -> Sim {
     let mut sim = Sim::new();
     for ((request, end), member) in requests.iter().zip(ALL.iter().cycle()) {
@@ -28,7 +28,7 @@ fn asked(requests: &[(Request, End)]) -> Sim {
     sim
 }
 
-/// An answer to a question for the time left and the keys.
+/// Records a `LeaseTimeToLive` response with this TTL and these attached keys.
 fn left(sim: &mut Sim, ttl: i64, keys: &[&str]) {
     let id = sim.invoke("m2", None, Request::LeaseTimeToLive { id: 7 });
     let response = Response::LeaseTimeToLive {
@@ -43,7 +43,7 @@ fn left(sim: &mut Sim, ttl: i64, keys: &[&str]) {
 }
 
 #[test]
-fn whoever_asks_after_a_revocation_must_hear_of_it() {
+fn revoked_lease_must_not_be_renewed_or_reported_alive() {
     let late = asked(&RENEWED_LATE.map(|request| (request, End::Ok)));
     let report = expect(&late.finish(), Lease, Violated);
     says(&report, &["lease 7 was renewed through m3", "through m2"]);
@@ -56,7 +56,7 @@ fn whoever_asks_after_a_revocation_must_hear_of_it() {
 }
 
 #[test]
-fn a_lease_may_be_alive_before_and_beside_its_revocation() {
+fn renewal_may_succeed_before_or_concurrently_with_the_revocation() {
     let before = asked(&[(GRANT, End::Ok), (RENEW, End::Ok), (REVOKE, End::Ok)]);
     expect(&before.finish(), Lease, Holds);
 
@@ -72,7 +72,7 @@ fn a_lease_may_be_alive_before_and_beside_its_revocation() {
     expect(&Sim::new().finish(), Lease, NotRun);
 }
 
-/// A lease of 60 seconds, this long after its grant, with a write in each of so many seconds after that.
+/// Grants a 60-second lease, waits `seconds`, then writes once per second for `writes` seconds.
 fn aged(seconds: u64, writes: u64) -> Sim {
     let mut sim = asked(&[(GRANT, End::Ok)]);
     sim.now += seconds * SECOND;
@@ -84,7 +84,7 @@ fn aged(seconds: u64, writes: u64) -> Sim {
 }
 
 #[test]
-fn a_lease_ends_no_sooner_than_its_last_renewal_promised() {
+fn lease_must_not_expire_before_the_ttl_of_its_last_renewal() {
     let gone = (REVOKE, End::Error(NO_LEASE));
     let report = expect(
         &asked(&[(GRANT, End::Ok), gone.clone()]).finish(),
@@ -92,7 +92,7 @@ fn a_lease_ends_no_sooner_than_its_last_renewal_promised() {
         Violated,
     );
     says(&report, &["lease 7 expired at least 59", "m2"]);
-    // Somebody may have asked for its end.
+    // The revocation that timed out may have taken effect.
     let unknown = [(GRANT, End::Ok), (REVOKE, End::Timeout), gone];
     expect(&asked(&unknown).finish(), Lease, Holds);
 
@@ -108,7 +108,7 @@ fn a_lease_ends_no_sooner_than_its_last_renewal_promised() {
 }
 
 #[test]
-fn a_revocation_that_fits_no_order_may_have_ended_the_lease() {
+fn non_linearizable_revocation_may_still_have_revoked_the_lease() {
     let mut sim = asked(&[(GRANT, End::Ok)]);
     sim.client("m1", None, REVOKE, ALL, End::Ok);
     let Some(Record::Return(Return {
@@ -121,7 +121,7 @@ fn a_revocation_that_fits_no_order_may_have_ended_the_lease() {
     else {
         panic!("the revocation was answered");
     };
-    // Its member is a revision ahead of the others.
+    // The responding member is one revision ahead of the others.
     header.revision += 1;
     let revocation = OperationId::History(*id);
     sim.put("m2", "k", "v");
@@ -135,7 +135,7 @@ fn a_revocation_that_fits_no_order_may_have_ended_the_lease() {
 }
 
 #[test]
-fn a_lease_ends_soon_after_its_time_is_over_while_the_store_takes_writes() {
+fn lease_must_expire_soon_after_its_ttl_while_the_store_accepts_writes() {
     let ends = |mut sim: Sim, end| {
         sim.client("m2", None, REVOKE, ALL, end);
         sim
@@ -164,7 +164,7 @@ fn a_lease_ends_soon_after_its_time_is_over_while_the_store_takes_writes() {
 }
 
 #[test]
-fn what_is_reported_of_a_lease_is_true() {
+fn reported_ttl_must_not_exceed_the_granted_ttl() {
     let mut long = asked(&[(GRANT, End::Ok)]);
     left(&mut long, 61, &[]);
     let report = expect(&long.finish(), Lease, Violated);
@@ -183,9 +183,9 @@ fn what_is_reported_of_a_lease_is_true() {
     }
 }
 
-/// As where a read beside it names no lease, in #22209.
+/// As in etcd #22209, a range in the same transaction omits the lease of a key.
 #[test]
-fn a_key_has_its_lease_though_the_answer_to_its_put_is_wrong() {
+fn put_attaches_its_lease_even_if_the_transaction_response_is_wrong() {
     for (key, verdict) in [("k", Holds), ("other", Violated)] {
         let mut sim = asked(&[(GRANT, End::Ok), (put_lease("a", "x", 7), End::Ok)]);
         let request = put_lease("k", "v", 7);
@@ -236,7 +236,7 @@ fn a_lease_may_be_granted_again() {
         ];
         expect(&asked(&again).finish(), Lease, verdict);
     }
-    // A grant of before may take effect later only where its result is unknown.
+    // An earlier grant may take effect late only if its result is unknown.
     let slow = [
         (GRANT, End::Timeout),
         (GRANT, End::Ok),
@@ -244,7 +244,7 @@ fn a_lease_may_be_granted_again() {
         (RENEW, End::Ok),
     ];
     expect(&asked(&slow).finish(), Lease, Holds);
-    // One that is asked for later than the answer came excuses nothing.
+    // A grant that is sent after the renewal returned cannot explain the renewal.
     let later = [
         (GRANT, End::Ok),
         (REVOKE, End::Ok),
@@ -252,7 +252,7 @@ fn a_lease_may_be_granted_again() {
         (GRANT, End::Ok),
     ];
     expect(&asked(&later).finish(), Lease, Violated);
-    // Nor does one that was refused for good.
+    // Neither can a grant that was definitely rejected.
     let refused = [
         (GRANT, End::Ok),
         (REVOKE, End::Ok),
@@ -262,9 +262,9 @@ fn a_lease_may_be_granted_again() {
     expect(&asked(&refused).finish(), Lease, Violated);
 }
 
-/// A new leader gives some of them more time, so that their ends are spread.
+/// A new leader extends some leases so that they do not all expire at once.
 #[test]
-fn among_a_thousand_leases_one_may_have_more_time_than_it_was_granted() {
+fn ttl_may_exceed_the_grant_when_there_are_a_thousand_leases() {
     let of_many = |ttl| {
         let others = (100..1_100).map(|id| (Request::LeaseGrant { id, ttl: 60 }, End::Ok));
         let mut sim = asked(&Vec::from_iter(

@@ -10,7 +10,7 @@ use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 use crate::{expect, says};
 use testkit::cluster::{ALL, End, Sim, get, put, status};
 
-/// A liveness phase in which a member answers only after a time, tried each second.
+/// A liveness phase in which `member` is probed once per second and responds only after `after_s`.
 fn slow(member: &str, purpose: Purpose, after_s: u64, give_up_s: u64) -> Recorded {
     let mut sim = Sim::new();
     sim.phase(Phase::Liveness);
@@ -115,7 +115,7 @@ fn starved(mut recorded: Recorded) -> Recorded {
 }
 
 #[test]
-fn being_late_beside_a_starved_member_decides_nothing() {
+fn late_response_is_inconclusive_if_a_member_was_starved_of_cpu() {
     let run = |after_s| starved(slow("m2", Purpose::LivenessWrite, after_s, 40));
     expect(&run(20), Live, Holds);
     for after_s in [33, 99] {
@@ -127,7 +127,7 @@ fn being_late_beside_a_starved_member_decides_nothing() {
 }
 
 #[test]
-fn nobody_waits_for_a_member_that_ended_by_itself() {
+fn unexpected_exit_violates_liveness_without_waiting_for_the_limit() {
     let ended = |gone: &[&str], planned| {
         let mut sim = Sim::new();
         for member in gone {
@@ -154,7 +154,7 @@ fn nobody_waits_for_a_member_that_ended_by_itself() {
 }
 
 #[test]
-fn giving_up_early_decides_nothing() {
+fn probing_that_stops_before_the_limit_is_inconclusive() {
     says(
         &expect(
             &slow("m2", Purpose::LivenessRead, 99, 9),
@@ -166,7 +166,7 @@ fn giving_up_early_decides_nothing() {
 }
 
 #[test]
-fn a_run_cut_before_or_within_liveness_is_undecided() {
+fn run_truncated_before_or_during_the_liveness_phase_is_inconclusive() {
     expect(&Sim::new().records(), Live, Inconclusive);
     let mut sim = Sim::new();
     sim.phase(Phase::Liveness);
@@ -229,7 +229,7 @@ fn a_member_that_does_not_catch_up_is_named() {
 const FULL: (i32, &str) = (8, "etcdserver: mvcc: database space exceeded");
 const CORRUPT: (i32, &str) = (15, "etcdserver: corrupt cluster");
 
-/// A run in whose end m2 refuses every write for half a minute.
+/// Checks a run whose liveness phase has m2 reject every write for half a minute.
 fn refuses(mut sim: Sim, why: (i32, &'static str), about: About) -> CheckReport {
     sim.phase(Phase::Heal);
     sim.phase(Phase::Liveness);
@@ -264,12 +264,12 @@ fn alarm(sim: &mut Sim, raise: bool, outcome: Option<End>) {
 }
 
 #[test]
-fn who_refuses_by_order_of_the_plan_is_not_accused() {
+fn rejections_caused_by_a_planned_quota_or_alarm_are_inconclusive() {
     let quota = |quota| About {
         quota,
         ..About::default()
     };
-    // The simulated members have databases of no size: not even a page fits into a quota of 1.
+    // The simulated databases report size 0, but not even one page fits into a quota of 1.
     let full = refuses(Sim::new(), FULL, quota(Some(1)));
     assert_eq!(full.verdict, Inconclusive, "{full:#?}");
     says(
@@ -298,7 +298,7 @@ fn who_refuses_by_order_of_the_plan_is_not_accused() {
 }
 
 #[test]
-fn nothing_is_reported_of_healing_where_there_was_no_fault() {
+fn finding_mentions_healing_only_if_there_was_a_fault() {
     let lost = (14, "etcdserver: no leader");
     let undisturbed = About {
         undisturbed: true,
@@ -315,7 +315,7 @@ fn nothing_is_reported_of_healing_where_there_was_no_fault() {
 }
 
 #[test]
-fn a_member_that_was_never_started_again_is_not_accused() {
+fn member_that_was_never_restarted_is_inconclusive() {
     let mut sim = Sim::new();
     sim.process("m2", ProcessEventKind::Signalled { signal: 9 }, true);
     let report = refuses(sim, (14, "connection refused"), About::default());

@@ -82,7 +82,7 @@ fn write(records: &Recorded, dir: &Path) {
 }
 
 #[test]
-fn a_directory_reads_back_and_judges_the_same() {
+fn run_directory_round_trips_with_the_same_verdict() {
     let records = everything_broken();
     let dir = directory("whole");
     write(&records, &dir);
@@ -117,7 +117,7 @@ fn missing_and_truncated_streams_are_not_complete() {
 }
 
 #[test]
-fn blank_lines_at_the_end_of_a_stream_mean_nothing() {
+fn trailing_blank_lines_in_a_stream_are_ignored() {
     let dir = directory("blank-end");
     write(&everything_broken(), &dir);
     let read = |name: &str, text: &str, is_compressed: bool| {
@@ -149,7 +149,7 @@ fn blank_lines_at_the_end_of_a_stream_mean_nothing() {
 }
 
 #[test]
-fn a_history_cut_at_any_byte_keeps_the_violation_that_lay_before() {
+fn history_truncated_at_any_byte_keeps_earlier_violations() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.client("m1", None, put("k", "lost"), &[], End::Ok);
@@ -177,7 +177,7 @@ fn a_history_cut_at_any_byte_keeps_the_violation_that_lay_before() {
 }
 
 #[test]
-fn what_stands_before_a_spoilt_line_is_read_and_not_judged() {
+fn records_before_a_corrupt_line_are_loaded_but_not_checked() {
     let records = everything_broken();
     let dir = directory("spoilt");
     let path = dir.join("history.jsonl");
@@ -193,7 +193,7 @@ fn what_stands_before_a_spoilt_line_is_read_and_not_judged() {
 }
 
 #[test]
-fn missing_and_added_lines_and_files_of_another_run_are_damage_and_no_violation() {
+fn missing_lines_extra_lines_and_foreign_files_are_reported_as_damage() {
     let dir = directory("damaged");
     let records = everything_broken();
     write(&records, &dir);
@@ -238,7 +238,7 @@ fn missing_and_added_lines_and_files_of_another_run_are_damage_and_no_violation(
 }
 
 #[test]
-fn a_newer_format_is_refused_rather_than_misread() {
+fn newer_format_version_is_rejected() {
     let dir = directory("newer");
     write(&Sim::new().finish(), &dir);
     let newer = serde_json::to_string(&FaultRecord::Header(header(Stream::Faults, 2))).unwrap();

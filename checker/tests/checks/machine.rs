@@ -64,7 +64,7 @@ fn an_exit_for_lack_of_a_resource_is_inconclusive() {
 }
 
 #[test]
-fn a_planned_full_disk_and_a_programming_error_are_not_the_machines() {
+fn injected_disk_errors_and_runtime_panics_are_not_blamed_on_the_machine() {
     let planned = judge_exit(EXITED, &[How::Failed], &[NO_SPACE]);
     assert_eq!((planned.verdict, machine_problem(&planned)), (Holds, None));
 
@@ -97,7 +97,7 @@ fn a_full_disk_excuses_neither_other_crashes_nor_wrong_responses() {
 }
 
 #[test]
-fn a_removed_member_that_stays_is_a_violation_unless_it_could_not_exit() {
+fn removed_member_that_keeps_running_is_a_violation_unless_it_could_not_exit() {
     let records = |obstacle| {
         let mut sim = Sim::new();
         sim.observations.push(ObservationRecord::NoExit(NoExit {

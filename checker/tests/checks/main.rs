@@ -1,4 +1,4 @@
-//! The checks on runs built in code, sound ones and broken ones.
+//! Tests of each guarantee's check on synthetic runs, both correct and faulty.
 
 mod auth_consistent;
 mod converges;
@@ -25,24 +25,24 @@ use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Guarantee, Judgement, Verdict};
 use testkit::cluster as sim;
 
-/// The judgement of a run.
+/// Runs all checks with the default options.
 fn judge(records: &Recorded) -> Judgement {
     let mut run = Run::of(records, About::default());
     checker::judge::judge(&mut run, &Options::default())
 }
 
-/// Leaves so many records of a stream, as a crash does.
+/// Truncates a stream to `keep` records, as a crash would.
 fn cut<T>(records: &mut Records<T>, keep: usize) {
     records.list.truncate(keep);
     records.trouble = Some(ReadError::Early { why: "cut" });
 }
 
-/// What one check says of a run.
+/// Runs the check of one guarantee.
 fn report(records: &Recorded, guarantee: Guarantee) -> CheckReport {
     checks::one(&Run::of(records, About::default()), guarantee).unwrap()
 }
 
-/// Asserts a verdict, showing the report where it differs, and that the first finding stands alone.
+/// Asserts the verdict. Any verdict other than `Holds` must come with a descriptive finding.
 #[track_caller]
 fn expect(records: &Recorded, guarantee: Guarantee, verdict: Verdict) -> CheckReport {
     let report = report(records, guarantee);
@@ -57,7 +57,7 @@ fn expect(records: &Recorded, guarantee: Guarantee, verdict: Verdict) -> CheckRe
     report
 }
 
-/// Asserts that the first finding's title has all of these in it.
+/// Asserts that the title of the first finding contains all of `words`.
 #[track_caller]
 fn says(report: &CheckReport, words: &[&str]) {
     let title = &report.findings[0].title;
@@ -70,7 +70,7 @@ fn says(report: &CheckReport, words: &[&str]) {
 }
 
 #[test]
-fn a_sound_run_holds_in_every_check_that_applies() {
+fn correct_run_holds_in_every_applicable_check() {
     let mut sim = sim::Sim::new();
     for round in 0..5 {
         for member in sim::ALL {
@@ -97,9 +97,10 @@ fn a_sound_run_holds_in_every_check_that_applies() {
     expect(&records, Guarantee::Watch, Verdict::NotRun);
 }
 
-/// Some engines pair for themselves, so that a mistake in the pairing that all checks share shows.
+/// Some engines match requests to responses independently, which exposes a bug in the matching that
+/// the other checks share.
 #[test]
-fn pairings_agree() {
+fn independent_request_response_pairings_agree() {
     let records = judge::everything_broken();
     let run = Run::of(&records, About::default());
     let paired = checker::zones::project(&records.history.list, &records.observations.list);

@@ -1,4 +1,4 @@
-//! All members list the same members.
+//! The membership guarantee: every member returns the same, correct member list.
 
 use checker::history::{
     ClusterRequest, Member, ObservationRecord, Outcome, Purpose, Request, Response,
@@ -9,7 +9,7 @@ use checker::verdict::Verdict::{Holds, NotRun, Violated};
 use super::{expect, says};
 use testkit::cluster::{ALL, Sim, id};
 
-/// Asks each for its list, in which these are.
+/// Records a `MemberList` response from each member, with the list that `of` returns for it.
 fn lists(sim: &mut Sim, mut of: impl FnMut(&str) -> Vec<Member>) {
     for member in ALL {
         let request = Request::Cluster(ClusterRequest::List { linearizable: true });
@@ -33,14 +33,14 @@ fn all() -> Vec<Member> {
 }
 
 #[test]
-fn equal_lists_of_those_who_are_there_hold() {
+fn equal_and_correct_member_lists_hold() {
     expect(&Sim::new().finish(), Membership, NotRun);
     let mut sim = Sim::new();
     lists(&mut sim, |_| all());
     expect(&sim.finish(), Membership, Holds);
 }
 
-/// m3 is a learner for m2 alone.
+/// Only m2 lists m3 as a learner.
 pub(crate) fn lists_that_differ(sim: &mut Sim) {
     lists(sim, |member| {
         let mut members = all();
@@ -50,7 +50,7 @@ pub(crate) fn lists_that_differ(sim: &mut Sim) {
 }
 
 #[test]
-fn a_voter_that_one_lists_as_a_learner_is_reported() {
+fn voter_listed_as_a_learner_by_one_member_is_reported() {
     let mut sim = Sim::new();
     lists_that_differ(&mut sim);
     let report = expect(&sim.finish(), Membership, Violated);
@@ -58,7 +58,7 @@ fn a_voter_that_one_lists_as_a_learner_is_reported() {
 }
 
 #[test]
-fn a_member_whose_name_one_has_not_noticed_is_reported() {
+fn member_listed_without_its_name_is_reported() {
     let mut sim = Sim::new();
     lists(&mut sim, |member| {
         let mut members = all();
@@ -72,7 +72,7 @@ fn a_member_whose_name_one_has_not_noticed_is_reported() {
 }
 
 #[test]
-fn all_may_be_wrong_together() {
+fn equal_but_wrong_member_lists_are_a_violation() {
     let mut lacking = Sim::new();
     lists(&mut lacking, |_| all()[..2].to_vec());
     let report = expect(&lacking.finish(), Membership, Violated);
@@ -86,7 +86,7 @@ fn all_may_be_wrong_together() {
     says(&report, &["m1 lists m3, which was removed"]);
 }
 
-/// The harness learns IDs from a list, so it has none for members that the list lacks.
+/// The harness learns member IDs from a member list, so it has no ID for an unlisted member.
 fn forget_ids(sim: &mut Sim, names: &[&str]) {
     for record in &mut sim.observations {
         if let ObservationRecord::Membership { members, .. } = record {
@@ -99,7 +99,7 @@ fn forget_ids(sim: &mut Sim, names: &[&str]) {
 }
 
 #[test]
-fn a_list_that_never_had_the_members_does_not_hold() {
+fn member_list_that_never_included_the_members_does_not_hold() {
     let mut partial = Sim::new();
     forget_ids(&mut partial, &["m2", "m3"]);
     lists(&mut partial, |_| all()[..1].to_vec());

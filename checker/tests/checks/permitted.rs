@@ -1,4 +1,4 @@
-//! Nobody sees or changes what their roles do not allow.
+//! The permission guarantee: users read and write only the keys that their roles allow.
 
 use checker::history::{
     Access, AuthRequest, Bytes, ClusterRequest, Event, EventKind, KeyValue, Outcome,
@@ -34,14 +34,14 @@ fn log_in(sim: &mut Sim, member: &str) {
     sim.client(member, None, log_in, &[], End::Ok);
 }
 
-/// Something that a member with auth on may not answer.
+/// Enables auth, then records a successful unauthenticated read, which is a violation.
 pub(crate) fn read_without_log_in(sim: &mut Sim) {
     auth(sim, AuthRequest::Enable);
     log_in(sim, "m1");
     sim.client("m1", None, get("k"), &[], End::Ok);
 }
 
-/// Alice may do this with `a/*`, and has logged in on m1.
+/// A cluster in which alice has `access` to `a/*` and has logged in on m1.
 fn may(access: Access) -> Sim {
     let mut sim = Sim::new();
     for (user, role) in [("root", "root"), ("alice", "r")] {
@@ -89,7 +89,8 @@ fn password(password: &str) -> Request {
     })
 }
 
-/// Bob's password was "old", and m1 has acknowledged that it is "new". Then this happens, and he logs in.
+/// Changes bob's password from "old" to "new" through m1, runs `meanwhile`, then logs bob in on
+/// `member` with the password `by`.
 fn after_a_change(meanwhile: fn(&mut Sim), member: &str, by: &str, end: End) -> Recorded {
     let mut sim = may(Access::Read);
     let add = AuthRequest::UserAdd {
@@ -108,7 +109,7 @@ fn after_a_change(meanwhile: fn(&mut Sim), member: &str, by: &str, end: End) -> 
 }
 
 #[test]
-fn a_log_in_needs_the_current_password() {
+fn login_requires_the_current_password() {
     for (by, end) in [
         ("new", End::Ok),
         ("old", AUTH_FAILED),
@@ -130,17 +131,17 @@ fn a_log_in_needs_the_current_password() {
 }
 
 #[test]
-fn a_password_that_is_not_certain_accuses_nobody() {
+fn uncertain_password_is_not_a_violation() {
     let doubts: [fn(&mut Sim); 4] = [
         |sim| {
             sim.client("m2", Some("root"), password("old"), &[], End::Timeout);
         },
-        // The first may take effect after the second.
+        // The first change may take effect after the second.
         |sim| {
             sim.client("m2", Some("root"), password("old"), &[], End::Timeout);
             sim.client("m1", Some("root"), password("new"), &[], End::Ok);
         },
-        // A hash, which may be of any password.
+        // A change by hash, which may stand for any password.
         |sim| {
             sim.client("m1", Some("root"), password(""), &[], End::Ok);
         },
@@ -150,13 +151,13 @@ fn a_password_that_is_not_certain_accuses_nobody() {
         for doubt in doubts {
             expect(&after_a_change(doubt, "m1", by, end), Permitted, Holds);
         }
-        // It may not have applied the change yet.
+        // m2 may not have applied the change yet.
         expect(&after_a_change(|_| {}, "m2", by, end), Permitted, Holds);
     }
 }
 
 #[test]
-fn a_transaction_without_an_operation_is_for_everybody() {
+fn empty_transaction_needs_no_permission() {
     for (inner, is_allowed) in [
         (TxnRequest::default(), true),
         (txn(TxnOp::Put(PutRequest::default())), false),
@@ -174,7 +175,7 @@ fn a_transaction_without_an_operation_is_for_everybody() {
 }
 
 #[test]
-fn keys_of_ones_own_may_be_used_and_others_not() {
+fn user_may_access_only_permitted_keys() {
     let mut sim = may(Access::ReadWrite);
     sim.client("m1", Some("alice"), put("a/1", "v"), ALL, End::Ok);
     sim.client("m1", Some("alice"), get("a/1"), &[], End::Ok);
@@ -189,7 +190,7 @@ fn keys_of_ones_own_may_be_used_and_others_not() {
 }
 
 #[test]
-fn a_lock_that_the_harness_gets_as_a_user_who_may_not_is_a_breach() {
+fn lock_acquired_without_permission_is_a_violation() {
     let mut sim = may(Access::ReadWrite);
     sim.client("m1", Some("alice"), get("a/1"), &[], End::Ok);
     let lock = Request::Txn(TxnRequest {
@@ -207,7 +208,7 @@ fn a_lock_that_the_harness_gets_as_a_user_who_may_not_is_a_breach() {
 }
 
 #[test]
-fn a_range_needs_all_of_its_keys_by_permissions_that_touch() {
+fn range_must_be_covered_by_contiguous_permissions() {
     let whole = || {
         Request::Range(RangeRequest {
             key: "a/".into(),
@@ -220,14 +221,14 @@ fn a_range_needs_all_of_its_keys_by_permissions_that_touch() {
     expect(&sim.finish(), Permitted, Violated);
 
     let mut sim = may(Access::ReadWrite);
-    // `a/*` ends where this begins.
+    // This prefix begins at the range end of `a/*`.
     auth(&mut sim, prefix(Access::Read, "a0"));
     sim.client("m1", Some("alice"), whole(), &[], End::Ok);
     expect(&sim.finish(), Permitted, Holds);
 }
 
 #[test]
-fn a_permission_that_was_taken_back_is_gone() {
+fn revoked_permission_no_longer_allows_access() {
     let take = || AuthRequest::RoleRevokePermission {
         role: "r".into(),
         key: "a/".into(),
@@ -238,7 +239,7 @@ fn a_permission_that_was_taken_back_is_gone() {
     sim.client("m1", Some("alice"), get("a/1"), &[], End::Ok);
     expect(&sim.finish(), Permitted, Violated);
 
-    // A member may be behind with what it answers by itself.
+    // A serializable read may be served before the member applies the revocation.
     let mut sim = may(Access::ReadWrite);
     auth(&mut sim, take());
     let local = RangeRequest {
@@ -257,7 +258,7 @@ fn a_permission_that_was_taken_back_is_gone() {
 }
 
 #[test]
-fn transactions_show_nothing_more() {
+fn transactions_must_not_bypass_permissions() {
     let before = |key: &str| PutRequest {
         key: key.into(),
         prev_kv: true,
@@ -289,9 +290,10 @@ fn transactions_show_nothing_more() {
     }
 }
 
-/// etcd fixed the two gaps in different releases, so this is a kind of its own that both bugs have.
+/// etcd fixed the checks of `prev_kv` and of nested transactions in different releases. Their
+/// combination needs a separate finding kind that matches both bugs.
 #[test]
-fn a_previous_value_in_a_nested_transaction_is_a_kind_of_its_own() {
+fn leaked_previous_value_in_a_nested_transaction_has_its_own_finding_kind() {
     let mut sim = may(Access::Write);
     let put = TxnOp::Put(PutRequest {
         key: "a/1".into(),
@@ -308,7 +310,7 @@ fn a_previous_value_in_a_nested_transaction_is_a_kind_of_its_own() {
 }
 
 #[test]
-fn watches_and_leases_show_nothing_more() {
+fn watches_and_leases_must_not_leak_forbidden_keys() {
     for (key, verdict) in [("a/2", Holds), ("b/1", Violated)] {
         let mut sim = may(Access::ReadWrite);
         let from = Request::Watch(WatchRequest {
@@ -334,7 +336,7 @@ fn watches_and_leases_show_nothing_more() {
             .push(Record::Watch(WatchDelivery { id, at, response }));
         expect(&sim.finish(), Permitted, verdict);
 
-        // m1 lets her have the list by what it knows: not of a key that only others have seen.
+        // m1 checks permissions against its local state, which may lack a key written through m2.
         for (through, verdict) in [("m1", verdict), ("m2", Holds)] {
             let mut sim = may(Access::ReadWrite);
             let put = put_lease(key, "v", 7);
@@ -353,7 +355,7 @@ fn watches_and_leases_show_nothing_more() {
 }
 
 #[test]
-fn a_key_that_a_lease_is_just_given_again_may_be_shown() {
+fn lease_may_show_a_key_that_is_concurrently_reattached() {
     let mut sim = may(Access::ReadWrite);
     let put = put_lease("b/1", "v", 7);
     sim.client("m1", Some("root"), put.clone(), ALL, End::Ok);
@@ -373,13 +375,13 @@ fn a_key_that_a_lease_is_just_given_again_may_be_shown() {
 }
 
 #[test]
-fn whoever_has_not_logged_in_gets_nothing_from_a_member_with_auth_on() {
+fn unauthenticated_requests_must_be_rejected_once_auth_is_enabled() {
     let list = || Request::Cluster(ClusterRequest::List { linearizable: true });
     let members = || Response::Cluster {
         header: ResponseHeader::default(),
         members: vec![],
     };
-    // m2 may not know yet that auth is on; m1 has logged somebody in.
+    // m1 has served a login, so it knows that auth is enabled. m2 may not know yet.
     for (member, verdict) in [("m1", Violated), ("m2", Holds)] {
         let mut sim = may(Access::ReadWrite);
         sim.client("m1", Some("alice"), get("a/1"), &[], End::Ok);
@@ -401,7 +403,7 @@ fn whoever_has_not_logged_in_gets_nothing_from_a_member_with_auth_on() {
 }
 
 #[test]
-fn a_lease_with_keys_of_others_may_not_be_renewed_revoked_or_listed() {
+fn lease_with_forbidden_keys_must_not_be_renewed_revoked_or_listed() {
     let header = ResponseHeader::default;
     let uses = [
         (
@@ -439,7 +441,7 @@ fn a_lease_with_keys_of_others_may_not_be_renewed_revoked_or_listed() {
         let report = expect(&run("b/1", &|_| {}), Permitted, Violated);
         says(&report, &["user alice", did, "m1"]);
         expect(&run("a/1", &|_| {}), Permitted, Holds);
-        // The lease does not have the key any more, or may not.
+        // The key is, or may be, no longer attached to the lease.
         let again = |end| {
             move |sim: &mut Sim| {
                 sim.client("m1", Some("root"), put("b/1", "w"), ALL, end);

@@ -22,7 +22,7 @@ fn fatal(sim: &mut Sim, member: &str) {
 }
 
 #[test]
-fn planned_ends_hold_and_others_do_not() {
+fn planned_exits_hold_and_unplanned_exits_are_violations() {
     let mut sim = Sim::new();
     sim.process("m2", SIGKILL, true);
     sim.process("m2", ProcessEventKind::Started, true);
@@ -39,7 +39,7 @@ fn planned_ends_hold_and_others_do_not() {
 }
 
 #[test]
-fn an_unplanned_end_is_reported_with_its_fatal_line_once() {
+fn unplanned_exit_is_reported_once_with_its_fatal_log_line() {
     let mut sim = Sim::new();
     fatal(&mut sim, "m3");
     sim.process("m3", ProcessEventKind::Exited { code: 2 }, false);
@@ -48,9 +48,9 @@ fn an_unplanned_end_is_reported_with_its_fatal_line_once() {
     assert_eq!(report.findings.len(), 1, "{report:#?}");
 }
 
-/// It ends at each start, and is stopped while it does so.
+/// The member crashes on every start, and the harness stops it in the middle of a crash.
 #[test]
-fn a_crash_that_comes_again_as_the_member_is_stopped_is_one() {
+fn crash_that_recurs_during_shutdown_is_one_finding() {
     const CRASH: &str = "panic: runtime error: index out of range [0]";
     let mut sim = Sim::new();
     let mut process = |pid, event, planned, last_lines: &[&str]| {
@@ -111,7 +111,7 @@ const IO: &str = r#"{"level":"fatal","msg":"failed to save","error":"input/outpu
 const NIL: &str = "panic: runtime error: invalid memory address or nil pointer dereference";
 const EXITED: ProcessEventKind = ProcessEventKind::Exited { code: 2 };
 
-/// An end of m1 after this had acted on it, with its last words.
+/// Records an exit of m1 with the faults that had affected it and its last log line.
 fn after(sim: &mut Sim, event: ProcessEventKind, causes: &[(u64, How)], words: &str) {
     sim.process("m1", event, true);
     if let Some(ObservationRecord::Process(end)) = sim.observations.last_mut() {
@@ -126,7 +126,7 @@ fn after(sim: &mut Sim, event: ProcessEventKind, causes: &[(u64, How)], words: &
 }
 
 #[test]
-fn an_end_is_the_plans_where_something_acted_that_explains_it() {
+fn exit_is_expected_only_if_an_injected_fault_explains_it() {
     let judged = |event, causes: &[(u64, How)], words| {
         let mut sim = Sim::new();
         after(&mut sim, event, causes, words);
@@ -138,7 +138,7 @@ fn an_end_is_the_plans_where_something_acted_that_explains_it() {
         &report,
         &["m1 exited", "made its system calls fail (failed call)"],
     );
-    // Whatever was written down as planned then: it is judged again.
+    // The recorded `planned` flag is not trusted: the check evaluates the causes again.
     let nil = judged(EXITED, &[(1, How::Failed)], NIL);
     let report = expect(&nil, ProcessStaysUp, Violated);
     says(&report, &["m1 exited", "nil pointer"]);
@@ -149,7 +149,7 @@ fn an_end_is_the_plans_where_something_acted_that_explains_it() {
 }
 
 #[test]
-fn a_fatal_line_is_the_plans_from_when_something_acted_that_explains_it() {
+fn fatal_log_line_is_expected_only_after_a_fault_that_explains_it() {
     let judged = |line: &str, at, since| {
         let mut sim = Sim::new();
         sim.now = 9_000_000_000;
@@ -171,7 +171,7 @@ fn a_fatal_line_is_the_plans_from_when_something_acted_that_explains_it() {
 }
 
 #[test]
-fn a_panic_that_the_logger_announced_is_one_finding() {
+fn panic_that_is_also_logged_is_one_finding() {
     let findings = |pid| {
         let mut sim = Sim::new();
         let announced = r#"{"level":"panic","msg":"no such bucket"}"#;
@@ -192,7 +192,7 @@ fn a_panic_that_the_logger_announced_is_one_finding() {
 }
 
 #[test]
-fn a_removed_member_may_end_by_itself() {
+fn removed_member_may_exit() {
     let mut sim = Sim::new();
     sim.stores.remove("m3");
     sim.membership();
@@ -208,7 +208,7 @@ fn a_removed_member_may_end_by_itself() {
 }
 
 #[test]
-fn until_the_members_were_stopped_it_is_undecided_but_can_be_violated() {
+fn unfinished_run_is_inconclusive_unless_a_member_crashed() {
     let mut sim = Sim::new();
     sim.client("m1", None, put("k", "v"), &[], testkit::cluster::End::Ok);
     expect(&sim.records(), ProcessStaysUp, Inconclusive);
@@ -221,7 +221,7 @@ fn until_the_members_were_stopped_it_is_undecided_but_can_be_violated() {
 }
 
 #[test]
-fn without_processes_it_does_not_apply() {
+fn check_is_skipped_without_process_records() {
     let mut sim = Sim::new();
     sim.observations
         .retain(|record| !matches!(record, ObservationRecord::Process(_)));

@@ -36,7 +36,7 @@ fn full() -> Sim {
     sim
 }
 
-/// The end of a run in which room was made.
+/// Clears the alarm and finishes the run.
 fn finish(mut sim: Sim) -> Recorded {
     alarms(
         &mut sim,
@@ -49,14 +49,14 @@ fn finish(mut sim: Sim) -> Recorded {
     sim.finish()
 }
 
-/// A put that the store may not take.
+/// Records a put that succeeds during a NOSPACE alarm, which is a violation.
 pub(crate) fn put_when_full(sim: &mut Sim) {
     alarms(sim, MaintenanceRequest::AlarmList, &["8e9e: Nospace"]);
     sim.put("m1", "full", "v");
 }
 
 #[test]
-fn without_an_alarm_there_is_nothing_to_judge() {
+fn check_is_skipped_without_an_alarm() {
     let mut sim = Sim::new();
     alarms(&mut sim, MaintenanceRequest::AlarmList, &[]);
     sim.put("m1", "k", "v");
@@ -64,7 +64,7 @@ fn without_an_alarm_there_is_nothing_to_judge() {
 }
 
 #[test]
-fn a_full_store_refuses_puts_and_nothing_else() {
+fn full_store_must_reject_puts_and_nothing_else() {
     let mut sim = full();
     sim.client("m2", None, put("k", "v"), &[], FULL);
     sim.client("m2", None, get("k"), &[], End::Ok);
@@ -83,7 +83,7 @@ fn a_full_store_refuses_puts_and_nothing_else() {
 }
 
 #[test]
-fn a_put_within_transactions_is_one() {
+fn put_in_a_nested_transaction_counts_as_a_put() {
     let inner = TxnRequest {
         success: vec![TxnOp::Put(PutRequest::default())],
         ..TxnRequest::default()
@@ -107,7 +107,7 @@ fn a_put_within_transactions_is_one() {
 }
 
 #[test]
-fn once_somebody_asks_to_take_the_alarm_back_writes_may_work() {
+fn writes_may_succeed_once_an_alarm_disarm_was_sent() {
     let clear = || MaintenanceRequest::AlarmClear {
         member: 1,
         corrupt: false,
@@ -118,7 +118,7 @@ fn once_somebody_asks_to_take_the_alarm_back_writes_may_work() {
     sim.put("m2", "k", "v");
     expect(&sim.finish(), Quota, Holds);
 
-    // Another one is shown.
+    // The alarm is raised again.
     let mut again = full();
     alarms(&mut again, clear(), &[]);
     alarms(&mut again, MaintenanceRequest::AlarmList, &["1: Nospace"]);
@@ -126,7 +126,7 @@ fn once_somebody_asks_to_take_the_alarm_back_writes_may_work() {
     expect(&again.finish(), Quota, Violated);
 }
 
-/// A member says how large its database is.
+/// Records a status response with this database size.
 fn size(sim: &mut Sim, db_size: i64) {
     let status = StatusResponse {
         db_size,
@@ -136,7 +136,7 @@ fn size(sim: &mut Sim, db_size: i64) {
 }
 
 #[test]
-fn a_member_over_its_quota_takes_nothing_though_nobody_raised_an_alarm() {
+fn member_over_its_quota_must_reject_puts_even_without_an_alarm() {
     let judged = |sim: Sim, quota| {
         let about = About {
             quota,
@@ -163,7 +163,7 @@ fn a_member_over_its_quota_takes_nothing_though_nobody_raised_an_alarm() {
     assert_eq!(judged(filled(99, 120), Some(100)).verdict, NotRun);
     assert_eq!(judged(filled(100, 50), Some(100)).verdict, NotRun);
 
-    // Room was made, and used up again.
+    // A defragmentation freed space, which was then used up again.
     let mut sim = Sim::new();
     size(&mut sim, 100);
     let defragment = MaintenanceRequest::Defragment;

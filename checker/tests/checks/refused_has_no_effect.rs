@@ -11,7 +11,7 @@ use testkit::cluster::{ALL, DENIED, End, Sim, delete, get, put};
 const NOBODY: &[&str] = &[];
 
 #[test]
-fn a_refused_write_that_is_never_seen_holds() {
+fn rejected_write_that_is_never_observed_holds() {
     let mut sim = Sim::new();
     sim.client(
         "m2",
@@ -26,7 +26,7 @@ fn a_refused_write_that_is_never_seen_holds() {
 }
 
 #[test]
-fn a_refused_write_that_others_read_is_reported_with_both_members() {
+fn rejected_write_read_on_another_member_is_reported_with_both_members() {
     let mut sim = Sim::new();
     let refused = sim.client(
         "m2",
@@ -48,7 +48,7 @@ fn a_refused_write_that_others_read_is_reported_with_both_members() {
 }
 
 #[test]
-fn the_final_content_shows_it_and_so_does_a_watch() {
+fn rejected_write_is_detected_in_final_contents_and_in_watch_events() {
     let mut sim = Sim::new();
     sim.client(
         "m2",
@@ -99,7 +99,7 @@ fn the_final_content_shows_it_and_so_does_a_watch() {
 }
 
 #[test]
-fn in_a_prefix_of_the_history_contents_are_no_proof() {
+fn final_contents_are_not_evidence_if_the_history_is_truncated() {
     let mut sim = Sim::new();
     sim.client(
         "m2",
@@ -114,7 +114,7 @@ fn in_a_prefix_of_the_history_contents_are_no_proof() {
 }
 
 #[test]
-fn a_value_that_another_request_carried_proves_nothing() {
+fn value_that_another_request_also_wrote_is_not_evidence() {
     let mut sim = Sim::new();
     sim.client(
         "m2",
@@ -131,7 +131,7 @@ fn a_value_that_another_request_carried_proves_nothing() {
 }
 
 #[test]
-fn every_refused_write_is_judged_by_itself() {
+fn each_rejected_write_gets_its_own_finding() {
     let mut sim = Sim::new();
     for index in 0..3 {
         let request = put("b1", &format!("w{index}"));
@@ -153,7 +153,7 @@ fn every_refused_write_is_judged_by_itself() {
 }
 
 #[test]
-fn a_refused_transaction_is_one_finding_whatever_it_put() {
+fn rejected_transaction_with_several_puts_is_one_finding() {
     let put_op = |key: &str, value: &str| {
         TxnOp::Put(PutRequest {
             key: key.into(),
@@ -186,7 +186,7 @@ fn a_refused_transaction_is_one_finding_whatever_it_put() {
 }
 
 #[test]
-fn a_time_out_and_a_refused_read_are_no_refused_writes() {
+fn timeouts_and_rejected_reads_do_not_count_as_rejected_writes() {
     let mut sim = Sim::new();
     sim.client("m2", Some("alice"), put("b1", "w"), ALL, End::Timeout);
     sim.client("m2", Some("alice"), get("z"), NOBODY, End::Error(DENIED));
@@ -194,12 +194,12 @@ fn a_time_out_and_a_refused_read_are_no_refused_writes() {
 }
 
 #[test]
-fn a_refused_delete_cannot_be_traced() {
+fn rejected_delete_cannot_be_traced() {
     let mut sim = Sim::new();
     sim.client("m2", Some("alice"), delete("z"), NOBODY, End::Error(DENIED));
     expect(&sim.finish(), RefusedHasNoEffect, NotRun);
 
-    // One write without a trace leaves the others judged.
+    // An untraceable write does not prevent the others from being checked.
     let mut sim = Sim::new();
     sim.client("m2", Some("alice"), delete("z"), NOBODY, End::Error(DENIED));
     sim.client(

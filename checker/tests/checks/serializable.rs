@@ -30,7 +30,7 @@ fn a_member_may_lag_but_not_go_back() {
 }
 
 #[test]
-fn going_back_is_reported_unless_the_process_is_another() {
+fn revision_regression_is_reported_unless_the_member_restarted() {
     let went_back = |restarted| {
         let mut sim = Sim::new();
         sim.client("m1", None, testkit::cluster::put("k", "1"), ALL, End::Ok);

@@ -1,4 +1,4 @@
-//! Releases that members were to run, and those that ran.
+//! Whether the releases that a plan swaps in actually ran.
 
 use checker::history::{FaultPhase, FaultRecord, ProcessEventKind};
 use checker::judge::Options;
@@ -7,7 +7,7 @@ use checker::verdict::Verdict;
 
 use testkit::cluster::Sim;
 
-/// Swaps of m1 to something else, each followed by the start of a member, if any.
+/// Checks a run with one swap of m1 per element, each followed by a start of the named member.
 fn judged(starts: &[Option<&'static str>]) -> (Vec<bool>, Verdict) {
     let mut sim = Sim::new();
     let mut faults = Vec::new();
@@ -39,13 +39,13 @@ fn judged(starts: &[Option<&'static str>]) -> (Vec<bool>, Verdict) {
 }
 
 #[test]
-fn a_release_counts_that_a_member_was_started_with() {
+fn swapped_release_counts_only_if_a_member_started_with_it() {
     let (holds, open) = (Verdict::Holds, Verdict::Inconclusive);
     assert_eq!(judged(&[Some("m1")]), (vec![true], holds));
     assert_eq!(judged(&[None]), (vec![false], open));
     assert_eq!(judged(&[Some("m2")]), (vec![false], open));
-    // Who joins runs what the others are to run.
+    // A member that joins later also runs the new release.
     assert_eq!(judged(&[Some("m4")]), (vec![true], holds));
-    // The second took the place of the first before anybody started.
+    // The second swap replaced the first before any member started.
     assert_eq!(judged(&[None, Some("m1")]), (vec![false, true], open));
 }

@@ -17,7 +17,7 @@ use crate::expect;
 use script::{Script, created, header, message, progress, since};
 
 #[test]
-fn without_watches_or_messages_there_is_nothing_to_judge() {
+fn check_is_skipped_without_watches_or_messages() {
     let mut script = Script::usual();
     expect(&script.records(), Watch, NotRun);
     script.watch(since(2), vec![created(8)]);
@@ -36,20 +36,20 @@ fn everything_delivered_in_order_holds() {
         progress(8),
     ];
     script.watch(since(2), messages);
-    // From now: what was before is not asked for.
+    // A watch from the current revision does not get earlier events.
     script.watch(since(0), vec![created(5), message(&script.events(6, 8))]);
-    // From a revision below all others, which may mean any.
+    // A watch with a negative start revision may start at any revision.
     script.watch(since(-1), vec![created(8), message(&all)]);
     script.watch(since(-1), vec![created(5), message(&script.events(6, 8))]);
-    // In the future, and told of progress meanwhile.
+    // A watch from a future revision may get progress notifications meanwhile.
     script.watch(since(100), vec![created(8), progress(8)]);
-    // No further than the watch got.
+    // Events after the last one delivered are not considered missing.
     script.watch(since(2), vec![created(8), message(&script.events(2, 4))]);
     script.holds();
 }
 
 #[test]
-fn filtered_by_key_kind_and_start() {
+fn events_must_match_the_key_range_filters_and_start_revision() {
     let script = Script::usual;
     let mut good = script();
     let puts: Vec<_> = good
@@ -99,9 +99,9 @@ fn filtered_by_key_kind_and_start() {
     before_now.broken(&["filtered"]);
 }
 
-/// etcd takes a watch without a key for one of the smallest.
+/// etcd treats an empty key as the smallest key, `\0`.
 #[test]
-fn a_watch_of_no_key_is_one_of_the_smallest() {
+fn watch_of_the_empty_key_watches_the_smallest_key() {
     for (key, is_wanted) in [("\0", true), ("a", false)] {
         let mut script = Script::usual();
         script.put(key, "v");
@@ -120,7 +120,7 @@ fn a_watch_of_no_key_is_one_of_the_smallest() {
 }
 
 #[test]
-fn ordered_and_unique() {
+fn events_must_be_ordered_and_unique() {
     let mut script = Script::usual();
     let mut swapped = script.events(2, 4);
     swapped.swap(0, 1);
@@ -133,7 +133,7 @@ fn ordered_and_unique() {
     script.watch(since(2), vec![message(&twice)]);
     script.broken(&["unique"]);
 
-    // Old events come again, as after a snapshot in #15271.
+    // Old events are delivered again, as after a snapshot in etcd #15271.
     let mut script = Script::usual();
     let all = script.events(2, 8);
     script.watch(since(2), vec![message(&all), message(&all)]);
@@ -146,7 +146,7 @@ fn ordered_and_unique() {
 }
 
 #[test]
-fn atomic() {
+fn events_of_one_revision_must_arrive_together() {
     let mut script = Script::usual();
     let both = script.events(8, 8);
     assert_eq!(both.len(), 2);
@@ -161,7 +161,8 @@ fn atomic() {
     script.watch(since(8), vec![more, message(&both[1..])]);
     script.holds();
 
-    // The client ended the watch between two fragments: what was still to come is not missing.
+    // The client closed the watch between two fragments, so the rest of the revision is not
+    // missing.
     let mut script = Script::usual();
     let all = script.events(2, 8);
     let cut = WatchResponse {
@@ -170,21 +171,21 @@ fn atomic() {
     };
     script.watch(since(2), vec![cut.clone()]);
     script.holds();
-    // But what came before that revision is.
+    // An event of an earlier revision is still reported as missing.
     let mut script = Script::usual();
     let mut gap = cut;
     gap.events.remove(1);
     script.watch(since(2), vec![gap]);
     script.broken(&["reliable"]);
 
-    // The other half never comes.
+    // The second event of the revision never arrives.
     let mut script = Script::usual();
     script.watch(since(8), vec![message(&both[..1])]);
     script.broken(&["reliable"]);
 }
 
 #[test]
-fn bookmarkable() {
+fn progress_notification_must_follow_all_earlier_events() {
     let mut script = Script::usual();
     let all = script.events(2, 8);
     let late = vec![message(&all[..2]), progress(6), message(&all[2..])];
@@ -225,7 +226,7 @@ fn bookmarkable() {
 }
 
 #[test]
-fn resumable() {
+fn resumed_watch_must_deliver_its_start_revision() {
     let mut script = Script::usual();
     let deleted = 4 + 1; // The usual delete at revision 5 is operation 4.
     script.watch(
@@ -238,7 +239,7 @@ fn resumable() {
 }
 
 #[test]
-fn a_cancel_needs_a_compaction_above_the_next_revision() {
+fn compacted_cancellation_needs_a_compaction_above_the_next_revision() {
     let canceled = |compact_revision| WatchResponse {
         header: header(8),
         canceled: true,
@@ -272,7 +273,7 @@ fn a_cancel_needs_a_compaction_above_the_next_revision() {
     let report = script.broken(&["resumable"]);
     assert!(report.findings[0].explanation[0].contains("had been requested by"));
 
-    // The harness had asked for the same before.
+    // The harness had requested the same compaction earlier.
     let mut records = script.records();
     let asked = ObservationRecord::Asked(Asked {
         id: 1,
@@ -295,7 +296,7 @@ fn a_cancel_needs_a_compaction_above_the_next_revision() {
 }
 
 #[test]
-fn reliable_against_what_was_acknowledged() {
+fn events_must_match_acknowledged_writes() {
     let mut script = Script::usual();
     let mut events = script.events(2, 8);
     events.remove(2);
@@ -328,8 +329,8 @@ fn reliable_against_what_was_acknowledged() {
 }
 
 #[test]
-fn reliable_against_what_reads_and_other_watches_show() {
-    // Nobody was told of the put, but a read shows it.
+fn events_must_match_reads_and_other_watches() {
+    // The put was not acknowledged, but a read returns its value.
     let mut script = Script::usual();
     script.unheard_put("k/1", "h");
     let read = script.read("k/1");
@@ -340,7 +341,7 @@ fn reliable_against_what_reads_and_other_watches_show() {
     let report = script.broken(&["reliable"]);
     assert_eq!(report.findings[0].operations, [script.ops, read]);
 
-    // Or another watch does.
+    // Another watch delivers the unacknowledged put.
     let mut script = Script::usual();
     script.unheard_put("k/1", "h");
     script.put("k/2", "i");
@@ -351,7 +352,7 @@ fn reliable_against_what_reads_and_other_watches_show() {
     let report = script.broken(&["reliable"]);
     assert_eq!(report.findings[0].operations, [script.ops, other]);
 
-    // Two watches tell different tales of a revision that nobody acknowledged.
+    // Two watches deliver different events for an unacknowledged revision.
     let mut script = Script::usual();
     script.unheard_put("k/1", "h");
     script.watch(since(9), vec![message(&script.events(9, 9))]);
@@ -360,7 +361,7 @@ fn reliable_against_what_reads_and_other_watches_show() {
     script.watch(since(9), vec![message(&events)]);
     script.broken(&["reliable"]);
 
-    // A put that may never have taken effect is not missed.
+    // A put that may never have taken effect is not reported as missing.
     let mut script = Script::usual();
     let id = script.invoke(Request::Put(Script::put_request("k/1", "lost")));
     script.end(
@@ -377,8 +378,8 @@ fn reliable_against_what_reads_and_other_watches_show() {
 }
 
 #[test]
-fn reliable_by_versions_alone() {
-    // Three puts that nobody was told of; the watch has the first and the last.
+fn version_gap_reveals_a_missing_event() {
+    // Of three unacknowledged puts, the watch delivers only the first and the last.
     let mut script = Script::new();
     for value in ["a", "b", "c"] {
         script.unheard_put("k/1", value);
@@ -394,7 +395,7 @@ fn reliable_by_versions_alone() {
 }
 
 #[test]
-fn the_previous_key_value_is_the_one_before() {
+fn prev_kv_must_be_the_preceding_version_of_the_key() {
     let with_previous = WatchRequest {
         prev_kv: true,
         ..since(2)
@@ -419,14 +420,14 @@ fn the_previous_key_value_is_the_one_before() {
     let report = script.broken(&["prev-kv"]);
     assert!(report.findings[0].explanation[1].contains("changed at revision 4"));
 
-    // A put that made its key has none before it.
+    // A put that creates its key has no previous value.
     let mut script = Script::usual();
     let mut ghost = all.clone();
     ghost[0].prev_kv = Some(ghost[1].kv.clone());
     script.watch(with_previous.clone(), vec![message(&ghost)]);
     script.broken(&["prev-kv"]);
 
-    // Left out only where it is compacted.
+    // The previous value may be omitted only if it was compacted.
     let mut bare = all.clone();
     bare[3].prev_kv = None;
     let mut script = Script::usual();
@@ -446,7 +447,7 @@ fn a_created_key_is_at_version_one() {
     script.watch(since(6), vec![message(&events)]);
     script.broken(&["is-create"]);
 
-    // Consistent in itself, but not with the delete before.
+    // The event is self-consistent, but contradicts the preceding delete.
     let mut script = Script::usual();
     let mut events = script.events(2, 6);
     let last = events.last_mut().unwrap();
@@ -456,7 +457,7 @@ fn a_created_key_is_at_version_one() {
 }
 
 #[test]
-fn messages_that_are_missing_leave_it_undecided() {
+fn unrecorded_watch_messages_are_inconclusive() {
     let mut script = Script::usual();
     script.watch(since(2), vec![message(&script.events(2, 8))]);
     let mut records = script.records();
@@ -473,7 +474,7 @@ fn messages_that_are_missing_leave_it_undecided() {
 }
 
 #[test]
-fn revisions_that_two_writes_claim_are_left_to_others() {
+fn revision_claimed_by_two_writes_is_inconclusive() {
     let mut script = Script::usual();
     script.revision -= 1;
     script.put("k/7", "the same revision again");
@@ -484,8 +485,8 @@ fn revisions_that_two_writes_claim_are_left_to_others() {
 }
 
 #[test]
-fn the_answer_to_a_new_watch_may_name_a_later_revision_than_it_begins_after() {
-    // Asked for at revision 4, created before 5, answered at 6.
+fn created_response_may_report_a_revision_after_the_start_of_the_watch() {
+    // The watch is requested at revision 4 and created before 5, but its response reports 6.
     let race = |delivered: std::ops::RangeInclusive<i64>| {
         let mut script = Script::new();
         for value in ["a", "b", "c"] {
@@ -513,7 +514,7 @@ fn the_answer_to_a_new_watch_may_name_a_later_revision_than_it_begins_after() {
 }
 
 #[test]
-fn malformed_events_and_headers() {
+fn malformed_events_and_headers_are_violations() {
     type Change = fn(&mut WatchResponse);
     let cases: [(&str, Change); 5] = [
         ("reliable", |message| {
@@ -546,8 +547,8 @@ fn malformed_events_and_headers() {
     script.broken(&["prev-kv"]);
 }
 
-/// How many bugs are recognised and how many findings are new, with a bug that has this mark and a watch with these
-/// changes to its events, which ends with these messages.
+/// Counts known bugs and new findings for a watch whose events are altered by `change` and followed
+/// by `end`, given one known `prev-kv` bug with the precondition `after`.
 fn known_and_new(after: &str, change: fn(&mut [Event]), end: &[WatchResponse]) -> (usize, u64) {
     use checker::judge::{Bug, Mark, Often, Options, judge};
     let mark = Mark {
@@ -570,7 +571,7 @@ fn known_and_new(after: &str, change: fn(&mut [Event]), end: &[WatchResponse]) -
         ..Options::default()
     };
     let mut script = Script::usual();
-    // It has no previous value to lack, and comes in a message of its own.
+    // This event creates its key, so it has no previous value. It arrives in a separate message.
     let creation = script.events_with_previous(3, 3);
     let mut events = script.events_with_previous(4, 8);
     change(&mut events);
@@ -590,7 +591,7 @@ fn known_and_new(after: &str, change: fn(&mut [Event]), end: &[WatchResponse]) -
 }
 
 #[test]
-fn a_bug_of_first_events_explains_no_other_finding() {
+fn known_bug_in_first_events_matches_no_other_finding() {
     let with = |change| known_and_new("first-events", change, &[]);
     assert_eq!(with(|events| events[0].prev_kv = None), (1, 0));
     assert_eq!(with(|events| events[1].prev_kv = None), (0, 1));
@@ -604,7 +605,7 @@ fn a_bug_of_first_events_explains_no_other_finding() {
 }
 
 #[test]
-fn a_bug_of_last_events_needs_a_cancellation_after_them() {
+fn known_bug_in_last_events_matches_only_before_a_cancellation() {
     let canceled = [WatchResponse {
         canceled: true,
         ..progress(8)
@@ -617,7 +618,7 @@ fn a_bug_of_last_events_needs_a_cancellation_after_them() {
 }
 
 #[test]
-fn a_keys_only_answer_says_nothing_about_the_lease_of_an_event() {
+fn keys_only_response_does_not_constrain_the_lease_of_an_event() {
     for keys_only in [true, false] {
         let mut script = Script::new();
         script.unheard_put("k/1", "a");

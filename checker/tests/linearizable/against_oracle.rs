@@ -1,4 +1,4 @@
-//! Small histories, legal and changed, against the search over all orders.
+//! Compares the check with a brute-force search, on small legal and mutated histories.
 
 use checker::linearizable::{Options, Outcome, check, verify};
 use proptest::prelude::*;
@@ -24,8 +24,8 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// The check's verdict and the oracle's, which must be the same, unless the check has none: how a
-/// lease ended that was granted again, for one, is not always found out.
+/// Asserts that the check agrees with the oracle unless it is inconclusive, as it can be for a
+/// lease that was granted again.
 fn same_verdict(history: &History, fast_path: bool) -> Result<(), TestCaseError> {
     let records = history.records();
     let expected = is_linearizable(history);
@@ -62,7 +62,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_histories_are_judged_alike(
+    fn mutated_histories_get_the_same_verdict_as_the_oracle(
         seed: u64,
         operations in 1_usize..=12,
         mutations in prop::collection::vec((0..Mutation::ALL.len(), any::<u64>()), 1..=2),
@@ -76,10 +76,9 @@ proptest! {
     }
 }
 
-/// The two tests above are worth something only if both verdicts come up often, and none of
-/// these histories stays undecided.
+/// The two tests above are meaningful only if both verdicts are frequent and none is inconclusive.
 #[test]
-fn both_verdicts_come_up() {
+fn generator_produces_both_verdicts() {
     let (mut held, mut violated, mut undecided) = (0, 0, 0);
     for seed in 0..1_000 {
         let mut history = simulate(&Shape::small(seed, 10));

@@ -1,4 +1,4 @@
-//! For each kind of contradiction a history that has it and the nearest one that has not.
+//! For each kind of violation, a history that has it and a similar history that does not.
 
 use checker::history::*;
 use checker::linearizable::{Options, Outcome, Rest, report};
@@ -7,12 +7,12 @@ use checker::verdict::Verdict;
 use testkit::builder::*;
 
 #[test]
-fn nothing_holds() {
+fn empty_history_holds() {
     Builder::default().holds();
 }
 
 #[test]
-fn two_writers_of_one_revision() {
+fn two_writes_at_one_revision_are_a_violation() {
     let mut ok = Builder::default();
     ok.op((0, 10), 1, put("a", "1"), put_at(2));
     let mut bad = ok.clone();
@@ -28,7 +28,7 @@ fn two_writers_of_one_revision() {
 }
 
 #[test]
-fn stale_read() {
+fn stale_read_is_a_violation() {
     let mut ok = Builder::default();
     ok.op((0, 10), 1, put("a", "1"), put_at(2));
     ok.op((11, 20), 1, put("a", "2"), put_at(3));
@@ -42,7 +42,7 @@ fn stale_read() {
 }
 
 #[test]
-fn read_of_a_value_nobody_wrote() {
+fn read_of_a_value_never_written_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     bad.op((11, 20), 2, get("a"), got(3, &[kv("a", "x", 2, 3, 2)]));
@@ -54,7 +54,7 @@ fn read_of_a_value_nobody_wrote() {
 }
 
 #[test]
-fn lost_write() {
+fn lost_write_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     bad.op((11, 20), 2, put("a", "2"), put_at(3));
@@ -71,7 +71,7 @@ fn lost_write() {
 }
 
 #[test]
-fn phantom_revision() {
+fn revision_that_no_write_produced_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     bad.op((11, 20), 2, put("b", "2"), put_at(4));
@@ -91,7 +91,7 @@ fn phantom_revision() {
 }
 
 #[test]
-fn an_unknown_delete_of_nothing_takes_no_revision() {
+fn unknown_delete_of_a_missing_key_cannot_explain_a_revision() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     bad.op((0, 0), 1, delete("b"), Unknown);
@@ -103,7 +103,7 @@ fn an_unknown_delete_of_nothing_takes_no_revision() {
 }
 
 #[test]
-fn wrong_branch() {
+fn wrong_transaction_branch_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     let mut ok = bad.clone();
@@ -121,7 +121,7 @@ fn wrong_branch() {
 }
 
 #[test]
-fn wrong_previous_key_value() {
+fn wrong_prev_kv_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     bad.op((0, 10), 1, put("b", "1"), put_at(3));
@@ -144,7 +144,7 @@ fn wrong_previous_key_value() {
 }
 
 #[test]
-fn wrong_count() {
+fn wrong_delete_count_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     let mut ok = bad.clone();
@@ -157,9 +157,9 @@ fn wrong_count() {
     ok.holds();
 }
 
-/// There is nothing up to revision 0: members may say that it was compacted, or compact it again.
+/// Revision 0 holds no data, so compacting it again may succeed or fail as already compacted.
 #[test]
-fn a_compaction_of_nothing_has_either_answer() {
+fn repeated_compaction_at_revision_0_may_succeed_or_fail() {
     for second in [compacted(1), is_compacted()] {
         let mut ok = Builder::default();
         ok.op((1, 10), 1, compact(0), compacted(1));
@@ -169,7 +169,7 @@ fn a_compaction_of_nothing_has_either_answer() {
 }
 
 #[test]
-fn compaction_and_pinned_reads() {
+fn reads_at_past_revisions_must_respect_compaction() {
     let mut base = Builder::default();
     base.op((0, 10), 1, put("a", "1"), put_at(2));
     base.op((11, 20), 1, put("a", "2"), put_at(3));
@@ -211,7 +211,7 @@ fn compaction_and_pinned_reads() {
 }
 
 #[test]
-fn leases_revoked_and_expired() {
+fn lease_revocation_and_expiry_delete_attached_keys_atomically() {
     let mut base = Builder::default();
     base.op((0, 10), 1, grant(7, 5), granted(1, 7, 5));
     base.op((11, 20), 1, put_lease("a", "1", 7), put_at(2));
@@ -248,7 +248,7 @@ fn leases_revoked_and_expired() {
 }
 
 #[test]
-fn a_lease_must_be_there() {
+fn put_with_a_lease_needs_an_earlier_grant() {
     let mut bad = Builder::default();
     bad.op((11, 20), 1, put_lease("a", "1", 7), put_at(2));
     bad.violated();
@@ -261,7 +261,7 @@ fn a_lease_must_be_there() {
 }
 
 #[test]
-fn an_unanswered_grant_without_an_id_may_have_made_any_one_lease() {
+fn unknown_grant_without_an_id_can_explain_any_one_lease() {
     let granted_at = |calls: &[u64]| {
         let mut history = Builder::default();
         history.op((10, 20), 1, put_lease("a", "1", 8), put_at(2));
@@ -304,7 +304,7 @@ fn serializable_reads_may_be_old_but_not_wrong() {
 }
 
 #[test]
-fn refused_request_that_took_effect() {
+fn rejected_request_that_took_effect_is_a_violation() {
     let mut bad = Builder::default();
     bad.op(
         (0, 10),
@@ -319,7 +319,7 @@ fn refused_request_that_took_effect() {
 }
 
 #[test]
-fn gaps_are_filled_by_what_versions_report() {
+fn key_versions_determine_which_unknown_write_filled_a_revision_gap() {
     // Two unknown puts, one gap: the later version of `b` says which one took effect.
     let mut base = Builder::default();
     base.op((0, 10), 1, put("a", "1"), put_at(2));
@@ -340,7 +340,7 @@ fn gaps_are_filled_by_what_versions_report() {
     bad.violated();
 }
 
-/// What is left when the answers that the findings are about are left out.
+/// The kinds of the findings, and the result of checking the history without the wrong responses.
 fn rest(history: &Builder) -> (Vec<String>, Rest) {
     match history.check() {
         Outcome::Violated { witness, rest } => {
@@ -354,7 +354,7 @@ fn rest(history: &Builder) -> (Vec<String>, Rest) {
     }
 }
 
-/// etcd #22209: since 3.7.0 the answer to a range of keys alone names no lease.
+/// etcd #22209: since 3.7.0, a keys-only range omits the lease from its response.
 #[test]
 fn a_missing_lease_hides_nothing_else() {
     let keys_only = |key: &str| {
@@ -384,7 +384,8 @@ fn a_missing_lease_hides_nothing_else() {
     assert_eq!(found, [" inversion ", "range content lease"]);
     assert!(left.order.is_ok(), "{left:?}");
 
-    // Nor is it taken for a phantom revision where it alone shows which unknown write took effect.
+    // The missing lease is not mistaken for a phantom revision when only this response shows which
+    // unknown write took effect.
     for leased_first in [true, false] {
         let mut history = Builder::default();
         history.op((0, 10), 1, grant(7, 60), granted(1, 7, 60));
@@ -427,7 +428,7 @@ fn a_wrong_list_at_a_revision_without_a_put_is_not_taken_for_a_phantom_revision(
 }
 
 #[test]
-fn a_renewal_names_no_revision_to_come() {
+fn renewal_must_not_report_a_future_revision() {
     let renewed = |revision| {
         Ends::Ok(Response::LeaseKeepAlive {
             header: header(revision),
@@ -472,9 +473,9 @@ fn a_transaction_is_applied_at_one_revision() {
     assert!(left.order.is_ok(), "{left:?}");
 }
 
-/// An answer that no store gives proves nothing, holds nothing, and hides nothing.
+/// A malformed response makes the verdict inconclusive, but does not hide other violations.
 #[test]
-fn a_malformed_answer_is_left_out() {
+fn malformed_response_is_excluded_from_the_check() {
     let mut history = Builder::default();
     history.op((0, 10), 1, put("a", "1"), deleted(2, 1));
     history.op((11, 20), 1, put("a", "2"), put_at(3));
@@ -533,7 +534,7 @@ fn a_limit_applies_after_sorting_even_without_a_sort_order() {
     ok.holds();
 }
 
-/// To tell two states apart takes a look at every key. A search over many keys has to end in time, too.
+/// Comparing two states visits every key, so the step budget must account for the number of keys.
 #[test]
 fn many_keys_take_more_of_the_budget() {
     let steps = |keys: u64| {
@@ -547,7 +548,7 @@ fn many_keys_take_more_of_the_budget() {
                 put_at(at as i64 + 2),
             );
         }
-        // Either may have made revision 402.
+        // Either put may have produced revision 402.
         history.op((4000, 0), 1, put("x", "1"), Unknown);
         history.op((4000, 0), 2, put("y", "1"), Unknown);
         history.op((4100, 4110), 3, put("z", "1"), put_at(403));

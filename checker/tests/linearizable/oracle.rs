@@ -1,5 +1,5 @@
-//! The plain search over all orders, for small histories: no revision trick, no pruning but real
-//! time. It shares the sequential store with the check, and nothing else.
+//! A brute-force search over all orders of a small history, pruned only by real time. It ignores
+//! the order of revisions and shares only the sequential store model with the check.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,8 @@ use testkit::simulate::{History, Op};
 
 struct Oracle<'a> {
     ops: &'a [Op],
-    /// Headers of acknowledged compactions and renewals: the revision was reached before the answer.
+    /// The header revisions of acknowledged compactions and renewals. The store must have reached
+    /// each of them before the response.
     reached: Vec<(usize, i64)>,
     dead: HashSet<(u64, u64, String)>,
 }
@@ -59,7 +60,8 @@ pub(crate) fn is_linearizable(history: &History) -> bool {
 }
 
 impl Oracle<'_> {
-    /// Operations, then the moments at which those headers were reached.
+    /// The interval of step `i`, and whether the step is mandatory. Operations are numbered first,
+    /// then the elements of `reached`.
     fn interval(&self, i: usize) -> (u64, u64, bool) {
         let op = self
             .ops
@@ -117,7 +119,7 @@ impl Oracle<'_> {
         false
     }
 
-    /// A renewal acknowledged before the expiry puts it off.
+    /// The earliest expiry of a lease, which each renewal acknowledged before then postpones.
     fn expiry(&self, lease: i64, due: u64, ttl: u64, latest: u64) -> u64 {
         let mut time = due.max(latest);
         for _ in self.ops {
@@ -204,7 +206,8 @@ fn everything(store: &Store, revision: i64) -> Option<RangeAnswer> {
     })
 }
 
-/// Says nothing about the order: keep-alives, and errors that tell nothing of revisions.
+/// Whether an operation places no constraint on the order: keep-alives, and errors that say nothing
+/// about revisions.
 fn dropped(op: &Op) -> bool {
     match (&op.request, &op.outcome) {
         (Request::LeaseKeepAlive { .. }, _) => true,

@@ -1,5 +1,4 @@
-//! Large legal histories hold; one change is caught where a wrong store could not have gone
-//! unnoticed.
+//! Large simulated histories: legal ones hold, and observable mutations are detected.
 
 use std::time::Instant;
 
@@ -68,7 +67,7 @@ fn legal_histories_with_few_values_hold() {
     }
 }
 
-/// The order that is found without a step of search.
+/// The order that the fast path finds without any search.
 fn at_once(records: &[Record]) -> Option<Vec<OrderStep>> {
     let options = Options {
         steps_max: 0,
@@ -80,9 +79,9 @@ fn at_once(records: &[Record]) -> Option<Vec<OrderStep>> {
     }
 }
 
-/// One pass settles nearly all legal histories, and never one that is violated.
+/// The fast path accepts nearly all legal histories, and never a violated one.
 #[test]
-fn the_fast_path_settles_what_is_legal() {
+fn fast_path_accepts_most_legal_histories_and_no_violations() {
     let (mut settled, mut runs) = (0, 0);
     for seed in 0..seeds(40) {
         for (unknown, clients) in [(0, 32), (1, 16), (3, 128)] {
@@ -121,10 +120,10 @@ fn the_fast_path_settles_what_is_legal() {
     assert!(refused > seeds(100), "only {refused} were violated");
 }
 
-/// A hundred thousand operations, a hundredth of them unknown. The time is printed, not judged: it
-/// is the release build's that counts.
+/// 1% of the results are unknown. The time is printed but not asserted, because only that of a
+/// release build matters.
 #[test]
-fn a_hundred_thousand_operations() {
+fn history_of_100_000_operations_holds() {
     let operations = cases(100_000) as usize;
     for clients in [8, 32, 128] {
         let history = simulate(&Shape {
@@ -142,7 +141,7 @@ fn a_hundred_thousand_operations() {
     }
 }
 
-/// How many of `runs` histories with one change are found violated.
+/// Counts how many of `runs` histories with one mutation are reported as violated.
 fn caught(mutation: Mutation, runs: u64) -> u64 {
     let mut caught = 0;
     for seed in 0..runs {
@@ -165,15 +164,17 @@ fn caught(mutation: Mutation, runs: u64) -> u64 {
 }
 
 #[test]
-fn single_changes_are_caught() {
+fn single_mutations_are_detected() {
     let runs = seeds(100);
     for mutation in Mutation::ALL {
         let least = match mutation {
-            // Every answer is compared with the state, so nothing shown can be wrong.
+            // Every response is compared with the model's state, so these are always detected.
             Mutation::Bookkeeping | Mutation::Missing | Mutation::NoPrevious => runs,
-            // The value may be drawn as it was; keys deleted cannot be told from a lost answer.
+            // The new value may equal the old one, and a request with an unknown result may explain
+            // a wrong count.
             Mutation::Value | Mutation::Count | Mutation::Branch => runs * 9 / 10,
-            // A read at another revision may see the same; a compaction's header says little.
+            // A read may return the same data at another revision, and a compaction's header is
+            // only loosely constrained.
             Mutation::Revision | Mutation::SwappedRevisions => runs * 6 / 10,
             Mutation::Stale => runs * 3 / 10,
             // Often legal.
@@ -191,18 +192,18 @@ fn single_changes_are_caught() {
     }
 }
 
-/// One mistake of the store itself, with everything after it built on the wrong state.
+/// The store itself makes one error, and all later responses follow from the wrong state.
 #[test]
 fn broken_stores_are_caught() {
     let runs = seeds(100);
     for (fault, least) in [
-        // Only if it is the last write does nobody see it.
+        // Undetectable only if it is the last write.
         (Fault::LostWrite, runs * 95 / 100),
         (Fault::AppliedTwice, runs * 95 / 100),
-        // The key may be overwritten before anyone looks.
+        // The key may be overwritten before it is read.
         (Fault::LostContent, runs * 8 / 10),
         (Fault::Resurrected, runs * 8 / 10),
-        // Concurrent writes excuse it: few clients leave few.
+        // A concurrent write can make the read legal, so this case uses few clients.
         (Fault::StaleRead, runs * 6 / 10),
     ] {
         let mut caught = 0;
@@ -294,9 +295,9 @@ fn a_member_that_replays_puts_is_named() {
     }
 }
 
-/// A static finding's operations alone are violated too.
+/// A finding that needs no search can be reproduced from its own operations alone.
 #[test]
-fn witnesses_stand_alone() {
+fn witness_operations_alone_reproduce_the_finding() {
     let mut alone = 0;
     for seed in 0..seeds(200) {
         let mut history = simulate(&Shape::large(seed, 300));
@@ -365,9 +366,9 @@ fn many_unknown_results_never_raise_a_false_alarm() {
     assert!(undecided <= seeds(25), "{undecided}");
 }
 
-/// A search that runs out of steps says so, and takes hardly more than it was given.
+/// A search that runs out of steps reports it, and exceeds its budget by at most 10%.
 #[test]
-fn the_budget_in_steps_is_kept() {
+fn search_stays_within_its_step_budget() {
     let mut cut_short = 0;
     for seed in 0..seeds(20) {
         let shape = Shape {
@@ -400,10 +401,9 @@ fn the_budget_in_steps_is_kept() {
     assert!(cut_short > seeds(10), "only {cut_short} were cut short");
 }
 
-/// Two changes in one history, each a violation by itself, are both reported: neither hides the
-/// other.
+/// Each mutation is a violation by itself, and neither may hide the other.
 #[test]
-fn two_changes_are_both_reported() {
+fn two_mutations_are_both_reported() {
     let tries = cases(200) as usize;
     let mut missed = Vec::new();
     let mut tried = 0;
@@ -441,16 +441,16 @@ fn two_changes_are_both_reported() {
     assert!(missed.len() * 100 <= tried * 5, "{missed:?}");
 }
 
-/// One operation changed.
+/// A mutation of one operation.
 struct Change {
     mutation: Mutation,
     at: usize,
     op: testkit::simulate::Op,
-    /// What is found where nothing else is changed.
+    /// The findings if this is the only mutation.
     alone: Vec<Finding>,
 }
 
-/// Changes of two operations, where each is a violation by itself.
+/// Mutates two operations so that each mutation is a violation by itself.
 fn two_changes(sound: &History, rng: &mut Rng) -> Option<[Change; 2]> {
     let mut one = || {
         let mutation = *rng.pick(&Mutation::ALL);

@@ -1,4 +1,4 @@
-//! The check by zones against the plain search, and by hand.
+//! Tests of the zone check against a naive search and on hand-written histories.
 
 use checker::zones::{Checked, Contradiction, Kind, Operation, Outcome, Violation, check};
 use proptest::prelude::*;
@@ -21,8 +21,7 @@ impl Model for Register {
     }
 }
 
-/// Whether the operations of one key have an order. An unanswered read says nothing, whatever it
-/// would have seen.
+/// Whether the operations on one key are linearizable. A read without a response is ignored.
 fn has_order<'a>(ops: impl IntoIterator<Item = &'a Op>, key: u8) -> bool {
     let timed: Vec<Timed<Kind<u8>>> = ops
         .into_iter()
@@ -63,8 +62,8 @@ fn operation(values: u8) -> impl Strategy<Value = Op> {
     })
 }
 
-/// Operations that take effect at drawn moments, each with a little time around it; then some of
-/// them are changed.
+/// Generates a legal history, with a short interval around each linearization point, then mutates
+/// at most one operation.
 fn legal_then_changed() -> impl Strategy<Value = Vec<Op>> {
     let drawn = (
         0_u8..2,
@@ -86,7 +85,7 @@ fn legal_then_changed() -> impl Strategy<Value = Vec<Op>> {
             let ret = answered.then_some(moment + after);
             let call = moment.saturating_sub(before);
             let kind = if is_write {
-                // An unanswered write takes effect if its time is odd.
+                // A write without a response takes effect if its time is odd.
                 if answered || moment % 2 == 1 {
                     *slot = Some(fresh);
                 }
@@ -115,7 +114,8 @@ fn legal_then_changed() -> impl Strategy<Value = Vec<Op>> {
     })
 }
 
-/// Same verdict as the search on each key, and each witness is a violation by itself.
+/// Asserts that the verdict for each key matches the search, and that each witness is a violation
+/// by itself.
 fn agrees(ops: &[Op]) -> Result<(), TestCaseError> {
     let checked = check(ops);
     let found = witnesses(&checked);
@@ -157,21 +157,21 @@ proptest! {
     })]
 
     #[test]
-    fn random_operations(ops in (1_u8..16).prop_flat_map(|values| {
+    fn random_operations_agree_with_the_search(ops in (1_u8..16).prop_flat_map(|values| {
         prop::collection::vec(operation(values), 1..10)
     })) {
         agrees(&ops)?;
     }
 
     #[test]
-    fn legal_operations_with_changes(ops in legal_then_changed()) {
+    fn mutated_legal_histories_agree_with_the_search(ops in legal_then_changed()) {
         agrees(&ops)?;
     }
 }
 
-/// The comparison is worth something only if both verdicts come up, and every contradiction.
+/// The comparison is meaningful only if both verdicts and every kind of contradiction occur.
 #[test]
-fn every_verdict_comes_up() {
+fn generator_produces_every_verdict_and_contradiction() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let strategy = legal_then_changed();
     let (mut held, mut found) = (0, std::collections::HashMap::new());
@@ -236,7 +236,7 @@ fn a_stale_read_is_proved_by_three_operations() {
 }
 
 #[test]
-fn equal_times_do_not_order() {
+fn operations_with_equal_timestamps_are_concurrent() {
     assert_eq!(
         check(&[write(1, 1, 3), read(0, 3, 4)]).outcome,
         Outcome::Holds
@@ -256,7 +256,7 @@ fn equal_times_do_not_order() {
 }
 
 #[test]
-fn two_values_that_alternate_overlap_by_the_least_time() {
+fn alternating_values_are_a_violation_at_the_smallest_overlap() {
     let alternate = |read_again| {
         let (a, b) = (write(1, 1, 2), write(2, 1, 20));
         [a, b, read(2, 4, 5), read(1, read_again, 7), read(2, 8, 9)]
@@ -268,7 +268,7 @@ fn two_values_that_alternate_overlap_by_the_least_time() {
 }
 
 #[test]
-fn an_unanswered_write_takes_effect_late_or_never_but_once() {
+fn unknown_write_takes_effect_at_most_once() {
     let never = [write(1, 1, 2), write(2, 1, 0), read(1, 90, 91)];
     let checked = check(&never);
     assert_eq!(checked.outcome, Outcome::Holds);

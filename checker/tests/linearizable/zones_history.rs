@@ -1,5 +1,5 @@
-//! Zones as a cross-check of recorded histories: never against an order that the revision order
-//! has proved, and able to find what a wrong store shows on one key.
+//! The zone check as a cross-check of recorded histories. It must accept every history that the
+//! revision-order check accepts, and find violations that are visible on a single key.
 
 use checker::history::*;
 use checker::linearizable::{self, Options};
@@ -18,7 +18,7 @@ fn holds(records: &[Record]) -> bool {
     )
 }
 
-/// Unique values, since others are skipped.
+/// Uses unique values, because the zone check skips keys with repeated ones.
 fn shape(seed: u64, operations: usize) -> Shape {
     Shape {
         values: 0,
@@ -30,7 +30,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(testkit::cases(2_000)) })]
 
     #[test]
-    fn what_has_an_order_is_not_rejected(
+    fn linearizable_history_is_never_rejected(
         seed: u64,
         operations in 1_usize..60,
         mutations in prop::collection::vec((0..Mutation::ALL.len(), any::<u64>()), 0..=2),
@@ -48,7 +48,7 @@ proptest! {
 }
 
 #[test]
-fn large_histories_are_judged_almost_whole() {
+fn large_histories_are_checked_almost_completely() {
     for seed in 0..10 {
         let records = simulate(&Shape::large(seed, 3_000)).records();
         let CrossCheck {
@@ -66,7 +66,7 @@ fn large_histories_are_judged_almost_whole() {
     }
 }
 
-/// Changes a client would see on one key are found without looking at revisions.
+/// Mutations that a client could observe on one key are detected without using revisions.
 #[test]
 fn wrong_values_and_times_are_found() {
     let found = |mutation: Mutation| {
@@ -93,7 +93,7 @@ fn titles(builder: &Builder) -> Vec<String> {
     crossed.violations.into_iter().map(|v| v.title).collect()
 }
 
-/// All revisions in these histories are wrong on purpose, where they are seen at all.
+/// The revisions in these histories are deliberately wrong: the zone check must ignore them.
 fn two_puts() -> Builder {
     let mut h = Builder::default();
     h.op((1, 2), 1, put("k", "a"), put_at(9));
@@ -118,7 +118,7 @@ fn a_stale_read_is_found_and_reported() {
 }
 
 #[test]
-fn a_previous_value_and_a_branch_are_reads_and_writes() {
+fn prev_kv_counts_as_a_read_and_a_transaction_branch_as_a_write() {
     let mut h = two_puts();
     h.op(
         (5, 6),
@@ -134,7 +134,7 @@ fn a_previous_value_and_a_branch_are_reads_and_writes() {
 }
 
 #[test]
-fn an_unanswered_branch_may_have_been_taken() {
+fn transaction_with_an_unknown_result_may_have_written() {
     let mut h = two_puts();
     h.op((5, 6), 3, swap("k", 1, "c"), Unknown);
     h.op((7, 8), 3, get("k"), got(7, &[kv("k", "b", 1, 1, 1)]));
@@ -146,7 +146,7 @@ fn an_unanswered_branch_may_have_been_taken() {
 }
 
 #[test]
-fn a_refused_put_wrote_nothing() {
+fn rejected_put_counts_as_no_write() {
     let mut h = Builder::default();
     h.op(
         (1, 2),
@@ -159,7 +159,7 @@ fn a_refused_put_wrote_nothing() {
 }
 
 #[test]
-fn absence_proves_something_only_where_keys_stay() {
+fn missing_key_is_a_violation_only_without_deletes_or_leases() {
     let mut h = two_puts();
     h.op((5, 6), 3, get("k"), got(7, &[]));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! A pair of histories for each anomaly: one that shows it, and one nearly the same that is right.
+//! For each anomaly, a history that has it and a similar history that does not.
 
 use checker::transactions::{Model, Names, Options, Outcome, Transaction, check};
 
@@ -54,7 +54,7 @@ fn g0_two_transactions_each_append_before_the_other() {
 }
 
 #[test]
-fn g1a_a_read_of_what_aborted() {
+fn g1a_aborted_read_is_detected() {
     pair(
         "1 0..9 fail append x 1
          2 0..9 ok read x 1",
@@ -62,7 +62,7 @@ fn g1a_a_read_of_what_aborted() {
         "1 0..9 fail append x 1
          2 0..9 ok read x",
     );
-    // Whose result is unknown may have taken effect.
+    // A transaction with an unknown result may have committed.
     pair(
         "1 0..9 fail append x 1
          2 0..9 ok read x 1",
@@ -73,7 +73,7 @@ fn g1a_a_read_of_what_aborted() {
 }
 
 #[test]
-fn g1b_a_read_of_half_a_transaction() {
+fn g1b_intermediate_read_is_detected() {
     pair(
         "1 0..9 ok append x 1, append x 2
          2 0..9 ok read x 1",
@@ -95,7 +95,7 @@ fn g1c_two_transactions_read_each_other() {
 }
 
 #[test]
-fn g_single_a_read_of_two_snapshots() {
+fn g_single_read_skew_is_detected() {
     pair(
         "1 0..9 ok append x 1, append y 1
          2 0..9 ok read x 1, read y",
@@ -106,7 +106,7 @@ fn g_single_a_read_of_two_snapshots() {
 }
 
 #[test]
-fn g_nonadjacent_a_long_fork() {
+fn g_nonadjacent_long_fork_is_detected() {
     pair(
         "1 0..9 ok append x 1
          2 0..9 ok append y 1
@@ -131,7 +131,7 @@ fn g2_item_write_skew() {
          2 0..9 ok read y 1, append x 1
          3 20..29 ok read x 1, read y 1",
     );
-    // Appends that nobody read came after all that was read.
+    // Appends that were never read are ordered after all appends that were.
     pair(
         "1 0..9 ok read x, append y 1
          2 0..9 ok read y, append x 1",
@@ -142,8 +142,8 @@ fn g2_item_write_skew() {
 }
 
 #[test]
-fn order_of_processes() {
-    // Real time shows as much, so the two names differ by what the cycle needs.
+fn process_order_cycle_is_detected() {
+    // Real-time order also closes this cycle, but the anomaly is named after the weaker order.
     pair(
         "1 0..9 ok append x 1
          1 10..19 ok read x",
@@ -151,7 +151,7 @@ fn order_of_processes() {
         "1 0..9 ok append x 1
          1 10..19 ok read x 1",
     );
-    // Without an answer there is no order.
+    // A transaction without a response does not precede the next one of its process.
     pair(
         "1 0..9 ok append x 1
          1 10..19 ok read x",
@@ -163,7 +163,7 @@ fn order_of_processes() {
 }
 
 #[test]
-fn order_of_real_time() {
+fn real_time_order_cycles_are_detected() {
     pair(
         "1 0..9 ok append x 1
          2 10..19 ok read x",
@@ -201,7 +201,7 @@ fn order_of_real_time() {
 }
 
 #[test]
-fn internal_contradictions() {
+fn internal_inconsistencies_are_detected() {
     pair(
         "1 0..9 ok append x 1, read x",
         &["internal"],
@@ -240,7 +240,7 @@ fn duplicate_and_unwritten_elements() {
 }
 
 #[test]
-fn dirty_updates() {
+fn dirty_update_is_detected() {
     pair(
         "1 0..9 fail append x 1
          2 0..9 ok append x 2
@@ -271,7 +271,7 @@ fn appends_of_one_transaction_out_of_order() {
 }
 
 #[test]
-fn incompatible_orders() {
+fn incompatible_orders_are_detected() {
     pair(
         "1 0..9 ok append x 1
          2 0..9 ok append x 2
@@ -286,7 +286,7 @@ fn incompatible_orders() {
 }
 
 #[test]
-fn lost_updates() {
+fn lost_updates_are_detected() {
     pair(
         "1 0..9 ok read x, append x 1
          2 0..9 ok read x, append x 2
@@ -306,7 +306,7 @@ fn lost_updates() {
 }
 
 #[test]
-fn what_an_unknown_transaction_read_counts_once_it_was_seen() {
+fn reads_of_an_unknown_transaction_count_once_its_write_is_observed() {
     pair(
         "1 0.. info read y 7, append x 1
          2 0..9 ok append y 7
@@ -319,7 +319,7 @@ fn what_an_unknown_transaction_read_counts_once_it_was_seen() {
 }
 
 #[test]
-fn an_element_appended_twice_leaves_its_key_undecided() {
+fn element_appended_twice_makes_its_key_inconclusive() {
     let text = "1 0..9 ok append x 1
          2 0..9 ok append x 1
          3 0..9 ok read y";
@@ -333,7 +333,7 @@ fn an_element_appended_twice_leaves_its_key_undecided() {
 }
 
 #[test]
-fn a_witness_is_two_transactions_in_a_sentence() {
+fn witness_explains_the_cycle_in_sentences() {
     let lines = sentences(
         "1 0..9 ok append k 3
          2 10..19 ok read k",
@@ -360,7 +360,7 @@ fn a_witness_is_two_transactions_in_a_sentence() {
 }
 
 #[test]
-fn what_lies_between_in_a_process_or_in_time_is_no_part_of_a_witness() {
+fn witness_omits_intermediate_transactions_of_process_and_real_time_order() {
     let between: String = (1..20)
         .map(|n| format!("1 {}..{} ok read z\n", 10 * n, 10 * n + 9))
         .collect();

@@ -1,4 +1,4 @@
-//! Guarded transactions of etcd, taken as transactions on lists.
+//! etcd's guarded transactions, checked as list-append transactions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -78,7 +78,7 @@ impl Store {
     }
 }
 
-/// What a client does next, and what it was shown.
+/// A client's next request, and the lists that it has read.
 #[derive(Clone, Default)]
 struct Client {
     shown: BTreeMap<Bytes, (i64, Vec<u64>)>,
@@ -143,7 +143,7 @@ fn simulate(seed: u64, count: u64) -> Vec<Record> {
     let mut clients = vec![Client::default(); 1 + rng.below(6) as usize];
     let mut store = Store::default();
     let mut records = Vec::new();
-    // Time, order, what (call, effect, return), client.
+    // Pending events by time, each with its stage (call, effect or return) and its client.
     let mut events: BinaryHeap<_> = (0..clients.len())
         .map(|c| Reverse((c as u64, 0, c)))
         .collect();
@@ -233,12 +233,13 @@ proptest! {
     }
 
     #[test]
-    fn a_guard_that_did_not_hold_is_found(seed: u64) {
-        // A transaction that failed is said to have succeeded, and left no trace.
+    fn success_despite_a_failed_guard_is_detected(seed: u64) {
+        // Report a failed transaction as successful, without applying it.
         let mut records = simulate(seed, 300);
         let mut failed: Vec<_> = answers(&mut records).filter(|a| !a.succeeded).collect();
         prop_assume!(!failed.is_empty());
-        // Among the earlier ones: what the last appended, nobody may have read since.
+        // Pick from the first half, because the keys of the last transactions may never be read
+        // again.
         let at = seed as usize % failed.len().div_ceil(2);
         failed[at].succeeded = true;
         for answer in &mut failed[at].responses {
@@ -250,8 +251,8 @@ proptest! {
 
     #[test]
     fn a_stale_read_is_found(seed: u64) {
-        // A read lacks the last element, though it was there before it was sent. It is one after a
-        // guard that did not hold, so that its client does not go on with what it was shown.
+        // Drop from a read the last element, which was visible before the read was sent. The read
+        // is in a failure branch, so its client does not build on the result.
         let mut records = simulate(seed, 300);
         let mut seen: BTreeMap<Bytes, Vec<u64>> = BTreeMap::new();
         let mut sent = BTreeMap::new();
@@ -308,7 +309,7 @@ fn answered(id: u64, response: Response) -> Record {
     })
 }
 
-/// Two clients read that there is no key, and both append with success.
+/// Two clients both read the key as missing, and both then append to it successfully.
 fn lost_update() -> Vec<Record> {
     let mut records = Vec::new();
     for client in [1, 2] {
@@ -356,7 +357,7 @@ fn a_lost_update_is_named_with_its_operations() {
 }
 
 #[test]
-fn keys_written_in_other_ways_are_left_out() {
+fn keys_written_by_other_requests_are_excluded() {
     let mut records = lost_update();
     let delete = DeleteRequest {
         key: key(0),
@@ -384,7 +385,7 @@ fn histories_without_lists_have_no_figures() {
 }
 
 #[test]
-fn values_are_lists_only_in_this_format() {
+fn only_well_formed_values_parse_as_lists() {
     let list = |text: &str| parse(&Bytes::from(text));
     assert_eq!(list("a:1,22,3"), Some(vec![1, 22, 3]));
     for other in [

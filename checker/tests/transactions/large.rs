@@ -1,5 +1,4 @@
-//! Larger histories: legal ones are never flagged, and one change to them always is where it
-//! matters.
+//! Larger histories: legal ones always hold, and a single observable mutation is always detected.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +19,7 @@ fn shape(rng: &mut Rng) -> Shape {
     }
 }
 
-/// Names of the anomalies found; none where the history holds.
+/// The names of the anomalies found, which are none if the history holds.
 fn found(transactions: &[Transaction]) -> Vec<&'static str> {
     match check(transactions, &Options::default()).outcome {
         Outcome::Holds { .. } => Vec::new(),
@@ -29,7 +28,8 @@ fn found(transactions: &[Transaction]) -> Vec<&'static str> {
     }
 }
 
-/// Every read of a committed transaction before its own appends: transaction, operation, key.
+/// Lists (transaction, operation, key) for each read of a committed transaction that precedes its
+/// own appends to that key.
 fn reads(transactions: &[Transaction]) -> Vec<(usize, usize, u32)> {
     let mut reads = Vec::new();
     for (at, transaction) in transactions.iter().enumerate() {
@@ -67,7 +67,8 @@ fn writers(transactions: &[Transaction]) -> BTreeMap<u64, usize> {
     writers
 }
 
-/// One change, and the anomalies of which one must be found; None where there is nothing to change.
+/// Applies one mutation and returns the anomalies that may report it, or `None` if the mutation
+/// does not apply.
 fn change(
     transactions: &mut [Transaction],
     kind: u64,
@@ -93,7 +94,7 @@ fn change(
     };
     match kind {
         0 => {
-            // A stale read, though the write had returned.
+            // A stale read of a write that had already returned.
             if !older(transactions, last) {
                 return None;
             }
@@ -162,7 +163,7 @@ fn change(
             ])
         }
         5 => {
-            // A committed append vanishes from every read, though one of them came after it.
+            // A committed append disappears from every read, including one that began after it.
             if transactions[writers[&last]].status != Status::Committed
                 || !older(transactions, last)
             {
@@ -191,7 +192,7 @@ fn change(
             ])
         }
         6 => {
-            // A read of its own append without it.
+            // A read that misses the transaction's own append.
             transactions[at].operations.insert(
                 place,
                 Operation::Append {
@@ -235,7 +236,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(testkit::cases(200)) })]
 
     #[test]
-    fn legal_histories_hold_and_one_change_is_found(seed in any::<u64>()) {
+    fn legal_histories_hold_and_single_mutations_are_detected(seed in any::<u64>()) {
         holds_until_it_is_changed(seed);
     }
 }
@@ -246,7 +247,7 @@ fn a_stale_read_before_an_append_to_its_key_is_a_write_cycle() {
 }
 
 #[test]
-fn each_change_is_tried() {
+fn every_kind_of_mutation_is_exercised() {
     let mut tried = [0; 8];
     for seed in 0..40 {
         let mut rng = Rng(seed);
@@ -259,7 +260,7 @@ fn each_change_is_tried() {
 }
 
 #[test]
-fn bounds_are_kept() {
+fn anomaly_limit_is_respected() {
     let text: String = (0..40)
         .map(|n| {
             format!(

@@ -1,11 +1,11 @@
-//! Strict serializability by trying every order.
+//! A brute-force check of strict serializability.
 
 use std::collections::BTreeMap;
 
 use checker::transactions::{Operation, Status, Transaction};
 
-/// Whether some order of all committed transactions and some of the unknown ones explains every
-/// read and keeps real time.
+/// Whether some order of all committed and some unknown transactions explains every read and
+/// respects real time.
 pub(crate) fn is_strictly_serializable(transactions: &[Transaction]) -> bool {
     assert!(transactions.len() <= 12);
     let left: Vec<_> = transactions

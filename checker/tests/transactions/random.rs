@@ -1,5 +1,5 @@
-//! Small random histories, legal and mutated, against every order there is; and each anomaly found
-//! against the history it was found in.
+//! Compares the check with a brute-force search on small random histories, legal and mutated, and
+//! validates each reported anomaly against its history.
 
 use checker::transactions::{
     Anomaly, Dependency, Model, Operation, Options, Outcome, Status, Step, Transaction, check,
@@ -82,7 +82,8 @@ fn mutate(transactions: &mut [Transaction], rng: &mut Rng) {
     }
 }
 
-/// Whether an anomaly says what is so. Of the order of elements it may rely on reads of others.
+/// Whether the history supports an anomaly's claims. The order of elements may come from other
+/// transactions' reads.
 fn is_so(anomaly: &Anomaly, transactions: &[Transaction]) -> bool {
     let appends = |at: usize, key: u32, element: u64| {
         let append = Operation::Append { key, element };
@@ -166,7 +167,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(testkit::cases(10_000)) })]
 
     #[test]
-    fn the_verdict_is_that_of_every_order(seed in any::<u64>()) {
+    fn verdict_matches_the_brute_force_search(seed in any::<u64>()) {
         let mut transactions = small(seed);
         let mut rng = Rng(seed ^ 0xabcd);
         let mutations = rng.below(4);
@@ -183,7 +184,7 @@ proptest! {
                     let models = anomaly.rules_out();
                     prop_assert_eq!(models.last(), Some(&Model::StrictSerializable));
                 }
-                // What contradicts itself shows no order.
+                // An internally inconsistent transaction gives no reliable order of elements.
                 let clear = |a: &Anomaly| !matches!(a, Anomaly::Internal { .. });
                 let checked = anomalies.iter().all(clear).then_some(&anomalies);
                 for anomaly in checked.into_iter().flatten() {

@@ -49,7 +49,7 @@ fn operation(text: &str) -> Operation {
     }
 }
 
-/// The other way round, for keys as `kNUMBER`.
+/// Formats transactions as text, with keys as `kNUMBER`.
 pub(crate) fn render(transactions: &[Transaction]) -> String {
     let operation = |operation: &Operation| match operation {
         Operation::Append { key, element } => format!("append k{key} {element}"),

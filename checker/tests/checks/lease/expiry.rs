@@ -89,7 +89,7 @@ fn a_new_leader_may_add_an_election_timeout() {
 }
 
 #[test]
-fn no_time_passes_without_a_quorum() {
+fn time_without_a_quorum_does_not_count_toward_expiry() {
     let mut sim = with_terms(&[1, 5]);
     for _ in 0..20 {
         sim.client("m1", None, put("k", "v"), &[], End::Timeout);
@@ -148,7 +148,7 @@ fn a_late_renewal_put_or_listing_proves_that_a_lease_did_not_expire() {
 }
 
 #[test]
-fn a_held_thread_excuses_a_late_lease_and_a_skipped_call_does_not() {
+fn paused_thread_excuses_a_late_expiry_but_a_skipped_call_does_not() {
     let mut records = revoke(with_terms(&[12]), End::Ok).finish();
     let hit = |second| FaultRecord::Fault {
         step: 3,

@@ -11,8 +11,8 @@ use super::script::{MS, Script, created, message, progress, since};
 use crate::expect;
 
 #[test]
-fn prompt_while_the_member_answers_others() {
-    // Puts a second apart, and a watch that is told so many of them.
+fn events_must_be_prompt_while_the_member_serves_other_requests() {
+    // One put per second, of which the watch delivers the first `reported`.
     let watched = |seconds: i64, reported: i64, key: &str| {
         let mut script = Script::usual();
         let id = script.invoke(Request::Watch(since(0)));
@@ -41,10 +41,10 @@ fn prompt_while_the_member_answers_others() {
     );
     watched(9, 9, "k/1").holds();
     watched(5, 1, "k/1").holds();
-    // Nothing that it asks for.
+    // The puts are outside the watched range.
     expect(&watched(9, 0, "other").records(), Watch, NotRun);
 
-    // The harness may have held the thread that sends events.
+    // An injected fault may have paused the thread that sends events.
     for (member, verdict) in [("m1", Holds), ("m2", Violated)] {
         let hit = |second: u64| FaultRecord::Fault {
             step: 0,
@@ -59,7 +59,7 @@ fn prompt_while_the_member_answers_others() {
         expect(&records, Watch, verdict);
     }
 
-    // A large message takes its time, and the confirmation of a cancellation waits behind it.
+    // A large message takes time to send, and the cancel response queues behind it.
     let large = |bytes: usize, taken_back: u64| {
         let mut script = Script::usual();
         let id = script.invoke(Request::Watch(since(0)));
@@ -100,8 +100,8 @@ fn prompt_while_the_member_answers_others() {
 }
 
 #[test]
-fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
-    // The member answers others for nine seconds. A second watch may be on the same stream.
+fn progress_and_cancel_requests_need_a_response_while_the_member_serves() {
+    // The member serves other requests for nine seconds. `other` is a second watch on the stream.
     let watched =
         |request: WatchRequest, other: Option<WatchRequest>, reported: bool, meanwhile| {
             let mut script = Script::usual();
@@ -138,7 +138,7 @@ fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
     let title = &report.findings[0].title;
     assert!(title.contains("progress requests in 7 seconds"), "{title}");
     expect(&alone(asked(1, 5)).records(), Watch, Inconclusive);
-    // etcd drops what comes before all watches of the stream have caught up, and where one is of the future.
+    // etcd drops a progress request if any watch on the stream is unsynced or starts in the future.
     alone(asked(1, 1)).is_not_violated();
     watched(since(100), None, false, asked(1, 8)).is_not_violated();
     watched(since(0), Some(since(100)), false, asked(1, 8)).is_not_violated();

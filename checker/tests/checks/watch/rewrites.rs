@@ -4,7 +4,7 @@ use checker::history::{Event, EventKind, WatchRequest};
 
 use super::script::{Script, message, since};
 
-/// As clients do that replace all there is.
+/// Clients do this to replace all keys of a range.
 #[test]
 fn a_transaction_can_delete_a_key_and_put_it_again() {
     let run = |events: fn(Vec<Event>) -> Vec<Event>| {
@@ -49,9 +49,9 @@ fn a_transaction_can_delete_a_key_twice() {
     run(3, &[0, 0]).broken(&["unique"]);
 }
 
-/// A compaction at the revision of the transaction keeps what it did to the key last.
+/// A compaction at the transaction's revision keeps only its last change to the key.
 #[test]
-fn of_a_compacted_transaction_only_the_last_change_is_left() {
+fn compacted_transaction_needs_only_its_last_event_per_key() {
     let run = |missing: usize| {
         let mut script = Script::new();
         script.put("k/1", "a");
@@ -69,7 +69,7 @@ fn of_a_compacted_transaction_only_the_last_change_is_left() {
 }
 
 #[test]
-fn a_key_that_a_transaction_makes_and_deletes_had_nothing_before() {
+fn key_created_and_deleted_in_one_transaction_has_no_prev_kv() {
     let with_previous = WatchRequest {
         prev_kv: true,
         filter_put: true,
@@ -87,7 +87,7 @@ fn a_key_that_a_transaction_makes_and_deletes_had_nothing_before() {
     script.watch(with_previous.clone(), vec![message(&deletes)]);
     script.holds();
 
-    // One that it deletes first, and puts again, had.
+    // A key that is deleted and then put again does have a previous value.
     let mut script = Script::new();
     script.put("k/1", "a");
     script.rewrite("k/1", "b");

@@ -1,4 +1,4 @@
-//! A store that answers at once, and what its clients record of it.
+//! A scripted store that responds immediately, and the history that its clients record.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::expect;
 
 pub(super) const MS: u64 = 1_000_000;
 
-/// A store that answers at once, and what it did.
+/// A store that responds immediately, with its event log and its clients' history.
 pub(super) struct Script {
     pub(super) now: u64,
     pub(super) ops: u64,
@@ -166,7 +166,7 @@ impl Script {
         self.answered(Request::Put(put), Response::Put(answer))
     }
 
-    /// A put that takes effect and is never answered.
+    /// A put that takes effect but times out.
     pub(super) fn unheard_put(&mut self, key: &str, value: &str) {
         self.revision += 1;
         self.write(key, value);
@@ -229,7 +229,7 @@ impl Script {
         self.answered(Request::Txn(request), Response::Txn(answer))
     }
 
-    /// A transaction that deletes a key with all after it, which is none, and puts it again.
+    /// A transaction that deletes a range containing only `key`, then puts `key` again.
     pub(super) fn rewrite(&mut self, key: &str, value: &str) -> u64 {
         self.revision += 1;
         self.erase(key);
@@ -313,7 +313,7 @@ impl Script {
         self.answered(Request::Range(request), Response::Range(answer))
     }
 
-    /// The events of keys below k/ from one revision to another, as they were.
+    /// The events under `k/` from revision `low` to `high`, inclusive.
     pub(super) fn events(&self, low: i64, high: i64) -> Vec<Event> {
         let wanted = |event: &&Event| {
             event.kv.key.to_string().starts_with("k/")
@@ -326,7 +326,7 @@ impl Script {
         self.log.iter().filter(wanted).map(bare).collect()
     }
 
-    /// The same with the key-values before.
+    /// Like `events`, with previous key-values.
     pub(super) fn events_with_previous(&self, low: i64, high: i64) -> Vec<Event> {
         let mut events = self.events(low, high);
         for event in &mut events {
@@ -378,7 +378,7 @@ impl Script {
         assert_ne!(report.verdict, Violated, "{report:#?}");
     }
 
-    /// The names of the broken properties, in the order told, each with the whole finding.
+    /// Asserts that exactly these properties are violated, in this order.
     #[track_caller]
     pub(super) fn broken(&self, properties: &[&str]) -> CheckReport {
         let report = expect(&self.records(), Watch, Violated);

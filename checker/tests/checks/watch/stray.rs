@@ -42,7 +42,7 @@ fn a_watch_is_canceled_once() {
     assert_eq!(field(6, 6), "compact_revision");
     assert_eq!(field(0, 0), "");
     assert_eq!(field(0, 6), "");
-    // The client's cancel request crossed the cancellation for compaction.
+    // The client's cancel request raced with the cancellation due to compaction.
     ended(6, |_| canceled(0)).holds();
 }
 
@@ -51,7 +51,7 @@ fn nothing_follows_a_cancellation() {
     for compact_revision in [0, 6] {
         ended(compact_revision, |script| message(&script.events(6, 6))).broken(&["after-cancel"]);
         ended(compact_revision, |_| progress(8)).broken(&["after-cancel"]);
-        // This one is for the other watches on the stream.
+        // Watch ID -1 addresses the other watches on the stream.
         ended(compact_revision, |_| with_id(-1, progress(8))).holds();
     }
 }
