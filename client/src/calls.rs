@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_fields_change_the_bytes_and_not_the_request() {
+    fn explicit_empty_fields_change_the_encoding_but_not_the_request() {
         let range = json!({"key": "YQ==", "limit": "1"});
         let bytes = Call::Range.encode_with_empty_fields(&range);
         assert_eq!(bytes.unwrap(), [10, 1, b'a', 24, 1, 18, 0]);
@@ -221,15 +221,15 @@ mod tests {
             json!({"compare": [{"version": "0"}], "success": [inner, {"requestPut": {}}, {}]});
         let [plain, long] =
             [txn.encode(&request), txn.encode_with_empty_fields(&request)].map(Result::unwrap);
-        // Two bytes each for the comparison's key, the range's end, and the put's key and value. The comparison's end
-        // has the number 64, and takes three.
+        // Two bytes each for the comparison's key, the range's `range_end`, and the put's key and
+        // value. The comparison's `range_end` is field 64, and takes three.
         assert_eq!(long.len(), plain.len() + 4 * 2 + 3);
         let decode = |bytes: &[u8]| api::pb::etcdserverpb::TxnRequest::decode(bytes).unwrap();
         assert_eq!(decode(&long), decode(&plain));
     }
 
     #[test]
-    fn requests_are_written_as_etcds_gateway_takes_them() {
+    fn requests_are_encoded_from_the_json_of_etcds_gateway() {
         let grant = Call::LeaseGrant;
         let bytes = grant.encode(&json!({"TTL": "60", "ID": "7"})).unwrap();
         assert_eq!(bytes, [8, 60, 16, 7]);

@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_invocation_stands_before_its_return_and_the_footer_last() {
+    async fn invocation_is_recorded_before_its_return_and_the_footer_last() {
         let (records, complete) = record(false).await;
         assert!(complete);
         let ids: Vec<_> = records
@@ -565,7 +565,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn marks_know_what_was_asked_and_how_many_lines_there_were() {
+    async fn marks_record_in_flight_requests_and_the_line_count() {
         let dir = tempfile::tempdir().unwrap();
         let (recorder, writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
         let ask = async |answer: Duration| {

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_hidden_alike_and_those_in_order_refused() {
+    fn values_are_hashed_consistently_and_order_comparisons_are_rejected() {
         let put = || {
             Request::Put(PutRequest {
                 key: "k".into(),

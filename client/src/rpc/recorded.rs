@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_come_back_as_they_were_sent() {
+    fn encoded_requests_decode_to_the_original() {
         let get = RangeRequest {
             key: "a".into(),
             range_end: [0].into(),
