@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn candidates_avoid_the_range_on_both_sides() {
+    fn candidate_ports_exclude_the_ephemeral_range() {
         let usual = candidates(&(32768..=60999));
         assert_eq!(usual.len(), (32768 - 10240) + (65535 - 60999));
         assert!(usual.contains(&32767) && !usual.contains(&32768));

@@ -73,7 +73,7 @@ fn a_port_is_free_to_listen_on_while_processes_are_started() {
 }
 
 #[test]
-fn a_port_leased_by_another_process_is_refused_until_it_ends() {
+fn port_leased_by_another_process_is_unavailable_until_it_exits() {
     let (mut child, port) = other_harness();
     let error = ports::claim(port).unwrap_err();
     assert!(matches!(error, PortError::InUse { .. }), "{error:?}");
@@ -88,7 +88,7 @@ fn a_port_leased_by_another_process_is_refused_until_it_ends() {
 }
 
 #[test]
-fn processes_that_lease_at_once_never_share() {
+fn concurrent_processes_never_lease_the_same_port() {
     let mut harnesses: Vec<_> = (0..8).map(|_| other_harness()).collect();
     let ours: Vec<_> = (0..8).map(|_| ports::lease().unwrap()).collect();
     let mut all: BTreeSet<u16> = harnesses.iter().map(|(_, port)| *port).collect();
@@ -102,7 +102,7 @@ fn processes_that_lease_at_once_never_share() {
 
 /// Uses a port below the leased range, because concurrent tests lease thousands of ports.
 #[test]
-fn a_bound_port_names_who_listens() {
+fn port_in_use_error_names_the_listening_process() {
     let bound = (2_000..10_000).find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok());
     let port = bound.as_ref().unwrap().local_addr().unwrap().port();
     let error = ports::claim(port).unwrap_err().to_string();
@@ -111,7 +111,7 @@ fn a_bound_port_names_who_listens() {
 }
 
 #[test]
-fn a_port_of_the_kernels_range_is_refused() {
+fn ephemeral_port_is_rejected() {
     let (start, _) = ephemeral();
     let error = ports::claim(start).unwrap_err();
     assert!(matches!(error, PortError::Ephemeral { .. }), "{error:?}");

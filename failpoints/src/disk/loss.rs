@@ -213,14 +213,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_end_at_multiples() {
+    fn ranges_are_split_at_sector_boundaries() {
         let cutoff: Vec<_> = sectors(500..1100).collect();
         assert_eq!(cutoff, [500..512, 512..1024, 1024..1100]);
         assert_eq!(sectors(5..5).count(), 0);
     }
 
     #[test]
-    fn tearing_is_a_matter_of_the_seed() {
+    fn torn_writes_are_deterministic_for_a_seed() {
         let record = Record {
             seq: 1,
             action: Action::Write {

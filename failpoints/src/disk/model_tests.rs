@@ -306,7 +306,7 @@ fn options(strict: bool) -> Options {
 /// Syncing the target directory of a rename also commits the file's earlier creation. A later sync of the source
 /// directory must not restore the old name.
 #[test]
-fn strict_names_become_durable_with_what_they_build_on() {
+fn strict_directory_sync_also_commits_the_changes_that_it_depends_on() {
     let [a, b, old, new] = ["a", "b", "a/f", "b/f"].map(|path| {
         let found = PATHS.iter().position(|it| *it == path);
         found.unwrap()
@@ -330,7 +330,7 @@ fn strict_names_become_durable_with_what_they_build_on() {
 
 /// The random tests rarely generate an empty write.
 #[test]
-fn a_write_of_nothing_does_not_lengthen_a_file() {
+fn empty_write_does_not_extend_a_file() {
     let mut pair = Pair::new(options(false));
     for act in [
         FileOp::Create(0),
@@ -346,7 +346,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_power_loss_leaves_what_the_model_says(
+    fn state_after_a_power_loss_matches_the_model(
         strict in any::<bool>(),
         acts in proptest::collection::vec(act(), 1..60),
         last in survival(),
@@ -359,7 +359,7 @@ proptest! {
     }
 
     #[test]
-    fn the_same_seed_takes_the_same(
+    fn power_loss_is_deterministic_for_a_seed(
         strict in any::<bool>(),
         acts in proptest::collection::vec(act(), 1..40),
         last in survival(),
@@ -377,7 +377,7 @@ proptest! {
     /// With a small dirty limit, the oldest writes become durable first, so a power loss restores some past state that
     /// is no older than the last sync.
     #[test]
-    fn a_full_memory_writes_back_in_order(
+    fn writes_over_the_dirty_limit_are_flushed_in_order(
         writes in proptest::collection::vec((0..2_usize, 0_u16..12_000, 1_u16..4_000, 1..=255_u8), 1..40),
     ) {
         let mut pair = Pair::new(Options { dirty_limit: 16 << 10, ..Options::default() });

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_without_slash_is_about_the_last_component() {
+    fn pattern_without_a_slash_matches_the_last_path_component() {
         let rules = Rules::default();
         let id = rules
             .arm(Rule::new("*.wal", Effect::Eio { op: Op::Write }))
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nth_and_how_often() {
+    fn rule_acts_from_the_nth_hit_for_the_given_number_of_times() {
         let rules = Rules::default();
         let mut rule = Rule::new("db", Effect::Eio { op: Op::Fsync });
         (rule.hit, rule.times) = (3, 2);
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_mean_nothing_are_refused() {
+    fn invalid_rules_are_rejected() {
         let refused = |rule: Rule| rule.check().unwrap_err();
         let flip = Effect::BitFlip { seed: 1, every: 0 };
         assert!(refused(Rule::new("*", flip)).contains("every"));

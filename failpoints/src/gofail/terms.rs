@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gofail_would_misread_is_refused() {
+    fn terms_that_gofail_would_misparse_are_rejected() {
         for (text, what) in [
             ("", "expected an action"),
             ("3*", "expected an action"),

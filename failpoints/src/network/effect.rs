@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_links_add_up_and_the_narrower_one_counts() {
+    fn combined_slow_links_add_delays_and_take_the_lower_bandwidth() {
         let slow = |millis: u64, bytes_per_second| Slow {
             delay_us: 1_000 * millis,
             jitter_us: 1_000,

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn it_finds_the_dialling_end_and_no_other() {
+    fn inode_lookup_finds_only_the_dialing_socket() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (local, remote) = (v4(stream.local_addr()), v4(stream.peer_addr()));

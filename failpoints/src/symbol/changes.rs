@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reference_to_another_variable_is_outvoted() {
+    fn reference_that_moves_unlike_the_others_counts_as_retargeted() {
         // Three variables move by 64 bytes. One function now uses the third instead of the first.
         let pairs = [(100, 164), (108, 172), (116, 180), (100, 180)];
         assert_eq!(retargeted(pairs.iter()), HashSet::from([(100, 180)]));

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrapper_ends_in_a_jump_to_where_a_register_says() {
+    fn indirect_jump_is_a_tail_jump_only_in_a_function_without_ret() {
         // mov rbx, rax; jmp rcx. Then the same followed by a RET, as in a switch.
         let jumps = [0x48, 0x89, 0xc3, 0xff, 0xe1];
         let found = |code: &[u8]| returns(&decode(code, 0x1000).unwrap(), 0x1000, 0x1010);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_code_are_named() {
+    fn undecodable_bytes_are_reported_by_address() {
         assert_eq!(decode(&[0x90, 0x06, 0xc3], 0x1000).unwrap_err(), 0x1001);
         assert_eq!(decode(&[0x90, 0xe8, 0], 0x1000).unwrap_err(), 0x1001);
     }

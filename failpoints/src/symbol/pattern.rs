@@ -239,7 +239,7 @@ mod tests {
     const DEFRAG: &str = "go.etcd.io/etcd/server/v3/mvcc/backend.(*backend).defrag";
 
     #[test]
-    fn names_come_apart() {
+    fn names_split_into_symbol_and_derived_suffix() {
         for (full, symbol, derived) in [
             (DEFRAG, "(*backend).defrag", ""),
             ("main.main.func1.2", "main", ".func1.2"),
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_compiler_derived_is_matched_only_when_asked_for() {
+    fn closures_and_wrappers_match_only_patterns_that_name_them() {
         let closure = format!("{DEFRAG}.func1");
         for pattern in [
             "(*backend).defrag",

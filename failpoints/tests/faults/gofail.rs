@@ -111,7 +111,7 @@ async fn points_are_listed_set_counted_and_cleared() {
 }
 
 #[tokio::test]
-async fn a_sleep_holds_who_reaches_it_and_nobody_else() {
+async fn sleep_delays_only_its_own_failpoint() {
     let subject = Subject::start().await;
     let gofail = subject.gofail();
     gofail.set(SAVE, &terms("sleep(300)")).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_sleep_holds_who_reaches_it_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_panic_ends_the_process_and_is_gone_with_it() {
+async fn panic_exits_the_process_and_is_not_set_after_a_restart() {
     let mut subject = Subject::start().await;
     let panic = terms("1*off->panic");
     subject.gofail().set(SAVE, &panic).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_panic_ends_the_process_and_is_gone_with_it() {
 }
 
 #[tokio::test]
-async fn a_paused_process_answers_once_it_goes_on() {
+async fn request_to_a_paused_process_completes_after_it_resumes() {
     let subject = Subject::start().await;
     let gofail = subject.gofail();
     gofail.set(SAVE, &terms("return(1)")).await.unwrap();
@@ -198,7 +198,7 @@ async fn errors_say_what_to_do() {
 }
 
 #[tokio::test]
-async fn an_answer_without_end_is_cut_off() {
+async fn endless_http_response_is_cut_off() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let gofail = Gofail::new(listener.local_addr().unwrap());
     let server = tokio::spawn(async move {

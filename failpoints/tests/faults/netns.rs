@@ -90,7 +90,7 @@ impl Member {
 
 #[tokio::test]
 #[ignore = "needs root and ip(8)"]
-async fn packets_are_lost_one_way_until_as_many_heals_and_nothing_is_left() {
+async fn one_way_cut_drops_packets_until_every_cut_is_healed() {
     let dir = tempfile::tempdir().unwrap();
     let spawner = Spawner::new().unwrap();
     let namespaces = Namespaces::start(Path::new(SUBJECT)).await.unwrap();
@@ -140,7 +140,7 @@ async fn packets_are_lost_one_way_until_as_many_heals_and_nothing_is_left() {
 }
 
 #[test]
-fn the_helper_ends_with_whoever_started_it() {
+fn namespace_helper_exits_when_its_input_closes() {
     let mut helper = Command::new(SUBJECT)
         .args(["__netns", &std::process::id().to_string()])
         .stdin(Stdio::piped())
@@ -159,7 +159,7 @@ fn the_helper_ends_with_whoever_started_it() {
 
 #[tokio::test]
 #[ignore = "needs root and ip(8)"]
-async fn many_cuts_come_and_go_under_traffic() {
+async fn connection_survives_repeated_cuts_and_heals() {
     let dir = tempfile::tempdir().unwrap();
     let spawner = Spawner::new().unwrap();
     let namespaces = Namespaces::start(Path::new(SUBJECT)).await.unwrap();
@@ -190,7 +190,7 @@ async fn the_probe_succeeds_as_root() {
 }
 
 #[tokio::test]
-async fn the_probe_says_what_is_off() {
+async fn probe_names_the_missing_prerequisite() {
     let reason = probe(Path::new("/nonexistent")).await.unwrap_err();
     let expected = if nix::unistd::geteuid().is_root() {
         "/nonexistent"

@@ -67,7 +67,7 @@ async fn a_member_dies_with_the_process_that_started_it() {
 }
 
 #[tokio::test]
-async fn processes_that_share_a_processor_wait_for_it_and_one_that_sleeps_does_not() {
+async fn cpu_wait_time_grows_for_contending_processes_but_not_sleeping_ones() {
     let dir = tempfile::tempdir().unwrap();
     let own = sched_getaffinity(Pid::this()).unwrap();
     let first = (0..CpuSet::count()).find(|cpu| own.is_set(*cpu).unwrap());
@@ -101,7 +101,7 @@ async fn a_member_outlives_the_threads_and_the_spawner_that_started_it() {
 }
 
 #[tokio::test]
-async fn it_leads_a_group_has_its_own_environment_and_appends_to_its_log() {
+async fn child_leads_a_process_group_has_a_clean_environment_and_appends_to_its_log() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("log"), "before\n").unwrap();
     let script = "echo out; echo err >&2; env; pwd; read line || echo no input; exit 7";
@@ -126,7 +126,7 @@ async fn it_leads_a_group_has_its_own_environment_and_appends_to_its_log() {
 }
 
 #[tokio::test]
-async fn kill_and_terminate_end_and_reap_it() {
+async fn kill_and_terminate_stop_and_reap_the_child() {
     let dir = tempfile::tempdir().unwrap();
     for (signal, number) in [("kill", 9), ("terminate", 15)] {
         let process = start(dir.path(), "/bin/sleep", &["1000"]).await;
@@ -149,7 +149,7 @@ async fn kill_and_terminate_end_and_reap_it() {
 }
 
 #[tokio::test]
-async fn a_paused_member_makes_no_progress_until_resumed_as_often() {
+async fn paused_member_makes_no_progress_until_every_pause_is_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let process = start(dir.path(), SUBJECT, &["tick"]).await;
     let ticks = || fs::metadata(dir.path().join("log")).map_or(0, |log| log.len());
@@ -216,7 +216,7 @@ async fn until_dead(pid: i32) {
 }
 
 #[tokio::test]
-async fn dropping_leaves_nothing_of_the_group() {
+async fn dropping_a_process_kills_its_whole_group() {
     let dir = tempfile::tempdir().unwrap();
     let script = "sleep 1000 & echo $!; wait";
     let process = start(dir.path(), "/bin/sh", &["-c", script]).await;
@@ -228,7 +228,7 @@ async fn dropping_leaves_nothing_of_the_group() {
 }
 
 #[tokio::test]
-async fn a_leader_that_ends_takes_its_group_along() {
+async fn exit_of_the_group_leader_kills_the_group() {
     let dir = tempfile::tempdir().unwrap();
     let script = "sleep 1000 & echo $!";
     let process = start(dir.path(), "/bin/sh", &["-c", script]).await;
@@ -253,7 +253,7 @@ fn a_launcher_whose_parent_is_gone_starts_nothing() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_started_is_named() {
+async fn spawn_errors_name_their_cause() {
     let dir = tempfile::tempdir().unwrap();
     let spawner = Spawner::new().unwrap();
     let error = spawner.spawn(spec(dir.path(), "/no/such/etcd", &[])).await;

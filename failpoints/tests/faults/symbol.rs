@@ -65,7 +65,7 @@ fn open(binary: &Binary) -> (Symbols, Built) {
 }
 
 #[test]
-fn every_layout_reads_alike() {
+fn every_table_layout_yields_the_same_functions() {
     for layout in LAYOUTS {
         for position_independent in [false, true] {
             for sections in [true, false] {
@@ -113,7 +113,7 @@ fn the_text_start_comes_from_the_module_data_the_header_or_the_section() {
 }
 
 #[test]
-fn the_release_is_read_in_both_forms() {
+fn go_version_is_read_from_both_build_info_formats() {
     for (build_info, version) in [
         (BuildInfo::Inline, Some(VERSION)),
         (BuildInfo::Pointer, Some(VERSION)),
@@ -128,7 +128,7 @@ fn the_release_is_read_in_both_forms() {
 }
 
 #[test]
-fn one_function_is_found_or_the_error_says_what_to_write() {
+fn find_returns_one_function_or_suggests_candidates() {
     let (symbols, built) = open(&Binary::new(Layout::Go116, &functions()));
     for pattern in [
         DEFRAG,
@@ -181,7 +181,7 @@ fn two_functions_of_one_name_are_distinguished_by_address() {
 }
 
 #[test]
-fn entry_and_return_points() {
+fn entry_and_return_addresses_are_found() {
     let (symbols, built) = open(&Binary::new(Layout::Go120, &functions()));
     let defrag = symbols.find("(*backend).defrag").unwrap();
     let at = built.entries[2];
@@ -221,7 +221,7 @@ fn code_that_cannot_be_decoded_is_an_error() {
 }
 
 #[test]
-fn files_that_are_no_go_binaries_are_named() {
+fn files_that_are_not_go_binaries_are_rejected_with_a_reason() {
     let open = |bytes: &[u8]| open_bytes(bytes).unwrap_err().to_string();
     let not = |bytes: &[u8], what: &str| {
         let printed = open(bytes);
@@ -341,7 +341,7 @@ fn each_field_of_the_table_is_checked() {
 }
 
 #[test]
-fn a_process_is_known_by_its_file() {
+fn process_running_another_binary_is_rejected() {
     let (symbols, _) = open(&Binary::new(Layout::Go120, &functions()));
     let own = i32::try_from(std::process::id()).unwrap();
     let error = symbols.bias_in(own).unwrap_err();
@@ -355,7 +355,7 @@ fn a_process_is_known_by_its_file() {
 }
 
 #[test]
-fn addresses_are_moved_by_where_a_process_was_loaded() {
+fn load_bias_is_read_from_the_running_process() {
     // mov eax, 34; syscall; jmp back: pause(2) for ever.
     let wait: &[Op] = &[Op::Raw(&[0xb8, 34, 0, 0, 0, 0x0f, 0x05, 0xeb, 0xf7])];
     let dir = tempfile::tempdir().unwrap();

@@ -54,7 +54,7 @@ fn used(layout: Layout, after_call: &[Op], pointed_to: bool) -> ResultUse {
 }
 
 #[test]
-fn results_in_registers() {
+fn use_of_results_in_registers_is_detected() {
     let used = |after_call: &[Op]| used(Layout::Go120, after_call, false);
     let unused = ResultUse::Unused { call_sites: 1 };
     // Zeroes eax, ebx and ecx. The other registers are unchanged, and the caller's caller then calls a function
@@ -108,7 +108,7 @@ fn results_in_registers() {
 }
 
 #[test]
-fn results_on_the_stack() {
+fn use_of_results_on_the_stack_is_detected() {
     let used = |after_call: &[Op]| used(Layout::Go116, after_call, false);
     let unused = ResultUse::Unused { call_sites: 1 };
     assert_eq!(used(&[RET]), unused);
@@ -131,7 +131,7 @@ fn results_on_the_stack() {
 }
 
 #[test]
-fn what_is_called_through_pointers_is_unknown_unless_a_result_is_read() {
+fn result_use_of_an_indirectly_called_function_is_unknown_unless_a_read_is_found() {
     let clear = Op::Raw(&[0x31, 0xc0, 0x31, 0xdb, 0x31, 0xc9]);
     assert_eq!(used(Layout::Go120, &[clear, RET], true), ResultUse::Unknown);
     assert_eq!(used(Layout::Go116, &[RET], true), ResultUse::Unknown);

@@ -11,7 +11,7 @@ use crate::traced::{PATIENCE, Subject, next, next_hit, tracer_of, until};
 const LONG: Act = Act::Hold { for_ms: 1_000_000 };
 
 #[tokio::test]
-async fn a_held_thread_stays_while_the_others_advance() {
+async fn held_thread_stops_while_other_threads_run() {
     let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::start();
     subject.ask("tick 3");
@@ -73,7 +73,7 @@ async fn hits_are_counted_and_acted_on_from_the_nth_on() {
 }
 
 #[tokio::test]
-async fn a_function_costs_nothing_after_its_last_hold() {
+async fn breakpoint_is_removed_after_its_last_hold() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let mut events = tracer.events();
@@ -90,7 +90,7 @@ async fn a_function_costs_nothing_after_its_last_hold() {
 }
 
 #[tokio::test]
-async fn each_address_is_reported_once_and_costs_nothing_then() {
+async fn one_shot_breakpoint_reports_each_address_once() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let mut events = tracer.events();
@@ -115,7 +115,7 @@ async fn each_address_is_reported_once_and_costs_nothing_then() {
 }
 
 #[tokio::test]
-async fn a_hit_counts_only_from_the_callers_asked_for() {
+async fn hits_count_only_from_the_selected_callers() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let mut events = tracer.events();
@@ -140,7 +140,7 @@ async fn a_hit_counts_only_from_the_callers_asked_for() {
 }
 
 #[tokio::test]
-async fn a_kill_comes_exactly_at_the_point() {
+async fn kill_happens_exactly_at_the_breakpoint() {
     for _ in 0..10 {
         let dir = tempfile::tempdir().unwrap();
         let mut subject = Subject::start();
@@ -186,7 +186,7 @@ async fn a_kill_comes_exactly_at_the_point() {
 }
 
 #[tokio::test]
-async fn no_thread_slips_past_and_every_answer_is_right() {
+async fn no_thread_misses_a_breakpoint_or_computes_a_wrong_result() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     subject.ask("busy 4");
@@ -234,7 +234,7 @@ async fn no_thread_slips_past_and_every_answer_is_right() {
 }
 
 #[tokio::test]
-async fn a_hold_ends_by_its_limit_by_release_and_with_the_tracer() {
+async fn hold_ends_on_timeout_on_release_and_when_the_tracer_is_dropped() {
     let mut subject = Subject::start();
     let dir = tempfile::tempdir().unwrap();
     let once = format!("once {}", dir.path().display());
@@ -272,7 +272,7 @@ async fn a_hold_ends_by_its_limit_by_release_and_with_the_tracer() {
 }
 
 #[tokio::test]
-async fn arms_come_and_go_while_threads_are_held() {
+async fn faults_can_be_armed_and_disarmed_while_threads_are_held() {
     let mut subject = Subject::start();
     let dir = tempfile::tempdir().unwrap();
     let once = format!("once {}", dir.path().display());
@@ -322,7 +322,7 @@ async fn new_threads_are_armed_too() {
 }
 
 #[tokio::test]
-async fn another_program_ends_what_was_armed() {
+async fn exec_clears_all_armed_faults() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let mut events = tracer.events();
@@ -360,7 +360,7 @@ async fn another_program_ends_what_was_armed() {
 }
 
 #[tokio::test]
-async fn two_hundred_rounds_leave_it_as_it_was() {
+async fn repeated_arming_and_disarming_leaves_the_process_intact() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let mut events = tracer.events();
@@ -387,7 +387,7 @@ async fn two_hundred_rounds_leave_it_as_it_was() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused() {
+async fn invalid_code_faults_are_rejected() {
     let subject = Subject::start();
     let tracer = subject.tracer().await;
     let entry = |addresses, entry| Point::Code { addresses, entry };

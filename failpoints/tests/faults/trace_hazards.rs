@@ -94,7 +94,7 @@ async fn a_group_stop_is_respected() {
 }
 
 #[tokio::test]
-async fn a_tracer_that_is_killed_lets_all_go() {
+async fn killing_the_tracer_releases_all_threads() {
     let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::start();
     subject.ask("tick 3");
@@ -139,7 +139,7 @@ async fn a_tracer_that_is_killed_lets_all_go() {
 }
 
 #[tokio::test]
-async fn a_harness_that_is_killed_leaves_nothing() {
+async fn killing_the_harness_leaves_no_tracer_or_breakpoint() {
     let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::start();
     subject.ask("tick 2");
@@ -172,7 +172,7 @@ async fn a_harness_that_is_killed_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_wait_for_an_arm_may_be_cancelled() {
+async fn cancelled_arm_request_leaves_nothing_armed() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let arming = tracer.arm(subject.arm(
@@ -234,7 +234,7 @@ impl LoopingMember {
 }
 
 #[tokio::test]
-async fn a_program_that_ends_while_held_is_reaped_by_its_parent() {
+async fn process_that_exits_while_held_is_reaped_by_its_parent() {
     for expected in [
         ExitStatus::Code(7),
         ExitStatus::Signal(9),
@@ -290,7 +290,7 @@ async fn dropping_a_held_member_does_not_wait_for_its_tracer() {
 }
 
 #[tokio::test]
-async fn a_process_has_one_tracer_for_all_its_arms() {
+async fn all_faults_of_a_process_share_one_tracer() {
     let member = LoopingMember::start().await;
     let pid = member.process.pid();
     let tracers = Tracers::new(TRACED);

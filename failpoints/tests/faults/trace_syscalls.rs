@@ -95,7 +95,7 @@ async fn calls_fail_by_name_and_path() {
 }
 
 #[tokio::test]
-async fn a_skipped_call_answers_what_is_given() {
+async fn skipped_system_call_reports_success_without_taking_effect() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     fs::write(&from, "x").unwrap();
@@ -119,7 +119,7 @@ async fn a_skipped_call_answers_what_is_given() {
 }
 
 #[tokio::test]
-async fn a_write_is_cut_short_and_what_follows_is_chosen() {
+async fn short_write_is_followed_by_the_chosen_error_or_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.wal");
     let order = format!("writeall {} 100", path.display());
@@ -151,7 +151,7 @@ async fn a_write_is_cut_short_and_what_follows_is_chosen() {
 }
 
 #[tokio::test]
-async fn a_delayed_write_waits_while_the_rest_runs_on() {
+async fn delayed_write_blocks_only_its_own_thread() {
     for at in [Entry, Return] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.wal");
@@ -195,7 +195,7 @@ async fn a_delayed_write_waits_while_the_rest_runs_on() {
 }
 
 #[tokio::test]
-async fn a_kill_at_a_rename_is_before_it_or_after_it() {
+async fn kill_at_rename_entry_precedes_it_and_at_return_follows_it() {
     for _ in 0..10 {
         for (at, renamed) in [(Entry, false), (Return, true)] {
             let dir = tempfile::tempdir().unwrap();
@@ -285,7 +285,7 @@ async fn code_and_system_calls_are_armed_together() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused() {
+async fn invalid_system_call_faults_are_rejected() {
     let subject = Subject::start();
     let tracer = subject.tracer().await;
     let short = Act::Short {

@@ -233,7 +233,7 @@ async fn acknowledged_writes_survive_torn_and_reordered_writes() {
 /// Prints the overhead of the mount: runs the same writers with and without it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD, root and FUSE"]
-async fn throughput_on_the_mount() {
+async fn throughput_on_the_mount_is_acceptable() {
     let bench = Bench::start(Options::default()).await;
     let plain = bench.dir.path().join("plain");
     let mut rates = Vec::new();

@@ -27,7 +27,7 @@ async fn fails(cluster: &Cluster, at: usize) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn a_leader_that_nobody_hears_is_replaced_also_under_tls() {
+async fn leader_that_cannot_send_is_replaced_under_tls() {
     let cluster = Cluster::start(Peers::Proxied).await;
     for how in [How::Blackhole, How::Lossy] {
         let old = cluster.wait_leader(0, |_| true).await;
@@ -60,7 +60,7 @@ async fn a_leader_that_nobody_hears_is_replaced_also_under_tls() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn shapes_and_kinds_come_and_go_and_members_converge() {
+async fn members_converge_after_every_partition_shape_and_effect() {
     let cluster = Cluster::start(Peers::Proxied).await;
     let slow = Effect::Slow(Slow {
         delay_us: 5_000,
@@ -94,7 +94,7 @@ async fn shapes_and_kinds_come_and_go_and_members_converge() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn an_answer_that_is_held_from_clients_is_to_a_write_that_took_effect() {
+async fn blackholed_client_responses_affect_only_that_member() {
     let cluster = Cluster::start(Peers::ProxiedClients).await;
     let links = shapes::one_way(&["m1"], &[CLIENTS]);
     let armed = arm(&cluster, HELD, links).await;
@@ -129,7 +129,7 @@ async fn throughput(peers: Peers, time: Duration) -> f64 {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn throughput_through_the_proxies() {
+async fn proxies_keep_at_least_half_of_the_throughput() {
     let time = std::env::var("SECONDS_A_ROUND").map_or(1.5, |text| text.parse().unwrap());
     let time = Duration::from_secs_f64(time);
     // Other load can disturb either measurement, so use the best of three pairs. A release build on an idle machine

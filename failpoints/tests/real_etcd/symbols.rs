@@ -19,7 +19,7 @@ fn version() -> String {
 
 #[test]
 #[ignore = "needs ETCD"]
-fn a_release_has_its_functions() {
+fn functions_of_a_release_are_found() {
     let start = Instant::now();
     let symbols = Symbols::open(&etcd()).unwrap();
     let opened = start.elapsed();
@@ -70,7 +70,7 @@ fn a_release_has_its_functions() {
 
 #[test]
 #[ignore = "needs ETCD"]
-fn what_may_be_skipped_is_told() {
+fn skippable_functions_of_a_release_are_identified() {
     let symbols = Symbols::open(&etcd()).unwrap();
     let start = Instant::now();
     let uses = |pattern| {
@@ -122,7 +122,7 @@ fn what_may_be_skipped_is_told() {
 
 #[test]
 #[ignore = "needs ETCD"]
-fn a_running_etcd_is_known_by_its_file() {
+fn running_etcd_is_matched_to_its_binary() {
     let symbols = Symbols::open(&etcd()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut child = Command::new(etcd())

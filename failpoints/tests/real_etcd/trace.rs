@@ -58,7 +58,7 @@ fn rounds() -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn two_hundred_rounds_under_writes_leave_it_healthy() {
+async fn etcd_stays_healthy_through_200_rounds_of_faults_under_writes() {
     let member = Member::start().await;
     let tracer = tracer(&member).await;
     let mut events = tracer.events();
@@ -133,7 +133,7 @@ async fn a_call_is_counted_once_however_long_it_is_held() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn a_held_put_is_not_answered_while_reads_are() {
+async fn held_put_blocks_while_serializable_reads_succeed() {
     let member = Member::start().await;
     let tracer = tracer(&member).await;
     let mut events = tracer.events();
@@ -155,7 +155,7 @@ async fn a_held_put_is_not_answered_while_reads_are() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn a_hit_is_told_by_its_callers() {
+async fn hits_are_filtered_by_caller() {
     let symbols = Symbols::open(&etcd()).unwrap();
     let defrag = symbols.find("backend.(*backend).defrag").unwrap();
     let defrag = defrag.entry..defrag.end;
@@ -236,7 +236,7 @@ async fn recovers(member: &mut Member) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn a_kill_comes_exactly_at_the_entry_of_defragdb() {
+async fn kill_happens_exactly_at_the_entry_of_defragdb() {
     let mut member = Member::start().await;
     for _ in 0..rounds() {
         // The file is created before the call and filled during it.
@@ -256,7 +256,7 @@ async fn a_kill_comes_exactly_at_the_entry_of_defragdb() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn a_kill_comes_exactly_at_the_rename_over_db() {
+async fn kill_happens_exactly_at_the_rename_over_db() {
     let mut member = Member::start().await;
     for (at, renamed) in [(Edge::Entry, false), (Edge::Return, true)] {
         for _ in 0..rounds() {
@@ -282,7 +282,7 @@ async fn a_kill_comes_exactly_at_the_rename_over_db() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn a_write_to_the_wal_is_delayed_while_the_rest_runs_on() {
+async fn delayed_wal_write_does_not_stop_other_threads() {
     let member = Member::start().await;
     let tracer = tracer(&member).await;
     let mut events = tracer.events();

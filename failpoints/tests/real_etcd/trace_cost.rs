@@ -58,7 +58,7 @@ async fn an_armed_function_costs_nothing_until_it_is_hit() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ETCD"]
-async fn an_armed_system_call_costs_what_it_costs() {
+async fn armed_system_call_keeps_a_minimum_throughput() {
     let (turns, turn) = turns();
     let point = Point::Syscall {
         calls: vec!["rename".into()],

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_that_turns_back_or_leaves_memory_ends() {
+    fn stack_walk_stops_at_a_cycle_or_an_unmapped_frame() {
         let round = Words(BTreeMap::from([(0x1000, 1), (0x1020, 0x1020), (0x1028, 2)]));
         assert!(!called_from(&round, true, 0x1000, 0x1020, &[9..10]));
         assert!(called_from(&round, true, 0x1000, 0x1020, &[2..3]));
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_the_nearest_are_looked_at() {
+    fn stack_walk_is_limited_in_depth() {
         let chain = |length: u64| {
             let mut words = BTreeMap::from([(0x1000, 1)]);
             for n in 1..=length {

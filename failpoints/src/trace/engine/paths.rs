@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_written_as_people_do() {
+    fn socket_addresses_are_formatted_as_text() {
         let v4 = [2, 0, 0x09, 0x4c, 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
         assert_eq!(socket_address(&v4).unwrap(), "127.0.0.1:2380");
         let mut v6 = [0; 28];
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn relative_paths_are_completed_and_strings_end() {
+    fn relative_paths_are_resolved_and_unterminated_strings_rejected() {
         let memory = Flat(0x1000, b"/a/b\0c/d\0endless".to_vec());
         let rename = number("rename").unwrap();
         let found = paths(1, &memory, rename, &[0x1000, 0x1002, 0, 0, 0, 0]);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_with_its_reason() {
+    fn invalid_system_calls_and_actions_are_rejected_with_a_reason() {
         let error = numbers(&["write".into(), "wriet".into()]).unwrap_err();
         assert!(
             error.contains("`wriet`") && error.contains("fdatasync"),

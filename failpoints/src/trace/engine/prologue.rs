@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn larger_frames_compare_what_the_stack_pointer_becomes() {
+    fn stack_check_of_a_large_frame_is_recognized() {
         // lea r12, [rsp-0x100]; cmp r12, [r14+16]; jbe +1; ret
         let start = [
             0x4c, 0x8d, 0xa4, 0x24, 0, 0xff, 0xff, 0xff, 0x4d, 0x3b, 0x66, 0x10, 0x76, 1, 0xc3,
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn old_go_keeps_it_in_thread_local_storage() {
+    fn old_go_keeps_the_goroutine_in_thread_local_storage() {
         // mov rcx, fs:[-8]; cmp rsp, [rcx+16]; jbe +1; ret
         let start = [
             0x64, 0x48, 0x8b, 0x0c, 0x25, 0xf8, 0xff, 0xff, 0xff, 0x48, 0x3b, 0x61, 0x10, 0x76, 1,
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn other_functions_have_none() {
+    fn function_without_a_stack_check_is_not_matched() {
         // push rbp; mov rbp, rsp; ret
         assert_eq!(check(&[0x55, 0x48, 0x89, 0xe5, 0xc3]), None);
         // The comparison's jump does not lead back to the entry.
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_whatever_make_it_panic() {
+    fn arbitrary_bytes_cause_no_panic() {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
         let mut next = || {
             state ^= state << 13;

@@ -63,7 +63,7 @@ async fn errors_last_until_they_are_cleared() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn a_full_disk_refuses_until_the_quota_is_lifted() {
+async fn writes_fail_with_enospc_until_the_quota_is_lifted() {
     let bench = Bench::start().await;
     let mib = 1 << 20;
     let wal = File::create(bench.at("wal")).unwrap();
@@ -96,7 +96,7 @@ async fn a_full_disk_refuses_until_the_quota_is_lifted() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn a_slow_fsync_takes_its_time_and_holds_up_nobody_else() {
+async fn slow_fsync_delays_only_matching_files() {
     let bench = Bench::start().await;
     let file = File::create(bench.at("0.wal")).unwrap();
     let slow = |for_ms| Rule::new("*.wal", Effect::SlowFsync { for_ms });
@@ -130,7 +130,7 @@ async fn a_slow_fsync_takes_its_time_and_holds_up_nobody_else() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn the_probe_says_yes_here() {
+async fn probe_succeeds_with_the_disk_server_and_rejects_other_programs() {
     probe(SUBJECT.as_ref()).await.unwrap();
     let reason = probe("/bin/true".as_ref()).await.unwrap_err();
     assert!(reason.contains("server_main"), "{reason}");

@@ -10,7 +10,7 @@ use super::bench::{Bench, names};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn what_was_synced_stays_and_the_rest_goes() {
+async fn power_loss_keeps_synced_data_and_discards_the_rest() {
     let bench = Bench::start().await;
     let mut file = File::create(bench.at("wal")).unwrap();
     file.write_all(b"synced").unwrap();
@@ -40,7 +40,7 @@ async fn what_was_synced_stays_and_the_rest_goes() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn names_are_durable_in_order_and_by_their_directory() {
+async fn directory_changes_become_durable_in_order_on_sync() {
     let bench = Bench::start().await;
     // As etcd creates a WAL: rename a directory into place, then sync its parent.
     fs::create_dir(bench.at("wal.tmp")).unwrap();
@@ -78,7 +78,7 @@ async fn names_are_durable_in_order_and_by_their_directory() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn strict_names_take_a_sync_of_their_directory() {
+async fn strict_metadata_mode_requires_a_sync_of_the_parent_directory() {
     let options = Options {
         metadata: Metadata::Strict,
         ..Options::default()
@@ -170,7 +170,7 @@ async fn a_subset_of_writes_survives_out_of_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn what_is_frozen_is_held_and_then_lost_or_done() {
+async fn writes_to_a_frozen_disk_block_until_a_power_loss_or_thaw() {
     let bench = Bench::start().await;
     let file = File::create(bench.at("f")).unwrap();
     file.write_all_at(b"old", 0).unwrap();

@@ -61,7 +61,7 @@ async fn lost_bytes_vanish_from_mappings() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn flips_are_seen_by_read_and_through_mappings_and_heal() {
+async fn bit_flips_affect_reads_and_mappings_until_cleared() {
     let bench = Bench::start().await;
     let file = File::create_new(bench.at("db")).unwrap();
     let plain: Vec<u8> = (0..LEN).map(|index| (index / 7) as u8).collect();

@@ -26,7 +26,7 @@ fn mounts() -> String {
 /// The member's output lists the acknowledged writes, and each must be on the disk.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn what_a_member_acknowledged_survives_its_power_cuts() {
+async fn acknowledged_writes_survive_repeated_power_losses() {
     let bench = Bench::start().await;
     let spawner = Spawner::new().unwrap();
     for round in 0..5 {
@@ -103,7 +103,7 @@ fn a_killed_harness_leaves_neither_process_nor_mount() {
 /// If the server dies, operations on the mount fail instead of hanging.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn a_killed_server_fails_what_it_served() {
+async fn operations_fail_after_the_disk_server_is_killed() {
     let bench = Bench::start().await;
     let file = fs::File::create(bench.at("f")).unwrap();
     let pid = nix::unistd::Pid::from_raw(bench.server.pid() as i32);

@@ -14,7 +14,7 @@ use super::bench::Bench;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and FUSE"]
-async fn two_hundred_rounds_of_faults_and_losses() {
+async fn synced_data_survives_200_rounds_of_faults_and_power_losses() {
     let bench = Bench::start().await;
     let log = bench.at("log");
     for round in 0..200_u64 {

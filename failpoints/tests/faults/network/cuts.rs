@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 #[tokio::test]
-async fn a_blackhole_is_silent_one_way_whoever_dialled_and_flows_on_when_healed() {
+async fn blackhole_holds_one_direction_of_every_connection_until_healed() {
     let mut cluster = pair().await;
     let before = stats(&cluster, "a", "b");
     let armed = arm(&cluster, HELD, one_way("a", "b")).await;
@@ -57,7 +57,7 @@ async fn a_blackhole_is_silent_one_way_whoever_dialled_and_flows_on_when_healed(
 }
 
 #[tokio::test]
-async fn a_lossy_blackhole_never_stalls_the_sender_and_resets_what_it_tore() {
+async fn lossy_blackhole_never_blocks_the_sender_and_resets_affected_connections() {
     let mut cluster = pair().await;
     let to_b = cluster.proxy_port("b");
     cluster.peer("a").dial("untouched", to_b).await;
@@ -93,7 +93,7 @@ async fn a_lossy_blackhole_never_stalls_the_sender_and_resets_what_it_tore() {
 }
 
 #[tokio::test]
-async fn news_of_an_end_waits_in_a_blackhole_and_dials_that_gave_up_are_forgotten() {
+async fn blackhole_delays_connection_closes_and_drops_abandoned_dials() {
     let mut cluster = pair().await;
     let to_b = cluster.proxy_port("b");
     let armed = arm(&cluster, HELD, one_way("a", "b")).await;
@@ -129,7 +129,7 @@ async fn news_of_an_end_waits_in_a_blackhole_and_dials_that_gave_up_are_forgotte
 }
 
 #[tokio::test]
-async fn faults_of_one_link_need_as_many_heals() {
+async fn overlapping_faults_on_a_link_are_lifted_independently() {
     let mut cluster = pair().await;
     let both_ways = shapes::between(&["a"], &["b"]);
     let slow = Effect::Slow(Slow {
@@ -175,7 +175,7 @@ async fn faults_of_one_link_need_as_many_heals() {
 }
 
 #[tokio::test]
-async fn dropped_connections_are_reset_once_and_new_ones_are_carried() {
+async fn dropping_connections_resets_existing_ones_and_allows_new_ones() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
     let [to_a, to_b] = ["a", "b"].map(|name| cluster.proxy_port(name));
     for (from, name, port) in [("a", "ab", to_b), ("b", "ba", to_a), ("c", "cb", to_b)] {
@@ -200,7 +200,7 @@ async fn dropped_connections_are_reset_once_and_new_ones_are_carried() {
 }
 
 #[tokio::test]
-async fn clients_are_one_end_of_links_of_their_own() {
+async fn client_links_are_independent_of_peer_links() {
     let mut cluster = Cluster::start(&["a", "b"]).await;
     let client_ports = [
         cluster.serve_clients("a").await,

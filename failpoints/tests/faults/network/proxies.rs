@@ -37,7 +37,7 @@ async fn assert_refused(peer: &mut Peer, port: u16) {
 }
 
 #[tokio::test]
-async fn bytes_pass_both_ways_and_count_for_who_dialled() {
+async fn proxy_forwards_both_ways_and_attributes_bytes_to_the_dialing_member() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
     let to_b = cluster.proxy_port("b");
     for (name, text) in [("a", "hello"), ("c", "good-day")] {
@@ -67,7 +67,7 @@ async fn a_half_closed_connection_delivers_the_rest() {
 }
 
 #[tokio::test]
-async fn a_cut_member_loses_both_directions_and_nobody_else() {
+async fn cutting_a_member_resets_only_its_own_connections() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
     let [to_a, to_b, to_c] = ["a", "b", "c"].map(|name| cluster.proxy_port(name));
     for (from, name, port) in [
@@ -115,7 +115,7 @@ async fn a_cut_member_loses_both_directions_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_cut_link_loses_both_directions_of_that_link_only() {
+async fn cutting_a_link_resets_only_that_link_in_both_directions() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
     let [to_a, to_b, to_c] = ["a", "b", "c"].map(|name| cluster.proxy_port(name));
     for (from, name, port) in [("a", "ab", to_b), ("b", "ba", to_a), ("b", "bc", to_c)] {
@@ -159,7 +159,7 @@ async fn a_cut_stops_a_stream_that_is_being_sent() {
 }
 
 #[tokio::test]
-async fn an_unknown_dialler_passes_unless_a_cut_could_be_meant_for_it() {
+async fn unidentified_connection_passes_unless_a_cut_could_apply_to_it() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
     let to_c = cluster.proxy_port("c");
     // The test process is not a member.
@@ -195,7 +195,7 @@ async fn an_unknown_dialler_passes_unless_a_cut_could_be_meant_for_it() {
 }
 
 #[tokio::test]
-async fn members_come_and_go_and_names_are_checked() {
+async fn members_can_be_added_and_removed_and_unknown_names_are_rejected() {
     let mut cluster = Cluster::start(&["a", "b"]).await;
     let to_b = cluster.proxy_port("b");
     let proxies = &cluster.proxies;

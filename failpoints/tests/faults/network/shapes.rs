@@ -19,7 +19,7 @@ fn receivers(members: &[String], cut: &BTreeSet<Link>) -> Vec<String> {
 }
 
 #[test]
-fn isolation_halves_and_one_way() {
+fn isolation_halves_and_one_way_cut_the_expected_links() {
     let three = members(3);
     let away = shapes::between(&three, &["m2"]);
     assert_eq!(away.len(), 4);
@@ -52,7 +52,7 @@ fn isolation_halves_and_one_way() {
 }
 
 #[test]
-fn a_bridge_is_seen_by_both_halves() {
+fn bridge_member_reaches_both_halves() {
     let five = members(5);
     let cut = shapes::bridge(&five, "m3");
     let expected = [
@@ -69,7 +69,7 @@ fn a_bridge_is_seen_by_both_halves() {
 }
 
 #[test]
-fn in_a_ring_everyone_hears_a_majority_and_no_two_the_same() {
+fn ring_gives_each_member_a_different_majority() {
     for count in 3..=9 {
         let names = members(count);
         let received = shapes::receivers(&names, &shapes::ring(&names));

@@ -8,7 +8,7 @@ use failpoints::network::{Effect, How, Link, Slow, shapes};
 use tokio::time::sleep;
 
 #[tokio::test]
-async fn delay_shows_in_round_trips_within_its_bounds_and_keeps_the_order() {
+async fn delay_slows_round_trips_and_preserves_order() {
     check_delay(Duration::from_secs(5)).await;
 }
 
@@ -64,7 +64,7 @@ async fn check_delay(tolerance: Duration) {
 }
 
 #[tokio::test]
-async fn a_narrow_link_carries_its_bandwidth_for_all_its_connections() {
+async fn bandwidth_limit_is_shared_by_all_connections_of_a_link() {
     check_bandwidth(10.0).await;
 }
 
@@ -125,7 +125,7 @@ async fn check_bandwidth(tolerance: f64) {
 }
 
 #[tokio::test]
-async fn two_hundred_rounds_under_traffic_leave_nothing_behind() {
+async fn repeated_faults_under_traffic_leak_no_tasks() {
     let mut cluster = pair().await;
     let to_b = cluster.proxy_port("b");
     let effects = [
