@@ -22,7 +22,7 @@ const SIZES: [usize; 8] = [
     1_000, 4_000, 16_000, 64_000, 256_000, 1_000_000, 2_000_000, 4_000_000,
 ];
 
-/// What one process measured.
+/// The measurements of one process.
 struct Measured {
     operations: u64,
     load: f64,
@@ -205,7 +205,7 @@ fn write(path: &str, operations: usize, kind: &str) {
     out.flush().expect("written");
 }
 
-/// One line an operation, in the order of calls.
+/// Writes one line per operation, in call order.
 fn write_bare(records: &[Record], out: &mut impl std::io::Write) {
     let mut returns = std::collections::HashMap::new();
     for record in records {

@@ -7,12 +7,11 @@ use foreign::import::etcd_report::read_watches;
 use foreign::import::judge::Options;
 use foreign::import::{Format, History, judge, read_bytes, recognise};
 
-/// Reads bytes in one format, judges what was read, writes it, and reads that again.
+/// Parses `bytes` in one format, checks the history, exports it, and parses the export.
 ///
 /// # Panics
 ///
-/// When a reader or an engine panics, when what was written cannot be read, or when the verdict
-/// changes on the way.
+/// If a parser or an engine panics, if the export cannot be parsed, or if its verdict differs.
 pub(crate) fn run(format: Format, bytes: &[u8]) {
     let _ = recognise(bytes);
     if format == Format::EtcdRobustness {

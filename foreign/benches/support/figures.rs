@@ -9,7 +9,7 @@ use testkit::{cpu_time, wgl};
 use crate::holds;
 use crate::lean::{Revisions, history};
 
-/// The plain search gives up beyond these.
+/// The naive search gives up after this many configurations.
 const CONFIGURATIONS_MAX: usize = 200_000;
 
 const ASKED: &str = "GAUNTLET_BENCH_MEMORY";
@@ -31,7 +31,7 @@ fn engine(history: &[foreign::generic::Operation<crate::lean::Op>], times: usize
     })
 }
 
-/// The plain search against the engine on the same histories.
+/// Compares the naive search with the engine on the same histories.
 pub(crate) fn ratios() {
     println!("\nplain search : generic engine, revisions, medians of 5");
     for (operations, clients) in [

@@ -83,7 +83,7 @@ impl Model for Revisions {
     }
 }
 
-/// The same store for the plain search.
+/// The same model, for the naive search.
 impl testkit::wgl::Model for Revisions {
     type State = State;
     type Operation = Op;

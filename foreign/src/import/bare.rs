@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_without_an_answer_may_be_seen() {
+    fn put_without_a_response_may_be_observed() {
         let seen = r#"{"c":1,"call":6,"ret":7,"op":"get","k":"a","v":2,"mod":3,"rev":3}"#;
         assert_eq!(ordered(seen), Some(true));
         assert_eq!(
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_left_to_others() {
+    fn unsupported_lines_fall_back_to_the_general_check() {
         for other in [
             r#"{"c":1,"call":6,"ret":7,"op":"get","k":"a","v":2,"mod":null,"rev":3}"#,
             r#"{"c":1,"call":6,"ret":7,"op":"get","k":"a","v":2,"mod":3,"rev":null}"#,

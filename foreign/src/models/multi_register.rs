@@ -7,7 +7,7 @@ use crate::generic::Model;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MultiRegister {
-    /// What each register holds before its first write.
+    /// The value of each register before its first write.
     pub initial: Value,
 }
 

@@ -39,7 +39,7 @@ fn reached<S, O>(verdict: Verdict<S, O>, reason: &str) -> usize {
 }
 
 #[test]
-fn bytes_are_kept() {
+fn memory_budget_is_respected() {
     let puts = unknown_puts();
     for frontier_max in [1, 1 << 8, usize::MAX] {
         let mut before = 0;
@@ -73,7 +73,7 @@ fn bytes_are_kept() {
 }
 
 #[test]
-fn a_history_too_long_for_its_bytes_is_not_begun() {
+fn history_larger_than_the_memory_budget_is_not_searched() {
     let puts = unknown_puts();
     let options = Options {
         bytes_max: 900_000,
@@ -85,7 +85,7 @@ fn a_history_too_long_for_its_bytes_is_not_begun() {
 }
 
 #[test]
-fn configurations_are_kept() {
+fn configuration_budget_is_respected() {
     for (configurations_max, frontier_max) in [(1_000, 1 << 16), (10_000, 1 << 16), (10_000, 1)] {
         let options = Options {
             configurations_max,
@@ -133,7 +133,7 @@ fn configurations_are_kept() {
 }
 
 #[test]
-fn a_stop_is_noticed() {
+fn stop_flag_interrupts_the_search() {
     // On a busy machine, an early stop may come before the search has started.
     let mut delays = [100, 1_000, 10_000].map(Duration::from_millis).into_iter();
     assert!(delays.any(|delay| progress_until_stopped(delay) > 0));

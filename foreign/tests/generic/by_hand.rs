@@ -26,7 +26,7 @@ fn hard() -> Vec<Operation<RegisterOp>> {
 }
 
 #[test]
-fn nothing_holds() {
+fn empty_history_holds() {
     let verdict = check(&Register, &[], &Options::default());
     assert_eq!(verdict, Verdict::Holds { order: Vec::new() });
 }
@@ -61,7 +61,7 @@ fn an_unknown_write_may_take_effect_late_or_never_but_not_early() {
 }
 
 #[test]
-fn the_witness_is_a_stale_read_and_says_why() {
+fn witness_of_a_stale_read_is_minimal_and_explained() {
     let mut history: Vec<_> = (0..40)
         .map(|i| op(Write(Some(i)), 2 * i as u64, 2 * i as u64 + 1))
         .collect();
@@ -86,7 +86,7 @@ fn the_witness_is_a_stale_read_and_says_why() {
 }
 
 #[test]
-fn budgets_end_in_no_verdict() {
+fn exhausted_budget_is_inconclusive() {
     let few = Options {
         configurations_max: 1000,
         ..Options::default()
@@ -117,13 +117,13 @@ fn budgets_end_in_no_verdict() {
 }
 
 #[test]
-fn an_operation_that_returns_before_its_call_is_no_history() {
+fn operation_that_returns_before_its_call_is_inconclusive() {
     let verdict = check(&Register, &[op(Write(None), 2, 1)], &Options::default());
     assert!(matches!(verdict, Verdict::Inconclusive { reached: 0, .. }));
 }
 
 #[test]
-fn replay_refuses_orders_that_prove_nothing() {
+fn replay_rejects_invalid_orders() {
     let history = [
         op(Write(Some(1)), 0, 1),
         op(Write(Some(2)), 2, 3),
@@ -156,7 +156,7 @@ fn many_operations_may_be_pending() {
 /// With this many clients some operation is always pending, but the core can still start mid-history.
 #[test]
 #[ignore = "slow"]
-fn one_stale_read_among_many_is_a_small_core() {
+fn one_stale_read_in_a_large_history_gives_a_small_core() {
     let mut history = lean::history(3_000, 128, false);
     lean::one_stale_read(&mut history);
     let model = lean::Revisions;

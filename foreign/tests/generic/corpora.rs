@@ -82,7 +82,7 @@ fn judge<M: Model>(
 
 #[test]
 #[ignore = "needs Porcupine's histories in GAUNTLET_CORPUS"]
-fn jepsen_logs() {
+fn jepsen_logs_get_the_expected_verdicts() {
     let corpus = corpus();
     let verdicts = verdicts(&corpus, "jepsen/");
     let mut slowest = (Duration::ZERO, "");
@@ -102,7 +102,7 @@ fn jepsen_logs() {
 
 #[test]
 #[ignore = "needs Porcupine's histories in GAUNTLET_CORPUS"]
-fn key_value() {
+fn key_value_histories_get_the_expected_verdicts() {
     let corpus = corpus();
     let verdicts = verdicts(&corpus, "kv/");
     for (file, expected) in &verdicts {

@@ -1,4 +1,4 @@
-//! The generic engine, against a plain search over all orders and against itself.
+//! Tests of the generic engine, against a naive search over all orders and across its own options.
 
 mod budgets;
 mod by_hand;

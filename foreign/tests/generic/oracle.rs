@@ -1,4 +1,4 @@
-//! The plain search of Wing & Gong (1993) with Lowe's memory, and nothing else.
+//! The naive search of Wing & Gong (1993) with Lowe's memoization, and no other optimization.
 
 use std::collections::HashSet;
 

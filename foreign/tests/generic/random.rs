@@ -145,7 +145,7 @@ fn with_all_mutators<M: Model>(
     whole
 }
 
-/// Forgets one result of a core; false if there is none.
+/// Removes the result of one operation of a core. Returns false if it has none.
 fn weaken<M: Model>(model: &M, core: &mut Vec<CoreOperation<M::Op>>, spared: usize) -> bool {
     let operation = &mut core[spared].operation;
     if operation.ret.is_none() {
@@ -168,32 +168,32 @@ proptest! {
     })]
 
     #[test]
-    fn register((draws, spoilt) in draws()) {
+    fn register_verdicts_match_the_oracle((draws, spoilt) in draws()) {
         agree::<Register>(&draws, spoilt)?;
     }
 
     #[test]
-    fn cas_register((draws, spoilt) in draws()) {
+    fn cas_register_verdicts_match_the_oracle((draws, spoilt) in draws()) {
         agree::<CasRegister>(&draws, spoilt)?;
     }
 
     #[test]
-    fn queue((draws, spoilt) in draws()) {
+    fn queue_verdicts_match_the_oracle((draws, spoilt) in draws()) {
         agree::<Queue>(&draws, spoilt)?;
     }
 
     #[test]
-    fn set((draws, spoilt) in draws()) {
+    fn set_verdicts_match_the_oracle((draws, spoilt) in draws()) {
         agree::<Set>(&draws, spoilt)?;
     }
 
     #[test]
-    fn mutex((draws, spoilt) in draws()) {
+    fn mutex_verdicts_match_the_oracle((draws, spoilt) in draws()) {
         agree::<Mutex>(&draws, spoilt)?;
     }
 
     #[test]
-    fn key_value((draws, spoilt) in draws()) {
+    fn key_value_verdicts_match_the_oracle((draws, spoilt) in draws()) {
         agree::<KeyValue>(&draws, spoilt)?;
     }
 }

@@ -1,4 +1,4 @@
-//! What the readers make of small files, and what they say about what they cannot read.
+//! Parsing small history files, and the errors for malformed ones.
 
 use foreign::generic::Operation;
 use foreign::import::{
@@ -42,7 +42,7 @@ fn log(lines: &[&str]) -> Result<Vec<Operation<CasRegisterOp>>, ImportError> {
 }
 
 #[test]
-fn a_jepsen_log() {
+fn jepsen_log_and_edn_parse_to_the_same_operations() {
     let lines = [
         "0\t:invoke\t:read\tnil",
         "1   :invoke :write  3",
@@ -102,7 +102,7 @@ fn a_jepsen_log() {
 }
 
 #[test]
-fn a_key_value_history() {
+fn porcupine_key_value_history_is_parsed() {
     let text = r#"{:process 0, :type :invoke, :f :append, :key "k", :value "a\"\u0062"}
 {:process 1, :type :invoke, :f :get, :key "k", :value nil}
 {:process 1, :type :ok, :f :get, :key "k", :value "a"}
@@ -137,7 +137,7 @@ fn a_key_value_history() {
 }
 
 #[test]
-fn independent_keys_and_values_that_are_no_numbers() {
+fn independent_keys_and_non_numeric_values_are_parsed() {
     let text = r#"
         {:process 0, :type :invoke, :f :write, :value ["a" "x"]}
         {:process 1, :type :invoke, :f :read, :value [:b nil]}
@@ -176,7 +176,7 @@ fn independent_keys_and_values_that_are_no_numbers() {
 }
 
 #[test]
-fn other_workloads() {
+fn set_queue_and_mutex_workloads_are_parsed() {
     let set = r#"
         {:process 0, :type :invoke, :f :add, :value 1}
         {:process 0, :type :ok, :f :add, :value 1}
@@ -231,7 +231,7 @@ fn other_workloads() {
 }
 
 #[test]
-fn transactions_of_lists() {
+fn list_append_transactions_are_parsed() {
     let text = r#"
         {:process 0, :type :invoke, :f :txn, :value [[:append 3 1] [:r "k" nil]]}
         {:process 1, :type :invoke, :f :txn, :value [[:append 3 2]]}
@@ -287,7 +287,7 @@ fn transactions_of_lists() {
 }
 
 #[test]
-fn odd_edn() {
+fn unusual_edn_syntax_is_accepted() {
     let text = r#"
         #_{:process "discarded"}
         {:process 0, :type :invoke, :f :write, :value 1, :meta ^{:a 1} [1 #_2], :x ##Inf, :y \[,
@@ -315,7 +315,7 @@ fn read(text: impl AsRef<[u8]>, format: Format) -> Result<History, ImportError> 
 }
 
 #[test]
-fn errors_report_where() {
+fn parse_errors_report_line_and_column() {
     assert_eq!(
         place(log(&["0 :invoke :write 1", "1 :invoke :write {"])),
         (2, 38)
@@ -353,7 +353,7 @@ fn errors_report_where() {
 }
 
 #[test]
-fn cut_short() {
+fn truncated_input_is_read_up_to_the_cut() {
     let write = "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :wri";
     let cut = |history: &History| history.cut().map(|cut| (cut.line, cut.column));
     let history = edn(write);

@@ -45,7 +45,7 @@ fn judged(history: &History) -> Judged {
     judge(history, &Options::default()).expect("a judgement")
 }
 
-/// The verdict on a report, which must be the same of what it is converted to.
+/// The verdict on a report. Asserts that converting the report to JSONL does not change it.
 fn verdict(name: &str, ops: &[Op]) -> Verdict {
     let history = read(name, ops, WATCH);
     let verdict = judged(&history).verdict();
@@ -151,7 +151,7 @@ fn text(value: &str) -> String {
     format!("\"Value\": \"{value}\"")
 }
 
-/// A report of a store that did everything right. Each call follows the return before it.
+/// A report of a correct store, with no concurrent operations.
 fn legal() -> Vec<Op> {
     let guard = |revision: i64| {
         format!("[{{\"Key\": \"a\", \"ExpectedRevision\": {revision}, \"ExpectedVersion\": 0}}]")
@@ -170,7 +170,7 @@ fn legal() -> Vec<Op> {
             shown(&[kv("a", &text("2"), 3, 2)], 1, 3),
         ),
         (1, put("b", "3"), put_done(4)),
-        // Nobody heard: it made revision 5.
+        // This put timed out, but created revision 5.
         (2, put("a", "lost"), failed("context deadline exceeded")),
         (
             1,
@@ -311,7 +311,7 @@ fn legal() -> Vec<Op> {
 }
 
 #[test]
-fn watches_of_a_report_are_judged() {
+fn watches_of_a_report_are_checked() {
     let broken = [
         (
             "\"Revision\": 5, \"Time\": 900",
@@ -460,7 +460,7 @@ fn each_mutation_is_found() {
 }
 
 #[test]
-fn what_is_missing_or_unsure_is_not_judged() {
+fn incomplete_reports_are_violated_only_by_self_contained_evidence() {
     // Without the first client's requests a contradiction proves nothing.
     let alone = rendered(&legal(), Some(2));
     let history = read_bytes(alone.as_bytes(), Format::EtcdRobustness).expect("operations");
@@ -472,7 +472,7 @@ fn what_is_missing_or_unsure_is_not_judged() {
     let vouched = judge(&history, &options).expect("a judgement");
     assert_eq!(vouched.exit(), Exit::Violated);
 
-    // But two writers of one revision, or a revision that goes back, do.
+    // A revision that goes back, or two writes at one revision, is a violation regardless.
     let mut ops = legal();
     ops[6].4 = ops[6].4.replace("\"Revision\": 5", "\"Revision\": 3");
     let back = rendered(&ops, Some(1));
@@ -484,7 +484,8 @@ fn what_is_missing_or_unsure_is_not_judged() {
     let history = read_bytes(twice.as_bytes(), Format::EtcdRobustness).expect("operations");
     assert_eq!(judged(&history).exit(), Exit::Violated);
 
-    // Persisted unheard, and in the order; or for a revision that is not there.
+    // A failed put that is marked as persisted holds if the order includes it. Otherwise the
+    // verdict is inconclusive.
     let mut ops = legal();
     ops[5].4 = failed("").replace("\"Persisted\": false", "\"Persisted\": true");
     assert_eq!(judged(&read("persisted", &ops, WATCH)).exit(), Exit::Holds);
@@ -517,7 +518,7 @@ fn what_is_missing_or_unsure_is_not_judged() {
 }
 
 #[test]
-fn puts_and_gets_with_revisions() {
+fn compact_jsonl_revisions_are_checked() {
     let text = r#"{"c":0,"call":10,"ret":20,"op":"put","k":"k3","v":1,"mod":null,"rev":2}
 {"c":1,"call":30,"ret":null,"op":"put","k":"k3","v":2,"mod":null,"rev":null}
 {"c":2,"call":40,"ret":50,"op":"get","k":"k3","v":2,"mod":3,"rev":3}

@@ -1,5 +1,5 @@
-//! The fuzzers' body on mutated seeds, for a bounded number of executions: `FUZZ_EXECUTIONS` gives
-//! another. With libFuzzer: `foreign/fuzz`.
+//! Runs the fuzz targets on mutated seeds for a fixed number of executions, which `FUZZ_EXECUTIONS`
+//! overrides. See `foreign/fuzz` for libFuzzer.
 
 #[path = "../../fuzz/body.rs"]
 mod body;
@@ -9,13 +9,13 @@ use std::path::Path;
 use foreign::import::Format;
 use testkit::Rng;
 
-/// Executions of each format where nothing else is asked for.
+/// The default number of executions per format.
 const EXECUTIONS: u32 = 4_000;
 
-/// Bytes of an input, at most.
+/// The maximum size of an input.
 const BYTES_MAX: usize = 4096;
 
-/// Pieces that mean something to one reader or another.
+/// Tokens that are significant to at least one parser.
 const PIECES: [&str; 54] = [
     "{",
     "}",
@@ -93,7 +93,7 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
             drop(bytes.splice(at..end, piece));
         }
         6 => {
-            // A digit becomes another.
+            // Replace a digit.
             let digits: Vec<_> = (0..bytes.len())
                 .filter(|i| bytes[*i].is_ascii_digit())
                 .collect();
@@ -102,7 +102,7 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
             }
         }
         7 => {
-            // A line comes again, elsewhere.
+            // Remove a line, or duplicate one at another position.
             let lines: Vec<Vec<u8>> = bytes
                 .split_inclusive(|b| *b == b'\n')
                 .map(<[u8]>::to_vec)

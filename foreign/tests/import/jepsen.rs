@@ -1,4 +1,4 @@
-//! One history in every way that Jepsen and its relatives write it, and what its tests are about.
+//! Jepsen's history formats and workloads.
 
 use std::io::Write as _;
 
@@ -28,7 +28,7 @@ fn refused(text: &str) -> String {
 /// An event as process, type, operation and value, in EDN.
 type Event<'a> = (u64, &'a str, &'a str, &'a str);
 
-/// Each event by a form of words.
+/// Formats each event as one line.
 fn each(events: &[Event<'_>], words: impl Fn(&Event<'_>) -> String) -> String {
     events.iter().map(|event| words(event) + "\n").collect()
 }
@@ -39,7 +39,7 @@ fn edn(events: &[Event<'_>]) -> String {
     })
 }
 
-/// As in `history.txt`, and after some logger's words.
+/// Formats events as in `history.txt`, each after a logger's prefix.
 fn logged(before: &str, events: &[Event<'_>]) -> String {
     each(events, |(process, kind, f, value)| {
         format!("{before}{process}\t:{kind}\t:{f}\t{value}")
@@ -53,7 +53,7 @@ fn json(events: &[Event<'_>]) -> String {
     })
 }
 
-/// A write, and a read of what it replaced or of what replaced it.
+/// A write and a compare-and-set, followed by a read that returns `seen`.
 fn register(seen: &str) -> [Event<'_>; 6] {
     [
         (3, "invoke", "write", "7"),
@@ -66,7 +66,7 @@ fn register(seen: &str) -> [Event<'_>; 6] {
 }
 
 #[test]
-fn however_it_is_written_the_verdict_is_the_same() {
+fn every_format_gives_the_same_verdict() {
     for (seen, right) in [("\"b\u{e9}\"", Verdict::Holds), ("7", Verdict::Violated)] {
         let all = register(seen);
         let forms = [
@@ -125,7 +125,7 @@ fn a_run_directory_is_read_through_a_link_and_compressed() {
 
 /// As in Jepsen's test of etcd: `[key [version value]]`.
 #[test]
-fn versions_are_judged_too() {
+fn versioned_registers_are_checked() {
     let versioned = |version: &str, value: &str| {
         edn(&[
             (1, "invoke", "write", "[8 [nil 5]]"),
@@ -156,7 +156,7 @@ fn versions_are_judged_too() {
 }
 
 #[test]
-fn a_drain_takes_all_that_is_left() {
+fn drain_must_return_every_remaining_element() {
     let drained = |kind: &str, taken: &str| {
         edn(&[
             (1, "invoke", "enqueue", "1"),
@@ -185,7 +185,7 @@ fn a_drain_takes_all_that_is_left() {
 }
 
 #[test]
-fn nothing_is_an_empty_set_and_a_transaction_may_ask_in_short() {
+fn nil_reads_as_an_empty_set_and_abbreviated_transactions_parse() {
     let set = |first: &str| {
         edn(&[
             (1, "invoke", "add", "1"),
@@ -209,7 +209,7 @@ fn nothing_is_an_empty_set_and_a_transaction_may_ask_in_short() {
 }
 
 #[test]
-fn what_cannot_be_judged_is_named() {
+fn unsupported_input_is_rejected_with_a_reason() {
     for (f, value, named) in [
         (
             "transfer",

@@ -1,4 +1,4 @@
-//! What a violated verdict tells is a proof by itself, and nothing in it can be spared.
+//! The operations in a finding prove the violation by themselves, and each of them is necessary.
 
 use checker::verdict::Verdict;
 use foreign::generic::Operation;
@@ -34,7 +34,7 @@ fn drawn(seed: u64) -> String {
     text
 }
 
-/// Only the results of some operations: of the others, writes may have happened.
+/// Keeps only the results of the operations in `kept`. The others become unknown.
 fn with_results(all: &Objects<CasRegisterOp>, kept: &[u64]) -> History {
     let mut some = all.clone();
     for (index, operation) in (0..).zip(&mut some.operations) {

@@ -1,5 +1,5 @@
-//! Reports that etcd's own robustness test wrote: `etcd-robustness/verdicts.tsv` says what etcd's
-//! check made of each, and what ours does.
+//! Reports from etcd's own robustness test. `etcd-robustness/verdicts.tsv` lists etcd's verdict and
+//! ours for each.
 
 use std::fs::File;
 use std::path::Path;
@@ -13,7 +13,7 @@ const REPORTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/import/etcd-ro
 
 /// Unless the run is thorough, this takes one report of each verdict.
 #[test]
-fn every_report_comes_to_what_the_table_says() {
+fn recorded_reports_get_the_verdicts_in_the_table() {
     let table = std::fs::read_to_string(format!("{REPORTS}/verdicts.tsv")).expect("a table");
     let step = if testkit::is_thorough() { 1 } else { 5 };
     let rows: Vec<_> = table.lines().skip(1).step_by(step).collect();

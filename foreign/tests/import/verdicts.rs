@@ -1,4 +1,4 @@
-//! Verdicts on small histories, and the same ones after a round trip.
+//! Verdicts on small histories, before and after an export round trip.
 
 use checker::verdict::{Exit, Verdict};
 use foreign::export::{jepsen_edn, own_jsonl};
@@ -9,7 +9,7 @@ fn judged(history: &History) -> Judged {
     judge(history, &Options::default()).expect("a judgement")
 }
 
-/// The verdict, which must stay the same through EDN.
+/// The verdict on a history. Asserts that a round trip through EDN does not change it.
 fn verdict(text: &str, format: Format) -> Verdict {
     let history = read_bytes(text.as_bytes(), format).expect("a history");
     let verdict = judged(&history).verdict();
@@ -47,7 +47,7 @@ const STALE: &str = r#"
 "#;
 
 #[test]
-fn registers_by_key() {
+fn registers_are_checked_per_key() {
     assert_eq!(edn(STALE), Verdict::Violated);
     assert_eq!(edn(&STALE.replace("[\"k\" 1]}\n\"", "")), Verdict::Violated);
     let fresh = STALE.replace(":read, :value [\"k\" 1]", ":read, :value [\"k\" 2]");
@@ -60,9 +60,10 @@ fn registers_by_key() {
     assert_eq!(edn(&cut), Verdict::Violated);
 }
 
-/// A failure says that nothing was written; only with its reason does it tell what was there.
+/// `:fail` means only that nothing was written. Only its `:error` can say that the comparison
+/// failed.
 #[test]
-fn a_compare_and_set_that_failed_says_no_more_than_its_reason() {
+fn failed_compare_and_set_constrains_the_value_only_with_its_reason() {
     let text = "{:process 0, :type :invoke, :f :write, :value 7}
 {:process 0, :type :ok, :f :write, :value 7}
 {:process 1, :type :invoke, :f :cas, :value [7 8]}
@@ -85,7 +86,7 @@ INFO  jepsen.util - 1 :ok :read 7
 }
 
 #[test]
-fn a_register_may_hold_something_at_first() {
+fn initial_value_of_a_register_can_be_specified() {
     let text = "{:process 0, :type :invoke, :f :read, :value nil}
 {:process 0, :type :ok, :f :read, :value 7}
 {:process 0, :type :invoke, :f :cas, :value [7 8]}
@@ -115,7 +116,7 @@ fn a_register_may_hold_something_at_first() {
 
 /// A history holds only if some result could have revealed a violation.
 #[test]
-fn nothing_was_judged() {
+fn history_without_observable_results_is_not_run() {
     let lost = "{:process 0, :type :invoke, :f :txn, :value [[:append 5 1]]}
 {:process 0, :type :fail, :f :txn, :value [[:append 5 1]]}
 {:process 1, :type :invoke, :f :txn, :value [[:append 5 2]]}
@@ -176,7 +177,7 @@ fn a_wrapped_value_is_rejected() {
 }
 
 #[test]
-fn the_proof_names_lines() {
+fn finding_cites_the_lines_of_the_file() {
     let history = read_bytes(STALE.as_bytes(), Format::JepsenEdn).expect("a history");
     let judged = judged(&history);
     assert_eq!(judged.exit(), Exit::Violated);
@@ -201,7 +202,7 @@ After all earlier operations, the register holds 2: process 1 read 1 (lines 6 an
 }
 
 #[test]
-fn zones_decide_what_the_budget_leaves_open() {
+fn zone_check_finds_a_violation_after_the_search_budget_is_exhausted() {
     let history = read_bytes(STALE.as_bytes(), Format::JepsenEdn).expect("a history");
     let options = Options {
         configurations_max: Some(0),
@@ -217,12 +218,12 @@ fn zones_decide_what_the_budget_leaves_open() {
 }
 
 #[test]
-fn the_stop_flag_ends_the_search() {
+fn stop_flag_interrupts_the_search() {
     let history = read_bytes(STALE.as_bytes(), Format::JepsenEdn).expect("a history");
     let History::Registers(mut all) = history else {
         panic!("registers")
     };
-    // Values repeat: zones do not apply.
+    // Repeat a value, so that the zone check does not apply.
     all.operations[1].op = all.operations[0].op;
     let stop = std::sync::atomic::AtomicBool::new(true);
     let options = Options {
@@ -239,7 +240,7 @@ fn the_stop_flag_ends_the_search() {
 }
 
 #[test]
-fn sets_queues_and_mutexes() {
+fn set_queue_and_mutex_violations_are_detected() {
     let set = r#"
 {:process 0, :type :invoke, :f :add, :value "x"}
 {:process 0, :type :ok, :f :add, :value "x"}
@@ -281,7 +282,7 @@ fn sets_queues_and_mutexes() {
 }
 
 #[test]
-fn a_process_that_does_not_know_invokes_under_a_new_number() {
+fn overlapping_calls_of_one_client_survive_the_export_to_edn() {
     let text = r#"{"c":0,"call":1,"ret":null,"op":"put","k":"a","v":1}
 {"c":0,"call":2,"ret":5,"op":"put","k":"a","v":2}
 {"c":0,"call":3,"ret":4,"op":"get","k":"a","v":2}
@@ -292,7 +293,7 @@ fn a_process_that_does_not_know_invokes_under_a_new_number() {
 }
 
 #[test]
-fn nothing_and_what_cannot_be_judged() {
+fn empty_history_and_mismatched_models_or_formats_give_no_verdict() {
     let empty = read_bytes(b"INFO x\n", Format::JepsenLog).expect("a log");
     assert_eq!(judged(&empty).exit(), Exit::NothingRan);
     let options = Options::default();
@@ -312,9 +313,9 @@ fn nothing_and_what_cannot_be_judged() {
     assert!(own_jsonl(&history, Format::JepsenEdn, "b", Vec::new()).is_err());
 }
 
-/// Elle's anomalies, by the lines of the file.
+/// Elle's anomalies are reported with line numbers of the file.
 #[test]
-fn transactions_on_lists() {
+fn list_append_anomalies_cite_the_lines_of_the_file() {
     let text = "{:process 0, :type :invoke, :f :txn, :value [[:append x 1]]}
 {:process 0, :type :ok, :f :txn, :value [[:append x 1]]}
 {:process 1, :type :invoke, :f :txn, :value [[:r x nil] [:append y 2]]}

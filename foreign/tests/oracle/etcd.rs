@@ -1,4 +1,4 @@
-//! etcd's key-value API: the revision order, and the generic engine with its own model.
+//! Compares the revision-order engine with the generic engine on a model of etcd's key-value API.
 
 use std::collections::BTreeSet;
 
@@ -119,9 +119,9 @@ fn op<'a>(request: &'a Request, answer: &'a Result<Response, Refusal>) -> EtcdOp
     }
 }
 
-/// The model against the store that the revision order replays, request by request.
+/// Compares the model, request by request, with the store that the revision-order engine replays.
 #[test]
-fn both_stores_do_the_same() {
+fn model_agrees_with_the_checkers_store() {
     let (mut answered, mut refused) = (0, 0);
     for seed in 0..25 {
         let requests: Vec<Request> = simulate(&Shape::large(seed, 120))
@@ -160,7 +160,7 @@ fn both_stores_do_the_same() {
         }
         let verdict = check(&Etcd::default(), &operations, &Options::default());
         assert!(matches!(verdict, Verdict::Holds { .. }), "{verdict:?}");
-        // The second half of it, as a window of a longer history.
+        // Check the second half as a window of a longer history.
         let middle = all.len() / 2;
         let window = &operations[middle..];
         for (state, holds) in [(middle - 1, true), (middle / 3, false)] {
@@ -189,9 +189,9 @@ fn drawn(seed: u64, operations: usize, change: Option<u64>) -> History {
     history
 }
 
-/// The test below is worth something only if both verdicts come up often.
+/// The test below is meaningful only if both verdicts are frequent.
 #[test]
-fn both_verdicts_come_up() {
+fn generator_produces_both_verdicts() {
     let mut violated = 0;
     for seed in 0..200 {
         let records = drawn(seed, 10, Some(seed)).records();
@@ -206,7 +206,7 @@ proptest! {
     #![proptest_config(super::config(300))]
 
     #[test]
-    fn etcd(seed: u64, operations in 1_usize..=12, change in prop::option::weighted(0.5, any::<u64>()), bare_compactions: bool) {
+    fn etcd_verdicts_match_the_oracles(seed: u64, operations in 1_usize..=12, change in prop::option::weighted(0.5, any::<u64>()), bare_compactions: bool) {
         agree(drawn(seed, operations, change), bare_compactions)?;
     }
 }

@@ -7,7 +7,7 @@ use stateright::semantics::{ConsistencyTester, LinearizabilityTester, Sequential
 
 use testkit::wgl;
 
-/// What both oracles say; they must agree.
+/// The verdict of the two oracles. Asserts that they agree.
 pub(crate) fn is_linearizable<M: Model>(model: &M, operations: &[Operation<M::Op>]) -> bool {
     let by_stateright = stateright(model, operations);
     let by_search = plain(model, operations);
@@ -26,7 +26,7 @@ impl<M: Model> SequentialSpec for Object<M> {
     type Op = M::Op;
     type Ret = ();
 
-    /// Of one in flight, which may have no effect.
+    /// Applies an in-flight operation, which may have no effect.
     fn invoke(&mut self, op: &M::Op) {
         self.is_valid_step(op, &());
     }

@@ -1,7 +1,7 @@
-//! Every engine on small histories against two others that share nothing with them: stateright's
-//! `LinearizabilityTester`, and the plain search of Wing, Gong and Lowe.
+//! Compares every engine, on small histories, with two independent oracles: stateright's
+//! `LinearizabilityTester`, and the naive search of Wing, Gong and Lowe.
 //!
-//! Default case counts are for a debug build in seconds; `PROPTEST_CASES` raises them.
+//! The default case counts take seconds in a debug build. `PROPTEST_CASES` raises them.
 
 mod etcd;
 mod etcd_model;

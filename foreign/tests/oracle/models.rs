@@ -117,39 +117,39 @@ proptest! {
     #![proptest_config(super::config(200))]
 
     #[test]
-    fn register((draws, spoilt) in draws()) {
+    fn register_verdicts_match_the_oracles((draws, spoilt) in draws()) {
         agree::<Register>(&draws, spoilt)?;
     }
 
     #[test]
-    fn cas_register((draws, spoilt) in draws()) {
+    fn cas_register_verdicts_match_the_oracles((draws, spoilt) in draws()) {
         agree::<CasRegister>(&draws, spoilt)?;
     }
 
     #[test]
-    fn queue((draws, spoilt) in draws()) {
+    fn queue_verdicts_match_the_oracles((draws, spoilt) in draws()) {
         agree::<Queue>(&draws, spoilt)?;
     }
 
     #[test]
-    fn set((draws, spoilt) in draws()) {
+    fn set_verdicts_match_the_oracles((draws, spoilt) in draws()) {
         agree::<Set>(&draws, spoilt)?;
     }
 
     #[test]
-    fn mutex((draws, spoilt) in draws()) {
+    fn mutex_verdicts_match_the_oracles((draws, spoilt) in draws()) {
         agree::<Mutex>(&draws, spoilt)?;
     }
 
     #[test]
-    fn key_value((draws, spoilt) in draws()) {
+    fn key_value_verdicts_match_the_oracles((draws, spoilt) in draws()) {
         agree::<KeyValue>(&draws, spoilt)?;
     }
 }
 
-/// The tests above are worth something only if both verdicts come up often.
+/// The tests above are meaningful only if both verdicts are frequent.
 #[test]
-fn both_verdicts_come_up() {
+fn generator_produces_both_verdicts() {
     let mut runner = TestRunner::deterministic();
     let mut violated = 0;
     for _ in 0..300 {

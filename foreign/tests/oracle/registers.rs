@@ -1,4 +1,4 @@
-//! The zones: registers whose written values are unique.
+//! The zone check, on registers whose written values are unique.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::judges::is_linearizable;
 
 type Op = zones::Operation<u8, i64>;
 
-/// Writes of ever new values, reads of some of them.
+/// Generates writes of unique values, and reads of some of them.
 fn operations() -> impl Strategy<Value = Vec<Op>> {
     let read = prop::option::weighted(0.8, 0..4_i64);
     let draw = (
@@ -44,7 +44,7 @@ fn operations() -> impl Strategy<Value = Vec<Op>> {
     })
 }
 
-/// One register's operations. An unanswered read says nothing.
+/// The operations on one register, without reads that got no response.
 fn of_key(operations: &[Op], key: u8) -> Vec<Operation<RegisterOp>> {
     let of_key = operations.iter().filter(|op| op.key == key);
     of_key
@@ -64,7 +64,7 @@ proptest! {
     #![proptest_config(super::config(500))]
 
     #[test]
-    fn zones(operations in operations()) {
+    fn zone_verdicts_match_the_oracles(operations in operations()) {
         let keys: BTreeSet<u8> = operations.iter().map(|op| op.key).collect();
         let wrong: BTreeSet<u8> = keys
             .into_iter()

@@ -1,13 +1,12 @@
-//! A map that is copied in no time and shares what its copies have in common: a treap (Seidel &
-//! Aragon, *Randomized search trees*, 1996) with priorities drawn from the keys, so that equal maps
-//! have equal shapes, and with a hash that every change keeps up to date.
+//! A persistent map with constant-time clones: a treap (Seidel & Aragon, *Randomized search trees*,
+//! 1996). Priorities are derived from the keys, so equal maps have equal shapes. Every change
+//! updates the map's hash.
 
 use std::cmp::Ordering;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The map.
 #[derive(Clone, Debug)]
 pub(super) struct Map<K, V> {
     root: Link<K, V>,
@@ -21,9 +20,9 @@ struct Node<K, V> {
     key: K,
     value: V,
     priority: u64,
-    /// Of the entry.
+    /// The hash of this entry.
     hash: u64,
-    /// Of all entries from here down.
+    /// The combined hash of all entries in this subtree.
     sum: u64,
     left: Link<K, V>,
     right: Link<K, V>,
@@ -95,7 +94,7 @@ impl<K: Ord + Hash + Clone, V: Clone + Hash> Map<K, V> {
         }
     }
 
-    /// The values of keys between bounds, by key.
+    /// The values of the keys within `bounds`, in key order.
     pub(super) fn range(&self, bounds: (Bound<&K>, Bound<&K>)) -> Vec<&V> {
         let mut found = Vec::new();
         collect(&self.root, bounds, &mut found);
@@ -106,7 +105,7 @@ impl<K: Ord + Hash + Clone, V: Clone + Hash> Map<K, V> {
         self.len
     }
 
-    /// A number that equal maps share.
+    /// A hash of the map's contents.
     pub(super) fn sum(&self) -> u64 {
         sum(&self.root)
     }
@@ -156,7 +155,7 @@ fn insert<K: Ord + Hash + Clone, V: Clone>(at: &Link<K, V>, new: &Node<K, V>) ->
     }
 }
 
-/// What is below a key, and what is above it.
+/// Splits a tree into the entries below `key` and the rest.
 fn split<K: Ord + Hash + Clone, V: Clone>(at: &Link<K, V>, key: &K) -> (Link<K, V>, Link<K, V>) {
     let Some(node) = at else {
         return (None, None);
@@ -179,7 +178,7 @@ fn remove<K: Ord + Hash + Clone, V: Clone>(at: &Link<K, V>, key: &K) -> Link<K, 
     }
 }
 
-/// One tree of two, the first of which is below the second.
+/// Joins two trees. Every key of `low` is below every key of `high`.
 fn join<K: Ord + Hash + Clone, V: Clone>(low: &Link<K, V>, high: &Link<K, V>) -> Link<K, V> {
     match (low, high) {
         (None, rest) | (rest, None) => rest.clone(),
@@ -225,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map(changes in prop::collection::vec((0..20_u8, prop::option::of(0..3_u8)), 0..60)) {
+        fn map_behaves_like_a_btreemap(changes in prop::collection::vec((0..20_u8, prop::option::of(0..3_u8)), 0..60)) {
             let (mut map, mut expected) = (Map::default(), BTreeMap::new());
             let mut copies = Vec::new();
             for (key, value) in changes {

@@ -20,15 +20,16 @@ use operation::{What, each_pin, each_put};
 use state::Change;
 
 /// etcd's key-value and lease API as one sequential object: puts, deletes, ranges, transactions,
-/// compactions, leases, with the revisions of every answer. With
-/// [`StartingAt`](foreign::generic::StartingAt) it judges a window of a longer history.
+/// compactions and leases, with the revisions of every response. With
+/// [`StartingAt`](foreign::generic::StartingAt) it checks a window of a longer history.
 ///
-/// This reimplements the store independently of [`checker::model::Store`](checker::model::Store), with
-/// cheaply cloned states; tests compare the two. [`etcd_history`] converts recorded requests to operations.
+/// This reimplements the store independently of [`checker::model::Store`](checker::model::Store),
+/// with cheaply cloned states; tests compare the two. [`etcd_history`] converts recorded requests
+/// to operations.
 ///
-/// A state has no clock: an expiry is a separate operation, and renewals are ignored. A serializable range
-/// is compared with the state at its revision, which must exist by the time it returns. Ranges at a
-/// revision before the initial state are not checked.
+/// A state has no clock: an expiry is a separate operation, and renewals are ignored. A
+/// serializable range is compared with the state at its revision, which must exist by the time it
+/// returns. Ranges at a revision before the initial state are not checked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Etcd<'a> {
     hindsight: Arc<Hindsight<'a>>,
@@ -39,7 +40,7 @@ pub(crate) struct Etcd<'a> {
 struct Hindsight<'a> {
     /// Revisions whose keys appear in a later response.
     pins: BTreeSet<i64>,
-    /// Revisions that known operations made.
+    /// Revisions created by operations with known results.
     claimed: HashSet<i64>,
     /// The key and value written at other revisions, as far as responses reveal them.
     shown: HashMap<i64, (&'a Bytes, &'a Bytes)>,
@@ -49,14 +50,14 @@ struct Hindsight<'a> {
 
 /// Why an operation does not fit a state.
 enum Objection {
-    /// The revision.
+    /// The store is at a revision at which the operation cannot run.
     Turn,
     Refused(Refusal),
     NotRefused,
     Differs(Difference),
     /// The resulting revision differs from the response's.
     After(i64),
-    /// Another operation made the revision.
+    /// Another operation created the revision.
     Hindsight,
 }
 

@@ -22,7 +22,7 @@ pub(super) enum What<'a> {
     Answered {
         request: &'a Request,
         response: &'a Response,
-        /// After it, where that is known.
+        /// The store's revision after the operation, if known.
         revision: Option<i64>,
     },
     /// A serializable read at this revision.
@@ -37,7 +37,7 @@ pub(super) enum What<'a> {
     },
     Unknown {
         request: &'a Request,
-        /// For a grant.
+        /// The lease ID, if the request is a grant.
         lease: i64,
     },
     Expiry {
@@ -69,7 +69,7 @@ impl<'a> EtcdOp<'a> {
         }
         let changes_keys = changes_keys(response);
         let (after, turn) = match request {
-            // Its header is the answering member's revision, which may be later.
+            // The header has the responding member's revision, which may be later.
             Request::Compact { .. } if revision == ResponseHeader::UNRECORDED => {
                 (None, (i64::MIN, i64::MAX))
             }
@@ -185,7 +185,7 @@ impl<'a> EtcdOp<'a> {
         }
     }
 
-    /// The revision that it made, if it is known to have made one.
+    /// The revision that the operation created, if it is known to have created one.
     pub(super) fn made(&self) -> Option<i64> {
         match self.what {
             What::Answered {
@@ -207,7 +207,7 @@ impl<'a> EtcdOp<'a> {
     }
 }
 
-/// No floats are in it.
+/// Equality is total, because operations contain no floats.
 impl Eq for EtcdOp<'_> {}
 
 impl Hash for EtcdOp<'_> {
@@ -251,7 +251,7 @@ pub(super) fn each_put<'a>(txn: &'a TxnRequest, f: &mut impl FnMut(&'a Bytes, &'
     }
 }
 
-/// The revisions that ranges of both branches are pinned to.
+/// Calls `f` with the revision of each range, in either branch, that reads at a fixed revision.
 pub(super) fn each_pin(txn: &TxnRequest, f: &mut impl FnMut(i64)) {
     for op in txn.success.iter().chain(&txn.failure) {
         match op {

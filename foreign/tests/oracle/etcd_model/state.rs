@@ -1,4 +1,4 @@
-//! The store's state, and what requests do to it.
+//! The store's state, and the effect of each request on it.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -10,7 +10,7 @@ use super::map::Map;
 use checker::history::{Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request};
 use checker::model::{Answer, RangeAnswer, Refusal, Store, bounds};
 
-/// A key-value that hashes.
+/// A hashable key-value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry(pub(super) Arc<KeyValue>);
 
@@ -24,14 +24,14 @@ impl Hash for Entry {
 
 pub(super) type Keys = Map<Bytes, Entry>;
 
-/// A state of etcd's store: cheap to copy, compare and hash, whatever it holds.
+/// A state of etcd's store that is cheap to clone, compare and hash at any size.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EtcdState {
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) keys: Keys,
     leases: Arc<BTreeSet<i64>>,
-    /// The keys at earlier revisions, as far as some answer shows them.
+    /// The keys at those earlier revisions that some response reads.
     pub(super) past: Map<i64, Keys>,
 }
 
@@ -48,7 +48,7 @@ impl Default for EtcdState {
 }
 
 impl From<&Store> for EtcdState {
-    /// The state of a store. What it was at earlier revisions is not known.
+    /// Converts the store's current state, without its earlier revisions.
     fn from(store: &Store) -> Self {
         let mut keys = Keys::default();
         for kv in store.key_values() {
@@ -120,7 +120,7 @@ impl EtcdState {
 /// One request being applied.
 pub(super) struct Change<'s> {
     pub(super) state: &'s mut EtcdState,
-    /// The keys before.
+    /// The keys before the request.
     pub(super) before: Keys,
     is_dirty: bool,
 }
@@ -134,7 +134,7 @@ impl<'s> Change<'s> {
         }
     }
 
-    /// Applies a request as etcd would. After a refusal nothing is changed.
+    /// Applies a request as etcd would. A rejected request changes nothing.
     pub(super) fn apply(mut self, request: &Request) -> Result<Answer, Refusal> {
         let answer = match request {
             Request::Range(range) => {
@@ -201,7 +201,7 @@ impl<'s> Change<'s> {
         }
     }
 
-    /// Writes at the next revision; returns the key-value before, where asked for.
+    /// Writes at the next revision. Returns the previous key-value if the request asks for it.
     pub(super) fn put(&mut self, put: &PutRequest) -> Option<Rc<KeyValue>> {
         let at = self.state.revision + 1;
         let old = self.state.keys.get(&put.key).map(|entry| entry.0.clone());
@@ -249,7 +249,7 @@ impl<'s> Change<'s> {
         }
     }
 
-    /// A range whose revision has been judged.
+    /// Evaluates a range whose revision has been validated.
     pub(super) fn range(&self, range: &RangeRequest) -> Answer {
         let revision = range.revision;
         if revision <= 0 || (revision == self.state.revision && !self.is_dirty) {

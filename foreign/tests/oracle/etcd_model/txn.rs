@@ -1,10 +1,10 @@
-//! Transactions: all guards are judged first, then the branches taken are checked, then they run.
+//! Transactions: evaluate all comparisons, validate the chosen branches, then run them.
 
 use super::state::{Change, EtcdState};
 use checker::history::{Compare, CompareTarget, KeyValue, TxnOp, TxnRequest};
 use checker::model::{Answer, Refusal};
 
-/// The operations of the branch taken, each with the branch of the transaction that it is.
+/// The operations of the chosen branch. A nested transaction comes with its own chosen branch.
 struct Branch<'a> {
     succeeded: bool,
     ops: Vec<(&'a TxnOp, Option<Branch<'a>>)>,
@@ -28,7 +28,7 @@ impl<'a> Branch<'a> {
         }
     }
 
-    /// Every operation, and what it is nested in before it.
+    /// Calls `check` on every operation in order, descending into nested transactions.
     fn each(&self, check: &mut impl FnMut(&TxnOp) -> Result<(), Refusal>) -> Result<(), Refusal> {
         for (op, inner) in &self.ops {
             match inner {
@@ -86,7 +86,7 @@ impl Change<'_> {
 fn holds(state: &EtcdState, guard: &Compare) -> bool {
     let found = state.select(&guard.key, &guard.range_end);
     if found.is_empty() {
-        // A key that is not there has no value, and 0 for everything else.
+        // A missing key has no value, and 0 in every other field.
         return !matches!(guard.target, CompareTarget::Value(_))
             && fits(guard, &KeyValue::default());
     }
