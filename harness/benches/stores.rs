@@ -1,6 +1,6 @@
-//! Clusters of three real processes on loopback, the embedded store beside etcd 3.5.16 on the same
-//! disk in the same run: puts a second, and the time from start to the first write. And the disk's
-//! own bound: one write and fdatasync after the other.
+//! Compares three-member loopback clusters of the embedded store and etcd 3.5.16 on the same disk:
+//! puts per second, and time from start to the first write. The disk's rate of sequential write and
+//! fdatasync calls is the baseline.
 //!
 //! `cargo bench -p gauntlet --bench stores`; etcd is installed on first use. The data directory is
 //! below `CARGO_TARGET_TMPDIR`, on the disk of the target directory.
@@ -18,7 +18,7 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use failpoints::ports::PortLease;
 use tonic::transport::Channel;
 
-/// Clients at the same time, spread over the members.
+/// Concurrent clients, spread over the members.
 const CLIENTS: usize = 96;
 const VALUE_BYTES: usize = 64;
 
@@ -70,7 +70,7 @@ impl Cluster {
         }
     }
 
-    /// A client of each member, as soon as each has acknowledged a write.
+    /// Waits until every member has acknowledged a write, and returns a client for each.
     async fn ready(&self) -> Vec<KvClient<Channel>> {
         let mut clients = Vec::new();
         for port in &self.clients {
@@ -108,7 +108,7 @@ fn put(number: u64) -> PutRequest {
     }
 }
 
-/// So many acknowledged puts by all clients together.
+/// Times `total` acknowledged puts, shared among all clients.
 async fn puts(clients: &[KvClient<Channel>], total: u64) -> Duration {
     let next = Arc::new(AtomicU64::new(0));
     let start = Instant::now();

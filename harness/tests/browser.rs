@@ -1,5 +1,5 @@
-//! Reports in a real browser: opened from disk, clicked through, photographed and printed. The pictures
-//! are left in `target/tmp/reports`.
+//! Opens reports in a real browser, clicks through them, takes screenshots and prints them. The
+//! screenshots are left in `target/tmp/reports`.
 
 #[path = "browser/devtools.rs"]
 mod devtools;
@@ -17,7 +17,7 @@ use devtools::Browser;
 use flate2::read::GzDecoder;
 use serde_json::json;
 
-/// Runs that break every promise, one that holds and one that is undecided.
+/// Runs that together violate every guarantee, plus one that holds and one that is inconclusive.
 const RUNS: [&str; 11] = [
     "3.6.17/defrag-crash",
     "3.5.1/defrag-crash",
@@ -32,7 +32,8 @@ const RUNS: [&str; 11] = [
     "embedded/steady-old-reads",
 ];
 
-/// Unfolds everything, presses every button and key, and says what sticks out of the page.
+/// Expands every section, presses every button and key, and returns the elements that overflow the
+/// page.
 const CLICK_THROUGH: &str = r#"(async () => {
     const frame = () => new Promise(requestAnimationFrame);
     const figure = document.getElementById("figure");
@@ -57,7 +58,7 @@ fn pictures() -> PathBuf {
     pictures
 }
 
-/// Looks at a page on a desk, on a phone, in the dark and on paper.
+/// Checks a page at desktop and phone widths, in dark mode and in print.
 fn look(browser: &mut Browser, page: &Path) {
     let name = page.file_stem().expect("a name").display().to_string();
     for width in [1_400, 390] {
@@ -84,7 +85,7 @@ fn look(browser: &mut Browser, page: &Path) {
     assert_eq!(browser.complaints(), [""; 0], "{name}");
 }
 
-/// Unpacks a recorded run, and judges it.
+/// Unpacks a recorded run and checks it.
 fn judged(run: &str, dir: &Path) -> Judgement {
     let archive = format!("{}/tests/recorded/{run}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let archive = std::fs::File::open(archive).expect("a run");
@@ -96,7 +97,7 @@ fn judged(run: &str, dir: &Path) -> Judgement {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn every_kind_of_verdict_can_be_read() {
+fn reports_render_for_every_kind_of_verdict() {
     let mut browser = Browser::start();
     let mut broken = BTreeSet::new();
     for run in RUNS {
@@ -122,7 +123,7 @@ fn every_kind_of_verdict_can_be_read() {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn what_the_store_says_is_text() {
+fn markup_in_store_data_is_escaped() {
     let mut browser = Browser::start();
     let page = pictures().join("hostile.html");
     std::fs::write(&page, synthetic::hostile().html()).expect("written");
@@ -131,12 +132,12 @@ fn what_the_store_says_is_text() {
     assert_eq!(strangers, 2, "the data and the script");
 }
 
-/// What sticks out of a page.
+/// The page's horizontal overflow in pixels.
 const WIDE: &str = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
 
 #[test]
 #[ignore = "needs Chromium"]
-fn runs_are_browsed() {
+fn served_pages_fit_desktop_and_phone_widths() {
     let runs = tempfile::tempdir().expect("a directory");
     let names = ["3.5.1/defrag-crash", "3.6.17/defrag-crash"].map(|run| {
         let name = format!("defrag-crash/20261217T101112.000Z-{}-7", run.len());
@@ -159,12 +160,12 @@ fn runs_are_browsed() {
             assert_eq!(browser.run(WIDE), 0, "{name} is wider than {width} pixels");
         }
     }
-    // Its sandbox lets a report draw its figure.
+    // The sandbox of a served report must still allow it to draw its figure.
     browser.visit(&format!("{place}{one}/report.html"));
     assert_eq!(browser.complaints(), [""; 0]);
 }
 
-/// Keys pressed while the figure is moved and zoomed, each in a frame of its own.
+/// Pans and zooms the figure, with one key press per frame.
 const MOVE: &str = r#"(async () => {
     const figure = document.getElementById("figure");
     for (let i = 0; i < 60; i++) {
@@ -174,7 +175,8 @@ const MOVE: &str = r#"(async () => {
     }
 })()"#;
 
-/// Bytes of the page, milliseconds until its figure is drawn and for each frame, and bytes of its heap.
+/// Returns the page size in bytes, the milliseconds until the figure is drawn, the milliseconds per
+/// frame, and the heap size in bytes.
 fn measure(browser: &mut Browser, name: &str, requests: usize) -> [f64; 4] {
     let made = synthetic::long(requests);
     let began = Instant::now();
@@ -203,7 +205,7 @@ fn measure(browser: &mut Browser, name: &str, requests: usize) -> [f64; 4] {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn a_long_run_opens_as_fast_as_a_short_one() {
+fn reports_of_long_runs_stay_within_size_and_time_limits() {
     let mut browser = Browser::start();
     let [bytes, ready, ..] = measure(&mut browser, "ten-thousand", 10_000);
     assert!(

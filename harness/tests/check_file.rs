@@ -35,7 +35,7 @@ fn json(output: &Output) -> serde_json::Value {
     serde_json::from_slice(&output.stdout).expect("one JSON object")
 }
 
-/// A directory with the files given.
+/// Creates a temporary directory with these files.
 fn files(all: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     for (name, text) in all {
@@ -56,7 +56,7 @@ const FRESH_EDN: &str = "\
 ";
 
 #[test]
-fn the_terminal_shows_the_proof() {
+fn violation_is_printed_with_its_proof() {
     let dir = files(&[("jepsen.log", STALE_LOG)]);
     let output = gauntlet(&["check", "jepsen.log"], dir.path());
     assert_eq!(code(&output), 1, "{}", stderr(&output));
@@ -64,7 +64,7 @@ fn the_terminal_shows_the_proof() {
 }
 
 #[test]
-fn verdicts_and_exit_codes() {
+fn exit_code_reflects_the_verdict_or_usage_error() {
     let cut = format!("{FRESH_EDN}{{:process 2, :type");
     let dir = files(&[
         ("fresh.edn", FRESH_EDN),
@@ -116,7 +116,7 @@ fn verdicts_and_exit_codes() {
 }
 
 #[test]
-fn the_judgement_as_json() {
+fn json_output_has_the_verdict_and_findings() {
     let dir = files(&[("jepsen.log", STALE_LOG)]);
     let output = gauntlet(&["check", "--json", "jepsen.log"], dir.path());
     let judgement = json(&output);
@@ -131,7 +131,7 @@ fn the_judgement_as_json() {
 }
 
 #[test]
-fn conversions() {
+fn history_convert_keeps_verdicts_and_rejects_bad_arguments() {
     let compact = "{\"c\":0,\"call\":1,\"ret\":2,\"op\":\"put\",\"k\":\"a\",\"v\":1,\"rev\":2}\n\
                    {\"c\":0,\"call\":3,\"ret\":null,\"op\":\"put\",\"k\":\"a\",\"v\":2}\n\
                    {\"c\":1,\"call\":4,\"ret\":5,\"op\":\"get\",\"k\":\"a\",\"v\":1,\"mod\":2,\"rev\":2}\n";
@@ -201,7 +201,7 @@ fn conversions() {
 }
 
 #[test]
-fn a_report_directory() {
+fn etcd_robustness_report_directory_is_checked() {
     let operation = |call: u64, input: &str, output: &str| {
         format!(
             "{{\"ClientId\":1,\"Input\":{input},\"Call\":{call},\"Output\":{output},\"Return\":{}}}\n",
@@ -239,7 +239,7 @@ fn a_report_directory() {
 }
 
 #[test]
-fn an_archive_is_judged_like_what_it_holds() {
+fn archive_gets_the_same_verdict_as_its_contents() {
     let dir = files(&[
         ("jepsen/history.edn", FRESH_EDN),
         ("jepsen/results.edn", "{:valid? true}"),
@@ -361,7 +361,7 @@ fn tar_of(name: &str, content: &[u8]) -> Vec<u8> {
     archive.into_inner().expect("memory")
 }
 
-/// Without its last bytes, a gzip stream still has all of its text.
+/// A gzip stream that lacks only its last bytes still decompresses to the whole text.
 #[test]
 fn a_truncated_stream_or_archive_is_inconclusive() {
     let dir = files(&[]);

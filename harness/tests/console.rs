@@ -1,4 +1,5 @@
-//! What is printed may be read by nobody: it ends nothing. A signal ends runs, and what they came to stays.
+//! Console output and signals. A closed output pipe does not stop a command. A signal stops the
+//! runs and preserves their results.
 #![allow(clippy::unwrap_used)]
 
 use std::fs::File;
@@ -15,7 +16,7 @@ fn gauntlet(args: &[&str]) -> Command {
     command
 }
 
-/// A pipe that nobody reads, as after `| head` has its lines.
+/// A pipe whose reader is closed, as after `| head` exits.
 fn unread() -> Stdio {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -30,7 +31,7 @@ fn wait_for_first_run(gauntlet: &mut Child, runs: &Path) {
 }
 
 #[test]
-fn a_list_whose_reader_stops_is_no_error() {
+fn listing_to_a_closed_pipe_is_not_an_error() {
     for args in [&["list"][..], &["list", "--bugs"], &["symbols", "--help"]] {
         let output = gauntlet(args).stdout(unread()).output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{args:?}");
@@ -40,7 +41,7 @@ fn a_list_whose_reader_stops_is_no_error() {
 }
 
 #[test]
-fn a_list_that_cannot_be_written_says_so_once() {
+fn write_error_on_stdout_is_reported_once() {
     let full = File::options().write(true).open("/dev/full").unwrap();
     let output = gauntlet(&["list", "--bugs"]).stdout(full).output().unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
@@ -49,7 +50,7 @@ fn a_list_that_cannot_be_written_says_so_once() {
 }
 
 #[test]
-fn a_run_whose_readers_stop_goes_on_to_its_verdict() {
+fn run_completes_when_its_output_pipes_are_closed() {
     let runs = tempfile::tempdir().unwrap();
     let out = runs.path().to_str().unwrap();
     let args = ["run", "steady", "--time", "500ms", "--out", out];
@@ -92,7 +93,7 @@ fn the_debug_log_goes_to_standard_error_only_on_request() {
 }
 
 #[test]
-fn a_signal_leaves_the_summary_of_the_runs_that_it_ends() {
+fn interrupted_runs_still_write_their_summary() {
     let runs = tempfile::tempdir().unwrap();
     let out = runs.path().to_str().unwrap();
     let summary = runs.path().join("summary.json");
@@ -113,7 +114,7 @@ fn a_signal_leaves_the_summary_of_the_runs_that_it_ends() {
 }
 
 #[test]
-fn a_suite_that_ends_before_its_planted_bug_was_caught_was_cut_short() {
+fn suite_interrupted_before_its_control_run_is_inconclusive() {
     let runs = tempfile::tempdir().unwrap();
     let args = ["ci", "steady", "--out", runs.path().to_str().unwrap()];
     let mut child = gauntlet(&args).stdout(Stdio::null()).spawn().unwrap();

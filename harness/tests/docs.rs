@@ -1,4 +1,4 @@
-//! Every relative link in the documentation leads to a file, and to a heading in it; scenario files there can be run.
+//! Checks that relative links in the documentation resolve, and that its scenario files are valid.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn links_lead_somewhere() {
+fn relative_links_resolve_to_files_and_headings() {
     let root = fs::canonicalize(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap();
     let mut all = Vec::new();
     pages(&root, &mut all);
@@ -62,7 +62,7 @@ fn links_lead_somewhere() {
 }
 
 #[test]
-fn scenarios_of_pages_have_a_plan() {
+fn documented_scenario_files_can_be_planned() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/kubernetes/paused.toml");
     let text = fs::read_to_string(&file).unwrap();
     let scenario = scenarios::Scenario::parse("paused.toml", &text).unwrap();

@@ -13,7 +13,7 @@ fn text(bytes: &[u8]) -> String {
 
 #[cfg(not(feature = "models"))]
 #[test]
-fn a_lean_build_says_how_to_get_models() {
+fn build_without_models_names_the_feature_to_enable() {
     let output = model(&["defrag-crash", "--bug"]);
     assert_eq!(output.status.code(), Some(64));
     assert!(text(&output.stderr).contains("--features models"));
@@ -29,7 +29,7 @@ mod with_models {
     use super::{model, text};
 
     #[test]
-    fn a_bug_is_reported_step_by_step() {
+    fn counterexample_is_printed_step_by_step() {
         let output = model(&["defrag-crash", "--bug"]);
         let reported = text(&output.stdout);
         assert_eq!(output.status.code(), Some(1), "{reported}");
@@ -57,7 +57,7 @@ mod with_models {
     }
 
     #[test]
-    fn both_are_run_where_neither_is_asked_for() {
+    fn buggy_and_fixed_designs_are_both_checked_by_default() {
         let output = model(&["auth-member-add"]);
         let reported = text(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{reported}");
@@ -71,7 +71,7 @@ mod with_models {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_arguments_are_rejected_with_a_hint() {
         for (args, hint) in [
             (&["defrag"][..], "defrag-crash, auth-member-add"),
             (&["defrag-crash", "--bug", "14571"], "14685, 13766"),
@@ -95,7 +95,7 @@ mod with_models {
     }
 
     #[test]
-    fn the_explorer_serves() {
+    fn explorer_serves_its_page_and_states() {
         let child = Command::new(env!("CARGO_BIN_EXE_gauntlet"))
             .args(["model", "defrag-crash", "--bug", "--explore", "127.0.0.1:0"])
             .stdout(Stdio::piped())

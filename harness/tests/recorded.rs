@@ -1,8 +1,8 @@
-//! Recorded runs, judged again: `recorded/verdicts.snap` says what each comes to.
+//! Checks recorded runs again, and compares their verdicts with `recorded/verdicts.snap`.
 //!
-//! A change of the checker that changes a line there needs a reason. To write the table anew:
-//! `INSTA_UPDATE=always cargo test -p gauntlet --test recorded`. To add a run (short, below 150 KB):
-//! `tar -C runs/latest -cz plan.toml {history,faults,observations}.jsonl > STORE/NAME.tar.gz`.
+//! A checker change that alters a line there needs a reason. To regenerate the snapshot:
+//! `INSTA_UPDATE=always cargo test -p gauntlet --test recorded`. To add a run (short, below 150
+//! KB): `tar -C runs/latest -cz plan.toml {history,faults,observations}.jsonl > STORE/NAME.tar.gz`.
 
 #[path = "recorded/attribution.rs"]
 mod attribution;
@@ -16,11 +16,11 @@ use reports::{Part, Story};
 
 const RUNS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/recorded");
 
-/// Titles listed of each check; the rest is counted.
+/// The number of finding titles listed per check. Further findings are only counted.
 const TITLES_MAX: usize = 8;
 
 #[test]
-fn every_recorded_run_comes_to_what_the_table_says() {
+fn recorded_runs_match_the_verdict_snapshots() {
     let runs = runs();
     let (first, second) = runs.split_at(runs.len() / 2);
     let mut tables = std::thread::scope(|scope| {
@@ -54,7 +54,7 @@ impl Tables {
     }
 }
 
-/// One run, damaged in every way that was met.
+/// Adds rows for one run with each kind of damage that has been seen in practice.
 fn damaged(tables: &mut Tables) {
     type Damage = fn(&Path);
     let damages: [(&str, Damage); 6] = [
@@ -98,7 +98,7 @@ fn damaged(tables: &mut Tables) {
     }
 }
 
-/// What is missing from a run that was cut short never counts against the store.
+/// Records that are missing from a truncated run must never cause a violation.
 #[test]
 fn a_prefix_violates_nothing_that_holds_in_the_whole_run() {
     let step = if testkit::is_thorough() { 1 } else { 10 };
@@ -142,7 +142,7 @@ fn check_prefixes(runs: &[PathBuf]) {
     assert!(accused.is_empty(), "{accused:#?}");
 }
 
-/// Every run, in the order of its name.
+/// Every recorded run, sorted by name.
 fn runs() -> Vec<PathBuf> {
     let entries = |dir: &Path| {
         let entries = std::fs::read_dir(dir).expect("a directory");
@@ -169,9 +169,9 @@ fn rows(runs: &[PathBuf]) -> Tables {
     tables
 }
 
-/// A violation that the record does not know is new, until a user's file explains it.
+/// A violation that is not on the known-bug list is new, unless a user's bug file explains it.
 #[test]
-fn a_file_of_known_bugs_explains_what_it_names() {
+fn known_bugs_file_explains_matching_violations() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(
         &Path::new(RUNS).join("3.5.1/defrag-crash.tar.gz"),
@@ -190,7 +190,7 @@ fn a_file_of_known_bugs_explains_what_it_names() {
             String::from_utf8_lossy(&printed).into_owned(),
         )
     };
-    // In a scenario of any name it is known by what it does.
+    // The bug is recognized by its signature, whatever the name of the scenario.
     let (code, printed) = check(&[]);
     assert_eq!(code, Some(5), "{printed}");
     assert!(printed.contains("as etcd #14685 does"), "{printed}");
@@ -240,7 +240,7 @@ fn row(tables: &mut Tables, name: &str, dir: &Path) {
     }
 }
 
-/// The sentence, the fix, the paragraph and the proof, and members in the wrong in brackets.
+/// Appends a run's headline, fix, explanation and proof, with faulty members in brackets.
 fn reported(table: &mut String, name: &str, story: &Story) {
     let marked = |text: &str| -> String {
         let parts = story.parts(text).into_iter();
@@ -269,8 +269,8 @@ fn reported(table: &mut String, name: &str, story: &Story) {
     table.push('\n');
 }
 
-/// The run's verdict and exit code, the checks that hold and have nothing to say, then each other
-/// check with the titles of its findings.
+/// Appends a run's verdict and exit code, the checks that hold without findings, and then each
+/// other check with the titles of its findings.
 fn judged(table: &mut String, name: &str, judgement: &Judgement) {
     let verdict = match judgement.known.is_empty() {
         true => judgement.verdict.name(),

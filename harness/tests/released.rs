@@ -47,7 +47,7 @@ fn gauntlet(dir: &Path, args: &[&str]) -> Output {
     command.args(args).current_dir(dir).output().unwrap()
 }
 
-/// What a command prints that must end with this code.
+/// Asserts the exit code of a command, and returns its standard output.
 #[track_caller]
 fn reported(dir: &Path, args: &[&str], code: i32) -> String {
     let output = gauntlet(dir, args);
@@ -64,7 +64,7 @@ fn has(object: &Value, fields: &[&str]) {
 }
 
 #[test]
-fn runs_of_released_mains_are_judged_and_reported_again() {
+fn runs_of_earlier_releases_can_be_checked_and_reported() {
     let dir = tempfile::tempdir().unwrap();
     let known = released("d33d18f/known.toml");
     for main in MAINS {
@@ -110,7 +110,7 @@ fn runs_of_released_mains_are_judged_and_reported_again() {
 }
 
 #[test]
-fn runs_of_released_mains_are_served_wherever_they_lie() {
+fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     let runs = tempfile::tempdir().unwrap();
     let places = [
         "tiny/20261223T234158.409Z-1-20202",
@@ -120,7 +120,7 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));
     }
-    // A plan alone is no run.
+    // A directory with only a plan is not a run.
     std::fs::create_dir(runs.path().join("plans")).unwrap();
     let plan = runs.path().join(places[0]).join("plan.toml");
     std::fs::copy(plan, runs.path().join("plans/plan.toml")).unwrap();
@@ -159,7 +159,7 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
 }
 
 #[test]
-fn histories_of_other_tools_are_reported_in_the_fields_of_both_mains() {
+fn json_of_an_imported_history_keeps_its_released_fields() {
     let dir = tempfile::tempdir().unwrap();
     let log = "INFO  jepsen.util - 0 :invoke :read nil\nINFO  jepsen.util - 0 :ok :read nil\n";
     std::fs::write(dir.path().join("jepsen.log"), log).unwrap();
@@ -182,13 +182,13 @@ fn histories_of_other_tools_are_reported_in_the_fields_of_both_mains() {
 }
 
 #[test]
-fn a_run_is_reported_in_the_fields_of_both_mains() {
+fn json_of_a_run_keeps_its_released_fields() {
     let dir = tempfile::tempdir().unwrap();
-    // As people have it from November, with what is expected.
+    // A scenario in the format of the first release, with an `[[expect]]` table.
     let mine = "name = \"mine\"\ntitle = \"Mine\"\n[cluster]\nmembers = 1\n[traffic]\ntime = \"30 ms\"\n\
                 clients = 1\n[[expect]]\nversions = \"*\"\nverdict = \"holds\"\nbecause = \"it is sound\"\n";
     std::fs::write(dir.path().join("mine.toml"), mine).unwrap();
-    // Archives make folders of the links.
+    // An archiver may have turned the `latest` link into a directory.
     std::fs::create_dir_all(dir.path().join("runs/latest/members")).unwrap();
     let line = reported(dir.path(), &["run", "mine.toml", "--json"], 0);
     let line: Value = serde_json::from_str(&line).unwrap();
@@ -222,7 +222,7 @@ fn a_run_is_reported_in_the_fields_of_both_mains() {
 }
 
 #[test]
-fn an_audit_is_reported_in_the_fields_of_december() {
+fn json_of_an_audit_keeps_its_released_fields() {
     let dir = tempfile::tempdir().unwrap();
     let reported = gauntlet(dir.path(), &["audit", "etcd@3.5.1", "--json"]);
     let reported: Value = serde_json::from_slice(&reported.stdout).unwrap();
@@ -232,7 +232,7 @@ fn an_audit_is_reported_in_the_fields_of_december() {
 }
 
 #[test]
-fn a_self_test_is_reported_in_the_fields_of_december() {
+fn json_of_a_selftest_keeps_its_released_fields() {
     let dir = tempfile::tempdir().unwrap();
     let args = "selftest --healthy-only --quick --scenario steady --json";
     let args: Vec<_> = args.split(' ').collect();
@@ -245,9 +245,9 @@ fn a_self_test_is_reported_in_the_fields_of_december() {
     assert_eq!(results["rows"], Value::Array(vec![row]));
 }
 
-/// What the front pages of three crates name, as of d33d18f.
+/// Uses the items that three crates named in their top-level documentation at d33d18f.
 #[test]
-fn programs_find_what_the_crates_show_first() {
+fn documented_entry_points_of_the_crates_still_work() {
     use checker::{checks, history, judge, linearizable, model, run, transactions, verdict, zones};
     use foreign::import::{Format, judge as judge_file, judge::Options, read_bytes};
     use foreign::{export, generic, import, models};
@@ -290,7 +290,7 @@ fn programs_find_what_the_crates_show_first() {
 }
 
 #[test]
-fn a_pipeline_gives_the_action_what_it_gave_it_in_december() {
+fn github_action_keeps_its_released_inputs() {
     let action = concat!(env!("CARGO_MANIFEST_DIR"), "/../action.yml");
     let action = std::fs::read_to_string(action).unwrap();
     let (_, inputs) = action.split_once("\ninputs:\n").unwrap();

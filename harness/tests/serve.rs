@@ -1,4 +1,4 @@
-//! `gauntlet serve`, asked as a browser would, and as one that means harm.
+//! `gauntlet serve`, with ordinary and with malicious requests.
 #![allow(clippy::unwrap_used)]
 
 #[path = "serve/server.rs"]
@@ -15,7 +15,7 @@ use flate2::read::GzDecoder;
 use server::Server;
 
 impl Server {
-    /// The whole answer to what is sent.
+    /// Sends a raw request, and returns the whole response.
     fn send(&self, request: &str) -> String {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
@@ -33,7 +33,7 @@ fn code(answer: &str) -> u16 {
     answer.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
-/// A run that was judged.
+/// Creates a run directory that has a verdict.
 fn judged(runs: &Path, scenario: &str, number: usize) -> String {
     let name = format!(
         "{scenario}/20261217T101112.{:03}Z-{number}-7",
@@ -51,7 +51,7 @@ fn judged(runs: &Path, scenario: &str, number: usize) -> String {
 }
 
 #[test]
-fn runs_are_served_to_this_host_and_nothing_else_is() {
+fn server_serves_only_run_files_and_only_to_localhost() {
     let place = tempfile::tempdir().unwrap();
     fs::write(place.path().join("log"), "a secret").unwrap();
     let runs = place.path().join("runs");
@@ -119,13 +119,13 @@ fn runs_are_served_to_this_host_and_nothing_else_is() {
         "a".repeat(100_000)
     );
     let mut stream = TcpStream::connect(&server.address).unwrap();
-    // It may hang up before it has read it all.
+    // The server may close the connection before it has read the whole request.
     let _ = stream.write_all(long.as_bytes());
     assert_eq!(code(&server.get("/")), 200);
 }
 
 #[test]
-fn a_run_is_seen_while_it_goes_on_and_when_it_was_cut_short() {
+fn running_and_interrupted_runs_are_shown() {
     let runs = tempfile::tempdir().unwrap();
     let name = "defrag-crash/20261217T101112.000Z-1-7";
     let dir = runs.path().join(name);
@@ -155,7 +155,7 @@ fn a_run_is_seen_while_it_goes_on_and_when_it_was_cut_short() {
 }
 
 #[test]
-fn thousands_of_runs_are_listed_within_a_second() {
+fn thousands_of_runs_are_listed_quickly() {
     let runs = tempfile::tempdir().unwrap();
     for number in 0..3_000 {
         judged(runs.path(), ["steady", "defrag-crash"][number % 2], number);
@@ -169,6 +169,7 @@ fn thousands_of_runs_are_listed_within_a_second() {
         println!("3,000 runs are listed in {took:.0?}");
         assert!(page.contains("3,000 runs"));
     }
-    // The second time, what was read is known; processors of tests are busy with others.
+    // The second listing is served from the cache. The limit is generous because tests share the
+    // CPU.
     assert!(took < Duration::from_secs(5), "{took:?}");
 }

@@ -1,4 +1,5 @@
-//! Run directories that come from somebody else: nothing in them is run or written unasked.
+//! Untrusted run directories: nothing in them is executed, and nothing is written, without the
+//! user's consent.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -9,7 +10,7 @@ use scenarios::{Overrides, find, plan};
 
 const GAUNTLET: &str = env!("CARGO_BIN_EXE_gauntlet");
 
-/// A directory to work in, with a stranger's run directory `theirs`.
+/// A working directory that contains the untrusted run directory `theirs`.
 struct Given(tempfile::TempDir);
 
 impl Given {
@@ -42,7 +43,7 @@ impl Given {
         command.output().unwrap()
     }
 
-    /// Reproduces it, is refused with these words, and finds nothing that was not there.
+    /// Asserts that `reproduce` is rejected with these messages and creates no files.
     fn refused(&self, more: &[&str], says: &[&str]) {
         let output = self.call(&[&["reproduce", "theirs"], more].concat());
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -62,8 +63,8 @@ impl Given {
 }
 
 #[test]
-fn a_command_is_shown_and_run_only_when_it_is_repeated_word_for_word() {
-    // A member's directory is where it is run.
+fn command_from_a_plan_runs_only_if_allowed_verbatim() {
+    // The command runs in the member's directory.
     const COMMAND: &str = "cmd:sh -c 'touch ../ran' {etcd_flags}";
     let given = Given::new(|plan| plan.store.spec = COMMAND.into());
     let asks = r"--allow-command 'cmd:sh -c '\''touch ../ran'\'' {etcd_flags}'";
@@ -80,7 +81,7 @@ fn a_command_is_shown_and_run_only_when_it_is_repeated_word_for_word() {
 }
 
 #[test]
-fn neither_a_variable_nor_another_binary_is_taken_from_a_plan() {
+fn environment_variables_and_unknown_flags_from_a_plan_are_rejected() {
     let given = Given::new(|plan| plan.cluster.env.push("LD_PRELOAD=/tmp/x.so".into()));
     given.refused(&["--anyway"], &["\n  LD_PRELOAD=/tmp/x.so\n"]);
     let given = Given::new(|plan| plan.cluster.flags.push("--discovery=http://x.y".into()));
@@ -88,7 +89,7 @@ fn neither_a_variable_nor_another_binary_is_taken_from_a_plan() {
 }
 
 #[test]
-fn another_store_is_named_and_not_run() {
+fn different_store_binary_is_reported_and_not_run() {
     let given = Given::new(|plan| {
         plan.store.version = "3.5.1".into();
         plan.store.sha256 = "0".repeat(64);
@@ -97,7 +98,7 @@ fn another_store_is_named_and_not_run() {
 }
 
 #[test]
-fn no_name_leaves_the_directory_for_runs() {
+fn names_in_a_plan_cannot_escape_the_output_directory() {
     let given = Given::new(|plan| plan.scenario = "../../x".into());
     given.refused(&["--anyway"], &["\"../../x\" is not a valid name"]);
     for verb in ["report", "check"] {
@@ -120,7 +121,7 @@ fn no_name_leaves_the_directory_for_runs() {
 }
 
 #[test]
-fn neither_a_pipe_nor_a_device_nor_a_line_without_end_is_waited_for() {
+fn pipes_devices_and_endless_lines_are_rejected_without_hanging() {
     let given = Given::new(|_| {});
     let theirs = given.path("work/theirs");
     let refused = |verb: &str, name: &str, says: &str| {

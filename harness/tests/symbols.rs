@@ -1,4 +1,4 @@
-//! `gauntlet symbols`, as a process, on binaries made byte by byte.
+//! `gauntlet symbols`, as a process, on synthetic binaries.
 
 // The other users of the fixture build binaries in other ways.
 #[allow(dead_code)]
@@ -69,7 +69,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn functions_are_listed_with_what_skipping_them_would_be() {
+fn functions_are_listed_with_whether_they_can_be_skipped() {
     let output = symbols(&["./etcd", "backend.*"]);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let expected = "\
@@ -110,7 +110,7 @@ fn json_has_every_address() {
 }
 
 #[test]
-fn without_a_match_the_nearest_names_are_given() {
+fn pattern_without_a_match_suggests_similar_names() {
     let output = symbols(&["./etcd", "backend.(*backend).Defrag"]);
     assert_eq!(output.status.code(), Some(64));
     let printed = text(&output.stderr);
@@ -123,7 +123,7 @@ fn without_a_match_the_nearest_names_are_given() {
 }
 
 #[test]
-fn wrong_files_and_names_are_exit_64() {
+fn invalid_files_and_patterns_exit_with_code_64() {
     for (args, what) in [
         (["./script", "x"], "./script cannot be used: it is a script"),
         (["./nothing", "x"], "cannot read ./nothing"),

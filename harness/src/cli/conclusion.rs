@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_without_work_is_nothing_ran() {
+    fn pass_without_coverage_exits_as_nothing_ran() {
         for exit in [Exit::Holds, Exit::Known] {
             let conclusion = Conclusion::new(exit, Coverage::any(0, "run(s)"));
             let expected = "Nothing was tested: 0 runs.";
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortfall_hides_no_failure() {
+    fn missing_coverage_does_not_hide_a_failure() {
         for exit in Exit::ALL.iter().copied().filter(|exit| !is_pass(*exit)) {
             let conclusion = Conclusion::new(exit, Coverage::all_of(0, 3, "run(s)"));
             assert_eq!(outcome(&conclusion), (exit, String::new()));

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_in_documents_are_commands() {
+    fn commands_in_the_documentation_parse() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let docs = std::fs::read_dir(root.join("docs")).unwrap();
         let pages = docs.map(|entry| entry.unwrap().path());
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn command_lines_of_released_mains_are_command_lines() {
+    fn command_lines_of_earlier_releases_still_parse() {
         let lines = include_str!("../../tests/released/command-lines.txt").lines();
         for line in lines.filter(|line| !line.starts_with('#')) {
             let words = shlex::split(line).unwrap_or_else(|| panic!("{line}"));

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_loopback_are_this_host() {
+    fn only_loopback_host_headers_are_accepted() {
         for host in [
             "127.0.0.1:80",
             "localhost",
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_is_read_as_forms_write_it() {
+    fn query_string_is_form_decoded() {
         let read: Vec<_> = fields("q=%22a+b%22+%C3%A9&run=a%2Fb&x").collect();
         assert_eq!(
             read,

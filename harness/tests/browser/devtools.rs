@@ -1,5 +1,4 @@
-//! Chromium without a window, driven by its DevTools protocol: JSON messages, each ended by a zero
-//! byte, over two pipes.
+//! Headless Chromium, driven by the DevTools protocol: NUL-terminated JSON messages over two pipes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -12,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// What any single answer may take.
+/// The timeout for each response.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// One browser with one tab.
@@ -22,7 +21,7 @@ pub(crate) struct Browser {
     messages: Receiver<Value>,
     session: String,
     last: u64,
-    /// What the pages complained of since the last look.
+    /// Errors that pages have logged since they were last collected.
     complaints: Vec<String>,
     _profile: TempDir,
 }
@@ -30,7 +29,7 @@ pub(crate) struct Browser {
 impl Browser {
     pub(crate) fn start() -> Self {
         let profile = tempfile::tempdir().expect("a directory");
-        // The protocol is spoken over descriptors 3 and 4: the shell puts them there.
+        // The protocol uses file descriptors 3 and 4, which the shell sets up.
         let mut process = Command::new("sh")
             .args([
                 "-c",
@@ -118,7 +117,7 @@ impl Browser {
         self.visit(&format!("file://{}", page.display()));
     }
 
-    /// Opens a report by its address.
+    /// Opens a report by its URL.
     pub(crate) fn visit(&mut self, address: &str) {
         self.call("Page.navigate", json!({"url": address}));
         self.run(
@@ -127,7 +126,7 @@ impl Browser {
         );
     }
 
-    /// Opens any page by its address, and waits until all of it is there.
+    /// Opens any page by its URL, and waits until it has loaded.
     pub(crate) fn load(&mut self, address: &str) {
         self.call("Page.navigate", json!({"url": address}));
         self.run(
@@ -147,7 +146,7 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", json!({"features": scheme}));
     }
 
-    /// What an expression, or its promise, comes to.
+    /// Evaluates a JavaScript expression, and awaits it if it is a promise.
     pub(crate) fn run(&mut self, expression: &str) -> Value {
         let what = json!({"expression": expression, "awaitPromise": true, "returnByValue": true, "userGesture": true});
         let mut answer = self.call("Runtime.evaluate", what);
@@ -158,7 +157,8 @@ impl Browser {
         answer["result"]["value"].take()
     }
 
-    /// Milliseconds that the page has kept its thread busy since it was opened: processor time, since tests share theirs.
+    /// Milliseconds for which the page's thread has been busy since it was opened. This is CPU
+    /// time, because tests share the machine.
     pub(crate) fn busy(&mut self) -> f64 {
         let answer = self.call("Performance.getMetrics", json!({}));
         let mut metrics = answer["metrics"].as_array().expect("metrics").iter();

@@ -1,4 +1,4 @@
-//! Releases built by a `go` of our own, which misbehaves as it is told to.
+//! Building releases from their Go module, with a fake `go` that can be made to fail.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -16,7 +16,7 @@ struct Machine {
 }
 
 impl Machine {
-    /// `go` says this version, and does this for `go build -o "$out"`.
+    /// The fake `go` reports `version`, and runs the shell code `build` for `go build -o "$out"`.
     fn with(version: &str, build: &str) -> Self {
         let machine = Self::without_go();
         let go = machine.dir.path().join("bin/go");
@@ -51,7 +51,7 @@ impl Machine {
     }
 
     fn gauntlet(&self, args: &[&str]) -> Command {
-        // The shell's tools, and no other Go.
+        // The system's tools, with the fake `go` first.
         let path = format!("{}:/usr/bin:/bin", self.dir.path().join("bin").display());
         let mut gauntlet = Command::new(env!("CARGO_BIN_EXE_gauntlet"));
         gauntlet
@@ -63,7 +63,7 @@ impl Machine {
         gauntlet
     }
 
-    /// Installs from the module, and gives what was said on standard error.
+    /// Asserts that installing from the module fails, and returns the standard error.
     fn refuses(&self, version: &str) -> String {
         let install = ["install", version, "--from", "module"];
         let Output { status, stderr, .. } = self.gauntlet(&install).output().unwrap();
@@ -73,7 +73,7 @@ impl Machine {
     }
 }
 
-/// A build that leaves an etcd of this version.
+/// Shell code for a build that produces an etcd of this version.
 fn builds(version: &str) -> String {
     let script = etcd_script(version);
     format!(
@@ -83,7 +83,7 @@ fn builds(version: &str) -> String {
 }
 
 #[test]
-fn a_release_is_built_from_its_module_with_what_was_asked_for() {
+fn release_is_built_from_its_module_with_the_requested_options() {
     let machine = Machine::with("go1.30.2", &builds("3.9.4"));
     for (wanted, version, with, without) in [
         ("3.9", "3.9.4", "cgo=0", "-race"),
@@ -140,7 +140,7 @@ fn a_build_that_fails_says_why_and_what_to_do() {
 }
 
 #[test]
-fn a_build_ends_with_whoever_asked_for_it() {
+fn build_is_killed_when_gauntlet_is_killed() {
     let machine = Machine::with("go1.30", "sleep 600 & echo $! >$out; wait");
     let mut gauntlet = machine.gauntlet(&["install", "3.9.4", "--from", "module"]);
     let mut gauntlet = gauntlet.stderr(Stdio::null()).spawn().unwrap();
@@ -155,7 +155,7 @@ fn a_build_ends_with_whoever_asked_for_it() {
         pid.is_some()
     });
     let command = format!("/proc/{}/cmdline", pid.unwrap());
-    // On a busy machine it may not have become what it runs yet.
+    // On a busy machine the child may not have called `exec` yet.
     eventually("it sleeps", || {
         fs::read(&command).unwrap().starts_with(b"sleep")
     });

@@ -1,4 +1,4 @@
-//! A server with the layout of etcd's releases, which misbehaves as it is told to.
+//! A mock server with the layout of etcd's releases, which can be made to fail.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
@@ -13,14 +13,14 @@ use harness::install::{Options, Source};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-/// What the release server does with one file.
+/// How the release server responds to a request for one file.
 pub(crate) enum Reply {
     Whole(Vec<u8>),
-    /// "Busy" at first, then the body.
+    /// HTTP 503 on the first request, then the body.
     Late(Vec<u8>),
     /// Half the body, then the connection is closed.
     Cut(Vec<u8>),
-    /// Half the body, then nothing.
+    /// Half the body, then the connection hangs.
     Stalled(Vec<u8>),
 }
 
@@ -54,7 +54,7 @@ impl Server {
         Self::start(release(version, reply(archive), sums))
     }
 
-    /// How often an archive was asked for.
+    /// The number of requests for an archive.
     pub(crate) fn archives_served(&self) -> usize {
         self.archives_served.load(Ordering::SeqCst)
     }
@@ -68,7 +68,8 @@ impl Server {
     }
 }
 
-/// Every connection is for one request: it says so, lest the client asks again on a closed one.
+/// Serves one request per connection, and says so in the response so that the client does not reuse
+/// a closed connection.
 fn answer(mut stream: TcpStream, files: &HashMap<String, Reply>, served: &AtomicUsize) {
     let mut lines = BufReader::new(stream.try_clone().unwrap()).lines();
     let request = lines.next().unwrap().unwrap();

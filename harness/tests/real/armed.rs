@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 use crate::support::{Gauntlet, dir_of, processes_naming, text};
 
-/// Runs a scenario on a release; each run must come to this verdict.
+/// Runs a scenario on a release, and asserts that every run has this verdict.
 fn comes_to(scenario: &str, store: &str, more: &[&str], verdict: &str) -> Vec<serde_json::Value> {
     let gauntlet = Gauntlet::new();
     let args = [&[scenario, "--store", store, "--seed", "1"], more].concat();
@@ -48,7 +48,7 @@ fn issue_14370_is_found_in_3_5_1_and_not_in_fixed_releases() {
 /// <https://github.com/etcd-io/etcd/issues/14685>
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_known_bug_is_back_where_its_fix_is_skipped_and_is_named_as_planted() {
+fn skipping_a_fix_brings_its_bug_back_and_is_reported_as_planted() {
     for (scenario, store, bug) in [
         ("auth-member-add", "etcd@3.5.16", "14571"),
         ("auth-member-add", "etcd@3.4.23", "14571"),
@@ -72,7 +72,7 @@ fn a_known_bug_is_back_where_its_fix_is_skipped_and_is_named_as_planted() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_bug_that_cannot_be_planted_is_refused_and_one_that_is_there_is_reported() {
+fn unplantable_bug_is_rejected_and_an_already_present_bug_is_noted() {
     let gauntlet = Gauntlet::new();
     let refused = gauntlet.call(&["run", "steady", "--store", "etcd@3.4.23", "--bug", "14685"]);
     assert_eq!(refused.status.code(), Some(64));
@@ -113,7 +113,7 @@ after = "300 ms"
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_run_whose_fault_was_never_hit_is_not_green_unless_the_fault_is_optional() {
+fn fault_that_is_never_hit_is_inconclusive_unless_optional() {
     for (optional, verdict) in [("false", "inconclusive"), ("true", "holds")] {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("never-hit.toml");
@@ -124,7 +124,7 @@ fn a_run_whose_fault_was_never_hit_is_not_green_unless_the_fault_is_optional() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_function_that_the_binary_lacks_is_reported_before_the_run_with_the_nearest_names() {
+fn missing_function_is_reported_before_the_run_with_similar_names() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("lacks.toml");
     let lacks = NEVER_HIT
@@ -145,7 +145,7 @@ fn a_function_that_the_binary_lacks_is_reported_before_the_run_with_the_nearest_
     assert!(printed.contains("backend.(*backend).defrag"), "{printed}");
 }
 
-/// Eight steps of four kinds a round. By hand, 200 rounds: `ROUNDS=200`.
+/// Each round has eight steps of four kinds. Set `ROUNDS=200` for a longer run.
 #[test]
 #[ignore = "needs root and etcd releases"]
 fn after_rounds_of_faults_of_every_kind_the_cluster_is_healthy() {
@@ -179,7 +179,8 @@ when = { hit = "held" }
 after = "50 s"
 "#;
 
-/// A run in which a thread of m1 is held at a function, and the pid of m1's tracer.
+/// Starts a run and waits until a thread of m1 is held at a function. Returns the run and the pid
+/// of m1's tracer.
 fn held(gauntlet: &Gauntlet) -> (Child, u32) {
     std::fs::write(gauntlet.out.path().join("held.toml"), HELD).unwrap();
     let args = [
@@ -208,7 +209,7 @@ fn held(gauntlet: &Gauntlet) -> (Child, u32) {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_tracer_that_is_killed_is_no_fault_of_the_store() {
+fn killed_tracer_is_not_blamed_on_the_store() {
     let gauntlet = Gauntlet::new();
     let (child, tracer) = held(&gauntlet);
     kill(Pid::from_raw(tracer.cast_signed()), Signal::SIGKILL).unwrap();
@@ -223,7 +224,7 @@ fn a_tracer_that_is_killed_is_no_fault_of_the_store() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn sigkill_of_the_harness_while_a_member_is_held_leaves_nothing() {
+fn sigkill_of_the_harness_while_a_member_is_held_leaves_no_process() {
     let gauntlet = Gauntlet::new();
     let (mut child, _) = held(&gauntlet);
     let own = child.id().cast_signed();
@@ -250,7 +251,7 @@ fn sigkill_of_the_harness_while_a_member_is_held_leaves_nothing() {
     }
 }
 
-/// Everything but disk and namespaces works for an ordinary user.
+/// Only simulated disks and network namespaces need root.
 #[test]
 #[ignore = "needs root and etcd releases"]
 fn without_root_faults_at_functions_and_system_calls_work() {
@@ -294,7 +295,7 @@ fn without_root_faults_at_functions_and_system_calls_work() {
         );
     }
 
-    // What needs them is skipped, and never green.
+    // A scenario that needs them is skipped, and does not pass.
     let gauntlet = Gauntlet::new();
     let installed = gauntlet.call(&["etcd", "install", "3.5.16"]);
     assert!(installed.status.success());

@@ -20,7 +20,7 @@ fn refused(gauntlet: &Gauntlet, args: &[&str], code: i32, says: &[&str]) {
 }
 
 #[test]
-fn an_unknown_scenario_is_met_with_the_nearest_names() {
+fn unknown_scenario_error_suggests_similar_names() {
     refused(
         &Gauntlet::new(),
         &["run", "defrag-crush"],
@@ -80,7 +80,7 @@ fn a_missing_binary_and_one_that_is_not_etcd_are_distinguished() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_flag_that_the_release_does_not_have_is_the_users_error() {
+fn flag_unknown_to_the_release_is_a_usage_error() {
     let flag = "--etcd-arg=--experimental-foo=1";
     refused(
         &Gauntlet::new(),
@@ -147,7 +147,7 @@ impl Drop for SmallDisk {
 
 #[test]
 #[ignore = "needs root and etcd releases"]
-fn a_full_disk_is_refused_before_and_named_during_a_run() {
+fn full_disk_is_reported_before_and_during_a_run() {
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path().join("small");
     let _disk = SmallDisk::mount(&dir, 20);
@@ -189,7 +189,7 @@ fn a_full_disk_is_refused_before_and_named_during_a_run() {
 }
 
 #[test]
-fn histories_that_are_truncated_malformed_or_of_the_future_are_named() {
+fn truncated_malformed_and_newer_histories_are_reported() {
     let gauntlet = Gauntlet::new();
     let (lines, _) = gauntlet.run(&["steady", "--members", "1", "--time", "300ms", "--seed", "2"]);
     let dir = dir_of(&lines[0]);

@@ -1,4 +1,4 @@
-//! Own builds of etcd, upgrades to the store under test, and avoided bugs.
+//! Custom builds of etcd, upgrades to the store under test, and avoided bugs.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -36,7 +36,7 @@ fn embedded_store() -> String {
 }
 
 #[test]
-fn a_build_without_a_flag_of_gauntlets_own_runs_with_assertions() {
+fn custom_build_runs_with_assertions_and_without_unsupported_default_flags() {
     let gauntlet = Gauntlet::new();
     let rejected = "--gauntlet-*|--*max-wals=*|--*logger=*";
     let body = format!("[ \"$ETCD_VERIFY\" = all ] || exit 3\n{}", embedded_store());

@@ -9,7 +9,7 @@ use rustls::pki_types::PrivateKeyDer;
 use crate::support::{Gauntlet, text};
 
 #[test]
-fn a_pipeline_fails_for_what_is_new() {
+fn ci_fails_on_a_new_violation_and_writes_every_report() {
     let gauntlet = Gauntlet::new();
     let out = gauntlet.out.path();
     let args = ["ci", "defrag-crash", "--bug", "14685", "--seed", "1"];

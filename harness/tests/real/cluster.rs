@@ -1,4 +1,4 @@
-//! What the driver can do besides the library's scenarios: sizes, TLS, membership, signals.
+//! Runs beyond the built-in scenarios: cluster sizes, TLS, membership changes and signals.
 
 use crate::support::{Gauntlet, dir_of, text};
 
@@ -88,7 +88,7 @@ fn learners_promotion_removal_pauses_and_terminations_hold_on_a_users_scenario()
 
 #[test]
 #[ignore = "slow"]
-fn a_leader_begins_anew_alone_with_everything_that_was_acknowledged() {
+fn force_new_cluster_on_the_leader_keeps_every_acknowledged_write() {
     let gauntlet = Gauntlet::new();
     let step = "[[step]]\ndo = \"force_new_cluster\"\nafter = \"500 ms\"\ntarget = \"leader\"\n";
     let scenario = format!("name = \"anew\"\ntitle = \"A leader begins anew\"\n{step}");

@@ -1,11 +1,11 @@
-//! A store that a command starts: here gauntlet's own, as a third party would name it.
+//! Stores started by a `cmd:` command. The embedded store stands in for a third party's.
 
 use crate::support::{Gauntlet, dir_of, text};
 
 const GAUNTLET: &str = env!("CARGO_BIN_EXE_gauntlet");
 
 #[test]
-fn a_store_of_several_members_runs_by_its_own_flags() {
+fn multi_member_command_store_runs_with_its_own_flags() {
     let gauntlet = Gauntlet::new();
     let store = format!(
         "cmd:{GAUNTLET} store --name {{name}} --data-dir {{data_dir}} \
@@ -44,7 +44,7 @@ fn a_store_of_several_members_runs_by_its_own_flags() {
 
 #[test]
 #[ignore = "slow"]
-fn a_store_of_one_member_runs_alone_and_what_needs_more_is_skipped() {
+fn single_member_store_runs_and_skips_scenarios_that_need_more() {
     let gauntlet = Gauntlet::new();
     let file = gauntlet.out.path().join("alone.toml");
     let command = format!(
@@ -65,7 +65,7 @@ fn a_store_of_one_member_runs_alone_and_what_needs_more_is_skipped() {
 
 #[test]
 #[ignore = "slow"]
-fn a_scenario_is_skipped_where_the_store_lacks_what_it_is_about() {
+fn scenario_is_skipped_if_the_store_lacks_a_required_feature() {
     let gauntlet = Gauntlet::new();
     for (scenario, lacking, part) in [
         ("watch-progress", "watch", "[[traffic.watchers]]"),
@@ -82,7 +82,7 @@ fn a_scenario_is_skipped_where_the_store_lacks_what_it_is_about() {
 }
 
 #[test]
-fn what_a_command_gets_wrong_is_named() {
+fn invalid_store_command_is_reported() {
     let gauntlet = Gauntlet::new();
     for (store, says) in [
         ("cmd:foo --data {data}", "{data}; allowed: {name}"),

@@ -6,7 +6,7 @@ const STORE: [&str; 2] = ["--store", "etcd@3.5.16"];
 
 #[test]
 #[ignore = "needs root, /dev/fuse and etcd releases"]
-fn power_losses_are_reported_and_kept_data_are_plain_files() {
+fn power_losses_are_reported_and_kept_data_is_in_plain_files() {
     let gauntlet = Gauntlet::new();
     let args = ["power-loss", "--seed", "3", "--keep-data"];
     let (lines, code) = gauntlet.run(&[&args[..], &STORE].concat());
@@ -34,7 +34,7 @@ fn power_losses_are_reported_and_kept_data_are_plain_files() {
 
 #[test]
 #[ignore = "needs root, /dev/fuse and etcd releases"]
-fn a_member_whose_disk_fails_may_end_and_comes_back() {
+fn member_may_exit_on_a_disk_error_and_recovers_after_a_restart() {
     let gauntlet = Gauntlet::new();
     let scenario = gauntlet.out.path().join("bad-sync.toml");
     let text_of = r#"

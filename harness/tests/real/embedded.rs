@@ -1,4 +1,4 @@
-//! The embedded store, as real processes: sound, and with its bugs.
+//! Runs on processes of the embedded store, with and without planted bugs.
 
 use crate::support::{Gauntlet, dir_of, text};
 
@@ -20,7 +20,7 @@ fn the_embedded_store_is_the_default_and_holds() {
 }
 
 #[test]
-fn a_bug_is_switched_on_caught_named_and_reproduced() {
+fn planted_bug_is_detected_named_and_reproduced() {
     let gauntlet = Gauntlet::new();
     let (lines, code) = gauntlet.run(&["steady", "--bug", "prev-kv", "--seed", "1"]);
     assert_eq!(code, 1, "{lines:?}");
@@ -39,12 +39,12 @@ fn a_bug_is_switched_on_caught_named_and_reproduced() {
     assert_eq!(again.status.code(), Some(0), "{printed}");
 }
 
-/// A thread is held at a failpoint, and the member killed in the meantime.
+/// A thread is held at a failpoint, and the member is killed meanwhile.
 #[test]
 #[ignore = "slow"]
 fn a_fault_at_a_failpoint_is_hit() {
     let gauntlet = Gauntlet::new();
-    // On a busy machine a run may miss the moment.
+    // On a busy machine a run may miss the window.
     let mut runs = ["1", "2", "3"]
         .into_iter()
         .map(|seed| gauntlet.run(&["apply-crash", "--bug", "13766", "--seed", seed]));
@@ -65,7 +65,7 @@ when = { revision = 1000000000, within = "100 ms" }
 "#;
 
 #[test]
-fn a_run_whose_step_waited_in_vain_is_not_green() {
+fn run_is_inconclusive_if_a_step_trigger_times_out() {
     let gauntlet = Gauntlet::new();
     std::fs::write(gauntlet.out.path().join("too-late.toml"), TOO_LATE).unwrap();
     let (lines, code) = gauntlet.run(&["./too-late.toml", "--seed", "1"]);
@@ -76,7 +76,7 @@ fn a_run_whose_step_waited_in_vain_is_not_green() {
     assert!(words.contains("did not occur within 100 ms"), "{witness}");
 }
 
-/// The first step makes m1 run another binary from its next start on, so that nobody looks before.
+/// The first step swaps m1's binary, so the symbol cannot be validated before the run.
 const UNARMED: &str = r#"
 name = "unarmed"
 title = "A fault at a function that is not there"
@@ -100,7 +100,7 @@ when = { hit = "nowhere", within = "60 s" }
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_fault_that_cannot_be_armed_ends_the_run() {
+fn fault_that_cannot_be_armed_aborts_the_run() {
     let gauntlet = Gauntlet::new();
     std::fs::write(gauntlet.out.path().join("unarmed.toml"), UNARMED).unwrap();
     let (lines, code) = gauntlet.run(&["./unarmed.toml", "--store", "etcd@3.5.16"]);
@@ -112,7 +112,7 @@ fn a_fault_that_cannot_be_armed_ends_the_run() {
 }
 
 #[test]
-fn a_bug_that_there_is_not_is_refused_with_those_that_there_are() {
+fn unknown_bug_is_rejected_with_the_list_of_valid_bugs() {
     let gauntlet = Gauntlet::new();
     let refused = gauntlet.call(&["run", "steady", "--bug", "1"]);
     assert_eq!(refused.status.code(), Some(64));
@@ -129,10 +129,10 @@ fn a_bug_that_there_is_not_is_refused_with_those_that_there_are() {
     }
 }
 
-/// A bug whose scenario cannot catch it is a mismatch; the same scenario holds without it.
+/// The self-test requires a scenario to detect its planted bug, and to hold without it.
 #[test]
 #[ignore = "slow"]
-fn the_selftest_catches_and_holds() {
+fn selftest_detects_a_planted_bug_and_passes_a_healthy_store() {
     let gauntlet = Gauntlet::new();
     let caught = gauntlet.call(&["selftest", "--quick", "--bug", "prev-kv", "--json"]);
     let printed = String::from_utf8_lossy(&caught.stdout).into_owned();

@@ -35,7 +35,7 @@ rejected = "anything"
 "#;
 
 #[test]
-fn a_request_that_is_accepted_against_the_scenario_is_a_violation() {
+fn success_of_a_request_expected_to_fail_is_a_violation() {
     let gauntlet = Gauntlet::new();
     std::fs::write(gauntlet.out.path().join("requests.toml"), REQUESTS).unwrap();
     let (lines, code) = gauntlet.run(&["./requests.toml", "--store", "embedded", "--seed", "1"]);

@@ -1,4 +1,4 @@
-//! A hunt finds a bug that was put in, and writes down what a maintainer needs.
+//! `gauntlet hunt`: finding, shrinking and replaying bugs, and the report of each finding.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 
 use crate::support::{Gauntlet, text};
 
-/// Calls it with these words; gives the exit code and all that it printed.
+/// Runs gauntlet with these space-separated arguments. Returns the exit code and all output.
 fn call(gauntlet: &Gauntlet, words: &str) -> (i32, String) {
     let output = gauntlet.call(&Vec::from_iter(words.split(' ')));
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     (output.status.code().unwrap(), printed)
 }
 
-/// Hunts until there is such a find, and then kills the hunt. Gives the find's directory.
+/// Hunts until a finding satisfies `wanted`, then kills the hunt. Returns the finding's directory.
 fn hunt_until(gauntlet: &Gauntlet, words: &str, wanted: impl Fn(&Value) -> bool) -> PathBuf {
     let mut command = gauntlet.command(&Vec::from_iter(words.split(' ')));
     let mut hunt = command.stdout(Stdio::null()).spawn().unwrap();
@@ -55,13 +55,13 @@ fn write(gauntlet: &Gauntlet, file: &str, lines: &[Value]) {
     .unwrap();
 }
 
-/// The `find.json` by which the next hunt in a directory replays the requests beside it.
+/// A minimal `find.json`, which makes the next hunt replay the requests stored next to it.
 fn earlier_find() -> Value {
     let sign = json!({"by": "", "call": "", "what": "", "says": "", "site": ""});
     json!({"name": "old", "sign": sign, "title": "", "explanation": [], "ends_again": false, "times": 1, "tried": []})
 }
 
-/// What the script of this number on a find's page prints with this release.
+/// Runs script `number` of a finding's README against this release, and returns its output.
 fn script_prints(gauntlet: &Gauntlet, find: &Path, number: usize, version: &str) -> String {
     let page = text(&find.join("README.md"));
     let script = page.split("```").nth(1 + 2 * number).unwrap();
@@ -85,20 +85,20 @@ fn script_prints(gauntlet: &Gauntlet, find: &Path, number: usize, version: &str)
 
 #[test]
 #[ignore = "needs processor time: shrinking has a time limit"]
-fn a_planted_bug_is_found_shrunk_and_shown_again() {
+fn planted_bug_is_found_shrunk_and_replayed() {
     let gauntlet = Gauntlet::new();
     let hunt = "hunt --store embedded --bug hash-skips --by requests --for 4m --jobs 1 --seed 1";
     let is_it =
         |find: &Value| find["known"].is_null() && find["sign"]["call"] == "Maintenance/HashKV";
     let first = hunt_until(&gauntlet, hunt, is_it);
-    // It was killed before it had shrunk its find, and goes on with that.
+    // The first hunt was killed before it shrank the finding, so this one resumes shrinking.
     let find = hunt_until(&gauntlet, hunt, |find| {
         is_it(find) && find["tried"][0]["shown"].as_u64() > Some(0)
     });
     assert_eq!(find, first);
     assert!(text(&find.join("README.md")).contains("maintenance/hashkv"));
     let requests = find.join("requests.jsonl");
-    // Of 400. On a busy machine there is not the time for more.
+    // Down from 400. A busy machine has no time to shrink it further.
     assert!(text(&requests).lines().count() < 100, "it is not shrunk");
     let replay = format!("hunt --store embedded --replay {}", requests.display());
     for (words, exit) in [
@@ -107,7 +107,8 @@ fn a_planted_bug_is_found_shrunk_and_shown_again() {
         (format!("{replay} --bug hash-skips"), 1),
         (replay, 0),
         (format!("reproduce {}/run", find.display()), 64),
-        // The find says nothing about another build, and a hunt without a session is not green.
+        // The finding does not apply to another build, and a hunt that runs no session does not
+        // pass.
         ("hunt --store embedded --for 0s".into(), 4),
     ] {
         let (code, printed) = call(&gauntlet, &words);
@@ -170,7 +171,7 @@ fn known_bugs_are_allowed_and_shrunk_only_on_request() {
 }
 
 #[test]
-fn two_stores_that_answer_differently_are_a_find() {
+fn different_responses_from_two_stores_are_a_finding() {
     let gauntlet = Gauntlet::new();
     let put = json!({"success": [{"requestPut": {"key": "YQ=="}}]});
     let lines = [
@@ -182,7 +183,7 @@ fn two_stores_that_answer_differently_are_a_find() {
     let replay = "hunt --replay r.jsonl --store embedded";
     let (code, printed) = call(&gauntlet, replay);
     assert_eq!(code, 0, "{printed}");
-    // The second store is run as it is.
+    // The bug is planted only in the first store.
     let output = gauntlet.call(&Vec::from_iter(
         replay.split(' ').chain(["--bug", "PR 22139"]),
     ));
@@ -194,10 +195,10 @@ fn two_stores_that_answer_differently_are_a_find() {
     );
 }
 
-/// etcd #22209, behind a put that could have shown the same key.
+/// etcd #22209, after a put whose `prev_kv` could have returned the same key.
 #[test]
 #[ignore = "needs etcd releases"]
-fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
+fn earlier_finding_is_replayed_and_its_readme_script_reproduces_it() {
     let gauntlet = Gauntlet::new();
     let operations = json!([
         {"requestPut": {"key": "YQ==", "lease": "7", "prevKv": true}},
@@ -224,7 +225,7 @@ fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_read_with_an_empty_range_end_is_a_find_where_it_gets_further_keys() {
+fn read_with_an_empty_range_end_that_returns_more_keys_is_a_finding() {
     let gauntlet = Gauntlet::new();
     let lines = [
         json!({"members": 1, "clients": 1, "twin": "empty-fields"}),
@@ -252,11 +253,11 @@ fn a_read_with_an_empty_range_end_is_a_find_where_it_gets_further_keys() {
 /// etcd does not start with the second of these flags alone, and shrinking tries that.
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_find_is_shrunk_though_a_smaller_cluster_does_not_start() {
+fn finding_is_shrunk_even_if_a_candidate_cluster_does_not_start() {
     let gauntlet = Gauntlet::new();
     let flags = ["", "Persist"].map(|end| format!("--feature-gates=LeaseCheckpoint{end}=true"));
     let flags = [&flags[..], &["--max-txn-ops=200".into()]].concat();
-    // More operations than a member without flags takes, and then etcd #22209.
+    // More operations than the default `--max-txn-ops` allows, which then hit etcd #22209.
     let read = json!({"requestRange": {"key": "YQ==", "keysOnly": true}});
     let lines = [
         json!({"members": 1, "clients": 1, "flags": flags}),
@@ -299,7 +300,7 @@ fn a_finding_in_a_mixed_cluster_is_a_bug_of_the_release_that_responded() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn bisect_takes_the_requests_of_a_find() {
+fn bisect_accepts_the_requests_of_a_finding() {
     let gauntlet = Gauntlet::new();
     let lines = [
         json!({"members": 1, "clients": 1}),
@@ -327,7 +328,7 @@ fn bisect_takes_the_requests_of_a_find() {
 }
 
 #[test]
-fn a_request_about_the_added_member_spares_one_that_has_joined() {
+fn added_member_placeholder_does_not_refer_to_a_joined_member() {
     let gauntlet = Gauntlet::new();
     let lines = [
         json!({"members": 1, "clients": 1}),
@@ -339,10 +340,11 @@ fn a_request_about_the_added_member_spares_one_that_has_joined() {
     assert_eq!(code, 0, "{printed}");
 }
 
-/// A member can end before its removal is answered, so its end is expected from before the request.
+/// A member can exit before the response to its removal, so its exit is expected from the time of
+/// the request.
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_removal_explains_the_end_of_any_member_but_the_last_voter() {
+fn removal_explains_the_exit_of_any_member_but_the_last_voter() {
     let gauntlet = Gauntlet::new();
     assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
     for (members, exit, is_expected) in [(3, 0, true), (1, 1, false)] {
@@ -361,7 +363,7 @@ fn a_removal_explains_the_end_of_any_member_but_the_last_voter() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn calls_that_need_an_earlier_one_are_accepted() {
+fn calls_that_depend_on_an_earlier_call_succeed() {
     let gauntlet = Gauntlet::new();
     let learner = json!({"peerURLs": ["http://127.0.0.1:$port1"], "isLearner": true});
     let lines = [
@@ -388,7 +390,7 @@ fn calls_that_need_an_earlier_one_are_accepted() {
 }
 
 #[test]
-fn a_hunt_waits_for_one_that_is_ending_and_not_for_one_that_runs() {
+fn hunt_waits_briefly_for_a_locked_directory_then_fails() {
     let gauntlet = Gauntlet::new();
     let other = std::fs::File::open(gauntlet.out.path()).unwrap();
     other.lock().unwrap();
@@ -406,11 +408,12 @@ fn a_hunt_waits_for_one_that_is_ending_and_not_for_one_that_runs() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_hunt_goes_on_when_its_executable_is_gone() {
+fn hunt_continues_after_its_executable_is_deleted() {
     let gauntlet = Gauntlet::new();
     assert_eq!(call(&gauntlet, "etcd install 3.5.1").0, 0);
     let (dir, copy) = (gauntlet.out.path(), gauntlet.out.path().join("gauntlet"));
-    // By another process: a file that this one has open for writing while it forks cannot be executed.
+    // Copy in another process: a file cannot be executed while a fork of this one has it open for
+    // writing.
     let mut cp = Command::new("cp");
     let copied = cp.arg(env!("CARGO_BIN_EXE_gauntlet")).arg(&copy).status();
     assert!(copied.unwrap().success());
@@ -423,10 +426,11 @@ fn a_hunt_goes_on_when_its_executable_is_gone() {
     assert_ne!(progress["tested"], 0, "{progress}");
 }
 
-/// etcd PR 13541 needs a defragmentation while one function runs, and no write meanwhile. About every second run shows it.
+/// etcd PR 13541 needs a defragmentation while one function runs, with no concurrent write. About
+/// half of the runs reproduce it.
 #[test]
 #[ignore = "needs etcd releases"]
-fn maintenance_overtakes_a_function_that_the_sweep_holds() {
+fn sweep_runs_maintenance_while_a_function_is_held() {
     let gauntlet = Gauntlet::new();
     let part = ["kvsToEvents", "(*watchableStore).notify"].map(|function| {
         let function = format!("go.etcd.io/etcd/server/v3/mvcc.{function}");

@@ -1,4 +1,4 @@
-//! What members' files say of a cluster, held against what is known of it.
+//! `gauntlet inspect` on the files and endpoints of clusters whose state is known.
 
 use std::fs;
 use std::net::TcpListener;
@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::support::{Gauntlet, dir_of};
 
-/// Runs a scenario until it comes to this verdict, as nearly every run does, and gives its members' data directories.
+/// Tries up to three seeds until a run has this verdict, and returns its members' data directories.
 fn data(gauntlet: &Gauntlet, scenario: &str, store: &str, verdict: &str) -> Vec<PathBuf> {
     let mut seeds = ["1", "2", "3"].into_iter();
     let dir = seeds.find_map(|seed| {
@@ -43,7 +43,7 @@ fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
     let (found, code) = inspect(&gauntlet, &members);
     assert_eq!((code, &found["verdict"]), (1, &"differ".into()), "{found}");
     assert_eq!(found["bug"]["name"], "etcd #14685", "{found}");
-    // The run's own directory has them all, and so has an archive.
+    // The run directory and an archive of the members give the same result.
     let run = data[0].ancestors().nth(3).unwrap();
     let archive = gauntlet.out.path().join("cluster.tar");
     let mut packed = tar::Builder::new(fs::File::create(&archive).unwrap());
@@ -64,14 +64,14 @@ fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn sound_members_are_the_same_and_damage_is_reported_and_ends_nothing() {
+fn healthy_members_match_and_damaged_files_are_reported_without_a_crash() {
     let gauntlet = Gauntlet::new();
     let data = data(&gauntlet, "steady", "etcd@3.6.17", "holds");
     let members: Vec<&Path> = data.iter().map(PathBuf::as_path).collect();
     let (found, code) = inspect(&gauntlet, &members);
     assert_eq!((code, &found["verdict"]), (0, &"same".into()), "{found}");
     assert_eq!(found["replayed"], 3, "{found}");
-    // The hash is that which the members gave.
+    // The computed hash equals the members' `HashKV` response.
     let run = data[0].ancestors().nth(3).unwrap();
     let observations = fs::read_to_string(run.join("observations.jsonl")).unwrap();
     let mut answers = observations.lines().rev();
@@ -90,7 +90,7 @@ fn sound_members_are_the_same_and_damage_is_reported_and_ends_nothing() {
     fs::write(&snapshot, cut).unwrap();
     assert_eq!(inspect(&gauntlet, &[&snapshot]).1, 1, "checksum is wrong");
 
-    // Whatever byte is wrong, there is an answer.
+    // A corrupt byte at any offset gives a verdict or an error, never a crash.
     for place in 0..40 {
         let mut damaged = database.clone();
         let at = place * 509 % damaged.len();
@@ -116,7 +116,8 @@ fn sound_members_are_the_same_and_damage_is_reported_and_ends_nothing() {
     assert_eq!(inspect(&gauntlet, &[Path::new("/no/such/file")]).1, 64);
 }
 
-/// A member by itself that calls itself as others do, so that they can pass for members of one cluster.
+/// A single-member cluster. All instances use the same name, so they can pose as members of one
+/// cluster.
 struct Alone {
     process: Child,
     address: String,
@@ -162,7 +163,7 @@ impl Alone {
         member
     }
 
-    /// By etcd's gateway for JSON, as soon as it serves.
+    /// Puts through etcd's JSON gateway, retrying until it serves.
     fn put(&self, key: &str, value: &str) {
         let [key, value] = [key, value].map(|text| STANDARD.encode(text));
         let url = format!("http://{}/v3/kv/put", self.address);

@@ -1,4 +1,5 @@
-//! However the harness dies, its members die with it, and what it left is judged as a prefix.
+//! However the harness is killed, its members exit too, and its records are checked as a truncated
+//! run.
 
 use std::time::{Duration, Instant};
 
@@ -67,13 +68,13 @@ fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn sigkill_leaves_no_member_and_never_a_holds() {
+fn sigkill_stops_all_members_and_the_run_never_holds() {
     end_in_mid_run(Signal::SIGKILL);
 }
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn ctrl_c_leaves_no_member_and_never_a_holds() {
+fn ctrl_c_stops_all_members_and_the_run_never_holds() {
     end_in_mid_run(Signal::SIGINT);
 }
 
@@ -83,7 +84,7 @@ fn a_signal_between_two_runs_ends_the_process() {
     let next = "name = \"next\"\ntitle = \"t\"\n[[step]]\ndo = \"swap\"\ntarget = \"all\"\nstore = \"etcd@3.9.1\"\n\
                 [[step]]\ndo = \"rolling_restart\"\ntarget = \"all\"\n";
     std::fs::write(gauntlet.out.path().join("next.toml"), next).unwrap();
-    // It is asked for etcd's releases once the first run has ended, and never answers.
+    // The second run requests an etcd release from this server, which never responds.
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     server.set_nonblocking(true).unwrap();
     let address = format!("http://{}", server.local_addr().unwrap());

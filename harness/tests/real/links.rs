@@ -1,4 +1,4 @@
-//! Links broken one way, slow, dropped, between members and to clients.
+//! One-way cuts, delays and dropped connections, on peer and client links.
 
 use crate::support::{Gauntlet, dir_of, text};
 
@@ -41,7 +41,7 @@ fn scenario(gauntlet: &Gauntlet, cluster: &str, steps: &str) {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_mute_leader_follows_another_and_what_links_did_is_reported() {
+fn leader_that_cannot_send_steps_down_and_link_faults_are_recorded() {
     let gauntlet = Gauntlet::new();
     scenario(&gauntlet, "peer_proxies = true\ntls = true", STEPS);
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {
@@ -57,10 +57,10 @@ fn a_mute_leader_follows_another_and_what_links_did_is_reported() {
 
 #[test]
 #[ignore = "needs root and etcd releases"]
-fn namespaces_lose_packets_under_tls_where_they_can_be_had() {
+fn link_faults_work_in_network_namespaces_with_tls() {
     let gauntlet = Gauntlet::new();
-    // Acknowledgements are lost too, so it is up to chance whether the mute leader still hears that
-    // there is another: the others have one after an election timeout or two.
+    // TCP acknowledgements are dropped too, so the muted leader may never hear of its successor.
+    // Wait a fixed time instead: the others elect one within two election timeouts.
     let steps = STEPS.replace("when = { follows = \"mute\" }", "after = \"4 s\"");
     assert_ne!(steps, STEPS);
     let cluster =

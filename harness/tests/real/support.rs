@@ -1,9 +1,9 @@
-//! Calling the binary, and looking at what it left.
+//! Helpers that run the binary and read its output files.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// A directory for runs, and the binary called with it.
+/// Runs the binary in a temporary directory.
 pub(crate) struct Gauntlet {
     pub(crate) out: tempfile::TempDir,
 }
@@ -25,7 +25,7 @@ impl Gauntlet {
         self.command(args).output().expect("the binary starts")
     }
 
-    /// `run … --json`: the objects it printed, and the exit code.
+    /// Runs `run --json`. Returns the printed objects and the exit code.
     pub(crate) fn run(&self, args: &[&str]) -> (Vec<serde_json::Value>, i32) {
         let output = self.call(&[&["run", "--json"], args].concat());
         let stdout = String::from_utf8(output.stdout).expect("UTF-8");
@@ -50,7 +50,7 @@ pub(crate) fn text(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Pids of processes whose command line names `needle`.
+/// Pids of the processes whose command line contains `needle`.
 pub(crate) fn processes_naming(needle: &str) -> Vec<u32> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/proc").expect("/proc").flatten() {

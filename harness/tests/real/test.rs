@@ -31,7 +31,7 @@ const CLUSTER: &str = "name = \"single\"\ntitle = \"One member\"\n\
 /// A fault that comes too late for any command here, and that lasts until the run ends.
 const LATE_FAULT: &str = "[[step]]\ndo = \"slow_link\"\nafter = \"40 min\"\ntarget = \"m1\"\nclients = \"only\"\ndelay = \"1 ms\"\n";
 
-/// The command of the other tests.
+/// The program that the other tests run under `gauntlet test`.
 #[test]
 #[ignore = "gauntlet test runs it"]
 fn client() {
@@ -327,7 +327,7 @@ fn a_command_that_hangs_fails_with_a_report() {
 }
 
 #[test]
-fn the_commands_processes_end_with_gauntlet() {
+fn child_processes_of_the_command_exit_with_gauntlet() {
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let gauntlet = Gauntlet::new();
         let dir = gauntlet.out.path();

@@ -6,7 +6,7 @@ use crate::support::{Gauntlet, dir_of, text};
 
 #[test]
 #[ignore = "slow"]
-fn two_harnesses_in_one_directory_lose_nothing() {
+fn concurrent_harnesses_in_one_directory_keep_all_runs() {
     let gauntlet = Gauntlet::new();
     let args = "run steady --members 1 --time 500ms --seed 1 --runs 3 --json";
     let args: Vec<_> = args.split(' ').collect();

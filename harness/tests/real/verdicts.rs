@@ -1,4 +1,4 @@
-//! Known verdicts on known releases, and what a run leaves behind.
+//! Expected verdicts on known releases, and the contents of a run directory.
 
 use crate::support::{Gauntlet, dir_of, text};
 
@@ -126,7 +126,7 @@ fn issue_13883_is_found_in_3_5_1_and_not_in_3_5_16() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn a_member_added_under_auth_refuses_tokens_in_3_5_1_and_not_in_3_5_16() {
+fn member_added_under_auth_rejects_tokens_in_3_5_1_and_not_in_3_5_16() {
     let gauntlet = Gauntlet::new();
     let args = ["auth-member-add", "--seed", "1", "--expect"];
     let (lines, code) = gauntlet.run(
@@ -173,7 +173,7 @@ fn a_violation_is_reproduced_from_its_directory() {
 
 #[test]
 #[ignore = "needs etcd releases"]
-fn ends_that_behave_alike_have_nothing_between_them() {
+fn bisect_finds_nothing_if_both_ends_behave_the_same() {
     let gauntlet = Gauntlet::new();
     let ends = ["--from", "3.5.0", "--to", "v3.5.1", "--runs", "1", "--json"];
     let output = gauntlet.call(&[&["bisect", "steady"][..], &ends].concat());

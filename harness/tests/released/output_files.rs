@@ -106,7 +106,7 @@ fn files_and_links_added_to_a_run_directory_stay() {
 }
 
 #[test]
-fn a_database_is_never_replaced_by_a_page() {
+fn inspect_never_overwrites_a_database_with_its_output() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     write_snapshot(&dir.join("a.db"));
@@ -132,7 +132,7 @@ fn a_database_is_never_replaced_by_a_page() {
 }
 
 #[test]
-fn a_page_is_private_and_goes_through_links_and_pipes() {
+fn html_output_is_private_and_can_be_written_to_links_and_pipes() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     write_snapshot(&dir.join("a.db"));
@@ -223,7 +223,7 @@ fn prune_keeps_a_run_with_added_files_at_any_depth() {
 }
 
 #[test]
-fn a_hunt_sweeps_only_its_own_sessions() {
+fn hunt_deletes_only_its_own_session_directories() {
     let dir = tempfile::tempdir().unwrap();
     let sessions = dir.path().join("hunt/hunt-sessions");
     unpack("d33d18f", &sessions.join("hunt").join(RUN_NAME));

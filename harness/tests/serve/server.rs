@@ -1,4 +1,4 @@
-//! A server of runs.
+//! Starts `gauntlet serve` for tests.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;

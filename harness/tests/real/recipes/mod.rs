@@ -197,7 +197,7 @@ exec {} "${{args[@]}}""#,
         path
     }
 
-    /// The words that run a command as the user.
+    /// The command prefix that runs a program as the user.
     fn as_user(&self) -> [String; 4] {
         let (user, group) = (
             format!("--reuid={}", self.user),
