@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_stays_text_and_the_rest_is_marked() {
+    fn utf8_is_serialized_as_text_and_other_bytes_as_base64() {
         let text = Bytes::from("k1");
         let raw = Bytes::from([0xff, 0x00]);
         assert_eq!(serde_json::to_string(&text).unwrap(), "\"k1\"");

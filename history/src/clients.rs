@@ -51,7 +51,7 @@ pub enum ClientEventKind {
     },
 }
 
-/// What a request that is not in the history can have changed.
+/// The possible effect of a request that is not in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UnmodelledEffect {

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_excused_by_what_explains_it_and_nothing_else() {
+    fn exit_is_planned_only_if_a_cause_explains_it() {
         let killed = ProcessEventKind::Signalled { signal: SIGKILL };
         let exited = ProcessEventKind::Exited { code: 2 };
         let nil = "panic: runtime error: invalid memory address or nil pointer dereference";

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_prefix_is_read_to_what_was_flushed() {
+    fn truncated_gzip_is_read_up_to_the_last_flush() {
         let dir = std::env::temp_dir().join(format!("gauntlet-lines-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let mut writer = GzEncoder::new(Vec::new(), Compression::fast());

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn however_it_was_saved() {
+    fn text_is_decoded_from_utf8_utf16_and_gzip() {
         // Puts a surrogate pair at every offset around the end of a block.
         let long = |at: usize| format!("{}🦀é\r\n", "x".repeat(at));
         let texts = ["", "a", "{}", "name = \"é🦀\"\n"].map(str::to_owned);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn other_kinds_are_named() {
+    fn unsupported_compression_formats_are_named() {
         for (start, name) in [
             (&b"\x28\xb5\x2f\xfd...."[..], "zstd"),
             (b"BZh91AY", "bzip2"),
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grows_without_bound_is_refused() {
+    fn decompression_bomb_is_rejected() {
         let much = gzip(&vec![b'\n'; 64 << 20]);
         let read = |times: usize| {
             let all = much.repeat(times);
@@ -307,7 +307,7 @@ mod tests {
     ];
 
     #[test]
-    fn what_is_damaged_or_cut_short_comes_to_an_end() {
+    fn damaged_or_truncated_compressed_input_gives_bounded_output() {
         let text = "0\t:invoke\t:write\t1\n0\t:ok\t:write\t1\n";
         assert_eq!(read(&XZ).unwrap(), text);
         for packed in [XZ.to_vec(), gzip(text.as_bytes())] {

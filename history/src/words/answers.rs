@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_says_who_made_it() {
+    fn error_text_names_its_origin() {
         let outcome = |origin| Outcome::Error {
             code: 14,
             message: "gone\u{7}".into(),

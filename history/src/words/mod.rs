@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_cannot_write_to_the_terminal() {
+    fn control_characters_in_values_are_escaped() {
         let hostile = Bytes::from("a\u{1b}[2Jb\n\u{202e}c");
         assert_eq!(
             Detail::FULL.value(&hostile),
@@ -174,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn long_values_say_how_much_is_gone() {
+    fn truncated_values_show_the_number_of_omitted_bytes() {
         let long = Bytes::from("x".repeat(40));
         assert_eq!(Detail::SHORT.key(&long), format!("{}…(+8)", "x".repeat(32)));
     }
 
     #[test]
-    fn ranges_read_as_written_by_people() {
+    fn key_ranges_are_formatted_readably() {
         let range = |key: &[u8], end: &[u8]| {
             super::range(&Bytes::from(key), &Bytes::from(end), Detail::SHORT)
         };
