@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn many_requests_or_everyday_ones_may_have_another_cause() {
+    fn long_or_ordinary_sequences_are_not_assumed_to_share_a_cause() {
         let leased = of(&[put(1, Some("101"))]);
         assert!(have_one_cause(
             &leased,
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_fields_is_found_in_those_without() {
+    fn request_without_fields_matches_only_requests_with_default_fields() {
         let shape = |request| RequestShape::of(&Line::new(Call::LeaseRevoke, request));
         assert!(shape(json!({})).is_in(&shape(json!({"ID": "0"}))));
         assert!(!shape(json!({})).is_in(&shape(json!({"ID": "101"}))));

@@ -216,7 +216,7 @@ mod tests {
     use crate::sequence::{Line, Setup};
 
     #[test]
-    fn a_long_find_of_eight_clients_gives_way_to_a_sighting_by_one() {
+    fn long_reproducer_with_eight_clients_is_superseded_by_one_with_a_single_client() {
         let by = |clients, lines| {
             Reproducer::Requests(Sequence {
                 setup: Setup::of(1, clients),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_of_several_machines_are_merged_by_cause() {
+    fn findings_of_several_machines_are_merged_by_cause() {
         let dir = tempfile::tempdir().unwrap();
         let mut finds = FindingStore::open(dir.path().into()).unwrap();
         for (what, known) in [
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_keep_their_finds_of_one_cause_and_the_finished_one_is_listed() {
+    fn findings_of_one_cause_from_two_shards_merge_into_the_finished_one() {
         let dir = tempfile::tempdir().unwrap();
         // Both shards open the directory before either writes to it.
         let shards = [1, 2].map(|shard| (shard, FindingStore::open(dir.path().into()).unwrap()));

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_releases_that_a_new_find_was_not_tried_on_are_named() {
+    fn page_of_a_new_finding_lists_the_newest_releases_not_tried() {
         let [a, b, c, d] = NEWEST.each_ref().map(|version| format!("etcd@{version}"));
         let mut finding = HuntFinding {
             store: d,

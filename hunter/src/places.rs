@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_a_sweep_is_a_scenario() {
+    fn each_part_of_a_sweep_is_a_valid_scenario() {
         let loads = [TrafficKind::Keys; 5]
             .into_iter()
             .chain([TrafficKind::Users, TrafficKind::Peers]);

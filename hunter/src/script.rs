@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shell_fills_names_and_nothing_else() {
+    fn shell_expands_only_placeholders() {
         let word = with_variables("$revision-3 $member1 it's $HOME $(false) `false`");
         let script = format!("revision=5 member1=18446744073709551615; printf %s {word}");
         let output = std::process::Command::new("bash")
@@ -329,7 +329,7 @@ mod tests {
 
     /// The paths are from the annotations in etcd's rpc.proto.
     #[test]
-    fn the_gateway_has_calls_where_etcd_says() {
+    fn gateway_paths_match_etcd() {
         for (call, path) in [
             (Call::DeleteRange, "kv/deleterange"),
             (Call::Compact, "kv/compaction"),

@@ -414,7 +414,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sequence_is_read_as_it_was_written() {
+    fn sequence_round_trips_through_text() {
         let sequence = Sequence {
             setup: Setup {
                 flags: vec!["--pre-vote=false".into()],

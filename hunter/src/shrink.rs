@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn two_requests_and_their_fields_are_left_of_many() {
+    fn shrinking_keeps_only_the_necessary_requests_and_fields() {
         let mut lines: Vec<_> = (0..200)
             .map(|number| Line::new(Call::Put, json!({"key": number, "value": "x"})))
             .collect();

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_the_machine_spoiled_has_no_findings() {
+    fn run_with_a_machine_problem_has_no_findings() {
         let mut spoiled = verdict(&[("converges", "hash", 10, None)]);
         spoiled
             .options

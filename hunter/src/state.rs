@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_differs_accuses_no_other_call() {
+    fn differing_list_is_not_also_reported_for_its_items() {
         let state = |leases: &[&str]| -> State {
             let list = leases.iter().map(|id| json!({"ID": id}));
             let each = leases.iter().map(|id| json!({"ID": id, "keys": []}));
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn members_at_different_revisions_are_told_from_a_hash_without_a_revision() {
+    fn different_revisions_are_distinguished_from_a_missing_hash_revision() {
         let field = |range: Value, revision: Value| {
             let state = |revision| {
                 vec![

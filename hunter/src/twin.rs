@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_in_a_transaction_is_compared_with_the_one_alone() {
+    fn response_inside_a_transaction_is_compared_with_the_standalone_response() {
         let alone = json!({"header": {"revision": "3", "memberId": "1"}, "deleted": "1"});
         let differs = |revision: &str, deleted: &str| {
             let inner = json!({"responseDeleteRange": {"header": {}, "deleted": deleted}});

@@ -505,7 +505,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn every_call_and_field_is_drawn_and_can_be_sent() {
+    fn every_call_and_field_is_generated_and_can_be_encoded() {
         let names = Placeholders::any();
         let mut drawn = BTreeSet::new();
         for seed in 0..120 {
@@ -561,7 +561,7 @@ mod tests {
 
     /// A read before the heal would not show whether the member caught up.
     #[test]
-    fn a_member_is_asked_after_it_is_healed() {
+    fn member_is_read_after_it_is_healed() {
         let lines = (0..40).flat_map(|seed| {
             sequence(&Support::default(), seed, Setup::of(3, 1), 300, |_| false).lines
         });
