@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_no_fault_of_the_archive() {
+    fn full_disk_is_not_blamed_on_the_archive() {
         let unreadable = |error: io::Error| -> SourceError { panic!("{error}") };
         let full = copy(&b"etcd"[..], Path::new("/dev/full"), unreadable, |_| {});
         let error = full.unwrap_err();

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_command_ends_as_itself_and_with_its_parent() {
+    fn tied_command_reports_its_own_exit_and_dies_with_its_parent() {
         let bound = |script| run_tied_to_parent(&sh(script), Duration::from_secs(10));
         let started = Instant::now();
         assert_eq!(bound("cat; echo done").unwrap().stdout, "done\n");

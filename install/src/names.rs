@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_go_by_several_names() {
+    fn version_aliases_resolve_to_releases() {
         for (name, release) in [
             ("3.7.4", "3.7.4"),
             ("v3.7.4", "3.7.4"),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_refused_with_what_is_allowed() {
+    fn invalid_versions_are_rejected_with_the_allowed_forms() {
         for (name, refusal) in [
             ("3", "three numbers"),
             ("newest", "three numbers"),

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_release_that_has_the_version_is_asked_first() {
+    fn suite_most_likely_to_have_the_version_is_tried_first() {
         assert_eq!(suites("bookworm"), ["bookworm", "trixie"]);
         assert_eq!(suites("trixie"), ["trixie", "forky"]);
         assert_eq!(suites("unheard-of"), ["unheard-of"]);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn other_systems_are_turned_down_by_name() {
+    fn non_debian_systems_are_rejected_by_name() {
         let debian = "PRETTY_NAME=\"Debian\"\nVERSION_CODENAME=bookworm\nID=debian\n";
         assert_eq!(codename_in(debian), Ok("bookworm".to_owned()));
         let other = codename_in("ID=\"fedora\"\nVERSION_ID=42\n").unwrap_err();

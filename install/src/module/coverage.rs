@@ -129,7 +129,7 @@ total\t\t(statements)\t\t60.0%
 ";
 
     #[test]
-    fn blocks_know_their_function() {
+    fn blocks_are_assigned_to_their_functions() {
         let text = "mode: atomic\n\
             go.etcd.io/raft/v3/node.go:10.20,12.3 2 7\n\
             go.etcd.io/raft/v3/node.go:13.20,15.3 1 0\n\

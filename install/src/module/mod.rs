@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_go_are_read() {
+    fn go_versions_are_parsed() {
         assert_eq!(number("go1.26.8"), Some((1, 26)));
         assert_eq!(number("go1.27rc1"), Some((1, 27)));
         assert_eq!(number("go1.26.8-X:nodwarf5"), Some((1, 26)));
