@@ -1,5 +1,5 @@
-//! Writes the reports of made-up runs, to be looked at:
-//! `cargo run --release -p gauntlet-reports --example gallery -- DIRECTORY`.
+//! Writes the reports of synthetic runs for visual review: `cargo run --release -p gauntlet-reports
+//! --example gallery -- DIRECTORY`.
 
 #[path = "../tests/synthetic/mod.rs"]
 mod synthetic;

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_rounded() {
+    fn timestamps_are_rounded() {
         assert_eq!(moment(2_355_000_000), "2.36 s");
         assert_eq!(moment(119_994_999_999), "119.99 s");
         assert_eq!(moment(119_999_000_000), "2:00 min");
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_take_the_unit_that_suits() {
+    fn durations_use_a_suitable_unit() {
         assert_eq!(span(999_999), "999 µs");
         assert_eq!(span(1_250_000), "1.2 ms");
         assert_eq!(span(14_200_000_000), "14.20 s");

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_undoes_lasts_until_healing() {
+    fn fault_that_is_never_undone_lasts_until_healing() {
         let cut = [
             fault(0, 10, "cut", FaultPhase::Begin),
             fault(0, 11, "cut", FaultPhase::End),

@@ -42,7 +42,7 @@ pub struct Inspection {
     pub keys_all: usize,
     /// Questions that the files leave open, each with the missing input.
     pub missing: Vec<String>,
-    /// What to do, in order.
+    /// The recommended actions, in order.
     pub advice: Vec<Advice>,
     pub coverage: Coverage,
     /// A breakdown of the database space of the most up-to-date member.
@@ -194,7 +194,7 @@ pub struct Key {
     pub excerpts: Vec<Option<String>>,
 }
 
-/// What to show besides the summary.
+/// The optional details to show besides the summary.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct View {
     /// Every differing key, kind and namespace.

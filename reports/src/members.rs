@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_differs_is_marked() {
+    fn member_that_differs_from_the_majority_is_marked() {
         assert_eq!(
             rows_of(&[Some("7"), Some("10"), Some("7")]),
             [false, true, false]
@@ -293,13 +293,13 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_none_is_right() {
+    fn all_differing_members_are_marked_without_a_majority() {
         assert_eq!(rows_of(&[Some("7"), Some("10")]), [true, true]);
         assert_eq!(rows_of(&[Some("7"), None, None]), [false, false, false]);
     }
 
     #[test]
-    fn the_print_sees_every_field() {
+    fn fingerprint_covers_every_field() {
         let kv = KeyValue {
             key: "a".into(),
             value: "1".into(),

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_broken_between_its_words_alone() {
+    fn commands_wrap_only_between_words() {
         let mut text = Text::new(20);
         text.command("", "gauntlet hunt --replay a/long/path/r.jsonl --store x");
         assert_eq!(
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_is_added_steers_the_terminal() {
+    fn control_characters_are_escaped() {
         let hostile = "a\u{1b}]52;c;eA==\u{7}b\u{9b}2J\r\u{202e}\u{7f}c\u{e9}";
         let mut text = Text::new(80);
         text.add(TextStyle::Link(printable("u\u{7}")), hostile);

@@ -376,7 +376,7 @@ mod tests {
             );
             insta::assert_snapshot!(name, text);
         }
-        // Colours mark the member, and add nothing else.
+        // Colour highlights the member's name.
         let coloured = describe("defrag-crash", true);
         assert!(
             coloured.contains("\u{1b}[1;31mm3\u{1b}[0m\u{1b}[1m has different data"),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_a_store_does_nothing_to_the_terminal() {
+    fn control_characters_from_a_store_are_escaped() {
         let text = describe("hostile", true);
         assert!(
             !text.contains('\u{7}') && !text.contains("\u{1b}[2J"),

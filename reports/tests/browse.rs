@@ -29,7 +29,7 @@ fn run(number: u64, scenario: &str, release: &str, outcome: Outcome) -> Entry {
     }
 }
 
-/// The page between its style and its script, a line per element that stands out.
+/// The page's body without its script, with a line break before each major element.
 fn body(page: &str) -> String {
     let (_, body) = page.split_once("<body>").expect("a body");
     let (body, _) = body.split_once("<script>").expect("a script");
@@ -69,7 +69,7 @@ fn runs_are_listed_with_how_often_each_scenario_violated_a_guarantee() {
 }
 
 #[test]
-fn a_known_bug_beside_undecided_guarantees_is_nothing_new() {
+fn known_bug_with_inconclusive_guarantees_counts_as_known() {
     for (verdict, exit, outcome) in [
         (Verdict::Violated, Exit::Violated, Outcome::New),
         (Verdict::Violated, Exit::Known, Outcome::Known),
@@ -90,7 +90,7 @@ fn a_known_bug_beside_undecided_guarantees_is_nothing_new() {
 }
 
 #[test]
-fn a_name_full_of_markup_is_text() {
+fn markup_in_names_is_escaped() {
     let mut run = run(1, "steady", "3.7.4", Outcome::New);
     let hostile = r#""><script>alert(1)</script><img src=x onerror=alert(1)>"#;
     for text in [
@@ -140,7 +140,7 @@ fn a_name_full_of_markup_is_text() {
 }
 
 #[test]
-fn a_hunt_is_listed_with_what_it_has_found() {
+fn hunt_is_listed_with_its_findings() {
     let find = |title: &str, known: Option<&str>, run: Option<&str>| Find {
         title: title.into(),
         known: known.map(str::to_owned),
@@ -163,7 +163,7 @@ fn a_hunt_is_listed_with_what_it_has_found() {
 }
 
 #[test]
-fn thousands_of_runs_are_a_page_at_a_time() {
+fn long_run_lists_are_paginated() {
     let runs: Vec<_> = (0..10_000)
         .map(|number| run(number, "steady", "3.7.4", Outcome::Passed))
         .collect();

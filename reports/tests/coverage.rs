@@ -1,4 +1,4 @@
-//! Coverage as it is reported.
+//! Coverage reports, as text and as HTML.
 
 use reports::coverage::{Coverage, Function, MAJOR, Package, Scenario, html, text};
 
@@ -71,7 +71,7 @@ fn on_a_terminal() {
 }
 
 #[test]
-fn the_page_names_what_is_left_and_carries_no_markup_of_others() {
+fn page_lists_uncovered_code_and_escapes_markup() {
     let page = html(&coverage());
     for part in [
         "44 % of etcd 3.7.4 is covered",

@@ -1,4 +1,4 @@
-//! The page as a browser would meet it: whole, bounded, and deaf to what values say.
+//! The HTML report: self-contained, bounded in size, and safe from markup in values.
 
 mod synthetic;
 
@@ -25,7 +25,7 @@ fn sum(column: &Value) -> u64 {
 }
 
 #[test]
-fn every_verdict_has_a_page_and_the_page_loads_nothing() {
+fn every_verdict_has_a_page_that_loads_no_external_resources() {
     for made in [
         synthetic::defrag_crash(),
         synthetic::holds(),
@@ -52,7 +52,7 @@ fn every_verdict_has_a_page_and_the_page_loads_nothing() {
 }
 
 #[test]
-fn a_prefix_says_so() {
+fn report_of_a_truncated_run_says_so() {
     let page = synthetic::partial().html();
     assert!(page.contains("The recording ends early"));
     assert!(page.contains("the last line is cut short"));
@@ -95,7 +95,7 @@ fn values_never_become_markup() {
 }
 
 #[test]
-fn the_plan_travels_in_the_page() {
+fn plan_and_verdict_can_be_recovered_from_the_page() {
     for mut made in [synthetic::defrag_crash(), synthetic::hostile()] {
         made.plan.title += " </pre></script> &amp;lt; &lt; \u{a0} \r\n\t\0 '''";
         let text = reports::plan_in(&made.html()).expect("a plan");
@@ -109,7 +109,7 @@ fn the_plan_travels_in_the_page() {
 
 #[test]
 #[ignore = "slow"]
-fn a_long_run_is_whole_where_checks_look_and_drawn_together_elsewhere() {
+fn long_run_keeps_the_requests_of_findings_and_aggregates_the_rest() {
     let made = synthetic::long(200_000);
     let page = made.html();
     assert!(page.len() <= PAGE_BYTES_MAX / 2, "{} bytes", page.len());

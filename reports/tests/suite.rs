@@ -1,4 +1,4 @@
-//! Suites as they are reported.
+//! Suite outcomes, exit codes and reports.
 
 use checker::verdict::Exit;
 use reports::suite::{
@@ -104,7 +104,7 @@ fn suite(cells: Vec<Cell>) -> Suite {
 }
 
 #[test]
-fn runs_that_decide_nothing_are_made_up_for_and_new_ones_never() {
+fn later_passes_outweigh_inconclusive_runs_but_never_a_new_violation() {
     use Outcome::{Absent, Failed, Known, New, NotRun, Passed, Undecided};
     let mut eleven = vec![Passed; 8];
     eleven.extend([Undecided; 3]);
@@ -126,7 +126,7 @@ fn runs_that_decide_nothing_are_made_up_for_and_new_ones_never() {
 }
 
 #[test]
-fn what_did_not_run_counts_where_asked() {
+fn skipped_scenarios_fail_only_a_strict_suite() {
     let mut suite = suite(vec![
         cell("steady", 0, &[Outcome::Passed]),
         cell("power-loss", 0, &[Outcome::NotRun]),

@@ -1,4 +1,4 @@
-//! `witness.txt`, line for line.
+//! Snapshot tests of `witness.txt`.
 
 mod synthetic;
 
@@ -29,7 +29,7 @@ fn partial() {
 }
 
 #[test]
-fn a_new_violation_is_not_put_down_to_a_known_bug_beside_it() {
+fn new_violation_is_not_attributed_to_a_known_bug_in_the_same_run() {
     let mut made = synthetic::defrag_crash();
     made.judgement.known.push(checker::verdict::Known {
         issue: "etcd #15220".into(),
@@ -47,9 +47,9 @@ fn a_new_violation_is_not_put_down_to_a_known_bug_beside_it() {
     assert!(text.contains(known) && !text.contains(new), "{text}");
 }
 
-/// What happened is in a finding's `kind` and `facts`. Its words are shown, and never searched.
+/// Reports must decide by a finding's `kind` and `facts`. Its text is only displayed, never parsed.
 #[test]
-fn no_finding_is_read_by_its_words() {
+fn reports_never_parse_the_text_of_a_finding() {
     let mut open = vec![std::path::PathBuf::from(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/src"

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_found_by_their_beginning_and_numbers_whole() {
+    fn search_matches_word_prefixes_but_only_whole_numbers() {
         let text = "defrag-crash etcd 3.5.16 violated 2026-12-17 10:11 m3 has lost #14685";
         for word in [
             "defrag", "crash", "3.5", "3.5.16", "2026-12", "#14685", "vio",

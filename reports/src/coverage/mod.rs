@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_and_nothing_are_not_rounded_to() {
+    fn percentages_never_round_to_0_or_100() {
         assert_eq!(percent(0, 10), 0);
         assert_eq!(percent(1, 1000), 1);
         assert_eq!(percent(999, 1000), 99);

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn far_requests_are_drawn_together_and_none_is_lost() {
+    fn distant_requests_are_merged_without_losing_any() {
         let ops: Vec<_> = (0..100).map(|id| op(id, id * 10)).collect();
         let lane: Vec<usize> = (0..100).collect();
         let whole: Vec<bool> = (0..100).map(|index| (40..50).contains(&index)).collect();
@@ -268,14 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_a_client_is_not_drawn_over() {
+    fn bars_are_not_merged_across_a_clients_pause() {
         let ops = [op(0, 0), op(1, 60), op(2, 70)];
         let bars = merge_bars(&ops, &[0, 1, 2], &[false; 3], 100);
         assert_eq!(bars.iter().map(|bar| bar.count).collect::<Vec<_>>(), [1, 2]);
     }
 
     #[test]
-    fn the_named_and_their_surroundings_come_first() {
+    fn requests_in_and_near_findings_are_drawn_individually() {
         let ops: Vec<_> = (0..10).map(|id| op(id, id * 10)).collect();
         assert_eq!(distance(&ops[3], &[33]), 0);
         assert_eq!(distance(&ops[3], &[5, 50]), 15);

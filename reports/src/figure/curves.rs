@@ -97,13 +97,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flat_stretch_keeps_its_ends() {
+    fn downsampling_keeps_both_ends_of_a_flat_stretch() {
         let seen = [(1, 5), (2, 5), (3, 4), (4, 5), (9, 8)];
         assert_eq!(downsample(&seen, &[], 10), [(1, 5), (4, 5), (9, 8)]);
     }
 
     #[test]
-    fn near_a_moment_of_interest_every_point_stays() {
+    fn downsampling_keeps_every_point_near_a_time_of_interest() {
         let seen: Vec<_> = (0..100_000).map(|n| (n * 1_000_000, n as i64)).collect();
         let points = downsample(&seen, &[50_000_000_000], 100_000_000_000);
         let inside = points

@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_that_differ_and_bugs_with_a_page_stand_out() {
+    fn diverged_members_and_linked_bugs_are_highlighted() {
         let story = Story {
             sentence: "m1 differs from m10 and m2: é.".into(),
             fix: "A known bug: #1, #12.".into(),

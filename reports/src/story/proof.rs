@@ -687,14 +687,14 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_open_at_once_shares_a_column() {
+    fn only_concurrent_requests_share_a_column() {
         let (write, stale) = (at("m1", 0, 10), at("m2", 11, 20));
         assert_eq!(columns(vec![stale.clone(), write.clone()]), [1, 1]);
         assert_eq!(columns(vec![write, at("m3", 9, 30), stale]), [2, 1]);
     }
 
     #[test]
-    fn a_member_never_has_two_in_a_column() {
+    fn requests_of_one_member_never_share_a_column() {
         let requests = vec![at("m1", 5, 9), at("m1", 5, 9), at("m2", 5, 9)];
         assert_eq!(columns(requests), [1, 2]);
     }

@@ -414,7 +414,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_named_as_people_name_them() {
+    fn registry_keys_are_named_as_kubernetes_objects() {
         for (key, named) in [
             ("/registry/pods/default/web", Some("pod default/web")),
             ("/registry/nodes/n1", Some("node n1")),

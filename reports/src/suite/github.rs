@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_of_stores_stay_text() {
+    fn store_data_is_escaped_for_github() {
         assert_eq!(escape("<b>*a*</b>|\n#1"), r"\<b\>\*a\*\</b\>\| \#1");
         assert_eq!(
             command("error", "a: b, c", "100 %\n::stop"),

@@ -1,4 +1,4 @@
-//! What the harness asked: who leads, and at the end the state of every member.
+//! The harness's observations: the leader over time, and the final state of every member.
 
 use checker::history::{
     Asked, HashKvResponse, KeyValue, MaintenanceRequest, ObservationRecord, Outcome, Purpose,

@@ -1,4 +1,4 @@
-//! What a checker would say of the made-up runs.
+//! Hand-built judgements for the synthetic runs.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use checker::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 
 use super::{BACK, Shape};
 
-/// The checks that spoke, whichever others there are by now.
+/// A fixed list of checks, so that adding a guarantee does not change the snapshots.
 const CHECKS: [Guarantee; 8] = [
     Guarantee::Linearizable,
     Guarantee::Durable,

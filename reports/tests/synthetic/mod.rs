@@ -1,5 +1,5 @@
-//! Runs made up in code: a small store is simulated, so that answers fit each other except where
-//! the bug says otherwise. Deterministic, so that snapshots stay.
+//! Synthetic runs. A small simulated store keeps the responses consistent, except for the injected
+//! bug. The runs are deterministic, so that snapshots are stable.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -28,7 +28,7 @@ pub const TRAFFIC: u64 = 900 * MS;
 pub const DEFRAG: u64 = 5_200 * MS;
 pub const KILL: u64 = 5_262 * MS;
 pub const BACK: u64 = 6_410 * MS;
-/// Revisions that m2 is ahead after its restart.
+/// How many revisions m2 is ahead after its restart.
 const AHEAD: i64 = 3;
 
 /// Everything a [`Report`] borrows.
@@ -89,7 +89,7 @@ pub fn defrag_crash() -> Made {
     make(Shape::default())
 }
 
-/// The same on a version that is fixed.
+/// The same run on a fixed release.
 pub fn holds() -> Made {
     make(Shape {
         broken: false,
@@ -98,7 +98,7 @@ pub fn holds() -> Made {
     })
 }
 
-/// The harness was killed while m2 was away.
+/// The harness was killed while m2 was down.
 pub fn partial() -> Made {
     make(Shape {
         broken: false,
@@ -107,7 +107,7 @@ pub fn partial() -> Made {
     })
 }
 
-/// The same with 2,000 requests each second, and at least as many as asked for.
+/// The same run with 2,000 requests per second, and at least `operations` requests.
 pub fn long(operations: usize) -> Made {
     make(Shape {
         clients: 40,
@@ -117,11 +117,11 @@ pub fn long(operations: usize) -> Made {
     })
 }
 
-/// What a browser or a terminal would act on, if it were let.
+/// Text that a browser or a terminal would interpret if it were not escaped.
 pub const HOSTILE: &str =
     "</script><script>alert(1)</script><!--<img src=x onerror=alert(2)>&\u{2028}\u{1b}[31m";
 
-/// A run whose every text is hostile, and one of whose values is of 10 MB.
+/// A run with [`HOSTILE`] in every text field, and one value of 10 MB.
 pub fn hostile() -> Made {
     let mut made = defrag_crash();
     let mut values =

@@ -1,4 +1,4 @@
-//! The plan of the made-up runs.
+//! The plan of the synthetic runs.
 
 use scenarios::plan::{
     Action, ClientPlan, ClusterPlan, Expectation, ExpectedVerdict, PLAN_MAJOR, PLAN_MINOR, Plan,

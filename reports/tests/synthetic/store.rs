@@ -1,4 +1,4 @@
-//! A store of one process, and dice.
+//! A single-process store, and a random number generator.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use checker::history::{
 
 use super::MS;
 
-/// A linear congruential generator: enough to look at.
+/// A linear congruential generator, which is random enough for test data.
 pub struct Dice(pub u64);
 
 impl Dice {
@@ -197,7 +197,7 @@ impl Store {
         }
     }
 
-    /// Messages of a watch, evenly over its life.
+    /// Generates a watch's messages at even intervals over its lifetime.
     pub fn messages(&self, record: &Record, until: u64) -> Vec<Record> {
         let Record::Invoke(Invoke {
             id,
