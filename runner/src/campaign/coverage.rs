@@ -275,7 +275,7 @@ mod tests {
 
     /// Some functions have different names in Go's coverage data and in the binary.
     #[test]
-    fn a_function_that_ran_counts_whole() {
+    fn executed_function_is_counted_even_if_its_name_is_not_in_the_binary() {
         let mut tally = Tally::new(&scenarios::library()[..1], HashSet::new());
         let blocks = [
             block("1.2,3.4", "A", 5, true),

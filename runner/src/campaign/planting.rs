@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_switch_has_a_row_with_a_scenario_that_shows_it() {
+    fn every_plantable_bug_has_an_entry_with_a_scenario() {
         for bug in Bug::ALL {
             let row = bugs::find(bug.id()).unwrap_or_else(|| panic!("{bug} has no row"));
             assert!(!row.switched_on().is_empty(), "{bug}");

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn every_bug_is_to_be_caught_and_every_scenario_to_hold() {
+    fn default_selection_has_every_bug_and_every_healthy_scenario() {
         let found = named(&Selection::default());
         for cell in [
             ("14685", "defrag-crash"),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn selections_leave_out() {
+    fn selection_filters_by_bug_and_scenario() {
         let found = named(&Selection {
             bugs: &[Bug::PrevKv],
             quick: true,
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn nineteen_of_twenty_or_else_fifty_four_of_sixty() {
+    fn bug_must_be_detected_in_19_of_20_or_54_of_60_runs() {
         let goal = Thresholds::of(20);
         assert_eq!(goal.standing(0, 0), Open);
         assert_eq!(goal.standing(19, 19), Open, "the twentieth is made too");
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn one_seed_must_catch_it_and_quick_has_two_attempts() {
+    fn single_seed_must_detect_the_bug_and_quick_mode_has_two_attempts() {
         assert_eq!(Thresholds::of(1).standing(1, 1), Met);
         assert_eq!(Thresholds::of(1).standing(1, 0), Missed);
         let quick = Thresholds::quick();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sound_form_may_not_fail_once() {
+    fn healthy_store_must_pass_every_run() {
         let all = Thresholds::all(50);
         assert_eq!(all.standing(49, 49), Open);
         assert_eq!(all.standing(50, 50), Met);

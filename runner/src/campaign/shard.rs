@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_have_everything_once() {
+    fn each_index_belongs_to_exactly_one_shard() {
         let shards = ["1/3", "2/3", "3/3"].map(|text| text.parse::<Shard>().unwrap());
         for index in 0..20 {
             assert_eq!(shards.iter().filter(|shard| shard.has(index)).count(), 1);

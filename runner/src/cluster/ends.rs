@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_end_is_explained_by_a_fault_that_was_still_being_armed() {
+    async fn exit_is_explained_by_a_fault_that_was_still_being_armed() {
         let dir = tempfile::tempdir().unwrap();
         let (recorder, _writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
         let injected = InjectedFaults::new(1, Instant::now(), recorder);

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bit_is_flipped_back_by_the_same_again() {
+    fn flipping_a_bit_twice_restores_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("0-0.wal");
         // Three records of 5 bytes with 3 bytes of padding, then preallocated zeros.
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_torn_between_sectors_or_not_at_all() {
+    fn partially_written_final_sector_is_located() {
         // A CRC record, a 600-byte record at offset 16, and zeros.
         let head = [8, 0, 0, 0, 0, 0, 0, 0, 8, 4, 16, 1, 1, 1, 1, 1];
         let frame = [88, 2, 0, 0, 0, 0, 0, 0];

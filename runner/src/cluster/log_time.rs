@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_form_of_a_time_is_read() {
+    fn every_timestamp_format_is_parsed() {
         let of = |line: &str| of(line).map(|stamp| (stamp.unix_ns / 1_000_000, stamp.local));
         let json = |time| format!(r#"{{"level":"info","ts":"1970-01-01T{time}","msg":"x"}}"#);
         for (time, ms) in [

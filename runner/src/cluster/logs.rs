@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_flag_is_the_users_only_where_the_user_gave_it() {
+    fn rejected_flag_is_a_usage_error_only_if_the_user_passed_it() {
         let mut log = tempfile::NamedTempFile::new().unwrap();
         log.write_all(b"of before\nflag provided but not defined: -foo\nUsage:\n")
             .unwrap();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fatal_line_has_the_time_that_it_says_or_the_bounds_that_are_known() {
+    fn fatal_line_gets_its_own_timestamp_or_the_known_bounds() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let first = "1970-01-01 02:00:11.000000 I | one\n\

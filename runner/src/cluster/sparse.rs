@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn space_that_was_allocated_and_never_written_is_given_back() {
+    fn preallocated_space_is_released() {
         use std::os::unix::fs::FileExt as _;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("wal");

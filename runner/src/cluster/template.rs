@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_filled_and_words_stay_words() {
+    fn placeholders_are_filled_without_splitting_arguments() {
         let release = Version::new(3, 5, 16);
         let command = "/opt/foo --data {data_dir} {client_url}";
         let (program, _) = Template::parse(command, &release).unwrap();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn every_place_can_be_filled_and_is_explained() {
+    fn every_placeholder_is_filled_and_documented() {
         let text = include_str!("../../../docs/stores.md");
         for name in PLACEHOLDERS {
             let args = filled(&format!("foo {{data_dir}} {{client_port}} {{{name}}}"));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_templates_are_rejected_with_a_reason() {
         let release = Version::new(3, 5, 16);
         let refusal = |command: &str| Template::parse(command, &release).unwrap_err().to_string();
         assert!(refusal("foo {data}").contains("{data}; allowed: {name}, {data_dir}"));

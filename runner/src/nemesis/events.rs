@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_index_is_read_from_what_leaders_log() {
+    fn first_index_is_parsed_from_the_leaders_log() {
         let compacted = r#"{"level":"info","msg":"compacted Raft logs","compact-index":5012}"#;
         assert_eq!(first_index_in(compacted), Some(5012));
         let started = "raft2026/11/22 INFO: newRaft 8e9e [peers: [], term: 2, commit: 157, \

@@ -20,7 +20,7 @@ const NOT_FOUND: u16 = 404;
 /// How much of a page is quoted in a finding, in characters.
 const QUOTE_MAX: usize = 120;
 
-/// What a step expects of one member.
+/// A step's expectation of one member.
 pub(super) struct Claim<'a> {
     pub(super) step: usize,
     pub(super) member: &'a str,

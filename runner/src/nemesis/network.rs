@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_mean_the_links_that_they_say() {
+    fn each_shape_cuts_the_expected_links() {
         use Clients::{Also, Only, Spared};
         let cases = [
             (

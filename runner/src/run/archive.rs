@@ -155,7 +155,7 @@ mod tests {
     const TEXT: &[u8] = b"name = \"x\"\n";
 
     #[test]
-    fn what_is_damaged_or_cut_short_comes_to_an_end() {
+    fn damaged_or_truncated_archive_gives_bounded_output() {
         let path = std::env::temp_dir().join(format!("gauntlet-archive-{}", std::process::id()));
         let read = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();

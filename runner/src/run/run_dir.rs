@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn names_say_when_and_which() {
+    fn directory_name_is_parsed_into_time_and_seed() {
         let (began, seed) = named("20261122T133015.123Z-18446744073709551615-77").unwrap();
         assert_eq!(
             (utc(began).as_str(), seed),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_in_the_place_of_the_link_stays() {
+    fn directory_in_place_of_the_latest_link_is_kept() {
         let out = tempfile::tempdir().unwrap();
         let stored = out.path().join("latest/plan.toml");
         std::fs::create_dir(out.path().join("latest")).unwrap();

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_lacks_what_it_does_not_ask_for() {
+    fn missing_placeholders_imply_missing_features() {
         let alone = lacks("/bin/sh {data_dir} {client_port}");
         assert!(alone.lacks(Feature::Clusters) && alone.lacks(Feature::Tls));
         assert!(alone.lacks(Feature::ForceNewCluster));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_states_command_version_and_what_is_lacking() {
+    fn store_file_sets_command_version_and_missing_features() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("food.toml");
         let file = |text: &str| {

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_steers_the_terminal_and_json_stays_what_it_was() {
+    fn control_characters_are_escaped_and_json_stays_valid() {
         let hostile = "a\u{1b}]52;c;eA==\u{7}b\u{9b}2J\r\u{202e}\u{7f}c\u{e9}";
         assert_eq!(
             plain(hostile),

@@ -313,7 +313,7 @@ impl PendingRequest {
     }
 }
 
-/// What a request of this call can change, if its content is unknown.
+/// The possible effect of a request of this call whose content is unknown.
 pub(super) fn possible_effect(call: Call) -> UnmodelledEffect {
     use Call::{
         Alarm, AuthStatus, Downgrade, LeaseKeepAlive, MemberList, RoleGet, RoleList, UserGet,

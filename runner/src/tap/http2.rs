@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_read_however_they_are_cut() {
+    fn frames_are_parsed_however_the_input_is_split() {
         // ":path: /a" as a literal without index, in two frames, then a padded message.
         let block = b"\x04\x02/a";
         let message = [&[2][..], &[0, 0, 0, 0, 1, 9], &[0, 0]].concat();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_put_together_and_unpacked() {
+    fn messages_are_reassembled_and_decompressed() {
         let mut messages = MessageDecoder::new(64);
         assert!(messages.read(&[0, 0, 0, 0, 2, 5]).is_empty());
         assert_eq!(
@@ -308,7 +308,7 @@ mod tests {
 
     /// Arbitrary client input is parsed or rejected, without a panic.
     #[test]
-    fn any_bytes_are_read_or_refused() {
+    fn arbitrary_bytes_cause_no_panic() {
         let block = frame(HEADERS, END_HEADERS, b"\x04\x02/a");
         let whole = [
             PREFACE,

@@ -183,7 +183,7 @@ async fn a_range_sorted_by_value_is_judged_although_values_are_hashed() {
 }
 
 #[tokio::test]
-async fn a_comparison_of_values_takes_the_branch_that_the_response_names() {
+async fn value_comparison_follows_the_branch_in_the_response() {
     let branch = |key| json!([{"request_put": {"key": base64(key), "value": base64("x")}}]);
     let compare =
         json!([{"key": base64("a"), "target": "VALUE", "result": "LESS", "value": base64("5")}]);

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_around_the_moment_are_found_in_either_form() {
+    fn log_excerpt_reads_json_and_plain_timestamps() {
         let dir = tempfile::tempdir().unwrap();
         let member = dir.path().join("members/m1");
         std::fs::create_dir_all(&member).unwrap();

@@ -1,6 +1,6 @@
 //! Recognises the files that gauntlet wrote, in any release, by their content.
 
-/// What an output file holds. An existing file is replaced only by output of the same kind.
+/// The kind of an output file. An existing file is replaced only by output of the same kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutputKind {
     /// An HTML summary of a suite or of coverage.

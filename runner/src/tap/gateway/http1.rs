@@ -32,7 +32,7 @@ pub(super) struct HttpReader {
     expected: Expected,
 }
 
-/// What the next bytes are.
+/// The part of an HTTP message that the parser expects next.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Expected {
     #[default]

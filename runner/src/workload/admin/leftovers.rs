@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_without_an_answer_may_come_after_it_was_cleared() {
+    fn unacknowledged_alarm_may_be_raised_after_it_was_cleared() {
         let lost = || error(ErrorOrigin::Deadline);
         assert_eq!(left(&[(raise(), lost())]), 1);
         assert_eq!(left(&[(raise(), answered()), (clear(), answered())]), 0);

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_compacts_at_puts_of_its_own_above_what_it_compacted() {
+    fn client_compacts_at_its_own_puts_above_its_last_compaction() {
         let mut compaction = Compaction::default();
         assert_eq!(compaction.at(100), None);
         for revision in [5, 9, 14] {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_puts_are_kept_and_revisions_that_fall_are_not() {
+    fn only_the_newest_increasing_put_revisions_are_kept() {
         let mut compaction = Compaction::default();
         for revision in 1..=100 {
             put(&mut compaction, revision);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_shuts_behind_the_last_request_and_opens_for_all() {
+    async fn gate_shuts_after_in_flight_requests_and_blocks_until_opened() {
         let gate = Gate::default();
         let request = gate.pass().await;
         let mut shut = Box::pin(gate.shut());

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_to_be_deleted_is_read_first_where_it_is_not_known() {
+    fn delete_of_a_key_with_an_unknown_revision_reads_it_first() {
         let mut server = ApiServer::default();
         for (kvs, deletes) in [(&[("a", 7, 1)][..], true), (&[], false)] {
             let read = server.delete("a".into(), 0);
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_of_the_first_ones_revision_and_begin_after_its_last_key() {
+    fn later_pages_use_the_first_pages_revision_and_continue_after_the_last_key() {
         let mut server = ApiServer::default();
         let _ = server.list(RangeRequest {
             key: "p/".into(),
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wins_a_turn_compacts_up_to_the_last_one() {
+    fn winner_of_the_compaction_key_compacts_to_the_previous_rounds_revision() {
         let mut server = ApiServer::default();
         assert_eq!(guard(Some(server.compact())), CompareTarget::Version(0));
         server.learn(&txn(5, Some(&[("compact_rev_key", 4, 3)])));

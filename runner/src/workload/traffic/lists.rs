@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_is_appended_to_under_its_guards() {
+    fn append_is_guarded_by_the_revisions_that_were_read() {
         let mut lists = Lists::new(1, 3, 10);
         let mut sizes = [0; 4];
         for n in 1..200 {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_follows_a_read_without_an_answer_and_long_lists_are_left() {
+    fn no_append_follows_a_failed_read_or_a_full_list() {
         let mut lists = Lists::new(1, 3, 1);
         let read = lists.read();
         lists.learn(&Outcome::Error {

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_events_that_a_watch_asks_for_are_due() {
+    fn only_writes_that_match_a_watch_are_expected_as_events() {
         let writes = RecentWrites::default();
         for (revision, key) in [(5, "a/1"), (6, "a/2"), (7, "b/1")] {
             let put = PutRequest {

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_follows_what_deleted_nothing_or_is_unknown() {
+    fn no_follow_up_after_an_empty_delete_or_an_unknown_result() {
         let unknown = Outcome::Error {
             code: 4,
             message: String::new(),
