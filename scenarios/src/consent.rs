@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_library_needs_no_leave() {
+    fn built_in_scenarios_need_no_consent() {
         for scenario in library() {
             for seed in 0..20 {
                 let mut plan = crate::plan(scenario, seed, &Overrides::default()).unwrap();
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_can_name_a_program_a_file_or_an_address_does() {
+    fn programs_files_and_addresses_in_a_plan_need_consent() {
         let swap = |store: &str| Step {
             phase: StepPhase::Traffic,
             when: None,

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inverted_range_is_refused() {
+    fn inverted_range_is_rejected() {
         assert_eq!(
             Unit::Micros.parse("20..5 ms"),
             Err(r#"the range "20..5 ms" is inverted; write the smaller end first"#.into())

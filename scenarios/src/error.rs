@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_text_program_put_in_is_named_with_its_place() {
+    fn no_break_spaces_and_curly_quotes_are_named_with_their_position() {
         let describe = |text: &str| {
             let error = toml::from_str::<toml::Table>(text).unwrap_err();
             Problem::from_toml(text, &error).to_string()

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_versions_are_of_etcd_and_rows_of_bugs_of_the_embedded_store() {
+    fn expectation_follows_the_version_for_etcd_and_the_planted_bug_for_the_embedded_store() {
         let mut plan = plan(&find("steady").unwrap(), 1, &Overrides::default()).unwrap();
         plan.expect = rows();
         plan.store = StorePin {
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_known_bugs_explain_is_as_expected() {
+    fn violations_explained_by_known_bugs_count_as_expected() {
         use checker::verdict::{CheckReport, Known};
         let judged = |broken: &[Guarantee], new, known: usize| Judgement {
             major: 1,

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_names_everything() {
+    fn reference_lists_every_action_operation_profile_and_scenario() {
         let actions = steps::ACTIONS.iter().map(|action| action.name);
         let operations = plan::Operation::ALL
             .iter()

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_of_a_command_is_called_by_the_whole_name_of_its_program() {
+    fn command_store_is_named_after_its_program() {
         for (spec, name) in [
             ("cmd:kine --endpoint x", "kine 0.17.6"),
             (

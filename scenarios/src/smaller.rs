@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_go_with_those_they_need_and_the_rest_comes_when_it_did() {
+    fn removing_steps_removes_their_dependents_and_keeps_the_timing() {
         let plan = drawn("defrag-crash");
         let fewer = plan.without_steps(&[1, 3].into()).unwrap();
         assert_eq!(names(&fewer), ["defragment", "kill", "restart", "sleep"]);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_members_do_what_all_did() {
+    fn reducing_members_keeps_steps_and_clients() {
         let plan = drawn("defrag-crash");
         let one = plan.with_members(1).unwrap();
         assert_eq!((names(&one), one.cluster.members), (names(&plan), 1));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_cover_their_range_and_stay_inside() {
+    fn samples_cover_their_range_and_stay_inside_it() {
         let mut stream = Stream::new(7, "test");
         let mut seen = [0; 5];
         for _ in 0..1000 {

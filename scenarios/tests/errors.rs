@@ -1,4 +1,4 @@
-//! Errors of malformed scenario files, word for word.
+//! The exact error messages for malformed scenario files.
 
 use scenarios::{Scenario, find, library};
 
@@ -25,12 +25,12 @@ const ACTIONS: &str = "\
     disk_fault, disk_heal, heal, clients_pause, clients_resume, sleep";
 
 #[test]
-fn toml_that_does_not_parse() {
+fn invalid_toml_is_rejected() {
     refused("[cluster\n", "my.toml:3:9: unclosed table, expected `]`");
 }
 
 #[test]
-fn unknown_table() {
+fn unknown_table_is_rejected() {
     refused(
         "[clutser]\nmembers = 3\n",
         "my.toml:3:2: unknown field \"clutser\"; did you mean \"cluster\"? \
@@ -39,13 +39,13 @@ fn unknown_table() {
 }
 
 #[test]
-fn missing_name() {
+fn missing_name_is_rejected() {
     let error = Scenario::parse("my.toml", "title = \"Mine\"").unwrap_err();
     assert_eq!(error.to_string(), "my.toml:1:1: field \"name\" is missing");
 }
 
 #[test]
-fn unknown_action() {
+fn unknown_action_is_rejected() {
     refused(
         "[[step]]\ndo = \"defragg\"\ntarget = \"m1\"\n",
         &format!(
@@ -56,7 +56,7 @@ fn unknown_action() {
 }
 
 #[test]
-fn unknown_field_of_a_step() {
+fn unknown_field_of_a_step_is_rejected() {
     refused(
         "[[step]]\ndo = \"kill\"\ntarget = \"m1\"\nafer = \"1 s\"\n",
         "my.toml:6:1: step 1: unknown field \"afer\"; did you mean \"after\"? \
@@ -65,7 +65,7 @@ fn unknown_field_of_a_step() {
 }
 
 #[test]
-fn watchers_start_somewhere_and_log_in_as_nobody() {
+fn watchers_need_a_valid_start_and_cannot_be_used_with_auth() {
     refused(
         "[[traffic.watchers]]\nstart = [\"now\", \"futur\"]\n",
         "my.toml:4:9: watchers 1: start: unknown \"futur\"; did you mean \"future\"? \
@@ -78,7 +78,7 @@ fn watchers_start_somewhere_and_log_in_as_nobody() {
 }
 
 #[test]
-fn armed_faults_say_where_and_what() {
+fn arm_step_needs_a_valid_location_and_action() {
     let arm =
         |rest: &str| format!("[[step]]\ndo = \"arm\"\ntarget = \"m1\"\nfault = \"f\"\n{rest}");
     refused(
@@ -112,7 +112,7 @@ fn armed_faults_say_where_and_what() {
 }
 
 #[test]
-fn events_name_what_an_earlier_step_began() {
+fn trigger_must_refer_to_an_earlier_step() {
     let sleep = |when: &str| format!("[[step]]\ndo = \"sleep\"\nafter = 0\nwhen = {when}\n");
     refused(
         &sleep("{}").replace("after = 0", "after = \"1 ms\""),
@@ -146,7 +146,7 @@ fn every_problem_of_a_file_is_reported() {
 }
 
 #[test]
-fn restart_of_a_member_that_was_never_stopped() {
+fn restart_of_a_member_that_was_never_stopped_is_rejected() {
     refused(
         "[[step]]\ndo = \"restart\"\ntarget = \"m1\"\n",
         "my.toml:5:10: step 1: no earlier step kills or terminates m1",
@@ -154,7 +154,7 @@ fn restart_of_a_member_that_was_never_stopped() {
 }
 
 #[test]
-fn restart_of_a_member_whose_system_calls_fail() {
+fn restart_is_allowed_after_failing_system_calls_but_not_after_a_hold() {
     let armed = |act: &str| {
         format!(
             "[[step]]\ndo = \"arm\"\ntarget = \"m1\"\nfault = \"log\"\ncall = \"pwrite64\"\n{act}\n\
@@ -173,7 +173,7 @@ fn restart_of_a_member_whose_system_calls_fail() {
 }
 
 #[test]
-fn several_members_where_one_is_meant() {
+fn multiple_targets_are_rejected_for_a_single_member_action() {
     refused(
         "[[step]]\ndo = \"force_new_cluster\"\ntarget = \"all\"\n",
         "my.toml:5:10: step 1: the target must be one member, not all",
@@ -181,7 +181,7 @@ fn several_members_where_one_is_meant() {
 }
 
 #[test]
-fn restart_that_only_some_draws_make_wrong() {
+fn restart_that_is_invalid_for_some_seeds_is_rejected() {
     refused(
         "[[step]]\ndo = \"kill\"\ntarget = \"random\"\n[[step]]\ndo = \"restart\"\ntarget = \"m1\"\n",
         "my.toml:8:10: step 2: no earlier step kills or terminates m1",
@@ -189,7 +189,7 @@ fn restart_that_only_some_draws_make_wrong() {
 }
 
 #[test]
-fn target_that_nothing_binds() {
+fn unbound_target_is_rejected() {
     refused(
         "[[step]]\ndo = \"kill\"\ntarget = \"random\"\nas = \"victim\"\n\n\
          [[step]]\ndo = \"restart\"\ntarget = \"victm\"\n",
@@ -200,7 +200,7 @@ fn target_that_nothing_binds() {
 }
 
 #[test]
-fn name_that_cannot_be_bound() {
+fn binding_a_member_name_is_rejected() {
     refused(
         "[[step]]\ndo = \"kill\"\ntarget = \"all\"\nas = \"m2\"\n",
         "my.toml:6:6: step 1: as: \"m2\" cannot be bound; allowed: letters, digits, '_' and '-', \
@@ -209,7 +209,7 @@ fn name_that_cannot_be_bound() {
 }
 
 #[test]
-fn all_but_several() {
+fn all_but_a_group_of_members_is_rejected() {
     refused(
         "[[step]]\ndo = \"kill\"\ntarget = \"all\"\nas = \"x\"\n\
          [[step]]\ndo = \"restart\"\ntarget = \"all but x\"\n",
@@ -218,7 +218,7 @@ fn all_but_several() {
 }
 
 #[test]
-fn all_but_the_only_member() {
+fn all_but_the_only_member_is_rejected() {
     refused(
         "[cluster]\nmembers = 1\n[[step]]\ndo = \"kill\"\ntarget = \"all but random\"\n",
         "my.toml:7:10: step 1: all but m1 matches no member in a one-member cluster",
@@ -226,7 +226,7 @@ fn all_but_the_only_member() {
 }
 
 #[test]
-fn members_that_make_no_cluster() {
+fn unsupported_member_count_is_rejected() {
     refused(
         "[cluster]\nmembers = 4\n",
         "my.toml:4:11: cluster: members: allowed: 1, 3, 5, or an array of these to choose from",
@@ -234,7 +234,7 @@ fn members_that_make_no_cluster() {
 }
 
 #[test]
-fn cut_without_proxies() {
+fn cut_without_proxies_is_rejected() {
     refused(
         "[[step]]\ndo = \"cut\"\ntarget = \"m1\"\n",
         "my.toml:5:10: step 1: a cut needs peer_proxies = true in [cluster]",
@@ -242,7 +242,7 @@ fn cut_without_proxies() {
 }
 
 #[test]
-fn permission_without_auth() {
+fn permission_without_auth_is_rejected() {
     refused(
         "[[step]]\ndo = \"grant_permission\"\nuser = \"alice\"\nprefix = \"b/\"\n",
         "my.toml:4:6: step 1: user \"alice\" needs auth; add [auth] with users",
@@ -250,7 +250,7 @@ fn permission_without_auth() {
 }
 
 #[test]
-fn revocation_of_what_was_never_granted() {
+fn revoking_a_permission_that_was_never_granted_is_rejected() {
     refused(
         "[auth.users]\nalice = [\"a/\"]\n\
          [[step]]\ndo = \"revoke_permission\"\nuser = \"alice\"\nprefix = \"b/\"\n",
@@ -259,7 +259,7 @@ fn revocation_of_what_was_never_granted() {
 }
 
 #[test]
-fn missing_fields_of_an_action() {
+fn missing_fields_of_an_action_are_reported() {
     refused(
         "[[step]]\ndo = \"puts\"\ncount = 5\n",
         "my.toml:3:1: step 1: field \"prefix\" is missing",
@@ -271,7 +271,7 @@ fn missing_fields_of_an_action() {
 }
 
 #[test]
-fn steps_on_disks() {
+fn invalid_disk_steps_are_rejected() {
     refused(
         "[[step]]\ndo = \"power_loss\"\ntarget = \"random\"\n",
         "my.toml:5:10: step 1: this needs disk = true in [cluster]",
@@ -299,7 +299,7 @@ fn steps_on_disks() {
 }
 
 #[test]
-fn inverted_range() {
+fn inverted_range_is_rejected() {
     refused(
         "[traffic]\ntime = \"3..2 s\"\n",
         "my.toml:4:8: traffic: time: the range \"3..2 s\" is inverted; write the smaller end first",
@@ -307,7 +307,7 @@ fn inverted_range() {
 }
 
 #[test]
-fn time_without_a_unit() {
+fn time_without_a_unit_is_rejected() {
     refused(
         "[traffic]\ntime = 3\n",
         "my.toml:4:8: traffic: time: this is of type integer; \
@@ -316,7 +316,7 @@ fn time_without_a_unit() {
 }
 
 #[test]
-fn number_out_of_bounds() {
+fn number_out_of_bounds_is_rejected() {
     refused(
         "[traffic]\nclients = [2, 99]\n",
         "my.toml:4:11: traffic: clients: 99 is out of bounds; allowed: 1 to 64",
@@ -324,7 +324,7 @@ fn number_out_of_bounds() {
 }
 
 #[test]
-fn unknown_profile() {
+fn unknown_profile_is_rejected() {
     refused(
         "[traffic]\nprofile = \"writse\"\n",
         "my.toml:4:11: traffic: profile: unknown profile \"writse\"; did you mean \"writes\"? \
@@ -333,7 +333,7 @@ fn unknown_profile() {
 }
 
 #[test]
-fn weights_that_leave_nothing_to_do() {
+fn all_zero_weights_are_rejected() {
     let names = "get get_serializable list list_limit count put delete txn_cas txn_multi";
     let zeros: String = names
         .split(' ')
@@ -346,7 +346,7 @@ fn weights_that_leave_nothing_to_do() {
 }
 
 #[test]
-fn election_too_close_to_heartbeat() {
+fn election_timeout_too_close_to_the_heartbeat_is_rejected() {
     refused(
         "[cluster]\nheartbeat = \"100 ms\"\nelection = \"200 ms\"\n",
         "my.toml:3:1: cluster: the election timeout is 200 ms at a heartbeat of 100 ms; \
@@ -359,7 +359,7 @@ fn election_too_close_to_heartbeat() {
 }
 
 #[test]
-fn flags_that_the_harness_sets() {
+fn flags_that_the_harness_sets_are_rejected() {
     refused(
         "[cluster]\nflags = [\"--snapshot-count=5\", \"quiet\"]\n",
         "my.toml:4:10: cluster: flags: flag \"--snapshot-count\" cannot be set here: use \
@@ -370,7 +370,7 @@ fn flags_that_the_harness_sets() {
 }
 
 #[test]
-fn steps_repeated_without_end() {
+fn too_many_repeated_steps_are_rejected() {
     let nested = |inner: &str| {
         format!(
             "[[step]]\nrepeat = 1000\n[[step.steps]]\nrepeat = 1000\n[[step.steps.steps]]\n{inner}"
@@ -381,7 +381,7 @@ fn steps_repeated_without_end() {
         &nested("do = \"heal\"\n"),
         &format!("my.toml:5:1: step 1.1: {many}"),
     );
-    // Turns count that add no step, too.
+    // Iterations that add no step count toward the limit too.
     refused(
         &nested("repeat = 1000\nsteps = []\n"),
         &format!("my.toml:7:1: step 1.1.1: {many}"),
@@ -389,7 +389,7 @@ fn steps_repeated_without_end() {
 }
 
 #[test]
-fn unknown_scenario() {
+fn unknown_scenario_is_rejected_with_suggestions() {
     let built_in = library().iter().chain(scenarios::client_scenarios());
     let names: Vec<_> = built_in.map(|scenario| scenario.name.as_str()).collect();
     assert_eq!(
@@ -405,7 +405,7 @@ fn unknown_scenario() {
 }
 
 #[test]
-fn cuts_that_mean_nothing() {
+fn invalid_cuts_and_slow_links_are_rejected() {
     let cut = |more: &str| {
         format!("[cluster]\npeer_proxies = true\n[[step]]\ndo = \"cut\"\ntarget = \"m1\"\n{more}\n")
     };
@@ -444,7 +444,7 @@ fn cuts_that_mean_nothing() {
 }
 
 #[test]
-fn the_next_release_is_one_of_those_that_are_named() {
+fn next_release_requires_a_list_of_releases() {
     refused(
         "[[step]]\nrepeat = \"releases\"\n[[step.steps]]\ndo = \"sleep\"\nafter = \"1 s\"\n",
         "my.toml:4:10: step 1: repeat: the scenario lists no releases; add them at the top of the file: \
@@ -457,7 +457,7 @@ fn the_next_release_is_one_of_those_that_are_named() {
 }
 
 #[test]
-fn what_namespaces_cannot_do() {
+fn options_unsupported_with_namespaces_are_rejected() {
     refused(
         "[cluster]\nnetwork = \"namespace\"\n",
         "my.toml:4:11: cluster: network: unknown network \"namespace\"; did you mean \

@@ -26,9 +26,9 @@ fn steps(plan: &Plan, expected: &[(&str, RangeInclusive<u64>)]) {
     }
 }
 
-/// They are not checked when gauntlet starts.
+/// Built-in scenarios are not validated when gauntlet starts.
 #[test]
-fn every_file_is_sound() {
+fn every_built_in_scenario_is_valid() {
     for scenario in library() {
         if let Err(error) = Scenario::parse(&scenario.file, &scenario.text) {
             panic!("{error}");
@@ -72,7 +72,7 @@ fn steady_has_no_faults() {
 }
 
 #[test]
-fn random_kills_restarts_whom_it_killed() {
+fn random_kills_restarts_the_members_that_it_killed() {
     let mut kinds = [0; 3];
     for plan in plans("random-kills") {
         let rounds = plan.steps.len() / 2;
@@ -104,7 +104,7 @@ fn random_kills_restarts_whom_it_killed() {
 }
 
 #[test]
-fn defrag_crash_is_short_and_kills_whom_it_defragments() {
+fn defrag_crash_is_short_and_kills_the_member_that_it_defragments() {
     for plan in plans("defrag-crash") {
         steps(
             &plan,
@@ -183,9 +183,10 @@ fn auth_stale_permissions_follows_the_recipe() {
     }
 }
 
-/// Measured, in nearly every run: see LEDGER.md. All others hold.
+/// These scenarios were measured to be violated in nearly every run (see LEDGER.md). All others
+/// hold.
 #[test]
-fn releases_break_what_they_were_seen_to_break() {
+fn expected_verdicts_match_the_measurements_on_each_release() {
     let in_3_4_23 = "auth-trespass auth-txn-read compact-crash compact-resume defrag-snapshot force-new-cluster \
                      kubernetes quota space-trespass watch-progress watch-slow watch-snapshot watch-starved \
                      watch-tombstone";
@@ -235,7 +236,7 @@ fn releases_break_what_they_were_seen_to_break() {
 }
 
 #[test]
-fn an_expectation_names_its_bugs_and_all_that_they_can_break() {
+fn expectation_lists_its_bugs_and_the_guarantees_that_they_violate() {
     let of = |name: &str, version: &str| {
         let plan = plan(&find(name).unwrap(), 1, &Overrides::default()).unwrap();
         plan.expectation(&version.parse().unwrap()).unwrap().clone()
@@ -254,7 +255,7 @@ fn an_expectation_names_its_bugs_and_all_that_they_can_break() {
 }
 
 #[test]
-fn every_member_has_the_watchers_of_the_file_or_else_of_the_profile() {
+fn watchers_come_from_the_scenario_or_else_from_the_profile() {
     for plan in plans("watch-snapshot") {
         for member in ["m1", "m2", "m3"] {
             let of = |start| {
@@ -278,7 +279,7 @@ fn every_member_has_the_watchers_of_the_file_or_else_of_the_profile() {
     for plan in plans("watch-slow") {
         for watcher in &plan.traffic.watchers {
             assert!((6_000..=7_000).contains(&watcher.slow_ms));
-            // Some read one message, and leave before the next.
+            // Some watchers read one message and close before the next.
             let reads_on = (200..=600).contains(&watcher.pause_ms);
             assert!(reads_on || watcher.lives_ms < watcher.pause_ms);
         }

@@ -1,4 +1,5 @@
-//! The models, checked exhaustively: what each bug leads to, and that the fixed designs hold.
+//! Exhaustive checks of the design models: each bug has a counterexample, and the fixed designs
+//! hold.
 #![cfg(feature = "models")]
 
 use std::net::{Ipv4Addr, SocketAddr};

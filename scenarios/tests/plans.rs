@@ -1,4 +1,4 @@
-//! Seeds to plans, and plans to text and back.
+//! Generating plans from seeds, and the round trip of plans through TOML.
 
 use failpoints::network::How;
 use scenarios::plan::{Action, Clients, Plan, SEED_SCHEME, Shape};
@@ -13,11 +13,11 @@ fn drawn(scenario: &Scenario, seed: u64) -> Plan {
     plan(scenario, seed, &Overrides::default()).unwrap()
 }
 
-/// Guards the meaning of seeds. If this fails and neither the scenario beside the expected plan nor
-/// the format of plans was changed on purpose, a draw has changed: every seed now means another
-/// plan, so give `SEED_SCHEME` a new name and only then take the new text over.
+/// A seed must keep generating the same plan. If this fails without a deliberate change to the
+/// scenario or the plan format, the sampling has changed for every seed: rename `SEED_SCHEME`
+/// before you update the expected plan.
 #[test]
-fn the_plan_of_seed_42_is_what_it_always_was() {
+fn plan_of_seed_42_is_stable() {
     let mut plan = drawn(&everything(), 42);
     plan.build = "any".into();
     let text = plan.to_toml();
@@ -51,7 +51,7 @@ fn plans_survive_being_written_and_read() {
 }
 
 #[test]
-fn one_component_does_not_move_another() {
+fn changing_one_setting_does_not_change_other_random_choices() {
     let text = include_str!("seeds/everything.toml");
     let fewer = text.replace("value_bytes = \"0..100\"\n", "value_bytes = 7\n");
     let (before, after) = (everything(), Scenario::parse("fewer.toml", &fewer).unwrap());
@@ -65,7 +65,7 @@ fn one_component_does_not_move_another() {
 }
 
 #[test]
-fn overrides_leave_the_other_draws_alone() {
+fn overrides_do_not_change_other_random_choices() {
     let scenario = find("defrag-crash").unwrap();
     let overrides = Overrides {
         time_ms: Some(9_000),
@@ -115,7 +115,7 @@ fn set_refused(path: &str, value: &str, expected: &str) {
 }
 
 #[test]
-fn overrides_that_do_not_fit_are_refused() {
+fn invalid_overrides_are_rejected() {
     set_refused(
         "cluster.snapshot_cout",
         "50",
@@ -183,7 +183,7 @@ fn members_can_be_overridden_where_the_scenario_allows() {
 }
 
 #[test]
-fn a_plan_of_a_newer_major_version_is_refused() {
+fn plan_of_a_newer_major_version_is_rejected() {
     let text = drawn(&everything(), 1)
         .to_toml()
         .replace("\nmajor = 1\n", "\nmajor = 2\n");
@@ -234,7 +234,7 @@ fn errors_in_plans_have_a_line() {
 }
 
 #[test]
-fn a_cut_that_says_no_more_is_what_it_always_was() {
+fn cut_in_an_old_plan_keeps_its_defaults() {
     let old = include_str!("seeds/format-1.2.plan.toml");
     let plan = Plan::from_toml("plan.toml", old).unwrap();
     assert!(!plan.cluster.client_proxies);

@@ -1,10 +1,10 @@
-//! Files that were written for released mains, as docs/compatibility.md promises.
+//! Scenario files of earlier releases still load, as docs/compatibility.md guarantees.
 
 use std::path::Path;
 
 use scenarios::{Overrides, Scenario, plan};
 
-/// What a released main came with, by file name; the directory is named after its commit.
+/// The names and contents of a release's files. The directory is named after the release's commit.
 fn files(main: &str, end: &str) -> Vec<(String, String)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
     let entries = std::fs::read_dir(dir.join(main)).unwrap();
@@ -17,7 +17,7 @@ fn files(main: &str, end: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn scenarios_of_november_are_read_without_what_they_expect() {
+fn scenarios_of_the_first_release_load_and_ignore_their_expect_tables() {
     let files = files("3e0c0f3", ".toml");
     assert_eq!(files.len(), 24);
     for (name, text) in files {

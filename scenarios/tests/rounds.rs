@@ -1,4 +1,4 @@
-//! Steps that go on for as long as traffic does.
+//! Repeating a scenario's steps in rounds for as long as traffic lasts.
 
 use scenarios::plan::{Action, Plan};
 use scenarios::{Overrides, find, library, plan};
@@ -65,7 +65,7 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
 }
 
 #[test]
-fn a_round_begins_where_the_one_before_began() {
+fn each_round_starts_by_undoing_the_previous_one() {
     let long = for_seconds("auth-member-add", 60);
     let next = &long.steps[long.rounds[0]..];
     assert_eq!(next[0].action, Action::Heal);
@@ -76,7 +76,7 @@ fn a_round_begins_where_the_one_before_began() {
 }
 
 #[test]
-fn clients_are_slower_the_longer_they_run() {
+fn longer_runs_use_a_lower_request_rate() {
     let rate = |seconds| {
         let long = for_seconds("random-kills", seconds);
         let clients = &long.traffic.clients;

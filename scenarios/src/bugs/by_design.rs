@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn no_signature_has_a_precondition_which_would_be_ignored() {
+    fn signatures_of_intended_behaviors_have_no_preconditions() {
         let mut signatures = BEHAVIORS.iter().flat_map(|behavior| &behavior.shows);
         assert!(signatures.all(|signature| signature.after.is_empty()));
     }

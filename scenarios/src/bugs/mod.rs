@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_names_what_there_is_and_no_bug_is_there_twice() {
+    fn bug_ids_are_unique_and_their_scenarios_exist() {
         let library: BTreeSet<_> = crate::library()
             .iter()
             .map(|scenario| scenario.name.as_str())
@@ -434,7 +434,7 @@ mod tests {
 
     /// Permanently diverged members also return different responses and events, and lack acknowledged writes.
     #[test]
-    fn a_bug_by_which_data_differ_breaks_all_that_follows() {
+    fn divergence_bugs_also_list_linearizability_durability_and_watch() {
         let data = record().iter().filter(|bug| bug.severity == Severity::Data);
         for bug in data.filter(|bug| bug.breaks.contains(&Guarantee::Converges)) {
             for follows in [
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn bugs_have_names_for_sentences() {
+    fn bugs_have_display_names() {
         assert_eq!(find("#14685").unwrap().to_string(), "etcd #14685");
         assert_eq!(find("PR 13676").unwrap().to_string(), "etcd PR 13676");
         assert_eq!(find("prev-kv").unwrap().to_string(), "prev-kv");

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_planted_plan_expects_what_the_bug_breaks_and_survives_its_file() {
+    fn planted_plan_expects_a_violation_and_round_trips_through_toml() {
         for (scenario, version, issue) in [
             ("defrag-crash", "3.5.16", "14685"),
             ("auth-member-add", "3.5.16", "#14571"),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_planted_and_plans_from_before_flags_are_read() {
+    fn planted_flag_round_trips_and_the_older_format_still_loads() {
         let mut plan = plan_for("steady", "3.5.16");
         plan.planted = Some(Planted {
             issue: "prev-kv".into(),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_planted_is_distinguished_from_what_is_there() {
+    fn already_present_bug_is_distinguished_from_an_unplantable_one() {
         let mut plan = plan_for("defrag-crash", "3.5.1");
         assert_eq!(plant(&mut plan, "14685").unwrap(), Planting::AlreadyPresent);
         assert_eq!(plan.planted, None);

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_row_is_refused_by_line_with_what_is_allowed() {
+    fn invalid_entry_is_rejected_with_its_line_and_the_allowed_values() {
         assert_eq!(parse("my.toml", ROW).unwrap()[0].id, "mine");
         let with = |line: &str| format!("{ROW}{line}\n");
         let cases = [

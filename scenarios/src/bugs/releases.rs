@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range_is_refused() {
+    fn malformed_and_overlapping_ranges_are_rejected() {
         for text in ["3.5.0", "3.5..3.5.6", "3.5.6..3.5.0", "..3.5.6"] {
             let error = releases(&[text]).unwrap_err();
             assert!(error.contains("is not a range of releases"), "{error}");

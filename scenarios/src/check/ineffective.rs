@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_vain_is_refused_where_it_stands() {
+    fn step_without_effect_is_rejected_with_its_location() {
         let hold = "arm m1, fault = \"f\", symbol = \"a.b\", act = \"hold\", for = \"1 s\"";
         let kill = "arm m1, fault = \"f\", symbol = \"a.b\", act = \"kill\"";
         for (steps, why) in [
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_do_something_is_not() {
+    fn step_that_may_have_an_effect_is_accepted() {
         let kill = "arm m1, fault = \"f\", symbol = \"a.b\", act = \"kill\"";
         for steps in [
             "kill m1; restart m1; kill m1",
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn more_learners_are_a_matter_of_a_flag() {
+    fn learner_limit_follows_the_max_learners_flag() {
         let flag = "--max-learners=2".to_owned();
         let overrides = Overrides {
             etcd_args: vec![flag],
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_of_runs_that_are_over_are_read() {
+    fn stored_plan_with_an_ineffective_step_still_loads() {
         let scenario = parse("kill m1; restart m1").unwrap();
         let mut plan = plan(&scenario, 1, &Overrides::default()).unwrap();
         plan.steps.insert(1, plan.steps[0].clone());

@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn a_search_by_hand_finds_the_same() {
+    fn independent_search_agrees_with_the_model_checker() {
         agrees(&defrag_crash::BUGS, defrag_crash::Model::new);
         agrees(&auth_member_add::BUGS, auth_member_add::Model::new);
     }

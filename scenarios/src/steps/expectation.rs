@@ -152,7 +152,7 @@ pub struct ExpectStep {
     pub since: FirstReleases,
 }
 
-/// What an `expect` step waits for.
+/// The condition that an `expect` step waits for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "on", rename_all = "snake_case")]
 pub enum Condition {

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_called_what_the_release_calls_it() {
+    fn flags_are_renamed_for_each_release() {
         let called = |flag: &str, release: &str| called(flag, &release.parse().unwrap());
         let (new, old) = (
             "--compaction-batch-limit=1",
@@ -259,7 +259,7 @@ mod tests {
 
     /// The expected values come from `etcdmain/config.go` in the releases before and after each change.
     #[test]
-    fn a_release_that_has_no_such_flag_is_not_given_it() {
+    fn flag_is_omitted_for_releases_that_predate_it() {
         for (flag, without, with, named) in [
             (
                 "--auth-token-ttl=1",

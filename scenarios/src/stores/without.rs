@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feature_is_found_by_its_name_and_an_unknown_one_is_refused_with_all() {
+    fn features_parse_by_name_and_an_unknown_name_lists_them_all() {
         for feature in Feature::ALL {
             assert_eq!(feature.name().parse(), Ok(*feature));
         }
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_lack_what_came_later() {
+    fn older_releases_lack_newer_features() {
         let lacks = |release: &str| {
             Without::of_release(&release.parse().unwrap()).lacks(Feature::RangeStream)
         };
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn traffic_is_left_out_and_reported() {
+    fn unsupported_operations_are_dropped_from_traffic_and_reported() {
         let mut plan = plan_of("steady");
         assert!(
             without(&["lease", "txn", "watch", "compact"])
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_streams_of_ranges_become_lists() {
+    fn range_streams_fall_back_to_lists_only_at_a_low_weight() {
         let fit = |weight| {
             let mut plan = plan_of("steady");
             plan.traffic.profile.weights.list_stream = weight;
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_steps_and_clusters_need_is_missing_and_named_once() {
+    fn features_needed_by_steps_or_the_cluster_are_reported_once() {
         let missing = |scenario: &str, names: &[&str]| without(names).fit(&mut plan_of(scenario));
         assert_eq!(
             missing("defrag-crash", &["defragment"]),
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_scenario_is_about_is_not_left_out() {
+    fn traffic_that_a_scenario_depends_on_is_never_dropped() {
         let missing =
             |scenario: &str, feature: &str| without(&[feature]).fit(&mut plan_of(scenario));
         for (scenario, feature, why) in [
