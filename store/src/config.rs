@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_given_either_way_and_the_last_wins() {
+    fn flags_accept_both_syntaxes_and_the_last_one_wins() {
         let config = config(&[
             "--name=a",
             "--name",
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn invalid_and_contradictory_flags_are_rejected() {
         for args in [
             &["--election-timeout=100"][..],
             &["--listen-client-urls=https://127.0.0.1:1"],

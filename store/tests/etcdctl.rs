@@ -19,7 +19,7 @@ use ctl::{Ctl, Transcript, compare};
 
 #[tokio::test]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn keys() {
+async fn key_commands_match_etcd() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
         for command in [
@@ -61,7 +61,7 @@ async fn keys() {
 
 #[tokio::test]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn transactions() {
+async fn txn_commands_match_etcd() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
         all.run(&ctl, "put a 1");
@@ -82,7 +82,7 @@ async fn transactions() {
 
 #[tokio::test]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn watches() {
+async fn watch_commands_match_etcd() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
         for command in ["put a 1", "put a 2", "put b 3", "del a", "put c 4"] {
@@ -106,7 +106,7 @@ async fn watches() {
 
 #[tokio::test]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn leases() {
+async fn lease_commands_match_etcd() {
     compare(|mut ctl: Ctl| {
         let mut all = Transcript::default();
         let id = all.lease(&mut ctl, "lease grant 600");
@@ -135,7 +135,7 @@ async fn leases() {
 
 #[tokio::test]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn users_and_roles() {
+async fn user_and_role_commands_match_etcd() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
         for command in [
@@ -192,7 +192,7 @@ async fn users_and_roles() {
 
 #[tokio::test]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn one_member() {
+async fn endpoint_and_member_commands_match_etcd() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
         for command in [

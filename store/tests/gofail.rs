@@ -49,7 +49,7 @@ async fn points_are_listed_set_counted_and_cleared_over_http() {
 }
 
 #[tokio::test]
-async fn names_and_terms_that_are_none_are_refused() {
+async fn unknown_failpoints_and_invalid_terms_are_rejected() {
     let gofail = endpoint();
     let unknown = gofail.set("befroeCommit", &terms("off")).await.unwrap_err();
     match unknown {
@@ -64,7 +64,7 @@ async fn names_and_terms_that_are_none_are_refused() {
 }
 
 #[tokio::test]
-async fn a_sleep_holds_whoever_reaches_it_and_nobody_else() {
+async fn sleep_delays_only_the_thread_that_hits_it() {
     let gofail = endpoint();
     let name = "defragBeforeCopy";
     gofail.set(name, &terms("1*sleep(3000)")).await.unwrap();
@@ -81,7 +81,7 @@ async fn a_sleep_holds_whoever_reaches_it_and_nobody_else() {
 }
 
 #[test]
-fn a_percentage_acts_about_so_often() {
+fn percentage_term_triggers_at_about_that_rate() {
     let name = "defragBeforeRename";
     failpoint::set(name, "25.0%off").unwrap();
     for _ in 0..4000 {
@@ -116,7 +116,7 @@ fn spawn(points: &str, port: u16) -> std::process::Child {
 }
 
 #[test]
-fn a_panic_in_any_thread_ends_the_process_as_go_does() {
+fn panic_in_any_thread_exits_with_code_2_as_in_go() {
     let points = "nowhere=panic;beforeCommit=3*off->panic";
     let port = ports::lease().unwrap();
     let ended = spawn(points, port.port()).wait_with_output().unwrap();
@@ -127,7 +127,7 @@ fn a_panic_in_any_thread_ends_the_process_as_go_does() {
 }
 
 #[tokio::test]
-async fn whoever_asks_for_a_panic_gets_its_answer() {
+async fn request_that_sets_a_panic_gets_a_response_before_the_exit() {
     for _ in 0..5 {
         let port = ports::lease().unwrap();
         let mut child = spawn("beforeCommit=sleep(1)", port.port());
@@ -143,7 +143,7 @@ async fn whoever_asks_for_a_panic_gets_its_answer() {
 }
 
 #[test]
-fn a_list_that_is_none_is_an_error_at_the_start() {
+fn malformed_failpoint_list_fails_at_startup() {
     let port = ports::lease().unwrap();
     let ended = spawn("beforeCommit", port.port())
         .wait_with_output()

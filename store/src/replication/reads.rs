@@ -191,17 +191,17 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_only_for_those_who_waited_before_the_question() {
+    fn read_index_response_serves_only_reads_queued_before_its_request() {
         assert_eq!(pause(&mut reads(false)).0, Some(Ok(9)));
     }
 
     #[test]
-    fn planted_20418_gives_a_reader_the_answer_to_an_earlier_question() {
+    fn planted_20418_serves_a_read_from_an_earlier_read_index_response() {
         assert_eq!(pause(&mut reads(true)).0, Some(Ok(5)));
     }
 
     #[test]
-    fn another_leader_fails_the_round_and_late_answers_are_ignored() {
+    fn leader_change_fails_the_round_and_late_responses_are_ignored() {
         let now = Instant::now();
         let mut reads = reads(false);
         let mut first = enqueue(&mut reads, now);

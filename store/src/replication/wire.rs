@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_come_back_from_the_log() {
+    fn configuration_changes_round_trip_through_the_log_encoding() {
         let peer = Peer {
             id: 7,
             urls: vec!["http://a:1".into(), "http://b:2".into()],

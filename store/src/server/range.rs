@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_was_read_while_permissions_changed_is_not_shown() {
+    async fn read_fails_if_permissions_change_while_it_runs() {
         let dir = tempfile::tempdir().unwrap();
         let port = ports::lease().unwrap();
         let (server, caller) = with_auth(dir.path(), &port).await;

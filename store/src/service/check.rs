@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_branch_changes_a_key_once() {
+    fn branch_that_changes_a_key_twice_is_rejected() {
         let duplicate = Err(Error::DuplicateKey);
         let cases = [
             (vec![put_op("a"), put_op("b")], Ok(())),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_counted_with_those_they_are_nested_in() {
+    fn nested_operations_count_toward_the_limit() {
         let inner = nested(vec![put_op("a"), put_op("b")], vec![]);
         assert_eq!(txn(&branch(vec![inner.clone()]), 3), Ok(()));
         assert_eq!(txn(&branch(vec![inner]), 2), Err(Error::TooManyOps));

@@ -87,11 +87,11 @@ pub(crate) enum Kind {
     Revision,
     /// Under the sequence's prefix.
     Key,
-    /// A lease's id: one made by the member is known by its number.
+    /// A lease ID. One that the member generated is identified by its sequence number.
     Lease,
     /// A member's id.
     Member,
-    /// May have the member's id or one of its URLs in it.
+    /// Text that may contain the member's ID or one of its URLs.
     Text,
 }
 

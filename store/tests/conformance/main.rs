@@ -30,7 +30,7 @@ use shrink::Shrinker;
 use step::Step;
 use tally::Tally;
 
-/// Sequences that one pair of members gets.
+/// The number of sequences per pair of members.
 const BATCH: u64 = 50;
 /// The number of differences that are minimised; any more are only counted.
 const SHRUNK: usize = 12;
@@ -62,7 +62,7 @@ struct Work {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
-async fn the_store_answers_as_etcd_does() {
+async fn store_responds_as_etcd_does() {
     let work = Arc::new(Work {
         programs: [Program::reference(), Program::subject()],
         first: number("CONFORMANCE_SEED", 1),

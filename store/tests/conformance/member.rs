@@ -17,14 +17,14 @@ const TAIL: usize = 12;
 pub(crate) struct Program(Vec<String>);
 
 impl Program {
-    /// `ETCD` names it.
+    /// The etcd binary that `ETCD` names.
     pub(crate) fn reference() -> Self {
         Self(vec![
             std::env::var("ETCD").expect("ETCD names the etcd to compare with"),
         ])
     }
 
-    /// `CONFORMANCE_SUBJECT` is a command line; else it is the store as this crate builds it.
+    /// The command line in `CONFORMANCE_SUBJECT`, or by default this crate's store.
     pub(crate) fn subject() -> Self {
         Self(match std::env::var("CONFORMANCE_SUBJECT") {
             Ok(line) => line.split_whitespace().map(String::from).collect(),

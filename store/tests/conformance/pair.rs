@@ -142,7 +142,7 @@ impl Pair {
     }
 }
 
-/// What has been delivered, and whether all streams have passed the sentinel.
+/// Returns the events delivered so far, and whether all streams have passed the sentinel.
 async fn look(side: &mut Side, sentinel: i64) -> (Vec<String>, bool) {
     let mut lines = Vec::new();
     let mut all = true;

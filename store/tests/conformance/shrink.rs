@@ -1,4 +1,4 @@
-//! The smallest sequence that still differs in the same way.
+//! Shrinks a sequence to the smallest one that still gives the same kind of difference.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,8 @@ impl<'a> Shrinker<'a> {
         }
     }
 
-    /// Drops requests, then fields of requests; none if the whole does not differ again.
+    /// Removes requests, then fields of requests. Returns `None` if the difference does not
+    /// reproduce.
     pub(crate) async fn shrink(mut self, steps: &[Step]) -> Option<(Vec<Step>, Difference)> {
         let mut found = self.try_again(steps).await?;
         let mut steps = steps[..=found.step].to_vec();

@@ -17,7 +17,8 @@ use crate::wire;
 
 /// Raft drops a membership change that directly follows another, and the request never returns.
 const AFTER_MEMBERSHIP: Duration = Duration::from_millis(300);
-/// Members are not added later than this within a second, because their IDs hash the current second.
+/// A member is not added later than this into a second, because its ID is a hash of the current
+/// second.
 const LATE_IN_SECOND: Duration = Duration::from_millis(800);
 /// A hash taken during a compaction includes revisions that are yet to be removed.
 const AFTER_COMPACTION: Duration = Duration::from_millis(40);
@@ -65,7 +66,7 @@ impl Side {
         }
     }
 
-    /// Forgets the last sequence.
+    /// Resets the state of the previous sequence.
     pub(crate) async fn begin(&mut self, prefix: &str) {
         self.streams.clear();
         self.tokens.clear();

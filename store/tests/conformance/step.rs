@@ -18,7 +18,7 @@ pub(crate) enum Step {
     },
     /// One keep-alive on a stream of its own.
     KeepAlive { id: i64, user: Option<String> },
-    /// A request on one of the sequence's watch streams; the user is that of its first.
+    /// A request on one of the sequence's watch streams. The stream's first request sets its user.
     Watch {
         stream: usize,
         request: DynamicMessage,

@@ -26,14 +26,14 @@ fn offset(revision: i64) -> Option<i64> {
 pub(crate) struct View {
     /// The revision at the sequence's start.
     pub(crate) base: i64,
-    /// What every key begins with.
+    /// The prefix of every key.
     pub(crate) prefix: Vec<u8>,
     pub(crate) own: u64,
     pub(crate) peer_url: String,
     pub(crate) client_url: String,
     /// The other members seen, in order.
     pub(crate) added: Vec<u64>,
-    /// Leases that got their id from the member, in order.
+    /// The lease IDs that the member generated, in order.
     pub(crate) generated: Vec<i64>,
 }
 
@@ -160,7 +160,7 @@ impl View {
         lines.push(format!("{path} = {text}"));
     }
 
-    /// Text that may name the member.
+    /// Replaces the member's ID and URLs with their placeholders.
     pub(crate) fn text(&self, text: &str) -> String {
         text.replace(&self.peer_url, PEER_URL)
             .replace(&self.client_url, "own-client-url")
@@ -181,7 +181,7 @@ impl View {
     }
 }
 
-/// A request in one line, as the sequence has it.
+/// Formats an untranslated request as one line.
 pub(crate) fn show(message: &DynamicMessage) -> String {
     let name = message.descriptor();
     let fields = message.fields().map(|(field, value)| {

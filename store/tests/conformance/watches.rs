@@ -1,4 +1,4 @@
-//! One watch stream: what it delivered, as a list for each watch.
+//! One watch stream, and the messages that it delivered for each watch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -127,14 +127,14 @@ impl WatchStream {
         self.progress = None;
     }
 
-    /// Takes in whatever has arrived.
+    /// Records all messages that have arrived.
     pub(crate) fn drain(&mut self, view: &mut View) {
         while let Ok(answer) = self.answers.try_recv() {
             self.note(answer, view);
         }
     }
 
-    /// Everything but progress, as lines, the watches in order of their ids.
+    /// Formats all messages except progress notifications, ordered by watch ID.
     pub(crate) fn delivered(&self) -> Vec<String> {
         let lines = self
             .delivered
@@ -165,7 +165,7 @@ impl WatchStream {
         if answer.created && !answer.canceled {
             self.live.insert(answer.watch_id);
         }
-        // One that fell behind a compaction keeps its id until the client cancels it, too.
+        // A watch cancelled by a compaction keeps its ID until the client also cancels it.
         if answer.canceled && answer.compact_revision == 0 {
             self.live.remove(&answer.watch_id);
         }

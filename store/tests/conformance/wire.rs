@@ -1,5 +1,5 @@
-//! Calls as bytes: method and message types are looked up in the descriptors, so that one piece of
-//! code sends, prints and compares all of them and no field can be forgotten.
+//! Untyped gRPC calls. Methods and message types are looked up in the descriptors, so that the same
+//! code sends, prints and compares every field of every call.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(crate) fn method(name: &str) -> MethodDescriptor {
     found.unwrap_or_else(|| panic!("no method {name}"))
 }
 
-/// `name` is a full one, like `mvccpb.Event`.
+/// `name` is fully qualified, like `mvccpb.Event`.
 pub(crate) fn message(name: &str) -> MessageDescriptor {
     POOL.get_message_by_name(name).unwrap()
 }

@@ -48,7 +48,7 @@ fn urls(cluster: &Cluster) -> Vec<String> {
         .collect()
 }
 
-/// The id in the line of a list that has this word.
+/// The member ID on the line of `member list` that contains `word`.
 fn id_of(list: &str, word: &str) -> String {
     let line = list.lines().find(|line| line.contains(word)).unwrap();
     line.split(',').next().unwrap().trim().to_owned()
@@ -56,7 +56,7 @@ fn id_of(list: &str, word: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn leadership_moves() {
+async fn move_leader_transfers_leadership() {
     let cluster = Cluster::start(3, &[]).await;
     let all = urls(&cluster);
     done(&all, "put a 1");
@@ -81,7 +81,7 @@ async fn leadership_moves() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
-async fn members_come_and_go() {
+async fn learner_is_added_promoted_updated_and_removed() {
     let mut cluster = Cluster::start(1, &[]).await;
     let all = urls(&cluster);
     done(&all, "put a 1");

@@ -27,7 +27,7 @@ pub(crate) fn command(endpoints: &str) -> Command {
     command
 }
 
-/// For one member.
+/// Runs `etcdctl` against one member.
 #[derive(Clone)]
 pub(crate) struct Ctl {
     endpoint: String,
@@ -76,7 +76,7 @@ impl Ctl {
         command(&self.endpoint).args(arguments).spawn().unwrap()
     }
 
-    /// Starts a command that does not end by itself.
+    /// Starts a long-running command.
     pub(crate) fn start(&self, line: &str) -> Live {
         let mut child = self.spawn(line);
         let mut readers = Vec::new();
@@ -117,7 +117,7 @@ impl Ctl {
                     .map(|line| format!("{name}: {}", self.plain(line))),
             );
         }
-        // A lease's keys, one below the other: in the order of a Go map, which is random.
+        // A lease's keys are printed one per line in Go's random map order, so sort them.
         let key = |line: &str| line.starts_with("out: \"Key\" : ");
         for keys in lines.chunk_by_mut(|a, b| key(a) && key(b)) {
             keys.sort();
@@ -125,9 +125,9 @@ impl Ctl {
         lines
     }
 
-    /// A line without what differs between members and times.
+    /// Removes from a line the parts that vary between members and over time.
     fn plain(&self, line: &str) -> String {
-        // etcdctl's own log of a request that failed has the time and addresses of objects.
+        // etcdctl's log line for a failed request contains timestamps and object addresses.
         if line.starts_with("{\"level\":") {
             let log: Value = serde_json::from_str(line).unwrap();
             return format!(
@@ -170,7 +170,7 @@ impl Ctl {
     }
 }
 
-/// Takes out what the conformance test does not compare, either.
+/// Removes the fields that the conformance test also ignores.
 fn strip(value: &mut Value) {
     match value {
         Value::Object(map) => {
@@ -211,19 +211,19 @@ impl Transcript {
         self.feed(ctl, line, "");
     }
 
-    /// With this on its standard input.
+    /// Runs a command with this standard input.
     pub(crate) fn feed(&mut self, ctl: &Ctl, line: &str, input: &str) {
         let printed = ctl.output(line, input);
         self.note(&ctl.replaced(line), printed);
     }
 
-    /// The first lines of a command that does not end by itself.
+    /// Records the first lines of a long-running command.
     pub(crate) fn watch(&mut self, ctl: &Ctl, line: &str, lines: usize) {
         let printed = ctl.start(line).lines(lines);
         self.note(line, printed);
     }
 
-    /// Grants a lease; its id is `LEASE` from then on.
+    /// Grants a lease, and replaces its ID with `LEASE` in all later output.
     pub(crate) fn lease(&mut self, ctl: &mut Ctl, line: &str) -> String {
         let printed = ctl.output(line, "");
         let id = printed[1].split_whitespace().nth(2).unwrap().to_owned();
@@ -240,7 +240,7 @@ impl Transcript {
     }
 }
 
-/// A command that does not end by itself.
+/// A long-running command.
 pub(crate) struct Live {
     child: Child,
     lines: Receiver<String>,

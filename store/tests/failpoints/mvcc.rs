@@ -53,7 +53,7 @@ fn batches_of(limit: usize, bug: Option<Bug>) -> Setup {
     .with(bug)
 }
 
-/// The history of one member, up to revision 10.
+/// Writes a fixed history, up to revision 10.
 fn fill(member: &Member) {
     for key in ["a", "b", "a", "c", "b"] {
         member.put(key, "1");
@@ -66,7 +66,7 @@ fn fill(member: &Member) {
 }
 
 #[test]
-fn a_compaction_that_was_cut_off_anywhere_is_finished_after_the_restart() {
+fn interrupted_compaction_is_finished_after_a_restart() {
     for failpoint in [
         "compactBeforeCommitScheduledCompact",
         "compactAfterCommitScheduledCompact",
@@ -117,7 +117,7 @@ fn revision_after_a_cut_compaction(bug: Option<Bug>) -> i64 {
 }
 
 #[test]
-fn a_cut_compaction_does_not_lower_the_revision_unless_17780_is_on() {
+fn interrupted_compaction_does_not_lower_the_revision_unless_17780_is_on() {
     let revision = revision_after_a_cut_compaction;
     assert_eq!(revision(None), 7);
     assert_eq!(revision(Some(Bug::TombstoneCompacted)), 7);
@@ -142,8 +142,8 @@ fn a_compaction_keeps_the_tombstone_at_its_revision_unless_18089_is_on() {
     assert_eq!(wrong, right[1..]);
 }
 
-/// The first batch of a compaction removes a key's creation; its tombstone is in the second, which
-/// comes after a restart.
+/// Returns the changes after a crash between two batches of a compaction. The first batch removes a
+/// key's creation, and its tombstone is in the second.
 fn changes_after_a_cut_compaction(bug: Option<Bug>) -> Vec<String> {
     let fixture = Fixture::new();
     let setup = batches_of(2, bug);
@@ -194,7 +194,7 @@ fn backend(fixture: &Fixture, bug: Option<Bug>) -> Backend {
 }
 
 #[test]
-fn a_commit_is_in_the_file_after_it_and_not_before() {
+fn write_reaches_the_file_only_with_the_commit() {
     for (failpoint, expected) in [("beforeCommit", None), ("afterCommit", Some(b"1".to_vec()))] {
         let fixture = Fixture::new();
         let db = backend(&fixture, None);

@@ -41,13 +41,13 @@ async fn applied_before_it_was_written(bugs: Bugs) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn planted_14370_applies_before_it_writes() {
+async fn planted_14370_applies_an_entry_before_the_wal_write() {
     assert!(!applied_before_it_was_written(Bugs::default()).await);
     assert!(applied_before_it_was_written(Bugs::default().with(Bug::ReplyBeforeLog)).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_was_received_before_a_crash_is_taken_over_after_it() {
+async fn snapshot_received_before_a_crash_is_applied_after_the_restart() {
     let scenario = FailScenario::setup();
     let mut cluster = Cluster::new(3);
     (cluster.snapshot_count, cluster.catchup_entries) = (10, 2);

@@ -6,7 +6,7 @@ use fail::FailScenario;
 use store::watch::{Delivery, STREAM_BUFFER};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_sit_where_etcd_has_them() {
+async fn watch_failpoints_pause_the_same_stages_as_in_etcd() {
     let scenario = FailScenario::setup();
     let member = Member::new();
     member.put("a", "x");

@@ -107,7 +107,7 @@ fn of(auth: &AuthStore, user: &str) -> AuthInfo {
 }
 
 #[test]
-fn auth_is_switched_on_only_with_a_root_of_role_root() {
+fn enabling_auth_requires_a_root_user_with_the_root_role() {
     let database = database();
     let auth = database.auth();
     let enable = || auth.enable(&mut database.backend.batch());
@@ -128,7 +128,7 @@ fn auth_is_switched_on_only_with_a_root_of_role_root() {
 }
 
 #[test]
-fn root_cannot_be_taken_apart_while_auth_is_on() {
+fn root_user_and_role_cannot_be_removed_while_auth_is_enabled() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     let batch = || database.backend.batch();
@@ -147,7 +147,7 @@ fn root_cannot_be_taken_apart_while_auth_is_on() {
 }
 
 #[test]
-fn changes_that_cannot_be_made_are_refused_with_etcds_errors() {
+fn invalid_auth_changes_are_rejected_with_etcds_errors() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     let batch = || database.backend.batch();
@@ -232,7 +232,7 @@ fn the_auth_revision_counts_changes_and_is_saved_with_them() {
 }
 
 #[test]
-fn everything_is_there_after_a_restart() {
+fn auth_state_survives_a_restart() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     database.grant(&auth, Readwrite, b"a", b"c").unwrap();
@@ -249,7 +249,7 @@ fn everything_is_there_after_a_restart() {
 }
 
 #[test]
-fn a_deleted_role_is_taken_from_its_users() {
+fn deleting_a_role_revokes_it_from_its_users() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     database.grant(&auth, Write, b"a", b"").unwrap();
@@ -349,7 +349,7 @@ fn a_token_is_valid_until_its_user_changes() {
 }
 
 #[test]
-fn a_token_lives_by_being_used() {
+fn using_a_token_extends_its_ttl() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     auth.set_token_ttl(Duration::from_secs(2));
@@ -394,7 +394,7 @@ fn a_permission_covers_its_range_and_kind() {
 }
 
 #[test]
-fn who_asks_must_be_known_at_the_revision_of_now() {
+fn permission_checks_require_a_known_user_and_a_current_auth_revision() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     database.grant(&auth, Readwrite, b"a", b"").unwrap();
@@ -423,7 +423,7 @@ fn who_asks_must_be_known_at_the_revision_of_now() {
 }
 
 #[test]
-fn a_permission_that_is_granted_again_changes_its_kind() {
+fn granting_a_range_again_replaces_its_permission_type() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     database.grant(&auth, Read, b"b", b"c").unwrap();
@@ -468,7 +468,7 @@ fn after_snapshot(bugs: Bugs) -> [Result<(), Error>; 3] {
 }
 
 #[test]
-fn a_snapshot_brings_its_permissions() {
+fn restoring_a_snapshot_refreshes_permissions() {
     let denied = Err(Error::PermissionDenied);
     assert_eq!(after_snapshot(Bugs::default()), [denied, Ok(()), Ok(())]);
     // Cached users keep their old permissions; other users are looked up.
@@ -480,7 +480,7 @@ fn a_snapshot_brings_its_permissions() {
 }
 
 #[test]
-fn a_new_member_that_is_sent_a_snapshot_knows_its_users() {
+fn new_member_gets_users_and_permissions_from_a_snapshot() {
     let fresh = |bugs| {
         let (leader, joining) = (database(), database());
         let authority = leader.enabled(Bugs::default());
@@ -498,7 +498,7 @@ fn a_new_member_that_is_sent_a_snapshot_knows_its_users() {
 }
 
 #[test]
-fn the_auth_revision_outlives_a_crash() {
+fn auth_revision_survives_a_crash() {
     let revisions = |bugs| {
         let database = database();
         let auth = database.enabled(bugs);
@@ -553,7 +553,7 @@ fn granted() -> impl Strategy<Value = Granted> {
 }
 
 #[test]
-fn a_request_is_allowed_if_every_key_of_it_is() {
+fn range_is_permitted_exactly_if_every_key_in_it_is() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     let asked = prop::collection::vec(range(), 1..20);

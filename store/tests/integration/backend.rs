@@ -50,7 +50,7 @@ fn keys(backend: &Backend, start: &str, end: Option<&str>, limit: usize) -> Vec<
 }
 
 #[test]
-fn readers_see_a_batch_when_it_is_dropped_and_the_file_when_it_is_committed() {
+fn batch_is_visible_on_drop_and_durable_on_commit() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let backend = open(&path);
@@ -98,7 +98,7 @@ fn a_batch_is_committed_after_the_interval() {
 }
 
 #[test]
-fn what_is_pending_is_lost_without_close_and_kept_with_it() {
+fn pending_writes_are_kept_only_if_the_backend_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     put(&open(&path), "a", "1");
@@ -114,7 +114,7 @@ fn what_is_pending_is_lost_without_close_and_kept_with_it() {
 }
 
 #[test]
-fn ranges_merge_what_is_pending_with_what_is_committed() {
+fn ranges_merge_pending_and_committed_writes() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(&dir.path().join("db"));
     for key in ["b", "d", "f", "h"] {
@@ -142,7 +142,7 @@ fn ranges_merge_what_is_pending_with_what_is_committed() {
 }
 
 #[test]
-fn the_hook_writes_into_every_commit() {
+fn pre_commit_hook_writes_are_part_of_the_commit() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let backend = open(&path);
@@ -232,7 +232,7 @@ fn an_unfinished_defragmentation_is_removed_at_the_next_start() {
 }
 
 #[test]
-fn a_copy_is_a_database_of_whole_sectors_with_the_same_content() {
+fn copy_has_the_same_content_and_a_size_in_whole_sectors() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(&dir.path().join("db"));
     for key in 0..25_000 {
@@ -264,7 +264,7 @@ fn the_hash_leaves_out_the_consistent_index() {
 }
 
 #[test]
-fn a_replacement_is_seen_by_every_clone_and_drops_what_was_pending() {
+fn replacing_the_database_affects_every_clone_and_discards_pending_writes() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let backend = open(&path);

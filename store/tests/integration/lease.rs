@@ -75,7 +75,7 @@ fn timed<T>(action: impl FnOnce() -> T) -> (T, Interval) {
     (action(), (before, Instant::now()))
 }
 #[test]
-fn a_grant_is_refused_or_raised_as_by_etcd() {
+fn grant_validates_its_arguments_and_applies_the_minimum_ttl() {
     let database = database();
     let lessor = Lessor::open(&database.backend, 5, Bugs::default());
     let grant = |id, ttl| database.grant(&lessor, id, ttl);
@@ -112,7 +112,7 @@ fn a_key_belongs_to_one_lease() {
 }
 
 #[test]
-fn leases_outlive_a_restart_and_keys_are_attached_anew() {
+fn leases_survive_a_restart_without_their_attached_keys() {
     let database = database();
     let lessor = database.lessor(Bugs::default());
     for id in [7, -2, 1] {
@@ -128,7 +128,7 @@ fn leases_outlive_a_restart_and_keys_are_attached_anew() {
 }
 
 #[test]
-fn only_a_leader_knows_what_is_left() {
+fn only_the_leader_reports_the_remaining_ttl() {
     let database = database();
     let lessor = database.lessor(Bugs::default());
     database.grant(&lessor, 1, 100).unwrap();
@@ -149,7 +149,7 @@ fn only_a_leader_knows_what_is_left() {
 }
 
 #[tokio::test]
-async fn a_lease_expires_when_it_is_over_and_is_named_again_until_revoked() {
+async fn expired_lease_is_reported_repeatedly_until_revoked() {
     let database = database();
     let lessor = database.leading(Bugs::default());
     let (_, granted) = timed(|| database.grant(&lessor, 1, 1).unwrap());
@@ -160,7 +160,7 @@ async fn a_lease_expires_when_it_is_over_and_is_named_again_until_revoked() {
 }
 
 #[tokio::test]
-async fn nothing_expires_where_nobody_leads_and_a_new_leader_gives_time() {
+async fn leases_expire_only_on_the_leader_and_are_extended_on_promotion() {
     let database = database();
     let lessor = database.leading(Bugs::default());
     database.grant(&lessor, 1, 1).unwrap();
@@ -174,7 +174,7 @@ async fn nothing_expires_where_nobody_leads_and_a_new_leader_gives_time() {
 }
 
 #[tokio::test]
-async fn expired_leases_come_oldest_first_and_no_more_than_asked_for() {
+async fn expired_leases_are_returned_oldest_first_up_to_the_limit() {
     let database = database();
     let lessor = database.leading(Bugs::default());
     for id in [3, 1, 2] {
@@ -215,7 +215,7 @@ async fn a_lease_that_is_renewed_does_not_expire() {
 }
 
 #[tokio::test]
-async fn whoever_renews_too_late_hears_when_the_lease_is_gone() {
+async fn renewal_of_an_expired_lease_waits_for_its_revocation() {
     let database = database();
     let lessor = database.leading(Bugs::default());
     for id in [1, 2] {

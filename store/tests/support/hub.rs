@@ -119,7 +119,7 @@ impl Reader {
         next.expect("a delivery in time").expect("an open stream")
     }
 
-    /// The next delivery, which has to have events.
+    /// The events of the next delivery. Panics if it has none.
     pub(crate) async fn events(&mut self) -> Vec<Event> {
         match self.next().await {
             Delivery::Events { events, .. } => events,
@@ -127,7 +127,7 @@ impl Reader {
         }
     }
 
-    /// Revisions of events, up to `last` and then for a while.
+    /// Collects the revisions of events up to `last`, and of any that follow shortly after.
     pub(crate) async fn revisions_to(&mut self, last: i64) -> Vec<i64> {
         let mut revisions = Vec::new();
         while revisions.last().is_none_or(|rev| *rev < last) {

@@ -162,7 +162,7 @@ impl Cluster {
         Ok(answer.header.unwrap().revision)
     }
 
-    /// Puts until it is acknowledged: an election may be under way.
+    /// Retries a put until it is acknowledged, since an election may be in progress.
     pub(crate) async fn keep_putting(&self, at: usize, key: &str, value: &str) {
         let start = Instant::now();
         while let Err(status) = self.put(at, key, value).await {
@@ -171,7 +171,7 @@ impl Cluster {
         }
     }
 
-    /// The values of a key, or of everything for an empty one.
+    /// The values of a key, or of all keys if `key` is empty.
     pub(crate) async fn get(&self, at: usize, key: &str) -> Result<Vec<String>, Status> {
         let mut range = pb::RangeRequest {
             key: key.into(),

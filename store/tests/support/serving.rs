@@ -1,4 +1,4 @@
-//! A member whose Watch service is served, and clients of it.
+//! A member that serves the Watch service, and its clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A stream of the member at `url`.
+    /// Opens a watch stream to the member at `url`.
     pub(crate) async fn open(
         url: String,
         metadata: &[(&'static str, &str)],
@@ -169,7 +169,7 @@ pub(crate) fn create(key: &str) -> WatchCreateRequest {
     }
 }
 
-/// All keys.
+/// A request to watch all keys.
 pub(crate) fn create_all(start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         range_end: vec![0],

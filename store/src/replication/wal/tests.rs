@@ -59,7 +59,7 @@ fn written(dir: &Path) -> (PathBuf, usize, Vec<u8>) {
 }
 
 #[test]
-fn what_is_written_comes_back() {
+fn written_entries_are_read_back() {
     let dir = tempfile::tempdir().unwrap();
     assert!(read(dir.path()).unwrap().is_none());
     let mut wal = Wal::create(dir.path(), IDENTITY, &[], &HardState::default()).unwrap();
@@ -77,7 +77,7 @@ fn what_is_written_comes_back() {
 }
 
 #[test]
-fn a_tail_torn_at_any_byte_is_cut_and_written_over() {
+fn tail_torn_at_any_byte_is_truncated_and_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     let (path, begins, bytes) = written(dir.path());
     for length in begins..bytes.len() {
@@ -101,7 +101,7 @@ fn a_tail_torn_at_any_byte_is_cut_and_written_over() {
 }
 
 #[test]
-fn damage_before_a_good_record_is_refused() {
+fn corruption_before_a_valid_record_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let (path, begins, bytes) = written(dir.path());
     for at in 0..begins {

@@ -112,7 +112,7 @@ fn maintenance(dice: &mut Dice) -> Step {
     }
 }
 
-/// A step on members or maintenance, for sequences that have other steps too.
+/// Generates a member list or maintenance request, for sequences with another main theme.
 pub(super) fn step(dice: &mut Dice) -> Step {
     if dice.one_in(4) {
         let list = pb::MemberListRequest {
@@ -123,7 +123,7 @@ pub(super) fn step(dice: &mut Dice) -> Step {
     maintenance(dice)
 }
 
-/// Steps of a sequence about members.
+/// Generates a step of a sequence about membership.
 pub(super) fn member_step(dice: &mut Dice) -> Step {
     if dice.one_in(3) {
         return kv::step(dice);

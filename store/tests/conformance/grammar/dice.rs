@@ -15,7 +15,7 @@ impl Dice {
         self.0.random_range(low..=high)
     }
 
-    /// True once in `times`.
+    /// Returns true with probability `1 / times`.
     pub(crate) fn one_in(&mut self, times: u32) -> bool {
         self.0.random_range(0..times) == 0
     }
@@ -24,7 +24,7 @@ impl Dice {
         from[self.0.random_range(0..from.len())].clone()
     }
 
-    /// One of the values, each as likely as its weight says.
+    /// Picks a value with a probability proportional to its weight.
     pub(crate) fn weighted<T: Copy>(&mut self, from: &[(u32, T)]) -> T {
         let sum = from.iter().map(|(weight, _)| weight).sum();
         let mut left = self.0.random_range(0..sum);

@@ -1,4 +1,4 @@
-//! Keys: put, range, delete, transactions, compaction.
+//! Generates puts, ranges, deletes, transactions and compactions.
 
 use api::pb::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request as Op};
 
@@ -135,7 +135,7 @@ fn compare(dice: &mut Dice) -> pb::Compare {
         (key(dice), Vec::new())
     };
     let target = dice.between(0, 4);
-    // Now and then a value that is not of the target's kind, or none.
+    // Occasionally use a value that does not match the compare target, or no value.
     let given = if dice.one_in(20) {
         dice.between(0, 5)
     } else {
@@ -224,7 +224,7 @@ fn writes(txn: &pb::TxnRequest) -> usize {
     each.sum()
 }
 
-/// Makes every put a plain one.
+/// Clears `ignore_value` and `ignore_lease` in every put.
 fn give_all(txn: &mut pb::TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
@@ -279,7 +279,7 @@ pub(super) fn compaction(dice: &mut Dice) -> pb::CompactionRequest {
     }
 }
 
-/// Any step on keys.
+/// Generates any key-value request.
 pub(super) fn step(dice: &mut Dice) -> Step {
     match dice.between(0, 99) {
         0..=34 => Step::call("KV/Put", &put(dice)),

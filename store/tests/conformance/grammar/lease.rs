@@ -34,7 +34,7 @@ pub(super) fn grant(dice: &mut Dice) -> pb::LeaseGrantRequest {
     }
 }
 
-/// Two of the leases that keys are put with.
+/// Grants two of the leases that puts attach keys to.
 pub(super) fn set_up() -> [Step; 2] {
     [(LEASES[0], 600), (LEASES[1], 6000)]
         .map(|(id, ttl)| Step::call("Lease/LeaseGrant", &pb::LeaseGrantRequest { id, ttl }))

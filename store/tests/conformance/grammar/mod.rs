@@ -33,7 +33,7 @@ pub(crate) struct Sequence {
 }
 
 impl Sequence {
-    /// 8 to 40 requests.
+    /// Generates 8 to 40 requests.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut dice = Dice::new(seed);
         let theme = dice.weighted(&[
@@ -119,7 +119,7 @@ fn settled_before_compactions(steps: Vec<Step>) -> Vec<Step> {
 }
 
 #[test]
-fn a_seed_is_a_sequence() {
+fn same_seed_generates_the_same_sequence() {
     let lines = |seed| {
         let sequence = Sequence::draw(seed);
         sequence

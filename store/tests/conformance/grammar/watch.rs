@@ -56,7 +56,7 @@ fn cancel(dice: &mut Dice) -> [Step; 2] {
     [Step::Settle, step]
 }
 
-/// Steps of a sequence that watches.
+/// Generates steps of a sequence about watches.
 pub(super) fn steps(dice: &mut Dice) -> Vec<Step> {
     match dice.between(0, 29) {
         0..=5 => vec![create(dice)],

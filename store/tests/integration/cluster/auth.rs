@@ -24,7 +24,7 @@ async fn token(cluster: &Cluster, at: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_waited_for_by_a_member_that_is_behind() {
+async fn lagging_member_waits_for_the_index_of_a_token() {
     let cluster = cluster_with_root().await;
     let leader = cluster.leader().await;
     let behind = (leader + 1) % 3;
@@ -61,7 +61,7 @@ async fn a_token_is_waited_for_by_a_member_that_is_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_of_no_entry_is_refused_in_the_end() {
+async fn token_without_a_matching_log_entry_is_eventually_rejected() {
     let cluster = cluster_with_root().await;
     let own = pb::RangeRequest {
         key: b"k".to_vec(),

@@ -105,7 +105,7 @@ async fn previous_of_the_second(flags: &[&str]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn planted_prev_kv_is_that_of_the_proposal() {
+async fn planted_prev_kv_bug_returns_the_value_at_proposal_time() {
     let (sound, planted) = tokio::join!(
         previous_of_the_second(&[]),
         previous_of_the_second(&["--bug=prev-kv"])

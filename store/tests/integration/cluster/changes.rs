@@ -153,13 +153,13 @@ async fn come_and_go(flags: &[&str], writes: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_member_comes_by_the_log_and_by_a_snapshot_and_goes() {
+async fn learner_joins_by_log_or_snapshot_and_is_promoted_and_removed() {
     // Run concurrently, since both mostly sleep.
     tokio::join!(come_and_go(&[], 0), come_and_go(&FEW_ENTRIES, 60));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_is_protected() {
+async fn membership_changes_that_endanger_quorum_are_rejected() {
     let mut cluster = Cluster::start(3, &[]).await;
     settle().await;
     cluster.kill(2);
@@ -186,7 +186,7 @@ async fn a_quorum_is_protected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_begins_anew_alone_with_everything_that_was_acknowledged() {
+async fn force_new_cluster_keeps_acknowledged_writes() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     cluster.put(leader, "last", "acknowledged").await.unwrap();
@@ -207,7 +207,7 @@ async fn a_member_begins_anew_alone_with_everything_that_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_moves_when_asked_and_when_the_leader_is_told_to_end() {
+async fn leadership_moves_on_request_and_on_sigterm() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     let to = (leader + 1) % 3;

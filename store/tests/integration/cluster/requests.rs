@@ -35,7 +35,7 @@ fn range(key: &str, revision: i64) -> pb::RangeRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn what_is_acknowledged_outlives_crashes() {
+async fn acknowledged_writes_survive_crashes() {
     let mut cluster = Cluster::start(3, &[]).await;
     for round in 0..3 {
         for at in 0..3 {
@@ -72,7 +72,7 @@ async fn what_is_acknowledged_outlives_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_are_answered_as_by_etcd() {
+async fn kv_requests_get_the_same_responses_as_on_etcd() {
     let cluster = Cluster::start(1, &[]).await;
     let mut kv = cluster.members[0].kv();
     assert_eq!(cluster.put(0, "a", "1").await.unwrap(), 2);
@@ -176,7 +176,7 @@ async fn requests_are_answered_as_by_etcd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_take_their_keys_along() {
+async fn lease_expiry_and_revocation_delete_attached_keys() {
     let cluster = Cluster::start(3, &[]).await;
     let follower = (cluster.leader().await + 1) % 3;
     let mut lease = cluster.members[follower].lease();
@@ -246,7 +246,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_database_takes_no_more_until_it_is_told_to() {
+async fn full_database_rejects_writes_until_the_alarm_is_disarmed() {
     let cluster = Cluster::start(3, &["--quota-backend-bytes=2097152"]).await;
     let value = "v".repeat(100 << 10);
     let mut refused = None;
@@ -336,7 +336,7 @@ async fn a_snapshot_is_sent_with_its_hash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_do_what_they_may() {
+async fn permissions_are_enforced_across_the_cluster() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.add_users(&["root", "alice"]).await;
     let mut auth = cluster.members[0].auth();
@@ -404,7 +404,7 @@ async fn users_do_what_they_may() {
 }
 
 #[test]
-fn wrong_flags_are_reported_and_so_is_the_version() {
+fn version_is_printed_and_invalid_flags_are_rejected() {
     let run = |args: &[&str]| {
         let binary = env!("CARGO_BIN_EXE_store-member");
         std::process::Command::new(binary)

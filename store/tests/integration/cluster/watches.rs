@@ -32,7 +32,7 @@ async fn hear(client: &mut Client, last: i64) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_members_tell_the_same_history_over_a_change_of_leader() {
+async fn watches_on_followers_get_every_event_across_a_leader_change() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
@@ -133,7 +133,7 @@ async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn watches_outlive_a_snapshot_unless_15271_or_20221_is_on() {
+async fn watches_survive_a_snapshot_unless_15271_or_20221_is_on() {
     let (sound, repeated, early) = tokio::join!(
         over_a_snapshot(&[]),
         over_a_snapshot(&["--bug=15271"]),
@@ -168,7 +168,7 @@ async fn a_stream_that_requires_a_leader_ends_without_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_watches_what_he_may_read() {
+async fn watch_requires_read_permission() {
     let cluster = Cluster::start(1, &[]).await;
     cluster.add_users(&["root", "alice"]).await;
     let mut auth = cluster.members[0].auth();

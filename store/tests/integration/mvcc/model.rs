@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use store::Error;
 use store::mvcc::RangeOptions;
 
-/// What a transaction does, in this order.
+/// One operation of a transaction.
 #[derive(Clone, Debug)]
 enum Change {
     Put(u8, u8, bool),
@@ -22,7 +22,7 @@ enum Op {
     Txn(Vec<Change>),
     /// Compacts at this fraction of the compactable revisions, optionally waiting until it finishes.
     Compact(f64, bool),
-    /// With `close`, or without.
+    /// Restarts, after a clean `close` if the flag is set.
     Restart(bool),
     /// A commit, as the batch timer would make.
     Commit,
@@ -268,7 +268,7 @@ proptest! {
     })]
 
     #[test]
-    fn the_store_does_what_the_model_does(
+    fn store_matches_the_model(
         ops in proptest::collection::vec(op(), 1..60),
         batch_limit in 1..20_usize,
         compaction_batch_limit in 1..8_usize,

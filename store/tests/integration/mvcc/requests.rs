@@ -1,4 +1,4 @@
-//! Reading, writing, compacting, observing; hashes as etcd's.
+//! MVCC reads, writes, compactions, observers and hashes.
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn a_transaction_reads_its_own_changes_and_others_do_not() {
 }
 
 #[test]
-fn a_count_is_without_pairs_and_over_the_limit() {
+fn count_ignores_the_limit_and_count_only_returns_no_keys() {
     let (_dir, member) = member();
     for key in ["a", "b", "c"] {
         member.put(key, "1");
@@ -61,7 +61,7 @@ fn a_count_is_without_pairs_and_over_the_limit() {
 
 /// etcd-io/etcd#22376
 #[test]
-fn what_was_deleted_and_put_again_outlives_a_compaction_at_that_revision() {
+fn key_deleted_and_recreated_in_one_revision_survives_compaction_at_it() {
     let (_dir, member) = member();
     member.put("a", "1");
     let mut txn = member.store.write();
@@ -77,7 +77,7 @@ fn what_was_deleted_and_put_again_outlives_a_compaction_at_that_revision() {
 }
 
 #[test]
-fn a_compaction_is_refused_at_or_below_the_last_and_in_the_future() {
+fn compaction_is_rejected_at_compacted_and_future_revisions() {
     let (_dir, member) = member();
     for value in ["1", "2", "3"] {
         member.put("a", value);
@@ -92,7 +92,7 @@ fn a_compaction_is_refused_at_or_below_the_last_and_in_the_future() {
 
 /// Compares with the hash and compact revision that etcd 3.5.16 returns after the same requests.
 #[test]
-fn hashes_are_those_of_etcd() {
+fn hashes_match_those_of_etcd() {
     let (_dir, member) = member();
     let hash = |rev| {
         let hashed = member.store.hash_kv(rev).unwrap();
@@ -143,12 +143,12 @@ impl Observer for Seen {
 }
 
 #[test]
-fn history_is_not_read_from_a_database_that_is_still_to_be_restored() {
+fn history_is_not_read_between_replacing_and_restoring_the_database() {
     let (_dir, member) = member();
     for at in 2..=9 {
         assert_eq!(member.put("a", &at.to_string()), at);
     }
-    // The same history, compacted, as a peer's snapshot brings it.
+    // A snapshot from a peer with the same history, compacted.
     let (other_dir, other) = self::member();
     for at in 2..=9 {
         other.put("a", &at.to_string());
@@ -180,7 +180,7 @@ fn history_is_not_read_from_a_database_that_is_still_to_be_restored() {
 }
 
 #[test]
-fn the_observer_hears_of_every_revision_and_of_a_replacement() {
+fn observer_is_notified_of_every_revision_and_of_a_restore() {
     let (dir, member) = member();
     let seen = Arc::new(Seen::default());
     member.store.observe(Arc::clone(&seen) as Arc<dyn Observer>);

@@ -1,4 +1,4 @@
-//! Members on loopback agree on a list.
+//! Members on loopback replicate the same list of values.
 
 use crate::support::raft::{Cluster, Member, agree, eventually, leader, put, send_away};
 use store::Error;
@@ -28,7 +28,7 @@ async fn three_members_agree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_member_leads_at_once_and_keeps_what_it_answered() {
+async fn single_member_leads_immediately_and_keeps_acknowledged_writes() {
     let mut cluster = Cluster::new(1);
     cluster.election = std::time::Duration::from_secs(60);
     let begin = std::time::Instant::now();
@@ -36,7 +36,7 @@ async fn a_lone_member_leads_at_once_and_keeps_what_it_answered() {
     leader(std::slice::from_ref(&member)).await;
     assert!(begin.elapsed() < cluster.election, "{:?}", begin.elapsed());
     put(&member, "a").await;
-    // Dropped, not stopped.
+    // Drop the member without stopping it, as in a crash.
     drop(member);
     tokio::time::sleep(cluster.heartbeat * 3).await;
     let member = cluster.start(1).await;
@@ -44,7 +44,7 @@ async fn a_lone_member_leads_at_once_and_keeps_what_it_answered() {
     assert_eq!(member.list.values(), ["a", "b"]);
 }
 
-/// All files below a directory.
+/// Copies a directory recursively.
 fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for file in std::fs::read_dir(from).unwrap() {
@@ -74,7 +74,7 @@ async fn put_all(member: &Member, values: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_the_disks_has_all_that_was_answered() {
+async fn copy_of_live_data_directories_has_every_acknowledged_write() {
     let cluster = Cluster::new(3);
     let members = cluster.start_all().await;
     let at = leader(&members).await;
@@ -95,7 +95,7 @@ async fn a_copy_of_the_disks_has_all_that_was_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_away_catches_up_by_the_log() {
+async fn restarted_member_catches_up_from_the_log() {
     let cluster = Cluster::new(3);
     let mut members = cluster.start_all().await;
     leader(&members).await;
@@ -108,7 +108,7 @@ async fn a_member_that_was_away_catches_up_by_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_far_behind_gets_the_database() {
+async fn member_far_behind_catches_up_from_a_snapshot() {
     let mut cluster = Cluster::new(3);
     (cluster.snapshot_count, cluster.catchup_entries) = (20, 5);
     let mut members = cluster.start_all().await;
@@ -200,7 +200,7 @@ async fn members_are_added_promoted_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_handed_over_and_reads_go_on() {
+async fn reads_stay_linearizable_across_leadership_transfers() {
     let cluster = Cluster::new(3);
     let members = cluster.start_all().await;
     let mut values = Vec::new();
@@ -248,7 +248,7 @@ async fn without_a_quorum_nothing_is_read_or_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn peers_answer_questions() {
+async fn peer_requests_get_responses() {
     let cluster = Cluster::new(2);
     let members = cluster.start_all().await;
     leader(&members).await;

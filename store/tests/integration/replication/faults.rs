@@ -5,7 +5,7 @@ use store::bugs::{Bug, Bugs};
 use store::replication::{ConfChange, PeerTls};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_and_garbage_are_refused() {
+async fn foreign_members_and_garbage_connections_are_rejected() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let cluster = Cluster::new(1);
     let member = cluster.start(1).await;
@@ -68,7 +68,7 @@ async fn deserted(bugs: Bugs) -> (Cluster, Member, Member) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn planted_learner_votes_commits_what_no_other_voter_has() {
+async fn planted_learner_votes_bug_commits_without_a_quorum_of_voters() {
     for (bugs, commits) in [
         (Bugs::default(), false),
         (Bugs::default().with(Bug::LearnerVotes), true),
@@ -83,7 +83,7 @@ async fn planted_learner_votes_commits_what_no_other_voter_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn planted_deposed_read_asks_nobody() {
+async fn planted_deposed_read_bug_reads_without_a_quorum() {
     for (bugs, reads) in [
         (Bugs::default(), false),
         (Bugs::default().with(Bug::DeposedRead), true),
@@ -124,7 +124,7 @@ async fn proxy(to: std::net::SocketAddr, mute: tokio::sync::watch::Receiver<bool
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_that_was_mute_works_again_within_a_second() {
+async fn replication_resumes_soon_after_a_link_is_unmuted() {
     let mut cluster = Cluster::new(3);
     let listens: Vec<_> = cluster
         .peers
@@ -181,7 +181,7 @@ fn certificates() -> PeerTls {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn peers_talk_over_tls_and_not_without() {
+async fn peers_require_tls_certificates_from_the_same_ca() {
     let mut cluster = Cluster::new(3);
     let listens: Vec<_> = cluster
         .peers

@@ -92,7 +92,7 @@ impl Watched {
         }
     }
 
-    /// Reads the rest and compares all of it with what happened.
+    /// Reads the remaining deliveries, and compares all events with the history.
     async fn judge(mut self, happened: &[Event], compact_rev: i64) {
         let expected: Vec<_> = happened
             .iter()
@@ -205,7 +205,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     #[ignore = "slow"]
-    fn every_watch_hears_its_part_of_history(actions in prop::collection::vec(action(), 1..60)) {
+    fn every_watch_receives_exactly_its_events(actions in prop::collection::vec(action(), 1..60)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(run(actions));
     }

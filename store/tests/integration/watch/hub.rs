@@ -20,7 +20,7 @@ fn refusal(answer: &Delivery) -> &str {
 }
 
 #[tokio::test]
-async fn a_watch_from_now_hears_of_what_comes() {
+async fn watch_from_the_current_revision_receives_only_new_events() {
     let member = Member::new();
     member.put("a", "1");
     let mut reader = Reader::new(&member);
@@ -41,7 +41,7 @@ async fn a_watch_from_now_hears_of_what_comes() {
 }
 
 #[tokio::test]
-async fn a_watch_from_the_past_hears_of_all_since() {
+async fn watch_from_a_past_revision_receives_all_events_since() {
     let member = Member::new();
     for number in 0..5 {
         member.put("a", &number.to_string());
@@ -53,7 +53,7 @@ async fn a_watch_from_the_past_hears_of_all_since() {
 }
 
 #[tokio::test]
-async fn a_watch_of_the_future_hears_of_nothing_earlier() {
+async fn watch_from_a_future_revision_receives_no_earlier_events() {
     let member = Member::new();
     let mut reader = Reader::of_all(&member, 5).await;
     for _ in 0..5 {
@@ -63,7 +63,7 @@ async fn a_watch_of_the_future_hears_of_nothing_earlier() {
 }
 
 #[tokio::test]
-async fn a_revision_comes_in_one_piece() {
+async fn events_of_one_revision_are_delivered_together() {
     let member = Member::new();
     let mut reader = Reader::of_all(&member, 0).await;
     for _ in 0..3 {
@@ -83,7 +83,7 @@ async fn a_revision_comes_in_one_piece() {
 }
 
 #[tokio::test]
-async fn ranges_are_as_in_etcd() {
+async fn watch_key_ranges_follow_etcd() {
     let member = Member::new();
     let specs = [
         (one("b"), vec!["b"]),
@@ -129,7 +129,7 @@ async fn ranges_are_as_in_etcd() {
 }
 
 #[tokio::test]
-async fn filters_leave_out_what_they_name() {
+async fn filters_omit_puts_or_deletes() {
     let member = Member::new();
     let mut reader = Reader::new(&member);
     let (no_put, no_delete) = (
@@ -170,7 +170,7 @@ async fn filters_leave_out_what_they_name() {
 }
 
 #[tokio::test]
-async fn ids_are_given_or_chosen_and_never_shared() {
+async fn watch_ids_are_unique_whether_requested_or_assigned() {
     let member = Member::new();
     let mut reader = Reader::new(&member);
     assert_eq!(id_of(&reader.watch(1, all(0)).await), 1);
@@ -205,7 +205,7 @@ async fn ids_are_given_or_chosen_and_never_shared() {
 }
 
 #[tokio::test]
-async fn a_cancelled_watch_hears_no_more() {
+async fn cancelled_watch_receives_no_more_events() {
     let member = Member::new();
     let mut reader = Reader::of_all(&member, 0).await;
     member.put("a", "x");
@@ -242,7 +242,7 @@ async fn a_compacted_start_cancels_the_watch() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_costs_no_more_than_its_buffer_and_misses_nothing() {
+async fn slow_reader_has_a_bounded_buffer_and_misses_no_events() {
     let member = Member::new();
     let mut reader = Reader::of_all(&member, 0).await;
     let mut last = 0;
@@ -258,7 +258,7 @@ async fn a_slow_reader_costs_no_more_than_its_buffer_and_misses_nothing() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_holds_nobody_else() {
+async fn slow_reader_does_not_block_other_streams() {
     let member = Member::new();
     let _slow = Reader::of_all(&member, 0).await;
     let mut quick = Reader::of_all(&member, 0).await;
@@ -269,7 +269,7 @@ async fn a_slow_reader_holds_nobody_else() {
 }
 
 #[tokio::test]
-async fn progress_comes_behind_events_and_for_synced_streams_only() {
+async fn progress_follows_events_and_is_sent_only_for_synced_streams() {
     let member = Member::new();
     let mut reader = Reader::of_all(&member, 0).await;
     reader.stream.progress_all();
@@ -299,7 +299,7 @@ async fn progress_comes_behind_events_and_for_synced_streams_only() {
             rev: 2
         }
     );
-    // A victim.
+    // A victim watch, blocked by a full buffer, gets no progress notification.
     for _ in 0..STREAM_BUFFER + 1 {
         member.put("a", "x");
     }

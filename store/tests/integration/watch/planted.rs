@@ -21,7 +21,7 @@ async fn around_a_snapshot(follower: Member) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn watch_repeats_15271() {
+async fn planted_15271_repeats_events_after_a_snapshot() {
     assert_eq!(around_a_snapshot(Member::new()).await, [6, 7]);
     let bug = Member::with(Bug::WatchRepeats);
     assert_eq!(around_a_snapshot(bug).await, [6, 6, 7]);
@@ -41,7 +41,7 @@ async fn from_nine(follower: Member) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn watch_early_20221() {
+async fn planted_20221_delivers_events_before_the_start_revision() {
     assert_eq!(from_nine(Member::new()).await, [9]);
     assert_eq!(from_nine(Member::with(Bug::WatchEarly)).await, [8, 9]);
 }
@@ -74,7 +74,7 @@ async fn behind_a_compaction(member: Member) -> (bool, bool) {
 }
 
 #[tokio::test]
-async fn watch_skips_17529() {
+async fn planted_17529_skips_compacted_events_without_cancelling() {
     assert_eq!(behind_a_compaction(Member::new()).await, (false, true));
     let bug = Member::with(Bug::WatchSkips);
     assert_eq!(behind_a_compaction(bug).await, (true, false));

@@ -15,7 +15,7 @@ pub(crate) fn pair(follower: Member) -> (Member, Member) {
 }
 
 #[tokio::test]
-async fn nothing_comes_twice_and_nothing_is_missed() {
+async fn events_are_neither_repeated_nor_missed_across_a_snapshot() {
     let (leader, follower) = pair(Member::new());
     let mut old = Reader::of_all(&follower, 2).await;
     let mut new = Reader::of_all(&follower, 0).await;
@@ -33,7 +33,7 @@ async fn nothing_comes_twice_and_nothing_is_missed() {
 }
 
 #[tokio::test]
-async fn a_start_in_the_future_stays() {
+async fn future_start_revision_is_kept_across_a_snapshot() {
     let (leader, follower) = pair(Member::new());
     let mut reader = Reader::of_all(&follower, 12).await;
     for _ in 0..4 {
@@ -48,7 +48,7 @@ async fn a_start_in_the_future_stays() {
 }
 
 #[tokio::test]
-async fn whoever_missed_what_the_snapshot_has_compacted_is_cancelled() {
+async fn watch_behind_the_compact_revision_of_a_snapshot_is_cancelled() {
     let (leader, follower) = pair(Member::new());
     let mut reader = Reader::of_all(&follower, 0).await;
     for _ in 0..10 {
@@ -80,7 +80,7 @@ async fn a_quiet_watch_that_missed_nothing_is_not_cancelled() {
 }
 
 #[tokio::test]
-async fn events_that_wait_for_a_slow_reader_come_first() {
+async fn pending_events_are_delivered_before_those_of_a_snapshot() {
     let (leader, follower) = pair(Member::new());
     let mut reader = Reader::of_all(&follower, 0).await;
     for member in [&leader, &follower] {

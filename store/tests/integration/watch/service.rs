@@ -44,7 +44,7 @@ async fn a_watch_is_created_reported_and_cancelled() {
 }
 
 #[tokio::test]
-async fn a_refused_watch_is_created_and_cancelled_at_once() {
+async fn rejected_watch_is_created_and_cancelled_in_one_response() {
     let serving = Serving::new(Member::new()).await;
     let mut client = serving.open().await;
     let refused = client.create(create("secret")).await;
@@ -77,7 +77,7 @@ async fn a_refused_watch_is_created_and_cancelled_at_once() {
 }
 
 #[tokio::test]
-async fn previous_pairs_come_with_events_unless_compacted() {
+async fn events_carry_prev_kv_unless_it_is_compacted() {
     let serving = Serving::new(Member::new()).await;
     let member = &serving.member;
     member.put("a", "1");
@@ -130,7 +130,7 @@ async fn a_compacted_watch_is_cancelled_with_the_revision() {
 }
 
 #[tokio::test]
-async fn large_responses_come_in_fragments_if_asked_for() {
+async fn large_responses_are_fragmented_on_request() {
     let serving = Serving::new(Member::new()).await;
     let value = "v".repeat(600 << 10);
     let mut txn = serving.member.store.write();
@@ -162,7 +162,7 @@ async fn large_responses_come_in_fragments_if_asked_for() {
 }
 
 #[tokio::test]
-async fn quiet_watches_hear_of_the_revision_now_and_then() {
+async fn idle_watches_get_periodic_progress_notifications() {
     let member = Member::open(Bugs::default(), Duration::from_millis(100));
     let serving = Serving::new(member).await;
     let mut client = serving.open().await;
@@ -182,7 +182,7 @@ async fn quiet_watches_hear_of_the_revision_now_and_then() {
 }
 
 #[tokio::test]
-async fn a_stream_that_requires_a_leader_ends_without() {
+async fn stream_that_requires_a_leader_ends_when_the_leader_is_lost() {
     let serving = Serving::new(Member::new()).await;
     let mut indifferent = serving.open().await;
     indifferent.create(create("a")).await;
@@ -229,13 +229,13 @@ async fn progress_overtakes(member: Member) -> bool {
 }
 
 #[tokio::test]
-async fn progress_ahead_15220() {
+async fn planted_15220_sends_progress_before_events() {
     assert!(!progress_overtakes(Member::new()).await);
     assert!(progress_overtakes(Member::with(Bug::ProgressAhead)).await);
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_is_not_written_to() {
+async fn stalled_client_is_cancelled_after_a_compaction() {
     let serving = Serving::new(Member::new()).await;
     let value = "v".repeat(64 << 10);
     let mut slow = serving.open().await;
@@ -263,7 +263,7 @@ async fn a_client_that_does_not_read_is_not_written_to() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_gone_leaves_nothing() {
+async fn client_disconnect_releases_its_stream() {
     let serving = Serving::new(Member::new()).await;
     let hub = Arc::downgrade(&serving.member.hub);
     let streams = hub.strong_count();
