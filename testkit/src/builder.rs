@@ -84,7 +84,7 @@ impl Builder {
     }
 }
 
-/// How an operation ends.
+/// The outcome of an operation.
 pub enum Ends {
     Ok(Response),
     Error(i32, &'static str),

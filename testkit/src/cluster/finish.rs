@@ -103,7 +103,7 @@ impl Sim {
         self.stop();
     }
 
-    /// Records the rest of a sound run, and returns its records.
+    /// Records the rest of a correct run, and returns its records.
     pub fn finish(mut self) -> Recorded {
         self.liveness();
         self.judge_state();

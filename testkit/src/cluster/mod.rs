@@ -21,7 +21,7 @@ pub const DENIED: (i32, &str) = (7, "etcdserver: permission denied");
 pub const BAD_TOKEN: (i32, &str) = (16, "etcdserver: invalid auth token");
 pub const NO_LEASE: (i32, &str) = (5, "etcdserver: requested lease not found");
 
-/// How a simulated request ends.
+/// The outcome of a simulated request.
 #[derive(Clone, Copy)]
 pub enum End {
     Ok,
@@ -326,7 +326,7 @@ impl Sim {
         hash
     }
 
-    /// A watch that is told of progress to a revision, then of progress to the one before.
+    /// Records a serializable read at one revision before the member's current revision.
     pub fn read_that_goes_back(&mut self, member: &'static str) {
         let back = |store: &mut Store, by| store.revision -= by;
         self.stores.entry(member).and_modify(|store| back(store, 1));
@@ -336,6 +336,7 @@ impl Sim {
             .and_modify(|store| back(store, -1));
     }
 
+    /// Records a watch that gets a progress notification for revision 2, then one for revision 1.
     pub fn watch_that_goes_back(&mut self, member: &str) {
         let request = Request::Watch(WatchRequest {
             key: "k".into(),
