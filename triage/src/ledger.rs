@@ -337,12 +337,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_branch_gives_the_last_with_the_bug_the_first_without_and_its_newest() {
+    fn each_branch_contributes_its_last_affected_first_fixed_and_newest_release() {
         let version = |text: &str| text.parse::<Version>().unwrap();
         let subject =
             runner::subject::resolve(runner::subject::EMBEDDED, &[], &mut |_| {}).unwrap();
         let known = ["3.4.23", "3.5.5", "3.5.7", "3.5.8", "3.5.36", "3.6.17"].map(version);
-        // 3.5.7 is listed, and no source has it.
+        // 3.5.7 is listed but cannot be installed.
         let tried = known.iter().map(|release| {
             let there = *release != version("3.5.7");
             (release.clone(), there.then(|| subject.clone()))
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_shows_a_bug_by_name_or_by_what_is_new() {
+    fn run_reproduces_a_bug_by_name_or_by_a_matching_new_violation() {
         let row = |id: &str, scenario, version| Row {
             bug: bugs::find(id).unwrap(),
             scenario,

@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_matters_is_left() {
+    fn shrinking_keeps_only_what_the_failure_needs() {
         let plan = plan(&find("defrag-crash").unwrap(), 7, &Overrides::default()).unwrap();
         let mut asked = 0;
         let (least, end) = smallest(plan.clone(), |plan, _| {

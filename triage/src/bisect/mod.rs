@@ -22,7 +22,7 @@ pub use self::search::ReleaseRuns;
 use self::search::{Classification, FailureDiff, NO_VERDICT, Priority, Search, count, next_end};
 use crate::replay;
 
-/// What each release is tested with.
+/// The scenario or request sequence that each release is tested with.
 pub enum Test {
     Scenario(Scenario),
     Requests(Sequence),

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_distinguished_by_what_only_one_breaks() {
+    fn endpoints_are_distinguished_by_a_failure_that_only_one_has() {
         let (old, new, diff) = ends(&often(&["lost", "lease"]), &often(&["lease"]));
         let diff = diff.unwrap();
         assert!(diff.fixed);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rare_bug_takes_more_runs_of_the_end_without_it() {
+    fn rare_bug_needs_more_runs_of_the_unaffected_endpoint() {
         let mut older = often(&[]);
         older[5] = run(&["lost"]);
         let (old, new, diff) = ends(&older, &often(&[]));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn every_release_is_found_where_all_are_served() {
+    fn fix_is_located_exactly_if_every_release_is_installable() {
         let all = Vec::from_iter(0..=36);
         for fixed in 1..=36 {
             for listed in [&all[..], &[1, 16]] {
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_is_served_though_no_list_has_it_is_found() {
+    fn installable_release_is_found_even_if_it_is_not_listed() {
         let (last, first, _) = find(22, &[0, 10, 21, 22, 23, 36], &[0, 10, 21, 23, 36], 99);
         assert_eq!((last, first), (21, vec![22]));
     }
