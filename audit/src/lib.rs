@@ -117,7 +117,8 @@ impl Audit {
     }
 
     fn is_covered(&self) -> bool {
-        is_etcd(&self.version) && release_of(&self.version) >= FIRST
+        let release = release_of(&self.version);
+        is_etcd(&self.version) && (FIRST..=newest_known(&release)).contains(&release)
     }
 }
 
@@ -164,6 +165,13 @@ fn is_etcd(version: &Version) -> bool {
     )
 }
 
+/// The newest listed release of a version's branch, or of all branches if it has none.
+fn newest_known(version: &Version) -> Version {
+    let mut branches = NEWEST.iter();
+    let newest = branches.find(|newest| same_branch(newest, version));
+    newest.unwrap_or(&NEWEST[NEWEST.len() - 1]).clone()
+}
+
 /// A warning if the known-bug list does not fully cover this version.
 fn coverage_note(version: &Version) -> Option<String> {
     let release = release_of(version);
@@ -184,10 +192,8 @@ fn coverage_note(version: &Version) -> Option<String> {
             NEWEST[0]
         ));
     }
-    let mut branches = NEWEST.iter();
-    let newest = branches.find(|newest| same_branch(newest, &release));
-    let newest = newest.unwrap_or(latest);
-    if release > *newest {
+    let newest = newest_known(&release);
+    if release > newest {
         Some(format!(
             "{version} is newer than the known-bug list, which ends with etcd {newest}: some of these bugs may be fixed, and newer bugs are not listed."
         ))
@@ -216,6 +222,9 @@ mod tests {
             assert_eq!(audit.exit(FailOn::FixableBug), Exit::Holds, "{newest}");
         }
         assert_eq!(audit("3.6.2").exit(FailOn::FixableBug), Exit::Violated);
+        for unlisted in ["3.6.99", "3.12.0"] {
+            assert_eq!(audit(unlisted).exit(FailOn::FixableBug), Exit::Inconclusive);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::Error;
+use crate::{Error, open_regular};
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
@@ -116,7 +116,7 @@ impl Database {
     /// Opens a database or a snapshot of one.
     /// Fails if the file is not a bbolt database, or both meta pages are damaged.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let file = File::open(path).map_err(Error::io(path))?;
+        let file = open_regular(path).map_err(Error::io(path))?;
         let length = file.metadata().map_err(Error::io(path))?.len();
         let meta_at = |at: u64| {
             let mut bytes = [0; HEADER + META + 8];
@@ -158,7 +158,7 @@ impl Database {
     /// have their own ID in their header. `None` if no page has.
     pub(crate) fn open_without_meta(path: &Path) -> Option<Self> {
         const SAMPLED_PAGES: u64 = 1024;
-        let file = File::open(path).ok()?;
+        let file = open_regular(path).ok()?;
         let length = file.metadata().ok()?.len();
         let is_page = |size: u64, id: u64| {
             let mut header = [0; HEADER];

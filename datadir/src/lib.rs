@@ -57,6 +57,14 @@ pub enum Error {
     Damaged { path: PathBuf, at: u64, why: String },
 }
 
+/// Opens a file for reading. Rejects a FIFO or a device, which could block forever.
+fn open_regular(path: &Path) -> std::io::Result<std::fs::File> {
+    if !path.metadata()?.is_file() {
+        return Err(std::io::Error::other("it is not a regular file"));
+    }
+    std::fs::File::open(path)
+}
+
 impl Error {
     fn io(path: &Path) -> impl FnOnce(std::io::Error) -> Self + use<'_> {
         |source| Self::Io {

@@ -1,8 +1,10 @@
 //! WAL entries, and a WAL that is loaded into memory. [`Wal`] streams one instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use api::pb::etcdserverpb::TxnRequest;
+use api::pb::etcdserverpb::request_op::Request;
 use api::pb::storagepb::InternalRequest;
 use prost::Message as _;
 
@@ -24,6 +26,68 @@ impl Entry {
     pub fn request(&self) -> Option<InternalRequest> {
         let request = InternalRequest::decode(self.data.as_slice()).ok()?;
         (!self.is_change && request.header.is_some()).then_some(request)
+    }
+
+    /// Whether the entry is a request that gauntlet's models of etcd do not cover, so that its effect is unknown.
+    pub fn is_unmodelled(&self) -> bool {
+        let txn = self.request().and_then(|request| request.txn);
+        txn.is_some_and(|txn| TxnWrites::of(&txn).is_none())
+    }
+}
+
+/// The keys that a transaction may put, and the ranges that it may delete.
+#[derive(Default)]
+struct TxnWrites<'t> {
+    puts: BTreeSet<&'t [u8]>,
+    deletes: Vec<(&'t [u8], &'t [u8])>,
+}
+
+impl<'t> TxnWrites<'t> {
+    /// `None` if the transaction may modify a key more than once, which etcd's API does not allow.
+    fn of(txn: &'t TxnRequest) -> Option<Self> {
+        let mut both = Self::default();
+        for branch in [&txn.success, &txn.failure] {
+            let mut earlier = Self::default();
+            for request in branch.iter().flat_map(|operation| &operation.request) {
+                let mut own = Self::default();
+                match request {
+                    Request::RequestPut(put) => _ = own.puts.insert(&put.key),
+                    Request::RequestDeleteRange(delete) => {
+                        own.deletes.push((&delete.key, &delete.range_end));
+                    }
+                    Request::RequestTxn(nested) => own = Self::of(nested)?,
+                    Request::RequestRange(_) => {}
+                }
+                if own.affects_puts_of(&earlier) || earlier.affects_puts_of(&own) {
+                    return None;
+                }
+                earlier.extend(own);
+            }
+            both.extend(earlier);
+        }
+        Some(both)
+    }
+
+    fn extend(&mut self, other: Self) {
+        self.puts.extend(other.puts);
+        self.deletes.extend(other.deletes);
+    }
+
+    fn affects_puts_of(&self, other: &Self) -> bool {
+        let has_put = |(start, end): &(&'t [u8], &'t [u8])| {
+            let first = other.puts.range(*start..).next();
+            first.is_some_and(|key| is_in_range(key, start, end))
+        };
+        !self.puts.is_disjoint(&other.puts) || self.deletes.iter().any(has_put)
+    }
+}
+
+/// Whether a key is in a range in etcd's notation.
+pub(crate) fn is_in_range(key: &[u8], start: &[u8], end: &[u8]) -> bool {
+    match end {
+        [] => key == start,
+        [0] => key >= start,
+        _ => start <= key && key < end,
     }
 }
 

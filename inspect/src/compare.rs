@@ -1,7 +1,7 @@
 //! Decides which members hold the right data, by comparing them with the WAL and with each other.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::and;
 use datadir::{Compared, Difference, Error, Member, Wal};
@@ -314,7 +314,10 @@ fn judge(
         let winners: Vec<_> = opponents(index)
             .filter(|other| opponents(*other).count() < own)
             .collect();
-        Some(winners).filter(|winners| winners.len() >= 2 && !is_split)
+        // Copies of one member have one vote. Backups have no ID.
+        let voter = |other: &usize| participants[*other].member.id.ok_or(*other);
+        let votes = BTreeSet::from_iter(winners.iter().map(voter)).len();
+        (votes >= 2 && !is_split).then_some(winners)
     };
     let mut judgements = Vec::new();
     for (index, participant) in participants.iter().enumerate() {

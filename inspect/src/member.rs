@@ -13,6 +13,8 @@ pub(crate) struct InspectedMember {
     pub(crate) report: inspection::Member,
     /// The data directory or file as the user knows it, for commands.
     pub(crate) shown: PathBuf,
+    /// Whether its files came out of an archive, a compressed file or a pipe.
+    pub(crate) is_unpacked: bool,
     /// `None` if the directory is empty or cannot be read.
     pub(crate) layout: Option<Layout>,
     pub(crate) wal_dir: Option<PathBuf>,
@@ -44,6 +46,7 @@ impl InspectedMember {
         };
         let member_dir = layout.as_ref().and_then(|layout| layout.member_dir.clone());
         let mut member = Self::new(name, shown);
+        member.is_unpacked = path != shown;
         if let Some(member_dir) = &member_dir {
             member.shown = shown_data_dir(member_dir, path, shown);
         } else if let Some(layout) = &layout {
@@ -73,6 +76,7 @@ impl InspectedMember {
                 ..inspection::Member::default()
             },
             shown: shown.to_owned(),
+            is_unpacked: false,
             layout: None,
             wal_dir: None,
             has_own_wal_dir: false,
@@ -91,6 +95,15 @@ impl InspectedMember {
 
     pub(crate) fn name(&self) -> &str {
         &self.report.name
+    }
+
+    /// The data directory for commands. An archive does not say where that is.
+    pub(crate) fn data_dir(&self) -> &Path {
+        if self.is_unpacked {
+            Path::new("DATA_DIR")
+        } else {
+            &self.shown
+        }
     }
 
     pub(crate) fn is_data_dir(&self) -> bool {

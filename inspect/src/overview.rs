@@ -1,5 +1,6 @@
 //! Completes a diagnosis for display, and describes single WAL entries.
 
+use checker::history::words::and;
 use datadir::{Database, Error, Wal};
 use reports::inspection::{Inspection, Member, Usage, Verdict, Wrong};
 
@@ -63,6 +64,7 @@ fn messages(found: &mut Inspection) -> Vec<&mut String> {
 }
 
 /// Describes a WAL entry, using the first WAL that has it. Secrets are hidden even with `shows_values`.
+/// Fails if no WAL has it.
 pub fn describe_wal_entry(
     files: &Files,
     options: &Options,
@@ -73,6 +75,7 @@ pub fn describe_wal_entry(
         .members
         .iter()
         .map(|given| wal_dir_of(&given.path).unwrap_or(given.path.clone()));
+    let mut ranges = Vec::new();
     for dir in own.chain(options.wal_dirs.iter().cloned()) {
         let Ok(wal) = Wal::open(&dir) else { continue };
         if let Some(entry) = wal.entry(index)? {
@@ -80,8 +83,15 @@ pub fn describe_wal_entry(
             let text = text.unwrap_or_else(|| "not a v3 request".into());
             return Ok(format!("entry {index}: {text}"));
         }
+        ranges.push(format!("{} to {}", wal.first(), wal.last()));
     }
-    Ok(format!("none of these WALs has entry {index}"))
+    let why = if ranges.is_empty() {
+        "the input has no readable WAL".into()
+    } else {
+        format!("no WAL has this entry; they have entries {}", and(ranges))
+    };
+    let path = format!("--entry {index}").into();
+    Err(Error::NotEtcd { path, why })
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::advice::peer_name;
 use crate::diagnosis::{Options, diagnose_members, is_wal_dir};
 use crate::files::{Files, MemberPath};
 use crate::member::InspectedMember;
-use crate::replay::{changes_alarms, changes_auth};
+use crate::replay::may_change_state;
 
 /// The WAL directory of a data directory, or next to a database in one.
 pub(crate) fn wal_dir_of(source: &Path) -> Option<PathBuf> {
@@ -160,6 +160,7 @@ impl<'m> Inputs<'m> {
                 FindingKind::DatabaseStale
                 | FindingKind::SnapshotMissing
                 | FindingKind::StaleMembers
+                | FindingKind::ProxyDir
                 | FindingKind::NoSpaceAlarm
                 | FindingKind::WrongRelease => false,
                 _ => !has_problems,
@@ -245,19 +246,4 @@ impl<'m> Inputs<'m> {
             return;
         }
     }
-}
-
-/// Whether an entry may change the member list, or data that a snapshot holds.
-fn may_change_state(entry: &Entry) -> bool {
-    let changes_data = entry.request().is_some_and(|request| {
-        request.put.is_some()
-            || request.delete_range.is_some()
-            || request.txn.is_some()
-            || request.compaction.is_some()
-            || request.lease_grant.is_some()
-            || request.lease_revoke.is_some()
-            || changes_auth(&request)
-            || changes_alarms(&request)
-    });
-    changes_data || entry.is_change
 }

@@ -3,7 +3,9 @@
 //! Sources: `NewServer` in `etcdserver/server.go` of 3.4 and 3.5, and `etcdserver/bootstrap.go` of 3.6 and 3.7.
 
 use std::path::Path;
+use std::time::Duration;
 
+use checker::history::words::count;
 use datadir::{
     Database, DefectKind, Error, Member, Membership, Meta, SnapFile, WAL_FILE_BYTES, Wal, WalEnd,
     snap_files,
@@ -13,9 +15,13 @@ use semver::Version;
 
 use crate::member::{Branch, InspectedMember, describe_error, parse_branch};
 use crate::release;
+use crate::replay::may_change_state;
 
 const PAGE_BYTES: u64 = 4096;
 const SECTOR_BYTES: u64 = 512;
+/// Generous bounds on a copy of a running member: its duration, and the entries that the member applies per second.
+const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
+const ENTRIES_PER_SECOND_MAX: u64 = 100_000;
 
 /// Reads the member's metadata and WAL. Fails only if the input is a single file that is not a database.
 pub(crate) fn open(member: &mut InspectedMember) -> Result<(), Error> {
@@ -115,12 +121,48 @@ pub(crate) fn check(
             .find(FindingKind::DatabaseMissing, text, "")
             .right_data(Answer::No);
     }
+    check_unapplied_entries(member, &wal)?;
+    check_proxy_dir(member, layout.member_dir.as_deref());
     member.report.files.push(describe_wal(&wal));
     let stored = member.membership.clone();
     member.wal = Some(wal);
     resolve_membership(member, snap.as_ref(), branch);
     release::check_version(member, release);
     release::check_upgrade(member, release, snap.as_ref(), &stored)
+}
+
+/// Checks the entries that etcd applies at its next start. If it cannot apply one, it fails at every start.
+fn check_unapplied_entries(member: &mut InspectedMember, wal: &Wal) -> Result<(), Error> {
+    let mut requests = 0;
+    for entry in wal.entries(member.meta.consistent_index.saturating_add(1)..=wal.last()) {
+        let entry = entry?;
+        if entry.is_unmodelled() {
+            member.doubt(format_args!(
+                "it has yet to apply WAL entry {}, a request whose effect gauntlet does not model. If etcd does not start, use --salvage, which leaves that entry out",
+                entry.index
+            ));
+            member.starts(Answer::Unknown).right_data(Answer::Unknown);
+            return Ok(());
+        }
+        requests += usize::from(may_change_state(&entry));
+    }
+    if requests > 0 && member.store.is_some() {
+        member.leave_unchecked(format_args!(
+            "that etcd can apply the {} that only its WAL has so far",
+            count(requests, "request")
+        ));
+    }
+    Ok(())
+}
+
+fn check_proxy_dir(member: &mut InspectedMember, member_dir: Option<&Path>) {
+    if member_dir.is_some_and(|dir| dir.with_file_name("proxy").exists()) {
+        let text = "its data directory has both `member` and `proxy`".into();
+        let etcd_error = "invalid datadir; both member and proxy directories exist";
+        member
+            .find(FindingKind::ProxyDir, text, etcd_error)
+            .starts(Answer::No);
+    }
 }
 
 fn describe_wal(wal: &Wal) -> String {
@@ -157,7 +199,7 @@ fn newest_snap_file(member: &mut InspectedMember, dir: &Path, wal: &Wal) -> Opti
 /// Checks the database's pages and rows. Returns false if the file is missing or empty.
 fn check_database(member: &mut InspectedMember, path: &Path, branch: Option<Branch>) -> bool {
     let is_absent = match path.metadata() {
-        Ok(metadata) => metadata.len() == 0,
+        Ok(metadata) => metadata.is_file() && metadata.len() == 0,
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     };
     if is_absent {
@@ -291,7 +333,9 @@ fn check_wal_end(member: &mut InspectedMember, wal: &Wal, database: &Path) -> bo
             ));
             member.starts(Answer::Unknown);
         }
-        WalEnd::Clean if applied > last && wal.commit <= last && is_newer(database, wal) => {
+        WalEnd::Clean
+            if applied > last && wal.commit <= last && is_live_copy(database, wal, applied) =>
+        {
             member.note(format!(
                 "its WAL ends at entry {last}, before its consistent index {applied}, as in a copy of a running member. Do not start etcd on this copy"
             ));
@@ -333,9 +377,15 @@ fn check_wal_end(member: &mut InspectedMember, wal: &Wal, database: &Path) -> bo
             member.doubt("its last WAL file is full, so a newer one may be missing, with acknowledged writes");
             member.right_data(Answer::Unknown);
         }
+        WalEnd::Truncated if !is_repaired(wal, offset) => {
+            member.doubt(format_args!(
+                "{cause}. Acknowledged writes after entry {last} may be lost. If this is a copy, copy the file again"
+            ));
+            member.right_data(Answer::Unknown);
+        }
         WalEnd::Truncated => {
             member.note(format!(
-                "its WAL ends after entry {last} without preallocated space, as after a truncation or a repair by etcd"
+                "its WAL ends after entry {last} without preallocated space, because etcd has repaired it"
             ));
             member.leave_unchecked(format_args!("whether its WAL had entries after {last}"));
         }
@@ -346,14 +396,25 @@ fn check_wal_end(member: &mut InspectedMember, wal: &Wal, database: &Path) -> bo
     true
 }
 
-/// Whether the database was written no earlier than the WAL, as in a copy that took the WAL first.
-fn is_newer(database: &Path, wal: &Wal) -> bool {
-    let modified = |path: &Path| {
-        path.metadata()
-            .and_then(|metadata| metadata.modified())
-            .ok()
+/// Whether etcd itself truncated the last WAL file, which ends after a whole record. It keeps the original when it does.
+fn is_repaired(wal: &Wal, end: u64) -> bool {
+    wal.files.last().is_some_and(|file| {
+        let length = file.path.metadata().map(|metadata| metadata.len());
+        file.path.with_extension("wal.broken").exists() && length.is_ok_and(|length| length == end)
+    })
+}
+
+/// Whether the modification times fit a copy that took the WAL first, and the database at index `applied` soon after.
+fn is_live_copy(database: &Path, wal: &Wal, applied: u64) -> bool {
+    let modified = |path: &Path| path.metadata().ok()?.modified().ok();
+    let interval = || {
+        let wal_time = modified(&wal.files.last()?.path)?;
+        modified(database)?.duration_since(wal_time).ok()
     };
-    modified(database) >= wal.files.last().and_then(|file| modified(&file.path))
+    interval().is_some_and(|interval| {
+        interval <= COPY_TIME_MAX
+            && applied - wal.last() <= (interval.as_secs() + 1) * ENTRIES_PER_SECOND_MAX
+    })
 }
 
 /// Checks that the WAL continues from the snapshot at index `start`. Returns whether it does.

@@ -12,6 +12,7 @@ use api::pb::storagepb::Lease;
 use prost::Message as _;
 
 use super::rows::{RevisionId, revision_key};
+use crate::log::is_in_range;
 use crate::schema::BUCKETS;
 use crate::{Database, Writer};
 
@@ -176,14 +177,9 @@ impl<'d> Contents<'d> {
         start: &'c [u8],
         end: &'c [u8],
     ) -> impl Iterator<Item = (&'c Vec<u8>, &'c KeyState)> {
-        let is_inside = move |key: &[u8]| match end {
-            [] => key == start,
-            [0] => true,
-            _ => key < end,
-        };
         self.keys
             .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
-            .take_while(move |(key, _)| is_inside(key))
+            .take_while(move |(key, _)| is_in_range(key, start, end))
             .filter(|(_, state)| state.version > 0)
     }
 

@@ -41,7 +41,7 @@ pub(super) struct FrameReader {
 
 impl FrameReader {
     pub(super) fn open(path: &Path, offset: u64) -> io::Result<Self> {
-        let mut file = File::open(path)?;
+        let mut file = crate::open_regular(path)?;
         let length = file.metadata()?.len();
         file.seek(SeekFrom::Start(offset))?;
         let file = BufReader::with_capacity(BUFFER, file);

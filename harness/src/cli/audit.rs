@@ -167,10 +167,15 @@ fn releases_in(arguments: &[String]) -> anyhow::Result<Vec<Release>> {
             let file = File::open(path).map_err(|error| usage(format!("{argument}: {error}")))?;
             texts.push(read_text(argument, file)?);
         } else if is_path || (mode.is_some() && argument.contains('/')) {
-            releases.push((
-                resolve(argument, &[])?.pin.version.parse()?,
-                argument.clone(),
-            ));
+            let without_flag = |error: anyhow::Error| {
+                usage(
+                    format!("{error:#}")
+                        .trim_start_matches("--store: ")
+                        .to_owned(),
+                )
+            };
+            let binary = resolve(argument, &[]).map_err(without_flag)?;
+            releases.push((binary.pin.version.parse()?, argument.clone()));
         } else if let Ok(Store::Release(version)) = Store::parse(argument)
             && !version.build.is_empty()
         {

@@ -202,6 +202,15 @@ fn running_members_are_compared_by_reads() {
     assert_eq!(found["keys"][0]["key"], "b");
     let wrong = |member: usize| found["members"][member]["wrong"].is_object();
     assert_eq!([0, 1, 2].map(wrong), [false, true, false], "{found}");
+    // A member that is reached twice is neither a second source nor a majority.
+    let alias = odd.address.replace("127.0.0.1", "localhost");
+    let twice = format!("{},{alias}", odd.address);
+    for (endpoints, code) in [(format!("{},{twice}", one.address), 1), (twice, 2)] {
+        let output = gauntlet.call(&["inspect", "--endpoints", &endpoints]);
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(code), "{printed}");
+        assert!(!printed.contains("majority's"), "{printed}");
+    }
 }
 
 #[test]

@@ -241,6 +241,10 @@ fn salvage_applies_the_writes_that_a_killed_member_has_only_in_its_wal() {
     // The other members show that the entry was committed, and that there are no later ones.
     let line = ["inspect", "m2", "m1", "m3", "--salvage", "proven.db"];
     reported(dir.path(), &line, 0);
+
+    reported(dir.path(), &["inspect", "m2", "--entry", "9999"], 64);
+    let line = ["inspect", "m2", "--salvage", "m2/member/snap/new.db"];
+    reported(dir.path(), &line, 64);
 }
 
 #[test]

@@ -11,10 +11,10 @@ use checker::history::words::and;
 use datadir::Peer;
 use reports::inspection::{Advice, AdviceKind, AdviceStep, Answer, FindingKind, InputKind};
 
-pub(crate) use self::steps::peer_name;
 use self::steps::{
     add_member, advice, command, etcdctl, identity_flags, quoted_path, set_aside, step,
 };
+pub(crate) use self::steps::{compact_command, peer_name};
 use crate::cluster::Cluster;
 use crate::member::InspectedMember;
 
@@ -22,8 +22,9 @@ const KUBEADM_STOP: &str = "stop etcd by moving /etc/kubernetes/manifests/etcd.y
 const KUBEADM_ETCDCTL: &str = "etcdctl needs --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key";
 const K3S_ETCDCTL: &str = "etcdctl is not included. It needs --cacert server-ca.crt --cert client.crt --key client.key from /var/lib/rancher/k3s/server/tls/etcd";
 
-/// Findings that a release or a restart resolves, so that the member's data need not be discarded.
-const REPAIRABLE: [FindingKind; 6] = [
+/// Findings that a release, a restart or a command resolves, so that the member's data need not be discarded.
+const REPAIRABLE: [FindingKind; 7] = [
+    FindingKind::ProxyDir,
     FindingKind::WrongRelease,
     FindingKind::V2Data,
     FindingKind::StaleMembers,
@@ -46,11 +47,14 @@ pub(crate) fn advise(
         return vec![keep_all(dirs.first().or(backups.first()).copied())];
     }
     let is_related = |member: &&InspectedMember| member.is_in_cluster || member.id.is_some();
-    let (broken, sound): (Vec<_>, Vec<_>) = dirs
+    let (mut broken, sound): (Vec<_>, Vec<_>) = dirs
         .iter()
         .copied()
         .filter(is_related)
         .partition(|member| needs_new_data(member));
+    // Several copies of one member need one replacement.
+    let mut ids = BTreeSet::new();
+    broken.retain(|member| member.id.is_none_or(|id| ids.insert(id)));
     let advisor = Advisor {
         cluster,
         broken,
@@ -64,8 +68,17 @@ pub(crate) fn advise(
             .filter(|member| member.has(FindingKind::DatabaseRebuilt))
             .map(|member| start_member(member)),
     );
+    let with_proxy = advisor
+        .sound
+        .iter()
+        .filter(|member| member.has(FindingKind::ProxyDir));
+    advice.extend(with_proxy.map(|member| move_proxy_dir(member)));
     advice.extend(advisor.recover(&backups));
-    advice.extend(advisor.clear_alarms());
+    advice.extend(
+        advisor
+            .clear_alarms()
+            .or_else(|| disarm_after_restore(&backups)),
+    );
     advice.extend(use_other_backup(&backups));
     advice
 }
@@ -244,7 +257,7 @@ impl Advisor<'_> {
             )));
         }
         let peer = self.peer(survivor);
-        let mut flags = identity_flags(&peer, std::slice::from_ref(&peer), &survivor.shown);
+        let mut flags = identity_flags(&peer, std::slice::from_ref(&peer), survivor.data_dir());
         if let Some(dir) = survivor
             .wal_dir
             .as_ref()
@@ -315,7 +328,14 @@ impl Advisor<'_> {
             )
         } else {
             let name = backup.map_or("a backup", InspectedMember::name);
-            let file = backup.map_or("BACKUP".into(), |backup| quoted_path(&backup.shown));
+            let file = match backup {
+                Some(backup) if backup.is_unpacked => {
+                    steps.push(step(format!("Unpack {name} into a file, BACKUP.")));
+                    "BACKUP".into()
+                }
+                Some(backup) => quoted_path(&backup.shown),
+                None => "BACKUP".into(),
+            };
             let skip = backup.is_some_and(|backup| backup.report.input != InputKind::Snapshot);
             let file = if skip {
                 file + " --skip-hash-check"
@@ -346,7 +366,7 @@ impl Advisor<'_> {
             "Move the result into the data directory:",
             format!(
                 "mv restored/member {}",
-                quoted_path(&target.shown.join("member"))
+                quoted_path(&target.data_dir().join("member"))
             ),
         ));
         if let Some(dir) = target.wal_dir.as_ref().filter(|_| target.has_own_wal_dir) {
@@ -354,14 +374,14 @@ impl Advisor<'_> {
                 "Move its WAL into place:",
                 format!(
                     "mv {} {}",
-                    quoted_path(&target.shown.join("member/wal")),
+                    quoted_path(&target.data_dir().join("member/wal")),
                     quoted_path(dir)
                 ),
             ));
         }
         steps.push(command(
             format!("Start {} with its usual flags and these:", target.name()),
-            format!("etcd {}", identity_flags(&peer, peers, &target.shown)),
+            format!("etcd {}", identity_flags(&peer, peers, target.data_dir())),
         ));
         Advice {
             kubeadm: Some(format!(
@@ -381,22 +401,15 @@ impl Advisor<'_> {
             format!("{etcdctl} alarm disarm"),
         );
         let mut advice = if has(AlarmType::Nospace) {
-            let with_store = self
-                .sound
-                .iter()
-                .chain(&self.broken)
-                .filter(|member| member.is_in_cluster && member.store.is_some());
-            let newest = with_store
-                .max_by_key(|member| (!needs_new_data(member), member.report.revision))?;
-            let mut steps = vec![step(
-                "With the members running, delete keys that are not needed, or raise --quota-backend-bytes on each member.",
-            )];
-            if newest.report.revision > newest.meta.compacted() {
-                steps.push(command(
-                    "Discard old revisions:",
-                    format!("{etcdctl} compact --physical {}", newest.report.revision),
-                ));
-            }
+            let mut steps = vec![
+                step(
+                    "With the members running, delete keys that are not needed, or raise --quota-backend-bytes on each member.",
+                ),
+                command(
+                    "Discard old revisions, unless etcd responds that they are compacted:",
+                    compact_command(&etcdctl),
+                ),
+            ];
             steps.push(command(
                 "Shrink the databases. Each member pauses in turn:",
                 format!("{etcdctl} defrag --command-timeout 5m"),
@@ -447,13 +460,46 @@ fn start_member(member: &InspectedMember) -> Advice {
     );
     let steps = vec![command(
         text,
-        format!("etcd --data-dir {}", quoted_path(&member.shown)),
+        format!("etcd --data-dir {}", quoted_path(member.data_dir())),
     )];
     advice(
         AdviceKind::StartMember,
         format!("Let {} rebuild its database", member.name()),
         steps,
     )
+}
+
+fn move_proxy_dir(member: &InspectedMember) -> Advice {
+    let dir = quoted_path(&member.data_dir().join("proxy"));
+    let steps = vec![command(
+        "Move the v2 proxy's directory aside, and start etcd as usual:",
+        format!("mv {dir} {dir}.unused"),
+    )];
+    let title = format!("Let {} start as a member", member.name());
+    advice(AdviceKind::StartMember, title, steps)
+}
+
+fn disarm_after_restore(backups: &[&InspectedMember]) -> Option<Advice> {
+    let mut usable = backups.iter().filter(|backup| !needs_new_data(backup));
+    let backup = usable.find(|backup| !backup.report.alarms.is_empty())?;
+    let remedy = if backup.has(FindingKind::CorruptAlarm) {
+        "It may have been saved from the member whose data was wrong, so prefer an earlier backup."
+    } else {
+        "After the restore, free space or raise --quota-backend-bytes."
+    };
+    let disarm = command(
+        "Disarm the alarm in the restored cluster:",
+        "etcdctl alarm disarm".into(),
+    );
+    let title = format!(
+        "A cluster that is restored from {} inherits its alarm",
+        backup.name()
+    );
+    Some(advice(
+        AdviceKind::DisarmAlarm,
+        title,
+        vec![step(remedy), disarm],
+    ))
 }
 
 fn change_release(members: &[InspectedMember]) -> Option<Advice> {

@@ -79,6 +79,12 @@ pub(super) fn etcdctl(peers: &[Peer]) -> String {
     }
 }
 
+/// The command that compacts up to the revision at the time when it is run, and so includes deletions until then.
+pub(crate) fn compact_command(etcdctl: &str) -> String {
+    let revision = r#"awk '/"Revision"/ { print $3 }'"#;
+    format!("{etcdctl} compact --physical $({etcdctl} get none --write-out fields | {revision})")
+}
+
 /// Steps that move a member's files out of etcd's way, and keep them.
 pub(super) fn set_aside(member: &InspectedMember) -> Vec<AdviceStep> {
     let rename = |from: &Path| format!("mv {0} {0}.broken", quoted_path(from));
@@ -88,7 +94,7 @@ pub(super) fn set_aside(member: &InspectedMember) -> Vec<AdviceStep> {
             "Stop {}, and move its files aside on its machine. If you inspected a copy, use the original's path:",
             member.name()
         );
-        steps.push(command(text, rename(&member.shown.join("member"))));
+        steps.push(command(text, rename(&member.data_dir().join("member"))));
     }
     if let Some(dir) = member.wal_dir.as_ref().filter(|_| member.has_own_wal_dir) {
         steps.push(command(
@@ -124,7 +130,7 @@ pub(super) fn add_member(
             "Start it with its usual flags and these:",
             format!(
                 "etcd {} --initial-cluster-state existing",
-                identity_flags(peer, peers, &member.shown)
+                identity_flags(peer, peers, member.data_dir())
             ),
         ),
     ]

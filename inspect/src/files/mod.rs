@@ -87,8 +87,14 @@ impl Files {
 
     /// What was skipped because it is not etcd's or was already found, one sentence each.
     pub fn skipped(&self) -> Vec<String> {
+        let is_wal = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "wal");
+        let (wal_files, foreign): (Vec<_>, Vec<_>) = self.foreign.iter().cloned().partition(is_wal);
         let lists = [
-            ("Skipped, not etcd's", &self.foreign),
+            ("Skipped, not etcd's", &foreign),
+            (
+                "Skipped, WAL files outside member/wal (pass their directory with --wal-dir)",
+                &wal_files,
+            ),
             ("Skipped, the same files again", &self.repeated),
         ];
         let sentences = lists.into_iter().filter(|(_, paths)| !paths.is_empty());

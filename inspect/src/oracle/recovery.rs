@@ -169,8 +169,9 @@ fn run_commands(
             }
             ["mv", from, to] => fs::rename(state.path().join(from), state.path().join(to))
                 .map_err(|error| format!("{line}: {error}"))?,
-            ["etcdctl" | "etcdutl", arguments @ ..] => run_etcdctl(testbed, state, arguments)
-                .map_err(|error| format!("{line}: {error}"))?,
+            ["etcdctl" | "etcdutl", ..] => {
+                run_etcdctl(testbed, state, line).map_err(|error| format!("{line}: {error}"))?
+            }
             _ => return Err(format!("unknown command: {line}")),
         }
     }
@@ -178,11 +179,13 @@ fn run_commands(
 }
 
 /// Retries while the cluster is not ready, as the advice says.
-fn run_etcdctl(testbed: &Testbed, state: &State, arguments: &[&str]) -> Result<(), String> {
+fn run_etcdctl(testbed: &Testbed, state: &State, line: &str) -> Result<(), String> {
+    let script = format!(r#"etcdctl() {{ "$TOOL" "$@"; }}; etcdutl() {{ etcdctl "$@"; }}; {line}"#);
     let (mut errors, mut has_timed_out) = (String::new(), false);
     let result = wait_for(|| {
-        let output = Command::new(&testbed.etcdctl)
-            .args(arguments)
+        let output = Command::new("sh")
+            .args(["-c", &script])
+            .env("TOOL", &testbed.etcdctl)
             .current_dir(state.path())
             .output()
             .unwrap();
@@ -190,7 +193,8 @@ fn run_etcdctl(testbed: &Testbed, state: &State, arguments: &[&str]) -> Result<(
         let mentions = |texts: &[&str]| texts.iter().any(|text| errors.contains(text));
         // An attempt that timed out may have taken effect.
         if output.status.success()
-            || has_timed_out && mentions(&["not found", "already exists", "has been compacted"])
+            || mentions(&["has been compacted"])
+            || has_timed_out && mentions(&["not found", "already exists"])
         {
             return Some(());
         }

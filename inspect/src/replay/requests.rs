@@ -47,9 +47,9 @@ impl<'r> Operations<'r> {
         }
     }
 
-    /// Whether a read names a revision. etcd rejects the transaction if that revision is compacted or in the future.
+    /// Whether a read names a revision. etcd rejects the transaction if that revision is negative, compacted or in the future.
     pub(super) fn reads_at_revision(&self) -> bool {
-        self.ranges.iter().any(|range| range.revision > 0)
+        self.ranges.iter().any(|range| range.revision != 0)
     }
 
     /// Whether the outcome depends on the order of two long values with the same prefix, which abbreviation loses.
@@ -152,4 +152,19 @@ pub(crate) fn changes_alarms(request: &InternalRequest) -> bool {
         .alarm
         .as_ref()
         .is_some_and(|alarm| alarm.action != 0)
+}
+
+/// Whether an entry may change the member list, or data that a snapshot holds.
+pub(crate) fn may_change_state(entry: &Entry) -> bool {
+    let changes_data = entry.request().is_some_and(|request| {
+        request.put.is_some()
+            || request.delete_range.is_some()
+            || request.txn.is_some()
+            || request.compaction.is_some()
+            || request.lease_grant.is_some()
+            || request.lease_revoke.is_some()
+            || changes_auth(&request)
+            || changes_alarms(&request)
+    });
+    changes_data || entry.is_change
 }

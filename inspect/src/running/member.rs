@@ -8,6 +8,7 @@ use client::connect::{MemberConnection, RESPONSE_TIMEOUT, within};
 use tonic::Status;
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 pub(super) struct RunningMember {
@@ -23,6 +24,18 @@ impl RunningMember {
         let status = self.connection.status().await?;
         self.update_revision(status.header.as_ref());
         Ok(status)
+    }
+
+    /// The member's status, once it has a leader or an election would have ended.
+    pub(super) async fn status_after_election(&mut self) -> Result<pb::StatusResponse, Status> {
+        let deadline = Instant::now() + ELECTION_WAIT;
+        loop {
+            let status = self.status().await?;
+            if status.leader != 0 || Instant::now() > deadline {
+                return Ok(status);
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
     }
 
     /// The members of the cluster, according to this member.

@@ -3,10 +3,10 @@
 mod keys;
 mod member;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::errors::is_auth_failed;
-use api::pb::etcdserverpb::StatusResponse;
+use api::pb::etcdserverpb::{self as pb, StatusResponse};
 use checker::history::words::{and, count};
 use client::connect::{ConnectOptions, explain};
 use futures_util::future::{join_all, try_join_all};
@@ -18,6 +18,7 @@ use reports::quoted;
 use tonic::Status;
 
 use self::member::RunningMember;
+use crate::advice::compact_command;
 
 /// Each alarm with its finding and the error that writes get.
 const ALARMS: [(&str, FindingKind, &str); 2] = [
@@ -59,7 +60,6 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     if members.is_empty() {
         return Ok(found);
     }
-    add_member_list(&mut found, &members).await;
 
     let mut minority = BTreeSet::new();
     let lost_writes = compare_revisions(&mut found, &mut members, &mut minority).await;
@@ -79,7 +79,11 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     found.verdict = if lost_writes || found.keys_differ > 0 {
         found.missing.push("To find the revision and the request at which they diverged, and what to do, copy the data directories and pass the copies to `gauntlet inspect`.".into());
         Verdict::Differ
-    } else if found.members.iter().any(|member| !member.alarms.is_empty()) {
+    } else if found
+        .members
+        .iter()
+        .any(|member| !member.findings.is_empty())
+    {
         Verdict::Damaged
     } else if members.len() < 2 {
         found
@@ -95,29 +99,48 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     Ok(found)
 }
 
-/// Logs in to all members at once, and adds a row for each. Returns those that respond.
+/// Logs in to all members at once, and adds a row for each. Returns those that respond, each once.
 async fn connect(
     found: &mut Inspection,
     options: &ConnectOptions,
 ) -> anyhow::Result<Vec<RunningMember>> {
-    let connections = options.connect()?.into_iter().enumerate();
-    let attempts = connections.map(|(position, connection)| async move {
+    let connections = options.connect()?.into_iter();
+    let attempts = connections.map(|connection| async move {
         let mut member = RunningMember {
-            position,
+            position: 0,
             connection,
             revision: 0,
         };
         let status = match member.connection.log_in().await {
-            Ok(()) => member.status().await,
+            Ok(()) => member.status_after_election().await,
             Err(status) => Err(status),
         };
-        (member, status)
+        let list = match status {
+            Ok(_) => member.member_list().await.unwrap_or_default(),
+            Err(_) => Vec::new(),
+        };
+        (member, status, list)
     });
-    let mut members = Vec::new();
-    for (member, status) in join_all(attempts).await {
+    let (mut members, mut reached, mut listed) = (Vec::new(), BTreeMap::new(), Vec::new());
+    for (mut member, status, list) in join_all(attempts).await {
         let name = member.connection.address.clone();
         match status {
             Ok(status) => {
+                // Members that were cloned share their IDs, but advertise different URLs.
+                let header = status.header.unwrap_or_default();
+                let own = list.iter().find(|entry| entry.id == header.member_id);
+                let urls = own.map(|entry| entry.client_urls.clone());
+                let identity = (header.cluster_id, header.member_id, urls);
+                if let Some(first) = reached.get(&identity) {
+                    let text = format!("Skipped {name}: it is the same member as {first}.");
+                    found.skipped.push(text);
+                    continue;
+                }
+                reached.insert(identity, name.clone());
+                if listed.is_empty() {
+                    listed = list;
+                }
+                member.position = found.members.len();
                 found.members.push(describe(name, status));
                 members.push(member);
             }
@@ -136,6 +159,7 @@ async fn connect(
             }
         }
     }
+    add_member_list(found, &listed);
     Ok(members)
 }
 
@@ -155,6 +179,15 @@ fn describe(name: String, status: StatusResponse) -> Member {
         ..Member::default()
     };
     member.answers.starts = Answer::Yes;
+    if status.leader == 0 {
+        member.notes.retain(|note| !note.contains("no leader"));
+        member.answers.takes_writes = Answer::No;
+        member.findings.push(Finding {
+            kind: FindingKind::NoLeader,
+            text: "there is no leader, because too few voters are running or reachable. Start the others; if they do not start, inspect copies of their data directories".into(),
+            etcd_error: Some("etcdserver: no leader".into()),
+        });
+    }
     for (alarm, kind, error) in ALARMS {
         if member.notes.iter().any(|note| note.contains(alarm)) {
             member.notes.retain(|note| !note.contains(alarm));
@@ -171,11 +204,9 @@ fn describe(name: String, status: StatusResponse) -> Member {
 }
 
 /// Adds the members' names, and notes those that `--endpoints` does not reach.
-async fn add_member_list(found: &mut Inspection, members: &[RunningMember]) {
-    let lists = join_all(members.iter().map(RunningMember::member_list)).await;
-    let listed = lists.into_iter().flatten().next().unwrap_or_default();
+fn add_member_list(found: &mut Inspection, listed: &[pb::Member]) {
     let mut absent = Vec::new();
-    for entry in &listed {
+    for entry in listed {
         let id = Some(format!("{:x}", entry.id));
         let mut rows = found
             .members
@@ -250,12 +281,10 @@ fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
             .any(|name| name == alarm)
     };
     let urls = Vec::from_iter(members.iter().map(|member| member.connection.url()));
+    let etcdctl = format!("etcdctl --endpoints {}", quoted(&urls.join(",")));
     let step = |text: &str, arguments: &str| AdviceStep {
         text: text.into(),
-        command: Some(format!(
-            "etcdctl --endpoints {} {arguments}",
-            quoted(&urls.join(","))
-        )),
+        command: Some(format!("{etcdctl} {arguments}")),
     };
     let (kind, title, steps) = if found.verdict != Verdict::Damaged {
         return Vec::new();
@@ -266,14 +295,12 @@ fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
             "Clear the CORRUPT alarm",
             vec![step(text, "alarm disarm")],
         )
-    } else {
-        let revision = members.iter().map(|member| member.revision).min();
-        let compact = format!("compact --physical {}", revision.unwrap_or(0));
+    } else if has_alarm("NOSPACE") {
         let steps = vec![
-            step(
-                "Delete keys that you do not need, and compact. etcdctl needs the same TLS and login flags as gauntlet.",
-                &compact,
-            ),
+            AdviceStep {
+                text: "Delete keys that you do not need, and compact. etcdctl needs the same TLS and login flags as gauntlet.".into(),
+                command: Some(compact_command(&etcdctl)),
+            },
             step(
                 "Defragment. Each member is blocked during its turn.",
                 "defrag --command-timeout 10m",
@@ -284,6 +311,8 @@ fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
             ),
         ];
         (AdviceKind::FreeSpace, "Free space", steps)
+    } else {
+        return Vec::new();
     };
     vec![Advice {
         kind,

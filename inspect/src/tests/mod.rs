@@ -14,6 +14,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 use crate::{Options, inspect, inspect_with};
 
 mod salvage;
+mod startup;
 
 /// Entry N puts a key of its own, at revision N + 1. The WAL is purged up to entry 10, and has a snapshot at 15.
 #[derive(Clone, Copy)]

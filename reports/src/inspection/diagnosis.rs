@@ -76,6 +76,10 @@ pub enum FindingKind {
     DataDiffers,
     /// Leases, users, roles or alarms differ from other members.
     BucketDiffers,
+    /// The data directory also has the directory of a v2 proxy.
+    ProxyDir,
+    /// A running member has no leader.
+    NoLeader,
 }
 
 /// One procedure. Several are followed in the order listed.

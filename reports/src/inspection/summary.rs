@@ -62,6 +62,14 @@ impl Inspection {
                 self.members[0].name
             );
         }
+        let id = self.members.first().and_then(|member| member.id.as_ref());
+        let are_copies = id.is_some() && self.members.iter().all(|member| member.id.as_ref() == id);
+        if are_copies && diverged.len() == self.members.len() && !self.running {
+            return format!(
+                "{} have data that does not match their WAL.",
+                and(&diverged)
+            );
+        }
         if diverged.is_empty() || sound.is_empty() {
             return format!("{} hold different data.", and(self.names(|_| true)));
         }

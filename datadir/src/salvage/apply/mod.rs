@@ -29,7 +29,7 @@ pub(super) enum Effect {
     /// The request was rejected, or had nothing to change.
     Unchanged,
     Changed,
-    /// Members or releases differ in whether they apply it. The text follows "WAL entry N".
+    /// Members or releases differ in whether they apply it, or its effect is unknown. The text follows "WAL entry N".
     Ambiguous(&'static str),
 }
 
@@ -87,6 +87,9 @@ impl<'c, 'd> Applier<'c, 'd> {
             *term = entry.term.to_be_bytes().into();
         }
         match entry.request() {
+            Some(_) if entry.is_unmodelled() => Ok(Effect::Ambiguous(
+                "is a request whose effect gauntlet does not model; it is left out",
+            )),
             Some(request) => self.apply_request(request),
             None => Ok(Effect::Unchanged),
         }

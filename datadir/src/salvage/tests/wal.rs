@@ -141,6 +141,18 @@ fn the_tail_is_applied_as_etcd_applies_it() {
 }
 
 #[test]
+fn an_entry_that_is_not_modelled_is_left_out_and_named() {
+    let mut twice = put_if_modified_at("key9", 9, "a");
+    let txn = twice.txn.as_mut().unwrap();
+    txn.failure = txn.success.clone();
+    let in_each_branch = twice.clone();
+    twice.txn.as_mut().unwrap().success.extend_from_within(..);
+    let (report, _, rows) = Fixture::with_tail(&[twice, in_each_branch]);
+    assert_eq!((rows.as_str(), report.problems.len()), ("12 key9=a", 1));
+    assert!(report.problems[0].starts_with("WAL entry 21 is a request"));
+}
+
+#[test]
 fn users_and_roles_are_applied_and_decide_which_writes_count() {
     let by = |username: &str, auth_revision, request| InternalRequest {
         header: Some(RequestHeader {

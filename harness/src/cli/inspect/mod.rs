@@ -2,7 +2,7 @@
 
 mod salvage;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use checker::verdict::Exit;
 use inspect::{Files, Options, describe_wal_entry, inspect_files, inspect_running};
@@ -88,6 +88,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             dir.display()
         )));
     }
+    let mut outputs = args.salvage.iter().chain(&args.html);
+    if let Some(path) = outputs.find(|path| args.is_among_members_files(path)) {
+        return Err(usage(format!(
+            "{} would be among a member's files: choose another directory for the output",
+            path.display()
+        )));
+    }
     if let Some(index) = args.entry {
         let text = args
             .read_files(|files| describe_wal_entry(files, &args.options(), index, args.values))?;
@@ -150,6 +157,16 @@ impl Args {
             hashes: self.json,
             wal_dirs: self.wal_dir.clone(),
         }
+    }
+
+    /// Whether a new file would be in a directory that etcd owns.
+    fn is_among_members_files(&self, path: &Path) -> bool {
+        let Ok(dir) = Path::new(".").join(path).with_file_name(".").canonicalize() else {
+            return false;
+        };
+        let mut wal_dirs = self.wal_dir.iter().flat_map(|dir| dir.canonicalize());
+        let is_member_dir = |dir: &Path| dir.ends_with("member") && datadir::is_member(dir);
+        wal_dirs.any(|wal_dir| wal_dir == dir) || dir.ancestors().any(is_member_dir)
     }
 
     fn find_files(&self) -> anyhow::Result<Files> {
