@@ -19,10 +19,10 @@ pub mod checks;
 pub mod judge;
 pub mod known;
 pub mod linearizable;
-pub mod model;
 pub mod run;
 pub mod transactions;
 pub mod verdict;
 pub mod zones;
 
 pub use history;
+pub use model;

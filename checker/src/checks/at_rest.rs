@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::history::words::quote;
 use crate::history::{
-    Asked, Bytes, DeleteRequest, KeyValue, Outcome, ProcessEventKind, Purpose, RangeRequest,
-    RangeResponse, Request, Response, StatusResponse, TxnOp, TxnRequest,
+    Asked, Bytes, KeyValue, Outcome, ProcessEventKind, Purpose, RangeRequest, RangeResponse,
+    Request, Response, StatusResponse,
 };
 use crate::run::{Roster, Run, error_text};
 
@@ -301,20 +301,6 @@ impl<'a> FinalRead<'a> {
     pub(super) fn revisions(&self) -> impl Iterator<Item = i64> {
         self.parts.iter().map(|(.., revision)| *revision)
     }
-}
-
-/// The deletes of a request, including those in both branches of transactions.
-pub(super) fn deletes(request: &Request) -> impl Iterator<Item = &DeleteRequest> {
-    let (own, txn) = match request {
-        Request::Delete(delete) => (Some(delete), None),
-        Request::Txn(txn) => (None, Some(txn)),
-        _ => (None, None),
-    };
-    let inner = txn.into_iter().flat_map(TxnRequest::ops);
-    own.into_iter().chain(inner.filter_map(|op| match op {
-        TxnOp::Delete(delete) => Some(delete),
-        _ => None,
-    }))
 }
 
 /// Whether a key is in a range. An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.

@@ -133,7 +133,7 @@ fn judge_read_only(
         let expected = Side::Words(refusal.words());
         Difference::of(DifferenceKind::Refusal, expected, Side::Words("success"))
     })?;
-    answer.agrees_with(response)?;
+    answer.compare(response, store.is_partial())?;
     if changed {
         // Every change is visible in the response, as a put in the branch or a count of deleted keys.
         debug_assert!(!matches!(answer, Answer::Range(_)));

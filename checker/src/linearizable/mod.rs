@@ -32,6 +32,7 @@ mod layout;
 mod leases;
 mod left_out;
 mod members;
+mod misreported;
 mod operation;
 mod places;
 mod revisions;
@@ -50,8 +51,8 @@ pub use verify::verify;
 use std::sync::atomic::AtomicBool;
 
 use crate::history::{ObservationRecord, Record};
-use crate::run::StoreDifferences;
-use crate::verdict::{CheckReport, Finding, Guarantee, Verdict, truncate_findings};
+use crate::run::{ExcludedPart, InitialData, Paired, StoreDifferences, misreported_writes};
+use crate::verdict::{CheckReport, Finding, Guarantee, Verdict, sort_by_harm, truncate_findings};
 use calls::NEVER;
 
 pub const ENGINE: &str = "revision-order 2";
@@ -177,6 +178,41 @@ fn judge(
     options: &Options,
     progress: &mut Progress,
 ) -> Outcome {
+    let misreported = if options.differences.allows_skips() {
+        let initial = InitialData::of(options.differences, observations).revision;
+        misreported_writes(&Paired::of(history, observations).ops, history, initial)
+    } else {
+        Vec::new()
+    };
+    let Some(first) = misreported.first() else {
+        return judge_in_rounds(history, observations, options, progress);
+    };
+    let corrected = misreported::corrected(history, &misreported);
+    let rest_with = |order| Rest {
+        left_out: LeftOut::default(),
+        order,
+    };
+    let (mut witness, mut rest) = match judge_in_rounds(&corrected, observations, options, progress)
+    {
+        Outcome::Holds { order } => (Vec::new(), rest_with(Ok(order))),
+        Outcome::Inconclusive { why, .. } => (Vec::new(), rest_with(Err(why))),
+        Outcome::Violated { witness, rest } => (witness, rest),
+    };
+    witness.insert(0, misreported::finding(first, misreported.len() - 1));
+    sort_by_harm(&mut witness);
+    for write in &misreported {
+        rest.left_out
+            .answer(write.op.id, ExcludedPart::ReturnedData);
+    }
+    Outcome::Violated { witness, rest }
+}
+
+fn judge_in_rounds(
+    history: &[Record],
+    observations: &[ObservationRecord],
+    options: &Options,
+    progress: &mut Progress,
+) -> Outcome {
     let outcome = rounds::judge(history, observations, options, progress);
     if !matches!(outcome, Outcome::Holds { .. })
         && let Some((history, observations)) = unnamed::named(history, observations)
@@ -205,8 +241,7 @@ pub fn report(
     let mut left = None;
     let (verdict, summary, mut findings) = match outcome {
         Outcome::Holds { .. } => {
-            let differences = options.differences;
-            let origin = if differences.revision_gaps || differences.expiry_by_key {
+            let origin = if options.differences.allows_skips() {
                 "have no acknowledged write"
             } else {
                 "were made by requests without an acknowledged result"

@@ -15,11 +15,12 @@ use super::revisions::{Revisions, slot};
 use super::search::{
     Mismatch, Placement, Reason, Search, SearchInput, SearchOutcome, SearchResult, is_data_only,
 };
-use super::tolerance::{Declared, SKIPPED_MAX, Tolerance};
+use super::tolerance::{Declared, SKIPPED_MAX, Tolerance, required_versions};
 use super::{Options, OrderStep, Outcome, Progress, Rest, statics, verify};
-use crate::history::{ObservationRecord, Record};
+use crate::history::{ObservationRecord, Record, Request};
+use crate::model::DifferenceKind;
 use crate::run::{ExcludedPart, LeftOut};
-use crate::verdict::{Finding, sort_by_harm};
+use crate::verdict::{Finding, FindingKind, Kind, sort_by_harm};
 
 /// The maximum number of times that the check is repeated, each time without the responses found invalid so far.
 const ROUNDS_MAX: usize = 16;
@@ -86,7 +87,19 @@ pub(super) fn judge(
             }
         };
         let (list, found) = match round {
-            Round::Violated(found) => (&mut witness, found),
+            Round::Violated(mut found) => {
+                // If revisions may be skipped, these kinds blame no response, and follow from an earlier violation.
+                let is_consequence = |finding: &Finding| {
+                    matches!(
+                        finding.finding_kind(),
+                        Some(FindingKind::PhantomRevision | FindingKind::NoEffect)
+                    )
+                };
+                if declared.differences.revision_gaps && !witness.is_empty() {
+                    found.retain(|finding| !is_consequence(finding));
+                }
+                (&mut witness, found)
+            }
             Round::Malformed(found) => (&mut malformed, found),
             Round::Holds(found) => {
                 order = Ok(found);
@@ -320,6 +333,18 @@ fn by_search<'a>(
         }
     }
     let mut witness = Vec::new();
+    let last = match &found {
+        SearchOutcome::Contradiction(mismatch) => Some(mismatch),
+        _ => None,
+    };
+    // One outdated response can explain all the other mismatches, so they wait for the next round.
+    if let Some(finding) = noted
+        .iter()
+        .chain(last)
+        .find_map(|mismatch| blame_outdated(mismatch, known, &explainer, out))
+    {
+        return Round::Violated(vec![finding]);
+    }
     let mut note = |mismatch: &Mismatch, choices: usize| {
         exclude_mismatch(mismatch, operations, out);
         add(&mut witness, explainer.mismatch(mismatch, choices));
@@ -336,6 +361,52 @@ fn by_search<'a>(
         SearchOutcome::Complete(placement) => build_and_verify(calls, known, &placement, options),
         SearchOutcome::Contradiction(_) => unreachable!("handled above"),
     }
+}
+
+/// If a mismatch says that a key is gone, and an outdated response hides its delete, reports and excludes that response.
+fn blame_outdated(
+    mismatch: &Mismatch,
+    known: SearchInput,
+    explainer: &Explainer,
+    out: &mut LeftOut,
+) -> Option<Finding> {
+    let SearchInput {
+        operations,
+        facts,
+        tolerance,
+        ..
+    } = known;
+    let created = facts
+        .gap_values
+        .get(&mismatch.revision)
+        .and_then(|values| values.first());
+    let created = created.filter(|shown| shown.kv.create_revision == mismatch.revision);
+    let (witness, key) = match (&mismatch.why, mismatch.op) {
+        (Reason::Answer(difference), Some(op)) => {
+            match (difference.kind, operations.all[op].request) {
+                (DifferenceKind::Presence | DifferenceKind::Order, _) => {
+                    (op, &difference.expected.key_value()?.key)
+                }
+                (DifferenceKind::Branch, Request::Txn(txn)) => {
+                    (op, required_versions(txn).next()?.0)
+                }
+                _ => return None,
+            }
+        }
+        _ => (created?.op, &created?.kv.key),
+    };
+    let (outdated, gap) = tolerance.outdated_observation(operations, key, mismatch.revision)?;
+    let operation = &operations.all[outdated.op];
+    if matches!(operation.role, Role::Write(_)) {
+        return None;
+    }
+    out.answer(operation.id, ExcludedPart::Whole);
+    let mut finding = explainer.unseen_change(outdated, witness, gap, "was deleted");
+    finding.kind = Some(Kind::new(FindingKind::LostWrite));
+    if let Some(specific) = explainer.stale_kind(outdated.op) {
+        finding.facts.general_kind = finding.kind.replace(Kind::new(specific));
+    }
+    Some(finding)
 }
 
 /// Excludes the response for which no position in the order exists.

@@ -83,6 +83,9 @@ pub(super) fn contradictions<'a>(
     statics.reads_against_reads();
     statics.values();
     statics.lost_writes();
+    if tolerance.declared.may_skip_any() {
+        statics.lost_indeterminate_writes();
+    }
     statics.pins();
     statics.stray_revisions();
     if statics.found.is_empty() {
@@ -411,6 +414,27 @@ impl DirectChecks<'_, '_> {
                 t.unseen_write(shown, op, revision)
             });
             self.blame_key_values(shown.op);
+        }
+    }
+
+    /// Like [`Self::lost_writes`], for puts without a response that another response shows. An outdated response would
+    /// otherwise rule out the put, and the search would blame correct responses.
+    fn lost_indeterminate_writes(&mut self) {
+        let facts = self.explainer.facts;
+        let mut newer: Vec<_> = facts.gap_values.values().flatten().collect();
+        newer.sort_by_key(|shown| (shown.kv.mod_revision, shown.op));
+        for newer in newer {
+            let (key, revision) = (&newer.kv.key, newer.kv.mod_revision);
+            if let Some(older) = facts.unchanged(key, revision)
+                && facts.maybe_puts.contains_key(&(key, &newer.kv.value))
+                && !self.blamed[older.op]
+                && !self.blamed[newer.op]
+            {
+                self.add_stale(Kind::Unseen, &[older.op, newer.op], |t| {
+                    t.unseen_change(older, newer.op, revision, "was put")
+                });
+                self.blame_key_values(older.op);
+            }
         }
     }
 

@@ -7,8 +7,9 @@
 
 use hashbrown::{HashMap, HashSet};
 
+use super::candidates::covers;
 use super::content::Check;
-use super::facts::Facts;
+use super::facts::{Facts, ObservedKv};
 use super::leases::lease_of;
 use super::operation::{Operation, Operations, Role};
 use super::revisions::{Revisions, slot};
@@ -17,7 +18,7 @@ use crate::history::{
     TxnOp, TxnRequest,
 };
 use crate::model::{Difference, DifferenceKind, Side, Store, bounds};
-use crate::run::{InitialData, LeasedPut, Paired, StoreDifferences, leased_puts};
+use crate::run::{InitialData, LeasedPut, Paired, StoreDifferences, deletes, leased_puts};
 
 /// The most revisions without a change that a history may have. The check needs memory for each.
 pub(super) const SKIPPED_MAX: i64 = 1 << 21;
@@ -162,7 +163,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         let initial = &self.declared.initial;
         let was_read = |key: &Bytes| {
             let mut ranges = initial.ranges.iter();
-            ranges.any(|range| super::candidates::covers(&range.key, &range.range_end, key))
+            ranges.any(|range| covers(&range.key, &range.range_end, key))
         };
         let shown = self.facts.shown.iter().filter(|shown| {
             (shown.kv.mod_revision..=shown.current_at).contains(&initial.revision)
@@ -195,10 +196,14 @@ impl<'a, 's> Tolerance<'a, 's> {
 
     /// Whether a later response shows that the key existed and did not change at `revision`.
     fn is_unchanged(&self, key: &Bytes, revision: i64) -> bool {
+        self.is_confirmed(key, revision) || self.facts.unchanged(key, revision).is_some()
+    }
+
+    /// Whether a later comparison shows that the key existed and did not change at `revision`.
+    fn is_confirmed(&self, key: &Bytes, revision: i64) -> bool {
         let spans = self.confirmed.get(key).map_or(&[][..], Vec::as_slice);
         let older = &spans[..spans.partition_point(|(modified, _)| *modified < revision)];
         older.last().is_some_and(|(_, until)| *until >= revision)
-            || self.facts.unchanged(key, revision).is_some()
     }
 
     /// Whether comparisons rule out that a transaction with an unknown outcome made `revision`. If revisions may be
@@ -239,22 +244,56 @@ impl<'a, 's> Tolerance<'a, 's> {
             && (self.lease_used_at.get(&lease).is_some_and(is_used_later) || keys.any(survives))
     }
 
+    /// For a response that finds a key deleted at `revision` although the model has it: the earlier response that
+    /// alone rules out a delete or expiry, and the revision at which that could have happened. Stores return outdated
+    /// key-values far more often than they lose a key permanently, so the earlier response is the better one to blame.
+    pub(super) fn outdated_observation(
+        &self,
+        operations: &Operations<'a>,
+        key: &Bytes,
+        revision: i64,
+    ) -> Option<(ObservedKv<'a>, i64)> {
+        let gap = self.last_unexplained(revision)?;
+        let last = self.facts.unchanged(key, gap)?;
+        let puts = &self.facts.keys.get(key)?.puts;
+        let is_replaced = puts
+            .iter()
+            .any(|(put, _)| (last.kv.mod_revision + 1..revision).contains(put));
+        let may_delete = |op: &Operation<'_>| {
+            op.role == Role::MaybeWrite
+                && op.call <= self.deadline(gap)
+                && deletes(op.request).any(|delete| covers(&delete.key, &delete.range_end, key))
+        };
+        let is_suspect = last.current_at < revision && !is_replaced && !self.is_confirmed(key, gap);
+        (is_suspect && (self.is_due(last.kv, gap) || operations.all.iter().any(may_delete)))
+            .then_some((last, gap))
+    }
+
+    fn last_unexplained(&self, revision: i64) -> Option<i64> {
+        let gaps = self.unexplained.partition_point(|gap| *gap <= revision);
+        self.unexplained[..gaps].last().copied()
+    }
+
+    /// Whether a key expires separately, and its TTL may have passed when revision `gap` was made.
+    fn is_due(&self, kv: &KeyValue, gap: i64) -> bool {
+        let declared = self.declared;
+        let expires_alone = declared.differences.expiry_by_key && kv.lease != 0
+            || declared.initial_leases.contains(&kv.lease);
+        let put = || {
+            declared
+                .leased
+                .get(&(&kv.key, &kv.value))
+                .map(|put| put.earliest_expiry)
+        };
+        expires_alone && kv.mod_revision < gap && put().unwrap_or(0) <= self.deadline(gap)
+    }
+
     /// The keys in a range that may have expired separately by `revision`.
     fn expirable(&self, store: &Store, key: &Bytes, end: &Bytes, revision: i64) -> Vec<Bytes> {
-        let declared = self.declared;
-        let gaps = self.unexplained.partition_point(|gap| *gap <= revision);
-        let (Some(&gap), Some(bounds)) = (self.unexplained[..gaps].last(), bounds(key, end)) else {
+        let (Some(gap), Some(bounds)) = (self.last_unexplained(revision), bounds(key, end)) else {
             return Vec::new();
         };
-        let may_be_gone = |kv: &&KeyValue| {
-            let expires_alone = declared.differences.expiry_by_key && kv.lease != 0
-                || declared.initial_leases.contains(&kv.lease);
-            let is_due = || {
-                let put = declared.leased.get(&(&kv.key, &kv.value));
-                put.is_none_or(|put| put.earliest_expiry <= self.deadline(gap))
-            };
-            expires_alone && kv.mod_revision < gap && is_due() && !self.is_unchanged(&kv.key, gap)
-        };
+        let may_be_gone = |kv: &&KeyValue| self.is_due(kv, gap) && !self.is_unchanged(&kv.key, gap);
         let keys = store.key_values_in(bounds).filter(may_be_gone);
         keys.map(|kv| kv.key.clone()).collect()
     }
@@ -352,7 +391,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         let (before, next) = (store.checkpoint(), store.revision() + 1);
         let agrees = store.apply(op.request).is_ok_and(|answer| {
             op.response()
-                .is_none_or(|response| answer.agrees_with(response).is_ok())
+                .is_none_or(|response| answer.compare(response, self.partial).is_ok())
         });
         let fits = agrees && store.revision() == next;
         store.roll_back(before);

@@ -332,7 +332,7 @@ impl<'a, 's> Replay<'a, 's> {
             && !pinned
         {
             answer
-                .agrees_with(response)
+                .compare(response, self.store.is_partial())
                 .map_err(|difference| format!("{id:?}: {difference}"))?;
         }
         let after = self.store.revision();

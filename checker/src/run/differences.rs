@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
 
-use super::{Class, Op, Run, rule_of};
+use super::{Class, Op, OperationId, Run, rule_of};
 use crate::history::{
-    Bytes, ErrorOrigin, KeyValue, ObservationRecord, Outcome, Purpose, RangeRequest, Request,
-    Response,
+    Bytes, ErrorOrigin, EventKind, KeyValue, ObservationRecord, Outcome, Purpose, RangeRequest,
+    Record, Request, Response, TxnOp, TxnOpResponse,
 };
 
 const SECOND: u64 = 1_000_000_000;
+
+static NO_VALUE: Bytes = Bytes::EMPTY;
 
 /// gRPC's status code `UNIMPLEMENTED`.
 const UNIMPLEMENTED: i32 = 12;
@@ -24,6 +26,13 @@ pub struct StoreDifferences {
     pub expiry_by_key: bool,
     /// The store may have keys and revisions before the run. The harness's first reads show them.
     pub initial_data: bool,
+}
+
+impl StoreDifferences {
+    /// Whether a revision can exist that no request made.
+    pub(crate) fn allows_skips(self) -> bool {
+        self.revision_gaps || self.expiry_by_key
+    }
 }
 
 /// The state of the store before the run's first write.
@@ -110,6 +119,94 @@ pub(crate) fn leased_puts<'a>(ops: &[Op<'a>]) -> HashMap<(&'a Bytes, &'a Bytes),
         }
     }
     puts
+}
+
+/// A client's acknowledged put whose value every read and event shows at another revision than its response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MisreportedWrite<'a> {
+    pub op: Op<'a>,
+    pub key: &'a Bytes,
+    pub reported: i64,
+    pub actual: i64,
+    /// A read or watch that returned the value.
+    pub witness: Op<'a>,
+}
+
+/// Finds the puts that returned a wrong revision, in order of invocation. If revisions may be skipped, nothing else
+/// reveals them, and correct lists and watches would seem to be wrong.
+pub(crate) fn misreported_writes<'a>(
+    ops: &[Op<'a>],
+    history: &'a [Record],
+    initial_revision: i64,
+) -> Vec<MisreportedWrite<'a>> {
+    // For each key and value, its mod revision and a witness; `None` if responses disagree.
+    let mut observed: HashMap<(&Bytes, &Bytes), Option<(i64, usize)>> = HashMap::new();
+    let mut observe = |kv: &'a KeyValue, witness: usize| {
+        if kv.mod_revision > initial_revision {
+            let known = observed
+                .entry((&kv.key, &kv.value))
+                .or_insert(Some((kv.mod_revision, witness)));
+            *known = known.filter(|(revision, _)| *revision == kv.mod_revision);
+        }
+    };
+    let mut writers: HashMap<(&Bytes, &Bytes), usize> = HashMap::new();
+    let mut watches = HashMap::new();
+    for (index, op) in ops.iter().enumerate() {
+        for put in op.request.puts() {
+            let has_effect = match op.response() {
+                Some(Response::Txn(txn)) => txn
+                    .responses
+                    .iter()
+                    .any(|op| !matches!(op, TxnOpResponse::Range(_))),
+                _ => op.class != Class::Definite,
+            };
+            *writers.entry((&put.key, &put.value)).or_default() += usize::from(has_effect);
+        }
+        match (op.request, op.response()) {
+            (Request::Watch(_), _) => drop(watches.insert(op.id, index)),
+            (_, Some(Response::Range(range))) => range.kvs.iter().for_each(|kv| observe(kv, index)),
+            (_, Some(Response::Txn(txn))) => {
+                if let [TxnOpResponse::Range(range)] = &txn.responses[..] {
+                    range.kvs.iter().for_each(|kv| observe(kv, index));
+                }
+            }
+            _ => {}
+        }
+    }
+    for record in history {
+        if let Record::Watch(message) = record
+            && let Some(watch) = watches.get(&OperationId::History(message.id))
+        {
+            let events = message.response.events.iter();
+            let puts = events.filter(|event| event.kind == EventKind::Put);
+            puts.for_each(|event| observe(&event.kv, *watch));
+        }
+    }
+    let misreported = |op: &Op<'a>| {
+        let put = match (op.request, op.response()?) {
+            (Request::Put(put), _) => put,
+            (Request::Txn(txn), Response::Txn(response)) => match txn.taken(response) {
+                [TxnOp::Put(put)] => put,
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let (reported, written) = (op.revision()?, (&put.key, &put.value));
+        let (actual, witness) = (*observed.get(&written)?)?;
+        // A put with `ignore_value` has an empty value, and gives the key's old value a new revision.
+        let is_unique = writers[&written] == 1 && !writers.contains_key(&(&put.key, &NO_VALUE));
+        (is_unique && actual != reported).then(|| MisreportedWrite {
+            op: *op,
+            key: &put.key,
+            reported,
+            actual,
+            witness: ops[witness],
+        })
+    };
+    ops.iter()
+        .filter(|op| op.client.is_some())
+        .filter_map(misreported)
+        .collect()
 }
 
 impl<'a> Run<'a> {

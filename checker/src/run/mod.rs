@@ -20,10 +20,13 @@ pub use crate::history::OperationId;
 pub(crate) use class::rule_of;
 pub use class::{Class, class_of, error_text, is_last_word};
 pub use differences::StoreDifferences;
-pub(crate) use differences::{InitialData, LeasedPut, leased_puts};
+pub(crate) use differences::{
+    InitialData, LeasedPut, MisreportedWrite, leased_puts, misreported_writes,
+};
 pub(crate) use left_out::ExcludedPart;
 pub use left_out::LeftOut;
 pub use op::Op;
+pub(crate) use op::deletes;
 pub use pairing::Oddities;
 pub(crate) use pairing::Paired;
 pub use recorded::{Recorded, Records};

@@ -1,7 +1,9 @@
 //! A request with its response.
 
 use super::Class;
-use crate::history::{OperationId, Outcome, Purpose, Request, Response};
+use crate::history::{
+    DeleteRequest, OperationId, Outcome, Purpose, Request, Response, TxnOp, TxnRequest,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Op<'a> {
@@ -48,4 +50,18 @@ impl<'a> Op<'a> {
             _ => u64::MAX,
         }
     }
+}
+
+/// The deletes of a request, including those in both branches of transactions.
+pub(crate) fn deletes(request: &Request) -> impl Iterator<Item = &DeleteRequest> {
+    let (own, txn) = match request {
+        Request::Delete(delete) => (Some(delete), None),
+        Request::Txn(txn) => (None, Some(txn)),
+        _ => (None, None),
+    };
+    let inner = txn.into_iter().flat_map(TxnRequest::ops);
+    own.into_iter().chain(inner.filter_map(|op| match op {
+        TxnOp::Delete(delete) => Some(delete),
+        _ => None,
+    }))
 }

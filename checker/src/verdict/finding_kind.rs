@@ -39,6 +39,7 @@ finding_kinds! {
     // Linearizability: contradictions between responses.
     FirstRevision "first-revision" "a write reports revision 1, which is the empty store's";
     DuplicateRevision "duplicate-revision" "two different writes report the same revision";
+    WriteRevision "write-revision" "a write reports another revision than reads and watches show for its value, on a store that may skip revisions";
     Inversion "inversion" "a request reports a lower revision than one that completed before it was sent";
     NotWritten "not-written" "a response shows a key-value that the write at its revision did not write";
     NobodyWrote "nobody-wrote" "a response shows a value that no request wrote";

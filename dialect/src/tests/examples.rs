@@ -165,6 +165,35 @@ fn a_list_that_lacks_a_new_key_at_a_skipped_revision_is_stale() {
 }
 
 #[test]
+fn an_outdated_response_does_not_rule_out_a_write_without_a_response() {
+    let (history, [_, b, a]) = puts_with_gaps();
+    let new_b = kv("k/b", "new", 7, 41, 2);
+    for (write, listed) in [
+        (delete("k/b"), vec![a.clone()]),
+        (put("k/b", "new"), vec![a, new_b]),
+    ] {
+        let mut history = history.clone();
+        history.op((40, 41), 2, write, Unknown);
+        history.op((41, 44), 1, put("other", "1"), put_at(42));
+        history.op(
+            (42, 45),
+            3,
+            swap("k/b", 1, "5"),
+            not_swapped(42, std::slice::from_ref(&b)),
+        );
+        history.op((46, 47), 1, put("other", "2"), put_at(43));
+        history.op((50, 51), 1, list("k/"), got(43, &listed));
+        history.op((52, 53), 2, list("k/"), got(43, &listed));
+        let records = recorded(history.records);
+        assert_eq!(kinds(&records, &[GAPS], Linearizable), ["stale-txn"]);
+        assert_eq!(
+            check(&records, &[GAPS], Linearizable).rest,
+            Some(Verdict::Holds)
+        );
+    }
+}
+
+#[test]
 fn watches_are_checked_across_gaps() {
     let (history, [first, b, a]) = puts_with_gaps();
     let [first, b, a] =
@@ -188,6 +217,47 @@ fn watches_are_checked_across_gaps() {
         let mut history = history.clone();
         watch(&mut history, messages);
         assert_eq!(kinds(&recorded(history.records), &[GAPS], Watch), expected);
+    }
+}
+
+#[test]
+fn a_write_that_returns_a_wrong_revision_is_blamed_and_nothing_else() {
+    let (mut history, [first, b, a]) = puts_with_gaps();
+    let c = kv("k/c", "4", 45, 45, 1);
+    history.op((40, 45), 2, put("k/c", "4"), put_at(41));
+    history.op((41, 42), 1, list("k/"), got(43, &[a.clone(), b.clone()]));
+    watch(
+        &mut history,
+        [first, b, a, c]
+            .map(|kv| event(50, EventKind::Put, kv))
+            .into(),
+    );
+    let records = recorded(history.records);
+    assert_eq!(kinds(&records, &[GAPS], Linearizable), ["write-revision"]);
+    assert_eq!(
+        check(&records, &[GAPS], Linearizable).rest,
+        Some(Verdict::Holds)
+    );
+    assert_holds(&records, &[GAPS], Watch);
+}
+
+#[test]
+fn previous_key_values_may_lack_versions_if_others_do() {
+    for (value, is_correct) in [("1", true), ("other", false)] {
+        let mut history = Builder::default();
+        history.op((1, 2), 1, put("k", "1"), put_at(2));
+        history.op(
+            (3, 4),
+            1,
+            put_prev("k", "2"),
+            put_at_prev(3, kv("k", value, 2, 2, 0)),
+        );
+        let options = checker::linearizable::Options {
+            partial: true,
+            ..Default::default()
+        };
+        let (report, _) = checker::linearizable::report(&history.records, &[], &options);
+        assert_eq!(report.verdict == Verdict::Holds, is_correct, "{report:#?}");
     }
 }
 

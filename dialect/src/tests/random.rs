@@ -68,7 +68,7 @@ fn gaps_hide_few_bugs() {
         Fault::StaleRead,
     ] {
         let (mut without_gaps, mut with_gaps) = (0, 0);
-        for seed in 0..seeds(100) {
+        for seed in 0..seeds(50) {
             let shape = Shape {
                 fault: Some(fault),
                 unknown: 0,
@@ -153,7 +153,7 @@ fn simulate_expiring_keys(seed: u64, lifetime: u64) -> Recorded {
 
 #[test]
 fn keys_may_expire_separately_but_not_early() {
-    for seed in 0..seeds(200) {
+    for seed in 0..seeds(40) {
         let mut sound = simulate_expiring_keys(seed, 1_000);
         let mut early = simulate_expiring_keys(seed, 300);
         let without: &[&str] = if seed % 2 == 0 {

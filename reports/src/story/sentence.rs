@@ -284,6 +284,7 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
         FindingKind::NotWritten | FindingKind::LostWrite => {
             "An acknowledged write is not visible.".into()
         }
+        FindingKind::WriteRevision => "A write returned a wrong revision.".into(),
         FindingKind::StaleList => "A list lacks a write below its revision.".into(),
         FindingKind::StaleTxn => "A failed conditional write returned an outdated state.".into(),
         FindingKind::NobodyWrote => "A read returned a value that was never written.".into(),
@@ -372,6 +373,9 @@ fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Opti
         },
         (Guarantee::Linearizable, FindingKind::LostWrite) => {
             format!("A response has an older {object} than existed at its resourceVersion.")
+        }
+        (Guarantee::Linearizable, FindingKind::WriteRevision) => {
+            format!("A write of {object} returned a wrong resourceVersion.")
         }
         (Guarantee::Linearizable, FindingKind::StaleList) => {
             format!(

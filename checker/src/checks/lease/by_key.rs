@@ -7,11 +7,11 @@ use std::collections::{HashMap, HashSet};
 
 use super::expiry::Deadlines;
 use super::{finding, response_time};
-use crate::checks::at_rest::{deletes, in_range};
+use crate::checks::at_rest::in_range;
 use crate::checks::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms};
 use crate::history::{Bytes, EventKind, Request, Response};
-use crate::run::{Class, LeasedPut, Op, Run, leased_puts};
+use crate::run::{Class, LeasedPut, Op, Run, deletes, leased_puts};
 use crate::verdict::FindingKind;
 
 type LeasedPuts<'a> = hashbrown::HashMap<(&'a Bytes, &'a Bytes), LeasedPut<'a>>;

@@ -131,7 +131,9 @@ impl Violations {
 
     pub(super) fn report(self, watch: &Watch<'_>, findings: &mut Findings) {
         for (property, mut finding) in self.findings(watch) {
-            finding.facts.general_kind = property.kind().harmful_form().map(Kind::new);
+            if let Some(general) = property.kind().harmful_form() {
+                finding.facts.general_kind = Some(Kind::new(general));
+            }
             let field = match property {
                 Property::CompactedTwice => "compact_revision",
                 _ => "",

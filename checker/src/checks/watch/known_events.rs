@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
 
-use crate::checks::at_rest::{deletes, in_range};
+use crate::checks::at_rest::in_range;
 use crate::history::{
     Bytes, DeleteRequest, DeleteResponse, Event, EventKind, KeyValue, ProcessEventKind, PutRequest,
     PutResponse, RangeRequest, RangeResponse, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
     TxnResponse,
 };
 use crate::model::is_serializable;
-use crate::run::{Class, LeftOut, Op, OperationId, Run, Watch};
+use crate::run::{Class, LeftOut, Op, OperationId, Run, Watch, deletes, misreported_writes};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin<'a> {
@@ -198,10 +198,17 @@ pub(super) struct EventIndex<'a> {
 
 impl<'a> EventIndex<'a> {
     pub(super) fn of(run: &Run<'a>) -> Self {
-        let differences = run.about.differences;
-        let may_skip = differences.revision_gaps || differences.expiry_by_key;
+        let may_skip = run.about.differences.allows_skips();
+        let initial_revision = run.initial_data().revision;
+        let misreported = if may_skip {
+            misreported_writes(&run.ops, &run.recorded.history.list, initial_revision)
+        } else {
+            Vec::new()
+        };
+        // The linearizability check reports these.
+        let misreported: HashSet<_> = misreported.iter().map(|write| write.op.id).collect();
         let mut known_events = Self {
-            initial_revision: run.initial_data().revision,
+            initial_revision,
             possible: may_skip.then(|| PossibleChanges::of(run)),
             left_out: run.left_out.clone(),
             foreign_compactions: run.about.foreign_compactions,
@@ -221,7 +228,7 @@ impl<'a> EventIndex<'a> {
                     *first = *op;
                 }
             }
-            if let Some(response) = op.response() {
+            if let Some(response) = op.response().filter(|_| !misreported.contains(&op.id)) {
                 known_events.answered(op, response);
             }
         }

@@ -17,7 +17,7 @@ use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, ms};
 use crate::history::{Bytes, EventKind, Meanwhile, Response};
 use crate::run::{Run, Watch};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind, Kind};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -250,8 +250,15 @@ pub(super) fn prompt<'a>(
             let seconds = count(*seconds as usize, "second");
             let title = format!("{what} in {seconds} in which {member} served other clients");
             let silent = "Nothing arrived on its stream meanwhile.";
-            let found = Finding::new(title, vec![silent.into()]).seen(arrived);
-            delivered.breaches.add(Property::Prompt, found);
+            let mut found = Finding::new(title, vec![silent.into()]).seen(arrived);
+            // The stream has delivered events, so it is not stalled: only progress requests are ignored.
+            let is_working = delivered.highest.is_some() && delivered.bookmarks == 0;
+            if is_working && is_too_long(asked, known_events, reported) {
+                found.facts.general_kind = Some(Kind::new(FindingKind::Prompt));
+                delivered.breaches.add(Property::Progress, found);
+            } else {
+                delivered.breaches.add(Property::Prompt, found);
+            }
             return;
         }
         silent_since = Some(arrived);

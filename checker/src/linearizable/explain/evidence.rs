@@ -235,6 +235,36 @@ impl Explainer<'_, '_> {
         with_key_value(shown, finding)
     }
 
+    /// Explains a response that returned a key's older version after a change that only the response to `witness` shows.
+    pub(in super::super) fn unseen_change(
+        &self,
+        shown: ObservedKv,
+        witness: Op,
+        revision: i64,
+        change: &str,
+    ) -> Finding {
+        let (key, at) = (&shown.kv.key, shown.current_at);
+        let title = format!(
+            "outdated key-value: {} does not show a change to {key}",
+            self.name(shown.op)
+        );
+        let lines = vec![
+            format!(
+                "The response to {} implies that {key} {change} by revision {revision}.",
+                self.full(witness)
+            ),
+            format!(
+                "{} read the state at revision {at}, and returned {}.",
+                self.full(shown.op),
+                describe(Some(shown.kv))
+            ),
+            format!("A change by revision {revision} must be visible at revision {at}."),
+        ];
+        let mut finding = self.finding(title, lines, &[witness, shown.op]);
+        finding.keys = vec![key.to_string()];
+        with_key_value(shown, finding)
+    }
+
     pub(in super::super) fn pinned_to_future(&self, op: Op, revision: i64) -> Finding {
         let header = self.op(op).proves_revision().unwrap_or(0);
         let title = format!(

@@ -21,6 +21,7 @@ impl Explainer<'_, '_> {
                 let unpaged = RangeRequest {
                     limit: 0,
                     revision: 0,
+                    keys_only: false,
                     ..range.clone()
                 };
                 unpaged.is_plain().then_some(FindingKind::StaleList)

@@ -9,6 +9,22 @@ use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Refusal, Side};
 use crate::verdict::{Finding, FindingKind, Kind};
 
+fn finding_kind(kind: DifferenceKind) -> FindingKind {
+    match kind {
+        DifferenceKind::Count => FindingKind::Count,
+        DifferenceKind::More => FindingKind::More,
+        DifferenceKind::Presence => FindingKind::Presence,
+        DifferenceKind::Content => FindingKind::Content,
+        DifferenceKind::Order => FindingKind::Order,
+        DifferenceKind::Previous => FindingKind::Previous,
+        DifferenceKind::Deleted => FindingKind::Deleted,
+        DifferenceKind::Refusal => FindingKind::Refusal,
+        DifferenceKind::Branch => FindingKind::Branch,
+        DifferenceKind::Shape => FindingKind::Shape,
+        DifferenceKind::LimitBeforeSort => FindingKind::LimitBeforeSort,
+    }
+}
+
 impl Explainer<'_, '_> {
     /// Explains a response that etcd could never send.
     pub(in super::super) fn malformed(&self, op: Op, why: &str) -> Finding {
@@ -151,7 +167,7 @@ impl Explainer<'_, '_> {
         };
         let (kind, key, field) = match why {
             Reason::Answer(difference) => {
-                let kind = difference.kind.finding_kind();
+                let kind = finding_kind(difference.kind);
                 (kind, difference.key.as_ref(), difference.field())
             }
             Reason::Overwrites(shown) => (FindingKind::LostWrite, Some(&shown.kv.key), ""),

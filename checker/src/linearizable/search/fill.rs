@@ -356,7 +356,7 @@ impl<'a> Search<'a, '_> {
         let applied = match op.response() {
             Some(response) => {
                 let answer = self.store.apply(op.request);
-                answer.map(|answer| answer.agrees_with(response).err())
+                answer.map(|answer| answer.compare(response, self.operations.partial).err())
             }
             None => self.store.apply_unanswered(op.request).map(|()| None),
         };

@@ -46,6 +46,8 @@ impl Counters {
 pub struct Seen {
     revision: AtomicI64,
     compacted: AtomicI64,
+    /// Whether any watch has received a progress notification.
+    has_progress: AtomicBool,
     writes: recent_writes::RecentWrites,
 }
 

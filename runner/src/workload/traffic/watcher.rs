@@ -2,6 +2,7 @@
 
 mod drain;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::pb::etcdserverpb as pb;
@@ -132,6 +133,7 @@ impl StreamWatch {
 struct Watches {
     recorder: Recorder,
     shared: Shared,
+    outgoing: mpsc::Sender<pb::WatchRequest>,
     all: Vec<StreamWatch>,
 }
 
@@ -149,7 +151,6 @@ impl Watches {
         &mut self,
         who: &WatchClient<'_>,
         mut request: WatchRequest,
-        messages: &mpsc::Sender<pb::WatchRequest>,
     ) -> Result<(), RecorderGone> {
         request.stream = self.all.first().map(|first| first.id);
         let invocation = Request::Watch(request.clone());
@@ -158,7 +159,7 @@ impl Watches {
             .invoke(who.client, who.member, who.user, invocation)
             .await?;
         // The channel has capacity for all create requests.
-        let _ = messages.try_send(watch_create(&request));
+        let _ = self.outgoing.try_send(watch_create(&request));
         self.all.push(StreamWatch {
             id,
             next: request.start_revision,
@@ -172,11 +173,35 @@ impl Watches {
         Ok(())
     }
 
+    /// Queues a progress request, and records its time. Under backpressure it is sent later, or dropped. Returns an
+    /// error if the stream is closed.
+    fn request_progress(&mut self) -> Option<Outcome> {
+        let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        if let Err(TrySendError::Closed(_)) = self.outgoing.try_send(wrap_request(progress)) {
+            return Some(Outcome::Error {
+                code: tonic::Code::Unavailable as i32,
+                message: "gauntlet: the watch stream takes no more requests".into(),
+                origin: ErrorOrigin::Client,
+            });
+        }
+        let now = self.recorder.clock().now();
+        for meanwhile in self.open().map(|watch| &mut watch.meanwhile) {
+            meanwhile.asked_last = now;
+            if meanwhile.asked_first == 0 {
+                meanwhile.asked_first = now;
+            }
+        }
+        None
+    }
+
     /// Records a message for the watches that it addresses or, if its ID is unknown, for the first watch.
     async fn take(&mut self, message: pb::WatchResponse) -> Result<(), RecorderGone> {
         let response = watch_response(message);
         self.shared.seen.saw(response.header.revision);
         self.shared.seen.compacted(response.compact_revision);
+        if response.events.is_empty() && !response.created && !response.canceled {
+            self.shared.seen.has_progress.store(true, Ordering::Relaxed);
+        }
         if response.watch_id == BROADCAST_WATCH_ID && !response.created {
             // The store may already have removed a watch that is being canceled, so its progress does not cover that
             // watch.
@@ -238,6 +263,7 @@ pub(super) async fn watch(
     let mut watches = Watches {
         recorder,
         shared: shared.clone(),
+        outgoing: messages.clone(),
         all: Vec::with_capacity(requests.len()),
     };
     let mut waiting = requests.into_iter().map(|request| WatchRequest {
@@ -252,7 +278,7 @@ pub(super) async fn watch(
         1
     };
     for request in waiting.by_ref().take(at_once) {
-        watches.create(&who, request, &messages).await?;
+        watches.create(&who, request).await?;
     }
     let session = who.session.clone();
     let mut stub = session.watch_client();
@@ -317,7 +343,7 @@ pub(super) async fn watch(
                             let is_created = message.created;
                             watches.take(message).await?;
                             if is_created && !leaving && let Some(request) = waiting.next() {
-                                watches.create(&who, request, &messages).await?;
+                                watches.create(&who, request).await?;
                             }
                             if let Some((_, pause)) = options.slow
                                 && (shared.confirms_in_order || watches.are_created())
@@ -332,21 +358,8 @@ pub(super) async fn watch(
                     },
                     () = tokio::time::sleep_until(read_from), if !readable => {}
                     () = next(&mut progress_ticks), if waiting.len() == 0 => {
-                        let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-                        // Under backpressure the request is sent later, or dropped.
-                        if let Err(TrySendError::Closed(_)) = messages.try_send(wrap_request(progress)) {
-                            break Some(Outcome::Error {
-                                code: tonic::Code::Unavailable as i32,
-                                message: "gauntlet: the watch stream takes no more requests".into(),
-                                origin: ErrorOrigin::Client,
-                            });
-                        }
-                        let now = clock.now();
-                        for Meanwhile { asked_first, asked_last, .. } in watches.open().map(|watch| &mut watch.meanwhile) {
-                            *asked_last = now;
-                            if *asked_first == 0 {
-                                *asked_first = now;
-                            }
+                        if let Some(error) = watches.request_progress() {
+                            break Some(error);
                         }
                     }
                     () = sleep_until_some(deadline) => {
@@ -366,7 +379,7 @@ pub(super) async fn watch(
                         if !who.drains || is_slow || leaving {
                             break None;
                         }
-                        break drain::drain(&mut watches, &mut stream, &who).await?;
+                        break drain::drain(&mut watches, &mut stream, &who, options.progress.is_some()).await?;
                     }
                 }
             }

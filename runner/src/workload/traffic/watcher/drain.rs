@@ -1,8 +1,10 @@
-//! Keeps a stream open after traffic ends, until its watches have received the events of acknowledged writes.
+//! Keeps a stream open after traffic ends, until its watches have received the events of acknowledged writes. If
+//! the run has had no progress notification, also until its progress requests get a response.
 //!
 //! The checker's time limit counts only seconds in which the member served requests. While the stream is behind, its
 //! client therefore keeps reading a key over the same connection. The first read that fails ends the wait.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::pb::etcdserverpb as pb;
@@ -26,6 +28,11 @@ const PROBE_LIMIT: Duration = Duration::from_secs(2);
 const PROBE_KEY: &str = "gauntlet/watch-probe";
 
 impl StreamWatch {
+    /// Whether the watch has delivered events, and no watch has ever received progress.
+    fn awaits_progress(&self, seen: &Seen) -> bool {
+        self.messages > 1 && !seen.has_progress.load(Ordering::Relaxed)
+    }
+
     /// Whether an event up to revision `reached` is outstanding. Compacted revisions do not count.
     fn is_behind(&self, seen: &Seen, reached: i64) -> bool {
         let start = match self.request.start_revision {
@@ -43,22 +50,31 @@ pub(super) async fn drain(
     watches: &mut Watches,
     stream: &mut tonic::Streaming<pb::WatchResponse>,
     who: &WatchClient<'_>,
+    requests_progress: bool,
 ) -> Result<Option<Outcome>, RecorderGone> {
     let (seen, recorder) = (watches.shared.seen.clone(), watches.recorder.clone());
     let is_behind = |watches: &mut Watches, reached| {
         watches.open().any(|watch| watch.is_behind(&seen, reached))
+    };
+    let awaits_progress = |watches: &mut Watches| {
+        requests_progress && watches.open().any(|watch| watch.awaits_progress(&seen))
     };
     let began = Instant::now();
     let mut last_message = began;
     // Lost writes may have revisions that the member has not reached.
     let mut reached = i64::MAX;
     while last_message.elapsed() < SILENCE_MAX && began.elapsed() < WAIT_MAX {
+        if awaits_progress(watches)
+            && let Some(error) = watches.request_progress()
+        {
+            return Ok(Some(error));
+        }
         let mut pause = std::pin::pin!(sleep(PROBE_INTERVAL));
         let mut probe = std::pin::pin!(probe(&recorder, who));
         let mut is_probing = false;
         // A read that has begun is always completed, so that its outcome is recorded.
         let probed = loop {
-            if !is_probing && !is_behind(watches, reached) {
+            if !is_probing && !is_behind(watches, reached) && !awaits_progress(watches) {
                 return Ok(None);
             }
             tokio::select! {

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use super::Answer;
-use crate::history::{Bytes, DeleteRequest, KeyValue, PutRequest, Request};
+use history::{Bytes, DeleteRequest, KeyValue, PutRequest, Request};
 
 /// The reason why the model rejects a request. A rejected request has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,16 +60,16 @@ type Versions = Vec<(i64, Option<Rc<KeyValue>>)>;
 
 #[derive(Clone, Debug)]
 pub struct Store {
-    pub(super) revision: i64,
-    pub(super) compacted: i64,
-    pub(super) live: BTreeMap<Bytes, Rc<KeyValue>>,
+    pub(crate) revision: i64,
+    pub(crate) compacted: i64,
+    pub(crate) live: BTreeMap<Bytes, Rc<KeyValue>>,
     leases: BTreeMap<i64, BTreeSet<Bytes>>,
     /// The leases' part of the fingerprint, kept up to date incrementally because a long run has thousands.
     leases_fingerprint: u128,
-    pub(super) past: Option<BTreeMap<Bytes, Versions>>,
+    pub(crate) past: Option<BTreeMap<Bytes, Versions>>,
     /// Whether keys have changed since the revision was last incremented.
-    pub(super) dirty: bool,
-    pub(super) partial: bool,
+    pub(crate) dirty: bool,
+    pub(crate) partial: bool,
     /// Whether a put may name a lease that the model does not have.
     accepts_any_lease: bool,
     log: Vec<Change>,
@@ -135,24 +135,30 @@ impl Store {
         self
     }
 
-    pub(crate) fn accepting_any_lease(mut self, accepts: bool) -> Self {
+    /// Whether recorded key-values may lack fields.
+    pub fn is_partial(&self) -> bool {
+        self.partial
+    }
+
+    /// Sets whether a put may name a lease that was never granted.
+    pub fn accepting_any_lease(mut self, accepts: bool) -> Self {
         self.accepts_any_lease = accepts;
         self
     }
 
     /// Increments the revision without changing a key.
-    pub(crate) fn skip_revision(&mut self) {
+    pub fn skip_revision(&mut self) {
         self.dirty = true;
         self.settle();
     }
 
     /// Removes a key that expired at a revision that was skipped.
-    pub(crate) fn expire_key(&mut self, key: &Bytes) {
+    pub fn expire_key(&mut self, key: &Bytes) {
         self.remove(key, self.revision);
         self.dirty = false;
     }
 
-    pub(crate) fn key_values_in(
+    pub fn key_values_in(
         &self,
         bounds: (Bound<&Bytes>, Bound<&Bytes>),
     ) -> impl Iterator<Item = &KeyValue> {
@@ -182,7 +188,7 @@ impl Store {
         self.leases.iter().map(|(id, keys)| (*id, keys))
     }
 
-    pub(crate) fn leases_with_keys(&self) -> impl Iterator<Item = (i64, &BTreeSet<Bytes>)> {
+    pub fn leases_with_keys(&self) -> impl Iterator<Item = (i64, &BTreeSet<Bytes>)> {
         let ids: BTreeSet<i64> = self.live.values().map(|kv| kv.lease).collect();
         let keys = |id| Some((id, self.leases.get(&id)?));
         ids.into_iter().filter_map(keys)
@@ -259,7 +265,7 @@ impl Store {
         Ok(Answer::Done)
     }
 
-    pub(super) fn check_put(&self, put: &PutRequest) -> Result<(), Refusal> {
+    pub(crate) fn check_put(&self, put: &PutRequest) -> Result<(), Refusal> {
         if (put.ignore_value || put.ignore_lease) && !self.live.contains_key(&put.key) {
             return Err(Refusal::KeyNotFound);
         }
@@ -270,7 +276,7 @@ impl Store {
     }
 
     /// Writes at the next revision without incrementing the revision. Returns the previous key-value.
-    pub(super) fn put(&mut self, put: &PutRequest) -> Option<Rc<KeyValue>> {
+    pub(crate) fn put(&mut self, put: &PutRequest) -> Option<Rc<KeyValue>> {
         let at = self.revision + 1;
         let mut slot = self.live.get_mut(&put.key);
         let before = slot.as_deref();
@@ -306,7 +312,7 @@ impl Store {
     }
 
     /// Deletes at the next revision without incrementing the revision. Returns the deleted key-values.
-    pub(super) fn delete(&mut self, delete: &DeleteRequest) -> Vec<Rc<KeyValue>> {
+    pub(crate) fn delete(&mut self, delete: &DeleteRequest) -> Vec<Rc<KeyValue>> {
         let at = self.revision + 1;
         let gone = self.select(&delete.key, &delete.range_end);
         for kv in &gone {
@@ -341,7 +347,7 @@ impl Store {
     }
 
     /// Increments the revision if any key has changed.
-    pub(super) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         if std::mem::take(&mut self.dirty) {
             self.log.push(Change::Revision(self.revision));
             self.revision += 1;
@@ -352,12 +358,12 @@ impl Store {
         Checkpoint(self.log.len())
     }
 
-    pub(crate) fn changes(&self) -> usize {
+    pub fn changes(&self) -> usize {
         self.log.len()
     }
 
     /// A hash of the keys and leases. Equal states have equal fingerprints.
-    pub(crate) fn fingerprint(&self) -> u128 {
+    pub fn fingerprint(&self) -> u128 {
         let key_values = self.live.values();
         key_values.fold(self.leases_fingerprint, |sum, kv| {
             let KeyValue {

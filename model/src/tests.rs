@@ -1,7 +1,7 @@
 //! Tests the sequential store against the behaviour of etcd's source.
 
 use super::*;
-use crate::history::*;
+use history::*;
 
 fn put(key: &str, value: &str) -> Request {
     Request::Put(put_request(key, value))

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 
 use super::difference::{Difference, DifferenceKind, Side};
-use crate::history::{
+use history::{
     DeleteRequest, KeyValue, RangeResponse, Response, SortTarget, TxnOpResponse, TxnResponse,
 };
 
@@ -34,7 +34,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    pub(super) fn deleted(request: &DeleteRequest, gone: Vec<Rc<KeyValue>>) -> Self {
+    pub(crate) fn deleted(request: &DeleteRequest, gone: Vec<Rc<KeyValue>>) -> Self {
         Self::Delete {
             deleted: number(gone.len()),
             previous: if request.prev_kv { gone } else { Vec::new() },
@@ -43,16 +43,21 @@ impl Answer {
 
     /// Compares with a recorded response, ignoring headers. An [`Answer::Elsewhen`] matches every range response.
     pub fn agrees_with(&self, response: &Response) -> Result<(), Difference> {
+        self.compare(response, false)
+    }
+
+    /// Like [`Answer::agrees_with`]. With `partial`, previous key-values may lack versions and revisions.
+    pub fn compare(&self, response: &Response, partial: bool) -> Result<(), Difference> {
         match (self, response) {
             (_, Response::Range(r)) => self.agrees_with_range(r),
             (Self::Put { previous }, Response::Put(r)) => {
-                previous_agrees(previous.as_deref(), r.prev_kv.as_ref())
+                previous_agrees(previous.as_deref(), r.prev_kv.as_ref(), partial)
             }
             (Self::Delete { deleted, previous }, Response::Delete(r)) => {
-                delete_agrees(*deleted, previous, r.deleted, &r.prev_kvs)
+                delete_agrees(*deleted, previous, r.deleted, &r.prev_kvs, partial)
             }
             (Self::Txn { succeeded, answers }, Response::Txn(r)) => {
-                txn_agrees(*succeeded, answers, r)
+                txn_agrees(*succeeded, answers, r, partial)
             }
             (
                 Self::Done,
@@ -72,17 +77,17 @@ impl Answer {
         }
     }
 
-    fn agrees_with_op(&self, response: &TxnOpResponse) -> Result<(), Difference> {
+    fn agrees_with_op(&self, response: &TxnOpResponse, partial: bool) -> Result<(), Difference> {
         match (self, response) {
             (_, TxnOpResponse::Range(r)) => self.agrees_with_range(r),
             (Self::Put { previous }, TxnOpResponse::Put(r)) => {
-                previous_agrees(previous.as_deref(), r.prev_kv.as_ref())
+                previous_agrees(previous.as_deref(), r.prev_kv.as_ref(), partial)
             }
             (Self::Delete { deleted, previous }, TxnOpResponse::Delete(r)) => {
-                delete_agrees(*deleted, previous, r.deleted, &r.prev_kvs)
+                delete_agrees(*deleted, previous, r.deleted, &r.prev_kvs, partial)
             }
             (Self::Txn { succeeded, answers }, TxnOpResponse::Txn(r)) => {
-                txn_agrees(*succeeded, answers, r)
+                txn_agrees(*succeeded, answers, r, partial)
             }
             _ => Err(shape()),
         }
@@ -109,8 +114,16 @@ fn shape() -> Difference {
 fn previous_agrees(
     expected: Option<&KeyValue>,
     answered: Option<&KeyValue>,
+    partial: bool,
 ) -> Result<(), Difference> {
-    if expected == answered {
+    let agrees = match (expected, answered) {
+        (Some(own), Some(answered)) => {
+            (&own.key, &own.value) == (&answered.key, &answered.value)
+                && numbers_agree(own, answered, partial)
+        }
+        (own, answered) => own.is_none() && answered.is_none(),
+    };
+    if agrees {
         return Ok(());
     }
     Err(Difference::of_key(
@@ -125,9 +138,10 @@ fn delete_agrees(
     previous: &[Rc<KeyValue>],
     answered: i64,
     shown: &[KeyValue],
+    partial: bool,
 ) -> Result<(), Difference> {
     for i in 0..previous.len().max(shown.len()) {
-        previous_agrees(previous.get(i).map(|kv| &**kv), shown.get(i))?;
+        previous_agrees(previous.get(i).map(|kv| &**kv), shown.get(i), partial)?;
     }
     if expected != answered {
         return differ(
@@ -143,6 +157,7 @@ fn txn_agrees(
     succeeded: bool,
     answers: &[Answer],
     response: &TxnResponse,
+    partial: bool,
 ) -> Result<(), Difference> {
     if succeeded != response.succeeded {
         let branch = |succeeded| {
@@ -162,7 +177,7 @@ fn txn_agrees(
         return Err(shape());
     }
     let mut pairs = answers.iter().zip(&response.responses);
-    pairs.try_for_each(|(answer, op)| answer.agrees_with_op(op))
+    pairs.try_for_each(|(answer, op)| answer.agrees_with_op(op, partial))
 }
 
 impl RangeAnswer {
@@ -293,7 +308,7 @@ impl RangeAnswer {
 
 /// Compares revisions, version and lease. In a partial history, 0 means unknown, and a key-value without a create
 /// revision also lacks its lease.
-pub(super) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
+pub(crate) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
     let agrees = |own, answered| own == answered || partial && answered == 0;
     let lease_agrees = own.lease == answered.lease
         || partial && (answered.create_revision, answered.lease) == (0, 0);
@@ -327,7 +342,7 @@ impl RangeAnswer {
     }
 }
 
-pub(super) fn compare(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
+pub(crate) fn compare(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
     match target {
         SortTarget::Key => a.key.cmp(&b.key),
         SortTarget::Version => a.version.cmp(&b.version),

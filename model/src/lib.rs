@@ -6,14 +6,15 @@
 //! increments it by exactly 1.
 //!
 //! ```
-//! use checker::history::{PutRequest, Request};
-//! use checker::model::{Answer, Store};
+//! use history::{PutRequest, Request};
+//! use model::{Answer, Store};
 //!
 //! let mut store = Store::new();
 //! let put = PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
 //! assert_eq!(store.apply(&Request::Put(put)), Ok(Answer::Put { previous: None }));
 //! assert_eq!(store.revision(), 2);
 //! ```
+#![forbid(unsafe_code)]
 
 mod answer;
 mod difference;
@@ -24,8 +25,7 @@ mod tests;
 mod txn;
 
 pub use answer::{Answer, RangeAnswer};
-pub(crate) use difference::describe;
-pub use difference::{Difference, DifferenceKind, Side};
+pub use difference::{Difference, DifferenceKind, Side, describe};
 pub use range::bounds;
 pub use store::{Checkpoint, Refusal, Store};
 pub use txn::is_serializable;

@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use crate::history::{Bytes, KeyValue};
-use crate::verdict::FindingKind;
+use history::{Bytes, KeyValue};
 
 /// The part of a recorded response that differs from the model's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,23 +28,20 @@ pub enum DifferenceKind {
 }
 
 impl DifferenceKind {
+    /// The name of the kind of finding that this difference causes.
     pub fn name(self) -> &'static str {
-        self.finding_kind().name()
-    }
-
-    pub(crate) fn finding_kind(self) -> FindingKind {
         match self {
-            Self::Count => FindingKind::Count,
-            Self::More => FindingKind::More,
-            Self::Presence => FindingKind::Presence,
-            Self::Content => FindingKind::Content,
-            Self::Order => FindingKind::Order,
-            Self::Previous => FindingKind::Previous,
-            Self::Deleted => FindingKind::Deleted,
-            Self::Refusal => FindingKind::Refusal,
-            Self::Branch => FindingKind::Branch,
-            Self::Shape => FindingKind::Shape,
-            Self::LimitBeforeSort => FindingKind::LimitBeforeSort,
+            Self::Count => "count",
+            Self::More => "more",
+            Self::Presence => "presence",
+            Self::Content => "content",
+            Self::Order => "order",
+            Self::Previous => "previous",
+            Self::Deleted => "deleted",
+            Self::Refusal => "refusal",
+            Self::Branch => "branch",
+            Self::Shape => "shape",
+            Self::LimitBeforeSort => "limit-before-sort",
         }
     }
 }
@@ -59,7 +55,7 @@ pub enum Side {
 }
 
 impl Side {
-    pub(crate) fn key_value(&self) -> Option<&KeyValue> {
+    pub fn key_value(&self) -> Option<&KeyValue> {
         match self {
             Self::KeyValue(kv) => kv.as_deref(),
             Self::Number(_) | Self::Words(_) => None,
@@ -78,7 +74,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    pub(crate) fn of(kind: DifferenceKind, expected: Side, answered: Side) -> Self {
+    pub fn of(kind: DifferenceKind, expected: Side, answered: Side) -> Self {
         Self {
             kind,
             key: None,
@@ -144,7 +140,8 @@ impl fmt::Display for Side {
     }
 }
 
-pub(crate) fn describe(kv: Option<&KeyValue>) -> String {
+/// Describes a key-value for a finding.
+pub fn describe(kv: Option<&KeyValue>) -> String {
     let Some(kv) = kv else {
         return "no key-value".to_owned();
     };

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::answer::{RangeAnswer, compare, numbers_agree};
 use super::{Answer, Refusal, Store};
-use crate::history::{Bytes, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
+use history::{Bytes, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
 /// The bounds of a key range, as in etcd: an empty `end` selects one key, and `\0` is unbounded.
 pub fn bounds<'a>(key: &'a Bytes, end: &'a Bytes) -> Option<(Bound<&'a Bytes>, Bound<&'a Bytes>)> {
@@ -19,7 +19,7 @@ pub fn bounds<'a>(key: &'a Bytes, end: &'a Bytes) -> Option<(Bound<&'a Bytes>, B
 }
 
 impl Store {
-    pub(super) fn select(&self, key: &Bytes, end: &Bytes) -> Vec<Rc<KeyValue>> {
+    pub(crate) fn select(&self, key: &Bytes, end: &Bytes) -> Vec<Rc<KeyValue>> {
         if end.is_empty() {
             return self.live.get(key).cloned().into_iter().collect();
         }
@@ -50,7 +50,7 @@ impl Store {
         )
     }
 
-    pub(super) fn range(&self, request: &RangeRequest) -> Result<Answer, Refusal> {
+    pub(crate) fn range(&self, request: &RangeRequest) -> Result<Answer, Refusal> {
         if request.revision > self.revision {
             return Err(Refusal::FutureRevision);
         }
@@ -61,7 +61,7 @@ impl Store {
     }
 
     /// Evaluates a range whose revision is already validated, possibly after a write in the same transaction.
-    pub(super) fn range_at(&self, request: &RangeRequest) -> Answer {
+    pub(crate) fn range_at(&self, request: &RangeRequest) -> Answer {
         let newest = request.revision <= 0 || (request.revision == self.revision && !self.dirty);
         if newest {
             return Answer::Range(self.range_now(request));
@@ -135,7 +135,7 @@ fn finish(request: &RangeRequest, mut kvs: Vec<Rc<KeyValue>>) -> RangeAnswer {
 impl Store {
     /// A fast check that a single-key read returned the current key-value. `false` does not prove a mismatch; that
     /// requires [`Store::apply`], which builds the whole response.
-    pub(crate) fn plainly_shows(&self, request: &RangeRequest, response: &RangeResponse) -> bool {
+    pub fn plainly_shows(&self, request: &RangeRequest, response: &RangeResponse) -> bool {
         let one = request.range_end.is_empty() && request.is_plain() && !response.more;
         one && match (self.get(&request.key), &response.kvs[..]) {
             (None, []) => response.count == 0,

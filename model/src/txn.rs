@@ -2,7 +2,7 @@
 //! then validated and executed.
 
 use super::{Answer, Refusal, Store};
-use crate::history::{Compare, CompareTarget, KeyValue, RangeRequest, Request, TxnOp, TxnRequest};
+use history::{Compare, CompareTarget, KeyValue, RangeRequest, Request, TxnOp, TxnRequest};
 
 /// A transaction with its branches chosen.
 struct ResolvedTxn<'a> {
@@ -28,7 +28,7 @@ pub fn is_serializable(txn: &TxnRequest) -> bool {
 }
 
 impl Store {
-    pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Answer, Refusal> {
+    pub(crate) fn txn(&mut self, txn: &TxnRequest) -> Result<Answer, Refusal> {
         let chosen = self.accept(txn)?;
         let answer = self.run(&chosen);
         self.settle();
@@ -37,7 +37,7 @@ impl Store {
 
     /// Applies a request that has no recorded response. A transaction's ranges are skipped: the search tries such a
     /// write many times, and its ranges may cost far more than its writes.
-    pub(crate) fn apply_unanswered(&mut self, request: &Request) -> Result<(), Refusal> {
+    pub fn apply_unanswered(&mut self, request: &Request) -> Result<(), Refusal> {
         let Request::Txn(txn) = request else {
             return self.apply(request).map(drop);
         };
