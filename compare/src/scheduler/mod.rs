@@ -15,7 +15,7 @@ use crate::agenda::Agenda;
 use crate::changes::Changes;
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
 use crate::investigation::Investigation;
-use crate::observation::{Observation, RunStatus};
+use crate::observation::{METRIC_FAMILY, Observation, RunStatus};
 use crate::suspect::{self, BASE, NEW, Suspect};
 use crate::trial::{Builds, Trial, Workload};
 
@@ -66,6 +66,8 @@ pub(crate) struct Scheduler<'a> {
     dismissals: BTreeMap<String, u32>,
     /// The violations that the base build had in any run.
     base_violations: BTreeSet<String>,
+    /// The IDs of the metrics that each build exported in any run.
+    exported: [BTreeSet<String>; 2],
     pub(crate) differences: Vec<Difference>,
     pub(crate) coverage: Coverage,
 }
@@ -86,6 +88,7 @@ impl<'a> Scheduler<'a> {
             background_runs: 0,
             dismissals: BTreeMap::new(),
             base_violations: BTreeSet::new(),
+            exported: Default::default(),
             differences: Vec::new(),
             coverage: Coverage::default(),
         }
@@ -218,6 +221,8 @@ impl<'a> Scheduler<'a> {
         if let Some(reached) = &run.reached {
             self.changes.record(job.trial.name(), reached);
         }
+        let ids = run.signals.keys();
+        self.exported[job.build].extend(ids.filter(|id| id.starts_with(METRIC_FAMILY)).cloned());
         if job.build == BASE {
             let violations = run
                 .signals
@@ -264,6 +269,8 @@ impl<'a> Scheduler<'a> {
     fn screen(&mut self, id: u64, trial: Arc<Trial>, pair: [Observation; 2]) -> anyhow::Result<()> {
         self.count_coverage(&trial, &pair);
         let mut suspects = suspect::find(&pair, trial.sequence());
+        // A metric with labels appears at its first event, so one run without it does not mean that the build lacks it.
+        suspects.retain(|suspect| !self.exported.iter().all(|ids| ids.contains(&suspect.id)));
         let mut investigation = Investigation::new(trial.clone(), pair);
         let starved = investigation.was_starved();
         let priority = |suspect: &Suspect| self.suspect_priority(suspect, starved);

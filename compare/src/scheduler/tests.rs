@@ -10,6 +10,7 @@ use scenarios::Scenario;
 
 use super::*;
 use crate::AcceptedDifferences;
+use crate::observation::Signal;
 
 /// Simulates comparisons in which each run takes one second.
 struct Simulation {
@@ -161,6 +162,30 @@ fn a_large_difference_that_the_suite_shows_after_the_time_is_up_is_confirmed() {
     assert_eq!(
         results(&comparison),
         [(PAUSE, Effect::Worse, Status::Confirmed)]
+    );
+}
+
+#[test]
+fn a_metric_is_gone_only_if_no_run_exports_it() {
+    let mut new_runs = 0;
+    let comparison = Simulation::new("").compare(|_, build| {
+        new_runs += usize::from(build == NEW);
+        let mut run = Observation::default();
+        for (family, is_exported) in [
+            ("always", true),
+            ("lazy", build == BASE || new_runs == 1),
+            ("removed", build == BASE && new_runs > 4),
+        ] {
+            let signal = Signal::event(DifferenceKind::Endpoint, family);
+            let entry = (format!("{METRIC_FAMILY}{family}"), signal);
+            run.signals.extend(is_exported.then_some(entry));
+        }
+        run
+    });
+    let id = "endpoint:/metrics:removed";
+    assert_eq!(
+        results(&comparison),
+        [(id, Effect::Worse, Status::Confirmed)]
     );
 }
 
