@@ -51,9 +51,24 @@ impl QueueEntry {
         }
         match self {
             Self::History(record) => trace!("{}", json(record)),
-            Self::Observation(record @ ObservationRecord::Asked(_)) => trace!("{}", json(record)),
-            Self::Observation(record) => debug!("{}", json(record)),
-            Self::Fault(record) => debug!("{}", json(record)),
+            Self::Fault(FaultRecord::Fault {
+                step,
+                action,
+                targets,
+                phase,
+                detail,
+                ..
+            }) => debug!(?phase, ?targets, detail, "step {} ({action})", step + 1),
+            Self::Observation(ObservationRecord::Phase { phase, .. }) => {
+                debug!(?phase, "starting a phase");
+            }
+            Self::Observation(ObservationRecord::Process(process)) => {
+                let (member, pid, planned) = (&process.member, process.pid, process.planned);
+                debug!(member, pid, event = ?process.event, planned, "a process started or exited");
+            }
+            Self::Observation(ObservationRecord::Note { text, .. }) => debug!(text, "note"),
+            Self::Observation(record) => trace!("{}", json(record)),
+            Self::Fault(record) => trace!("{}", json(record)),
             Self::RequestStarted(_) => {}
         }
     }

@@ -88,6 +88,8 @@ fn the_debug_log_goes_to_standard_error_only_on_request() {
         let log = String::from_utf8(output.stderr).unwrap();
         serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap();
         assert_eq!(log.contains("starting a member"), has_steps, "{log}");
+        assert_eq!(log.contains("phase=Traffic"), has_steps, "{log}");
+        assert_eq!(log.contains("\"type\":"), has_requests, "{flags:?}");
         assert_eq!(log.contains("\"invoke\""), has_requests, "{flags:?}");
     }
 }

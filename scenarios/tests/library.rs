@@ -250,7 +250,7 @@ fn expectation_lists_its_bugs_and_the_guarantees_that_they_violate() {
     assert!(!of("watch-snapshot", "3.5.8").because.contains("15271"));
     assert_eq!(
         of("random-kills", "3.5.1").because,
-        "etcd #13766 and etcd PR 17704 can show here, but not in every run"
+        "etcd #13766 and etcd PR 17704 can reproduce in this scenario, but not in every run"
     );
 }
 

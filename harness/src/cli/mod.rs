@@ -91,7 +91,7 @@ enum Verb {
     /// Run scenarios against a store and check its guarantees.
     #[command(after_help = run::EXAMPLES)]
     Run(run::Args),
-    /// Run a suite in a pipeline; fail on violations that are new.
+    /// Run a suite or compare two builds, in a pipeline.
     #[command(after_help = ci::EXAMPLES)]
     Ci(ci::Args),
     /// Check a recorded run, or another tool's history.

@@ -360,7 +360,7 @@ impl Args {
         }
         if let Some(stated) = &outcome.expected {
             let expected = match stated.verdict {
-                ExpectedVerdict::Holds => "that it holds",
+                ExpectedVerdict::Holds => "a pass",
                 ExpectedVerdict::Violated => "a violation",
             };
             let (store, because) = (&story.store, &stated.because);

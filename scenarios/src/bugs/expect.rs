@@ -78,10 +78,10 @@ fn holds(versions: String, sometimes: &[&Bug]) -> Expectation {
         verdict: ExpectedVerdict::Holds,
         guarantees: Vec::new(),
         because: if names.is_empty() {
-            "no known bug shows here".into()
+            "no known bug reproduces in this scenario".into()
         } else {
             format!(
-                "{} can show here, but not in every run",
+                "{} can reproduce in this scenario, but not in every run",
                 names.join(" and ")
             )
         },
