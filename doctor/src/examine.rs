@@ -14,7 +14,7 @@ use runner::workload::admin::Admin;
 use scenarios::Scenario;
 use scenarios::plan::AuthPlan;
 
-use crate::prober::{FailureKind, Prober, RESPONSE_LIMIT};
+use crate::prober::{FailureKind, Prober, RESPONSE_LIMITS};
 use crate::probes::{PROBES, Probe};
 use crate::table::{Conformance, Row, Table};
 use crate::target::Target;
@@ -38,8 +38,7 @@ const START_LIMIT: Duration = Duration::from_secs(50);
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// How often a probe is tried if an election or a busy machine spoils it.
-const ATTEMPTS: usize = 3;
+const BUSY_LOAD_PER_CPU: usize = 4;
 
 /// The number of log lines that are quoted if a member does not start.
 const QUOTED_LINES: usize = 5;
@@ -53,9 +52,10 @@ pub fn examine(target: &Target) -> anyhow::Result<Table> {
     // With an auth plan, members use a cheap password hash.
     run.plan.auth = Some(AuthPlan { users: Vec::new() });
     let (runtime, progress) = (runtime()?, Progress::new("", true));
-    let mut rows = Vec::new();
+    let (mut rows, mut attempt) = (Vec::new(), 0);
     while rows.len() < PROBES.len() {
-        let phases = async |admin: &Admin| Ok(probe_until_broken(admin, &mut rows).await);
+        let phases =
+            async |admin: &Admin| Ok(probe_until_broken(admin, &mut rows, &mut attempt).await);
         let result = runtime.block_on(record(&run.plan, &run.options, &progress, phases));
         match result.and_then(|recorded| recorded.result) {
             Ok(()) => {}
@@ -86,27 +86,50 @@ fn describe_failed_start(error: &anyhow::Error, out: &Path) -> String {
     format!("{}{quoted}", causes(error))
 }
 
-/// Adds a row for each remaining probe, until the store stops serving.
-async fn probe_until_broken(admin: &Admin, rows: &mut Vec<Row>) -> anyhow::Result<()> {
+/// Adds a row for each remaining probe, until the store must be replaced. `attempt` counts the spoiled attempts at the
+/// next probe.
+async fn probe_until_broken(
+    admin: &Admin,
+    rows: &mut Vec<Row>,
+    attempt: &mut usize,
+) -> anyhow::Result<()> {
     let cluster = admin.cluster();
     for member in cluster.names().await {
         admin.wait_ready(&member, START_LIMIT).await?;
     }
     for probe in &PROBES[rows.len()..] {
-        let mut row = run_probe(cluster, probe).await?;
+        let mut row = run_probe(cluster, probe, *attempt).await?;
         let breakdown = find_breakdown(cluster).await?;
         let is_broken = breakdown.is_some();
         if let Some((conformance, detail)) = breakdown {
             row.set_breakdown(conformance, &detail);
         }
-        // A probe that had no clear result may have left something behind, such as an alarm.
-        let is_unclear = row.result == Conformance::Inconclusive;
-        rows.push(row);
+        // A request without a response may still take effect, and disturb another attempt or probe.
+        let is_unclear = matches!(
+            row.result,
+            Conformance::Inconclusive | Conformance::NoResponse
+        );
+        *attempt += 1;
+        if row.result != Conformance::Inconclusive || *attempt == RESPONSE_LIMITS.len() {
+            rows.push(row);
+            *attempt = 0;
+        }
         if is_broken || is_unclear {
             break;
         }
     }
     Ok(())
+}
+
+/// Whether so many processes compete for the CPUs that any response may be late.
+fn is_machine_busy() -> bool {
+    let averages = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let load = averages
+        .split('.')
+        .next()
+        .and_then(|load| load.parse().ok());
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    load.is_some_and(|load: usize| load >= BUSY_LOAD_PER_CPU * cpus)
 }
 
 /// Opens a new connection to each member, so that a connection that one probe blocks does not affect the next.
@@ -118,32 +141,29 @@ async fn connect(cluster: &Cluster) -> anyhow::Result<Vec<Session>> {
     Ok(sessions)
 }
 
-async fn run_probe(cluster: &Cluster, probe: &'static Probe) -> anyhow::Result<Row> {
-    let mut attempt = 0;
-    loop {
-        let prober = Prober::new(connect(cluster).await?, probe.name, attempt);
-        let waits = cluster.waits().await;
-        let result = (probe.run)(&prober).await;
-        let Err(failure) = result else {
-            return Ok(
-                Row::new(probe, Conformance::Same, "").with_requests(None, prober.into_requests())
-            );
-        };
-        let conformance = match failure.kind {
-            FailureKind::Rejected => Conformance::Rejected,
-            FailureKind::Different => Conformance::Different,
-            FailureKind::TimedOut if waits.starved().is_empty() => Conformance::NoResponse,
-            FailureKind::TimedOut | FailureKind::Transient => Conformance::Inconclusive,
-        };
-        attempt += 1;
-        if conformance != Conformance::Inconclusive
-            || attempt == ATTEMPTS
-            || find_breakdown(cluster).await?.is_some()
-        {
-            let row = Row::new(probe, conformance, &failure.detail);
-            return Ok(row.with_requests(Some(failure.request), prober.into_requests()));
-        }
-    }
+async fn run_probe(
+    cluster: &Cluster,
+    probe: &'static Probe,
+    attempt: usize,
+) -> anyhow::Result<Row> {
+    let prober = Prober::new(connect(cluster).await?, probe.name, attempt);
+    let waits = cluster.waits().await;
+    let result = (probe.run)(&prober).await;
+    let Err(failure) = result else {
+        return Ok(
+            Row::new(probe, Conformance::Same, "").with_requests(None, prober.into_requests())
+        );
+    };
+    let is_last_attempt = attempt + 1 == RESPONSE_LIMITS.len();
+    let had_enough_time = || waits.starved().is_empty() && (is_last_attempt || !is_machine_busy());
+    let conformance = match failure.kind {
+        FailureKind::Rejected => Conformance::Rejected,
+        FailureKind::Different => Conformance::Different,
+        FailureKind::TimedOut if had_enough_time() => Conformance::NoResponse,
+        FailureKind::TimedOut | FailureKind::Transient => Conformance::Inconclusive,
+    };
+    let row = Row::new(probe, conformance, &failure.detail);
+    Ok(row.with_requests(Some(failure.request), prober.into_requests()))
 }
 
 /// Checks whether every member still responds. If not, returns the result and detail for the last probe's row.
@@ -153,9 +173,11 @@ async fn find_breakdown(cluster: &Cluster) -> anyhow::Result<Option<(Conformance
         key: "/registry/health".into(),
         ..Default::default()
     });
+    let [shortest, .., longest] = RESPONSE_LIMITS;
+    let limit = if is_machine_busy() { longest } else { shortest };
     let members = cluster.names().await;
     for (member, mut session) in members.iter().zip(connect(cluster).await?) {
-        match session.call(&read, RESPONSE_LIMIT).await {
+        match session.call(&read, limit).await {
             Outcome::Error { origin, .. } if origin != ErrorOrigin::Server => {}
             _ => continue,
         }

@@ -18,8 +18,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-/// How long a probe waits for a response. Kubernetes waits 3 s for progress.
-pub(crate) const RESPONSE_LIMIT: Duration = Duration::from_secs(5);
+/// How long each attempt at a probe waits for a response. Kubernetes waits 3 s for progress.
+pub(crate) const RESPONSE_LIMITS: [Duration; 3] = [
+    Duration::from_secs(5),
+    Duration::from_secs(10),
+    Duration::from_secs(20),
+];
 
 /// The interval at which Kubernetes repeats a progress request.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -242,6 +246,8 @@ pub(crate) struct Prober {
     pub(crate) sessions: Vec<Session>,
     /// The number of earlier attempts at this probe.
     pub(crate) attempt: usize,
+    /// How long to wait for a response.
+    pub(crate) limit: Duration,
     pub(crate) prefix: String,
     requests: RefCell<Vec<Request>>,
 }
@@ -251,7 +257,8 @@ impl Prober {
         Self {
             sessions,
             attempt,
-            prefix: format!("/registry/{probe}/{attempt}/"),
+            limit: RESPONSE_LIMITS[attempt],
+            prefix: format!("/registry/{probe}/default/"),
             requests: RefCell::default(),
         }
     }
@@ -284,13 +291,9 @@ impl Prober {
             Until::End
         };
         let path = call.path();
-        let result = timeout(
-            RESPONSE_LIMIT,
-            session.exchange(&path, request.encode(), until),
-        )
-        .await;
+        let result = timeout(self.limit, session.exchange(&path, request.encode(), until)).await;
         let messages = result
-            .map_err(|_| request.time_out("response", RESPONSE_LIMIT))?
+            .map_err(|_| request.time_out("response", self.limit))?
             .map_err(|status| request.fail_with(&status))?;
         // Concatenated protobuf messages decode as their merge.
         let message = match (call, messages.first()) {
@@ -336,12 +339,13 @@ impl Prober {
         let _ = sender.try_send(request.encode());
         let path = Call::Watch.path();
         let opening = self.sessions[0].stream(&path, ReceiverStream::new(receiver));
-        let responses = timeout(RESPONSE_LIMIT, opening)
+        let responses = timeout(self.limit, opening)
             .await
-            .map_err(|_| request.time_out("response", RESPONSE_LIMIT))?
+            .map_err(|_| request.time_out("response", self.limit))?
             .map_err(|status| request.fail_with(&status))?;
         let mut stream = WatchStream {
             request,
+            limit: self.limit,
             sender,
             responses,
         };
@@ -354,12 +358,13 @@ impl Prober {
         stream.request = self.record(Call::Watch, body);
         let message = stream.request.encode();
         // A stream that has closed reports its error with the next response.
-        let _ = timeout(RESPONSE_LIMIT, stream.sender.send(message)).await;
+        let _ = timeout(self.limit, stream.sender.send(message)).await;
     }
 }
 
 pub(crate) struct WatchStream {
     request: Request,
+    limit: Duration,
     sender: mpsc::Sender<Vec<u8>>,
     responses: Streaming<Vec<u8>>,
 }
@@ -382,13 +387,13 @@ impl WatchStream {
     }
 
     pub(crate) async fn next(&mut self) -> ProbeResult<Response> {
-        let response = self.next_until(Instant::now() + RESPONSE_LIMIT).await?;
-        response.ok_or_else(|| self.request.time_out("response", RESPONSE_LIMIT))
+        let response = self.next_until(Instant::now() + self.limit).await?;
+        response.ok_or_else(|| self.request.time_out("response", self.limit))
     }
 
     /// Collects at least `count` events into one response.
     pub(crate) async fn events(&mut self, count: usize) -> ProbeResult<Response> {
-        self.events_within(count, RESPONSE_LIMIT).await
+        self.events_within(count, self.limit).await
     }
 
     /// Like [`Self::events`], with a time limit. Returns a cancellation as soon as it arrives.
@@ -420,7 +425,7 @@ impl WatchStream {
 
     /// Repeats the stream's last request, a progress request, until a response without events reaches `revision`.
     pub(crate) async fn await_progress(&mut self, revision: i64) -> ProbeResult<Response> {
-        let deadline = Instant::now() + RESPONSE_LIMIT;
+        let deadline = Instant::now() + self.limit;
         while Instant::now() < deadline {
             match self.next_until(Instant::now() + PROGRESS_INTERVAL).await? {
                 Some(response)
@@ -433,7 +438,7 @@ impl WatchStream {
             }
         }
         let awaited = format!("progress response for revision {revision}");
-        Err(self.request.time_out(&awaited, RESPONSE_LIMIT))
+        Err(self.request.time_out(&awaited, self.limit))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The store that is probed, and its store file.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -99,11 +100,19 @@ impl Target {
 
     /// Derives the command from the help of `binary`. `program` is how the store file names it.
     fn of_program(program: &str, binary: &Path) -> anyhow::Result<Self> {
-        let help =
-            |subcommand: &[&str]| output_of(binary, &[subcommand, &["--help"]].concat()).ok();
+        let run_error = RefCell::new(None);
+        let help = |subcommand: &[&str]| {
+            let output = output_of(binary, &[subcommand, &["--help"]].concat());
+            output.map_err(|error| run_error.replace(Some(error))).ok()
+        };
         let arguments = discover_arguments(help).ok_or_else(|| {
+            let problem = run_error
+                .take()
+                .map_or("shows no flag for a listen address".to_owned(), |error| {
+                    format!("failed: {error}")
+                });
             usage(format!(
-                "--store: {program} is not etcd, and its --help shows no flag for a listen address; {COMMAND_ADVICE}"
+                "--store: {program} is not etcd, and its --help {problem}; {COMMAND_ADVICE}"
             ))
         })?;
         let command = format!("{} {}", shlex::try_quote(program)?, arguments.join(" "));

@@ -5,7 +5,7 @@ use client::calls::Call;
 use client::rpc::Credentials;
 use serde_json::json;
 
-use crate::prober::{ProbeResult, Prober, RESPONSE_LIMIT};
+use crate::prober::{ProbeResult, Prober};
 
 /// An ID that no member has.
 const UNKNOWN_MEMBER: u64 = 7;
@@ -113,8 +113,10 @@ pub(super) async fn auth(prober: &Prober) -> ProbeResult {
         user: root.user.clone(),
         password: root.password_name(),
     };
-    // If the login fails, the next request is rejected.
-    session.call(&login, RESPONSE_LIMIT).await;
+    let credentials = json!({"name": "root", "password": root.password()});
+    prober.call(Call::Authenticate, credentials).await?;
+    // This second login gives the session its token.
+    session.call(&login, 4 * prober.limit).await;
     prober
         .call_on(&session, Call::AuthDisable, json!({}))
         .await

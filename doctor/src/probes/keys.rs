@@ -221,19 +221,19 @@ pub(super) async fn versions(prober: &Prober) -> ProbeResult {
 }
 
 pub(super) async fn any_range(prober: &Prober) -> ProbeResult {
-    // These keys sort after those of all other probes, and those of earlier attempts.
-    let [a, b, c] = ["a/1", "b/1", "c"].map(|name| format!("~{}{name}", prober.attempt));
-    for key in [&a, &b, &c] {
+    // These keys sort after those of all other probes.
+    let [a, b, c] = ["~a/1", "~b/1", "~c"];
+    for key in [a, b, c] {
         prober.create(key, "1").await?;
     }
     let bounded = prober
         .call(Call::Range, json!({"key": a, "rangeEnd": c}))
         .await?;
-    bounded.expect(with_keys(&[&a, &b]))?;
+    bounded.expect(with_keys(&[a, b]))?;
     let open = prober
         .call(Call::Range, json!({"key": b, "rangeEnd": "\0"}))
         .await?;
-    open.expect(with_keys(&[&b, &c]))?;
+    open.expect(with_keys(&[b, c]))?;
     let all = prober
         .call(Call::Range, json!({"key": "\0", "rangeEnd": "\0"}))
         .await?;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::create_request;
 use super::watches::open_after_list;
-use crate::prober::{FailureKind, ProbeResult, Prober, RESPONSE_LIMIT, Response};
+use crate::prober::{FailureKind, ProbeResult, Prober, Response};
 
 /// The TTL of a lease that does not expire during the probes, in seconds.
 const LONG_TTL: i64 = 600;
@@ -117,7 +117,7 @@ pub(super) async fn ids(prober: &Prober) -> ProbeResult {
         second.body["ID"] != first,
         format!("two leases have the ID {first}"),
     )?;
-    let chosen = 7_000_000 + prober.attempt as i64;
+    let chosen = 7_000_000;
     let put = create_request(&prober.key("a"), "1", chosen);
     prober
         .expect_error(Call::Txn, put, &["etcdserver: requested lease not found"])
@@ -150,10 +150,7 @@ pub(super) async fn locks(prober: &Prober) -> ProbeResult {
 /// Attaches keys to a short lease, and returns the events of their creation and expiry.
 async fn await_expiry(prober: &Prober, names: &[&str]) -> ProbeResult<Response> {
     let mut stream = open_after_list(prober, json!({})).await?;
-    let (start, ttl) = (
-        Instant::now(),
-        SHORT_TTLS[prober.attempt.min(SHORT_TTLS.len() - 1)],
-    );
+    let (start, ttl) = (Instant::now(), SHORT_TTLS[prober.attempt]);
     let lease = prober.call(Call::LeaseGrant, json!({"TTL": ttl})).await?;
     let id = lease.body["ID"].as_i64().unwrap_or(0);
     for name in names {
@@ -169,7 +166,7 @@ async fn await_expiry(prober: &Prober, names: &[&str]) -> ProbeResult<Response> 
     }
     // A store may raise the TTL to its minimum.
     let granted = lease.body["TTL"].as_u64().unwrap_or(0).max(ttl);
-    let limit = Duration::from_secs(granted.min(AWAITED_TTL_MAX)) + 2 * RESPONSE_LIMIT;
+    let limit = Duration::from_secs(granted.min(AWAITED_TTL_MAX)) + 2 * prober.limit;
     let events = stream.events_within(2 * names.len(), limit).await;
     events.map_err(|mut failure| {
         if granted > AWAITED_TTL_MAX {

@@ -43,6 +43,7 @@ fn write_program(gauntlet: &Gauntlet, name: &str, script: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_with_its_own_flags_gets_a_store_file_that_runs() {
     let gauntlet = Gauntlet::new();
     let script = format!(
