@@ -43,7 +43,7 @@ const BUSY_LOAD_PER_CPU: usize = 4;
 /// The number of log lines that are quoted if a member does not start.
 const QUOTED_LINES: usize = 5;
 
-/// Probes a store. Fails if it cannot be started.
+/// Probes a store. Fails if it cannot be started. After a signal, the remaining rows are inconclusive.
 pub fn examine(target: &Target) -> anyhow::Result<Table> {
     let out = tempfile::tempdir()?;
     let scenario = Scenario::parse("doctor", SCENARIO)?;
@@ -51,25 +51,30 @@ pub fn examine(target: &Target) -> anyhow::Result<Table> {
     let mut run = Cell::new(&scenario, target.subject(), 1, out.path()).prepare()?;
     // With an auth plan, members use a cheap password hash.
     run.plan.auth = Some(AuthPlan { users: Vec::new() });
-    let (runtime, progress) = (runtime()?, Progress::new("", true));
+    let (runtime, progress) = (runtime()?, Progress::new("doctor", false));
     let (mut rows, mut attempt) = (Vec::new(), 0);
     while rows.len() < PROBES.len() {
-        let phases =
-            async |admin: &Admin| Ok(probe_until_broken(admin, &mut rows, &mut attempt).await);
+        let phases = async |admin: &Admin| {
+            Ok(probe_until_broken(admin, &progress, &mut rows, &mut attempt).await)
+        };
         let result = runtime.block_on(record(&run.plan, &run.options, &progress, phases));
         match result.and_then(|recorded| recorded.result) {
             Ok(()) => {}
-            Err(error) if error.is::<Interrupted>() => return Err(error),
-            Err(error) if rows.is_empty() => {
+            Err(error) if rows.is_empty() && !error.is::<Interrupted>() => {
+                progress.finish();
                 return Err(target.start_error(&describe_failed_start(&error, out.path())));
             }
             Err(error) => {
-                let detail = format!("the store did not start again: {}", causes(&error));
+                let detail = match error.downcast_ref() {
+                    Some(Interrupted { signal, .. }) => format!("interrupted by {signal}"),
+                    None => format!("the store did not start again: {}", causes(&error)),
+                };
                 let rest = PROBES[rows.len()..].iter();
                 rows.extend(rest.map(|probe| Row::new(probe, Conformance::Inconclusive, &detail)));
             }
         }
     }
+    progress.finish();
     Ok(Table::new(target, rows))
 }
 
@@ -90,6 +95,7 @@ fn describe_failed_start(error: &anyhow::Error, out: &Path) -> String {
 /// next probe.
 async fn probe_until_broken(
     admin: &Admin,
+    progress: &Progress,
     rows: &mut Vec<Row>,
     attempt: &mut usize,
 ) -> anyhow::Result<()> {
@@ -98,6 +104,7 @@ async fn probe_until_broken(
         admin.wait_ready(&member, START_LIMIT).await?;
     }
     for probe in &PROBES[rows.len()..] {
+        progress.now(probe.name);
         let mut row = run_probe(cluster, probe, *attempt).await?;
         let breakdown = find_breakdown(cluster).await?;
         let is_broken = breakdown.is_some();
@@ -158,11 +165,12 @@ async fn run_probe(
     let had_enough_time = || waits.starved().is_empty() && (is_last_attempt || !is_machine_busy());
     let conformance = match failure.kind {
         FailureKind::Rejected => Conformance::Rejected,
-        FailureKind::Different => Conformance::Different,
+        FailureKind::Different | FailureKind::Incomplete => Conformance::Different,
         FailureKind::TimedOut if had_enough_time() => Conformance::NoResponse,
         FailureKind::TimedOut | FailureKind::Transient => Conformance::Inconclusive,
     };
-    let row = Row::new(probe, conformance, &failure.detail);
+    let mut row = Row::new(probe, conformance, &failure.detail);
+    row.is_incomplete = failure.kind == FailureKind::Incomplete;
     Ok(row.with_requests(Some(failure.request), prober.into_requests()))
 }
 

@@ -144,6 +144,8 @@ fn decode(call: Call, message: &[u8]) -> Value {
 pub(crate) enum FailureKind {
     Rejected,
     Different,
+    /// The response lacks something, but nothing in it is wrong.
+    Incomplete,
     TimedOut,
     /// An error that says nothing about the capability, such as a lost connection or a change of leader.
     Transient,
@@ -155,6 +157,16 @@ pub(crate) struct Failure {
     pub(crate) kind: FailureKind,
     pub(crate) detail: String,
     pub(crate) request: Request,
+}
+
+impl Failure {
+    /// Marks a difference as one that only omits something, such as a field.
+    pub(crate) fn into_incomplete(mut self) -> Self {
+        if self.kind == FailureKind::Different {
+            self.kind = FailureKind::Incomplete;
+        }
+        self
+    }
 }
 
 pub(crate) type ProbeResult<T = ()> = Result<T, Failure>;
@@ -182,6 +194,11 @@ impl Response {
             Some(detail) => Err(self.request.fail(FailureKind::Different, detail)),
             None => Ok(self),
         }
+    }
+
+    /// Like [`Self::expect`], for a pattern that only requires fields to be present.
+    pub(crate) fn expect_present(self, pattern: Value) -> ProbeResult<Self> {
+        self.expect(pattern).map_err(Failure::into_incomplete)
     }
 
     /// Fails with `detail` unless `holds`.

@@ -63,6 +63,9 @@ pub struct Row {
     pub requests: Vec<Request>,
     #[serde(skip)]
     declaration: Declaration,
+    /// Whether a different response only lacks something.
+    #[serde(skip)]
+    pub(crate) is_incomplete: bool,
 }
 
 impl Row {
@@ -76,6 +79,7 @@ impl Row {
             request: None,
             requests: Vec::new(),
             declaration: probe.declaration,
+            is_incomplete: false,
         }
     }
 
@@ -100,8 +104,12 @@ impl Row {
     fn missing_feature(&self) -> Option<Feature> {
         match self.declaration {
             _ if !self.result.is_difference() => None,
-            Declaration::LacksIfRejected(_) if self.result == Conformance::Different => None,
-            Declaration::Lacks(feature) | Declaration::LacksIfRejected(feature) => Some(feature),
+            Declaration::LacksUnlessWrong(_)
+                if self.result == Conformance::Different && !self.is_incomplete =>
+            {
+                None
+            }
+            Declaration::Lacks(feature) | Declaration::LacksUnlessWrong(feature) => Some(feature),
             Declaration::Nothing | Declaration::Withholds(_) => None,
         }
     }
@@ -292,7 +300,11 @@ impl fmt::Display for Table {
         write!(f, "\n{}", self.summary().join("\n"))?;
         if !self.without.is_empty() {
             let names = Vec::from_iter(self.without.iter().map(|feature| feature.name()));
-            write!(f, "\nMissing features: {}", names.join(","))?;
+            write!(
+                f,
+                "\nMissing features, including those that only etcd's own flags could enable: {}",
+                names.join(",")
+            )?;
         }
         Ok(())
     }
@@ -317,7 +329,9 @@ mod tests {
     #[test]
     fn optional_differences_are_declared_but_wrong_results_are_not() {
         let differences = [
-            ("txn-prev-kv", Different),
+            ("txn-prev-kv", Rejected),
+            ("put-options", Different),
+            ("serializable", Different),
             ("other-revisions", Different),
             ("txn-operations", Different),
             ("snapshot", Rejected),

@@ -14,7 +14,7 @@ use scenarios::plan::StoreKind;
 use scenarios::stores::Feature;
 
 use crate::discover::{discover_arguments, module_version, stated_version};
-use crate::table::Table;
+use crate::table::{Conformance, Row, Table};
 
 /// The first line of a store file. [`runner::system::output`] recognises the file by it.
 const HEADER: &str =
@@ -246,7 +246,11 @@ impl Target {
         for line in table.summary() {
             writeln!(text, "# {line}")?;
         }
-        for row in table.failures() {
+        let is_noted = |row: &&Row| {
+            !matches!(row.result, Conformance::Same | Conformance::Rejected)
+                || row.needed_by_kubernetes && row.result != Conformance::Same
+        };
+        for row in table.rows.iter().filter(is_noted) {
             writeln!(text, "#   {}: {}", row.name, row.detail)?;
         }
         let mut settings = self.settings.clone();

@@ -3,7 +3,7 @@
 use client::calls::Call;
 use serde_json::{Value, json};
 
-use crate::prober::{ProbeResult, Prober};
+use crate::prober::{Failure, ProbeResult, Prober};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
@@ -213,11 +213,16 @@ pub(super) async fn versions(prober: &Prober) -> ProbeResult {
     let key = prober.key("a");
     let created = prober.create(&key, "1").await?;
     prober.update(&key, "2", created).await?;
-    prober
-        .get(&key)
-        .await?
-        .expect(json!({"kvs": [{"version": 2}]}))?;
-    Ok(())
+    let response = prober.get(&key).await?;
+    let is_absent = response.body["kvs"][0]["version"].is_null();
+    let result = response.expect(json!({"kvs": [{"version": 2}]})).map(drop);
+    result.map_err(|failure| {
+        if is_absent {
+            failure.into_incomplete()
+        } else {
+            failure
+        }
+    })
 }
 
 pub(super) async fn any_range(prober: &Prober) -> ProbeResult {
@@ -254,10 +259,10 @@ pub(super) async fn serializable(prober: &Prober) -> ProbeResult {
         .expect(json!({"kvs": [{"value": "1"}]}))?;
     // A cache would repeat its first response.
     let newest = prober.create(&prober.key("b"), "1").await?;
-    prober
-        .call(Call::Range, read)
-        .await?
+    let again = prober.call(Call::Range, read).await?;
+    again
         .expect_revision_from(newest)
+        .map_err(Failure::into_incomplete)
 }
 
 pub(super) async fn sort(prober: &Prober) -> ProbeResult {

@@ -43,6 +43,20 @@ pub(super) async fn grant(prober: &Prober) -> ProbeResult {
         .map(drop)
 }
 
+pub(super) async fn put(prober: &Prober) -> ProbeResult {
+    let (id, key) = (grant_long(prober).await?, prober.key("a"));
+    for lease in [id, 0] {
+        prober
+            .call(Call::Put, json!({"key": key, "value": "1", "lease": lease}))
+            .await?;
+        prober
+            .get(&key)
+            .await?
+            .expect(json!({"kvs": [{"lease": lease}]}))?;
+    }
+    Ok(())
+}
+
 pub(super) async fn other_revisions(prober: &Prober) -> ProbeResult {
     let mut revision = prober.create(&prober.key("a"), "1").await?;
     let mut id = Value::from(0);

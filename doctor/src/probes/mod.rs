@@ -24,7 +24,7 @@ pub(crate) enum Declaration {
     /// The store lacks the feature.
     Lacks(Feature),
     /// The store lacks the feature, unless it responded wrongly. A wrong response is a bug for runs to report.
-    LacksIfRejected(Feature),
+    LacksUnlessWrong(Feature),
     /// These features must not be declared as missing, because the `kubernetes` scenario would omit what failed.
     Withholds(&'static [Feature]),
 }
@@ -68,7 +68,7 @@ probes! {
     "count" KUBERNETES keys::count, Nothing, "count_only and keys_only on a prefix";
     "past-revision" KUBERNETES keys::past_revision, Nothing, "a list at an earlier revision";
     "future-revision" KUBERNETES keys::future_revision, Nothing, "a list at a future revision fails with etcd's error";
-    "watch" KUBERNETES watches::events, LacksIfRejected(Watch), "a watch of a prefix delivers each change in order";
+    "watch" KUBERNETES watches::events, LacksUnlessWrong(Watch), "a watch of a prefix delivers each change in order";
     "watch-prev-kv" KUBERNETES watches::prev_kv, Nothing, "events have the previous key-value";
     "watch-resume" KUBERNETES watches::resume, Nothing, "a watch from an earlier revision";
     "watch-progress" KUBERNETES watches::progress, Nothing, "a progress request gets a response, also on a quiet watch";
@@ -81,22 +81,23 @@ probes! {
     "conflict-revisions" OPTIONAL transactions::conflict_revisions, Lacks(ConsecutiveRevisions), "a failed write takes no revision";
     "other-revisions" OPTIONAL leases::other_revisions, Lacks(ConsecutiveRevisions), "lease requests and compactions take no revision";
     "put" OPTIONAL keys::put, Nothing, "Put, with prev_kv";
-    "put-options" OPTIONAL keys::put_options, Lacks(PutOptions), "ignore_value and ignore_lease";
-    "delete-range" OPTIONAL keys::delete_range, LacksIfRejected(DeleteRange), "DeleteRange of a key and of a prefix";
+    "put-lease" OPTIONAL leases::put, Nothing, "Put attaches a key to a lease, and detaches it";
+    "put-options" OPTIONAL keys::put_options, LacksUnlessWrong(PutOptions), "ignore_value and ignore_lease";
+    "delete-range" OPTIONAL keys::delete_range, LacksUnlessWrong(DeleteRange), "DeleteRange of a key and of a prefix";
     "delete-unknown" OPTIONAL transactions::delete_unknown, Nothing, "a conditional delete of a key that never existed fails";
-    "versions" OPTIONAL keys::versions, Lacks(Details), "a key's version counts its updates";
+    "versions" OPTIONAL keys::versions, LacksUnlessWrong(Details), "a key's version counts its updates";
     "any-range" OPTIONAL keys::any_range, Lacks(AllKeys), "ranges that are open-ended or span prefixes";
-    "serializable" OPTIONAL keys::serializable, Lacks(Serializable), "a serializable read shows the member's own writes";
-    "sort" OPTIONAL keys::sort, Lacks(RangeOptions), "sorted ranges";
-    "revision-filters" OPTIONAL keys::revision_filters, Lacks(RangeOptions), "bounds on mod and create revisions";
+    "serializable" OPTIONAL keys::serializable, LacksUnlessWrong(Serializable), "a serializable read shows the member's own writes";
+    "sort" OPTIONAL keys::sort, LacksUnlessWrong(RangeOptions), "sorted ranges";
+    "revision-filters" OPTIONAL keys::revision_filters, LacksUnlessWrong(RangeOptions), "bounds on mod and create revisions";
     "single-key-options" OPTIONAL keys::single_key_options, Lacks(RangeOptions), "limit and count_only on a single key";
-    "range-stream" OPTIONAL keys::range_stream, LacksIfRejected(RangeStream), "RangeStream, since etcd 3.7";
-    "txn-compare" OPTIONAL transactions::comparisons, LacksIfRejected(Txn), "every target and operator of a comparison";
-    "txn-operations" OPTIONAL transactions::operations, LacksIfRejected(Txn), "several operations at one revision";
+    "range-stream" OPTIONAL keys::range_stream, LacksUnlessWrong(RangeStream), "RangeStream, since etcd 3.7";
+    "txn-compare" OPTIONAL transactions::comparisons, LacksUnlessWrong(Txn), "every target and operator of a comparison";
+    "txn-operations" OPTIONAL transactions::operations, LacksUnlessWrong(Txn), "several operations at one revision";
     "txn-responses" OPTIONAL transactions::responses, Lacks(Details), "each operation of a transaction has a full response";
-    "txn-prev-kv" OPTIONAL transactions::prev_kv, Lacks(TxnPrevKv), "prev_kv in a transaction";
-    "txn-nested" OPTIONAL transactions::nested, Lacks(TxnOptions), "a nested transaction";
-    "txn-range-compare" OPTIONAL transactions::range_comparison, Lacks(TxnOptions), "a comparison of a key range";
+    "txn-prev-kv" OPTIONAL transactions::prev_kv, LacksUnlessWrong(TxnPrevKv), "prev_kv in a transaction";
+    "txn-nested" OPTIONAL transactions::nested, LacksUnlessWrong(TxnOptions), "a nested transaction";
+    "txn-range-compare" OPTIONAL transactions::range_comparison, LacksUnlessWrong(TxnOptions), "a comparison of a key range";
     "invalid-writes" OPTIONAL keys::invalid_writes, Lacks(Validation), "an empty key and a key written twice are rejected";
     "invalid-compactions" OPTIONAL keys::invalid_compactions, Lacks(Validation), "future and repeated compactions are rejected";
     "watch-all" OPTIONAL watches::all_keys, Lacks(AllKeys), "a watch of all keys";
@@ -105,12 +106,12 @@ probes! {
     "watch-filters" OPTIONAL watches::filters, Lacks(WatchOptions), "a watch without puts";
     "watch-id" OPTIONAL watches::chosen_id, Lacks(WatchOptions), "a watch ID that the client chooses";
     "delete-events" OPTIONAL watches::delete_events, Lacks(Details), "a delete event has only a key and a revision";
-    "lease-revoke" OPTIONAL leases::revoke, LacksIfRejected(Lease), "LeaseRevoke deletes the lease's keys";
-    "lease-keep-alive" OPTIONAL leases::keep_alive, LacksIfRejected(Lease), "LeaseKeepAlive";
-    "lease-ttl" OPTIONAL leases::time_to_live, LacksIfRejected(Lease), "LeaseTimeToLive, with keys";
-    "lease-list" OPTIONAL leases::list, Lacks(LeaseList), "LeaseLeases";
+    "lease-revoke" OPTIONAL leases::revoke, LacksUnlessWrong(Lease), "LeaseRevoke deletes the lease's keys";
+    "lease-keep-alive" OPTIONAL leases::keep_alive, LacksUnlessWrong(Lease), "LeaseKeepAlive";
+    "lease-ttl" OPTIONAL leases::time_to_live, LacksUnlessWrong(Lease), "LeaseTimeToLive, with keys";
+    "lease-list" OPTIONAL leases::list, LacksUnlessWrong(LeaseList), "LeaseLeases";
     "lease-ids" OPTIONAL leases::ids, Lacks(AtomicExpiry), "lease IDs are unique, and an unknown lease is rejected";
-    "locks" OPTIONAL leases::locks, Lacks(Locks), "Lock, Unlock and Campaign";
+    "locks" OPTIONAL leases::locks, LacksUnlessWrong(Locks), "Lock, Unlock and Campaign";
     "lease-expiry" KUBERNETES leases::expiry, Withholds(&[Lease]), "a key is deleted when its lease expires";
     "atomic-expiry" OPTIONAL leases::atomic_expiry, Lacks(AtomicExpiry), "a lease's keys expire at one revision";
     "members" OPTIONAL cluster::members, Lacks(Membership), "MemberList and MemberRemove";
@@ -120,7 +121,7 @@ probes! {
     "alarm" OPTIONAL cluster::alarm, Lacks(Alarm), "an alarm can be raised, listed and cleared";
     "defragment" OPTIONAL cluster::defragment, Lacks(Defragment), "Defragment";
     "snapshot" OPTIONAL cluster::snapshot, Lacks(Snapshot), "Snapshot";
-    "auth" OPTIONAL cluster::auth, Lacks(Auth), "users, roles and logins";
+    "auth" OPTIONAL cluster::auth, LacksUnlessWrong(Auth), "users, roles and logins";
 }
 
 /// A transaction that applies `operation` if the key's mod revision is `revision`, and otherwise reads the key.

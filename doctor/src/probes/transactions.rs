@@ -231,12 +231,16 @@ pub(super) async fn prev_kv(prober: &Prober) -> ProbeResult {
     let created = prober.create(&key, "1").await?;
     let put = json!({"requestPut": {"key": key, "value": "2", "prevKv": true}});
     let response = prober.call(Call::Txn, guarded(&key, created, put)).await?;
+    let response =
+        response.expect_present(json!({"responses": [{"responsePut": {"prevKv": {}}}]}))?;
     let expected = json!({"responses": [{"responsePut": {"prevKv": {"value": "1"}}}]});
     let updated = response.expect(expected)?.revision();
     let delete = json!({"requestDeleteRange": {"key": key, "prevKv": true}});
     let response = prober
         .call(Call::Txn, guarded(&key, updated, delete))
         .await?;
+    let response = response
+        .expect_present(json!({"responses": [{"responseDeleteRange": {"prevKvs": [{}]}}]}))?;
     response
         .expect(json!({"responses": [{"responseDeleteRange": {"prevKvs": [{"value": "2"}]}}]}))?;
     Ok(())

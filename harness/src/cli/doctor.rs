@@ -64,9 +64,11 @@ fn check_store(spec: &str, args: &Args) -> anyhow::Result<Conclusion> {
         target.check_destination(path)?;
     }
     let table = doctor::examine(&target)?;
+    // An interrupted examination would declare too little.
     let file = args
         .write
         .as_ref()
+        .filter(|_| signals::received().is_none())
         .map(|path| Output::create(path, OutputKind::StoreFile, &[]));
     let file = file.transpose()?;
     let messages = file.as_ref().map_or(Messages::Stdout, Output::messages);

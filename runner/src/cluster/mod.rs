@@ -123,9 +123,11 @@ struct Inner {
 impl Drop for Inner {
     /// Dropping a cluster kills its members. Record that, so that it is not mistaken for a crash.
     fn drop(&mut self) {
-        for member in self.members.get_mut().values() {
+        for member in self.members.get_mut().values_mut() {
             if let Some(running) = &member.running {
                 running.injected.record(How::Killed, "the end of the run");
+                let process = running.process.handle();
+                member.kill_descendants(&process);
             }
         }
     }

@@ -152,6 +152,11 @@ impl Cluster {
         for name in self.services().iter().rev() {
             if self.is_running(name).await {
                 let process = self.plan_end(name, How::Stopped, CAUSE).await?;
+                // Pausing lists the descendants. They could not be found after the service has exited.
+                if let Some(service) = self.inner.members.lock().await.get_mut(name) {
+                    service.set_descendants_paused(process.pid(), true);
+                    service.set_descendants_paused(process.pid(), false);
+                }
                 // It may exit at any time.
                 let _ = process.terminate();
                 if tokio::time::timeout(SHUTDOWN_LIMIT, process.exit())

@@ -1,4 +1,4 @@
-//! Handles Ctrl-C and SIGTERM. A signal stops active runs cleanly. If no run is active, or on a second signal, the
+//! Handles Ctrl-C, SIGTERM and SIGHUP. A signal stops active runs cleanly. If no run is active, or on a second signal, the
 //! process exits and its children are killed.
 
 use std::sync::LazyLock;
@@ -59,6 +59,14 @@ pub fn received() -> Option<&'static str> {
 /// Signals within this time count as one, because `timeout` signals both the process and its group.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
+/// Whether SIGHUP is ignored, as under `nohup`. It is the lowest bit of the mask.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & 1 == 1)
+}
+
 fn listen() {
     let runtime = tokio::runtime::Builder::new_current_thread();
     let Ok(runtime) = { runtime }.enable_all().build() else {
@@ -69,11 +77,15 @@ fn listen() {
         let (Ok(mut interrupt), Ok(mut terminate)) = (signal(interrupt), signal(terminate)) else {
             return;
         };
+        let mut hangup = (!ignores_hangup())
+            .then(|| signal(SignalKind::hangup()).ok())
+            .flatten();
         let mut first: Option<Instant> = None;
         loop {
             let name = tokio::select! {
                 _ = interrupt.recv() => "Ctrl-C",
                 _ = terminate.recv() => "SIGTERM",
+                Some(()) = async { hangup.as_mut()?.recv().await } => "SIGHUP",
             };
             let again = first.is_some_and(|first| first.elapsed() > DEBOUNCE);
             first.get_or_insert_with(Instant::now);
