@@ -103,3 +103,31 @@ fn invalid_store_command_is_reported() {
     assert_eq!(unknown.status.code(), Some(64));
     assert!(printed.contains("lease, auth, watch"), "{printed}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn watches_of_one_stream_are_created_one_at_a_time() {
+    let gauntlet = Gauntlet::new();
+    let file = gauntlet.out.path().join("shared-streams.toml");
+    let scenario = "name = \"shared-streams\"\ntitle = \"Three watches on each stream\"\n\
+        [cluster]\nmembers = 1\n[traffic]\nprofile = \"watches\"\ntime = \"3 s\"\nclients = 1\nrate = 20\n\
+        [[traffic.watchers]]\neach = 2\ntogether = 3\nstart = \"now\"\n";
+    std::fs::write(&file, scenario).unwrap();
+    let store = format!("cmd:{GAUNTLET} store {{etcd_flags}}");
+    let (lines, _) = gauntlet.run(&[file.to_str().unwrap(), "--store", &store, "--seed", "1"]);
+    let recorded = checker::run::Recorded::read(&dir_of(&lines[0])).unwrap();
+    let run = checker::run::Run::of(&recorded, Default::default());
+    let mut later_watches = 0;
+    for (index, watch) in run.watches.iter().enumerate() {
+        let Some(stream) = watch.request.stream else {
+            continue;
+        };
+        let mut earlier = run.watches[..index].iter();
+        let previous =
+            earlier.rfind(|other| other.request.stream.unwrap_or(other.op.id.number()) == stream);
+        let confirmation = previous.unwrap().messages[0];
+        assert!(confirmation.response.created && confirmation.at <= watch.op.call);
+        later_watches += 1;
+    }
+    assert!(later_watches > 0, "{lines:?}");
+}

@@ -189,3 +189,27 @@ fn a_watch_that_stays_behind_at_the_end_does_not_hold() {
         "{unreachable:#?}"
     );
 }
+
+#[test]
+fn a_watch_that_gets_events_but_no_requested_progress_has_its_own_kind() {
+    let mut script = Script::usual();
+    let id = script.invoke(Request::Watch(since(2)));
+    let events = script.events(2, 8);
+    script.deliver(id, vec![created(8), message(&events)]);
+    for _ in 0..9 {
+        script.put("other", "v");
+        script.now += 1_000 * MS;
+    }
+    let response = Response::WatchEnd {
+        messages: 2,
+        meanwhile: Meanwhile {
+            asked_first: 1_000 * MS,
+            asked_last: 8_000 * MS,
+            ..Meanwhile::default()
+        },
+    };
+    script.end(id, Outcome::Ok { response });
+    let report = script.broken(&["progress-ignored"]);
+    let kinds = report.findings[0].kinds().map(|kind| kind.what.as_str());
+    assert_eq!(Vec::from_iter(kinds), ["progress-ignored", "prompt"]);
+}
