@@ -1,6 +1,7 @@
 //! Reads the intended differences in a `--known` file.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use runner::system::usage::usage;
 use serde::Deserialize;
@@ -21,6 +22,9 @@ const PREFIXES: [&str; 7] = [
 pub struct AcceptedDifferences {
     #[serde(default)]
     accept: Vec<Spanned<Entry>>,
+    /// The `--known` file, if there is one.
+    #[serde(skip)]
+    pub(crate) file: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -31,6 +35,8 @@ struct Entry {
     reason: String,
     /// The only scenario in which the difference is accepted.
     scenario: Option<String>,
+    #[serde(skip)]
+    has_matched: AtomicBool,
 }
 
 impl AcceptedDifferences {
@@ -49,7 +55,7 @@ impl AcceptedDifferences {
                 .count();
             format!("{file}:{line}: {}", message.trim_end())
         };
-        let accepted: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
+        let mut accepted: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
             error_at(error.span().map_or(0, |span| span.start), error.message())
         })?;
         for entry in &accepted.accept {
@@ -68,6 +74,7 @@ impl AcceptedDifferences {
                 return Err(error_at(entry.span().start, message));
             }
         }
+        accepted.file = Some(file.to_owned());
         Ok(accepted)
     }
 
@@ -78,7 +85,16 @@ impl AcceptedDifferences {
             entry.scenario.as_ref().is_none_or(|name| name == scenario)
                 && matches(&entry.difference, id)
         })?;
+        entry.has_matched.store(true, Ordering::Relaxed);
         Some(&entry.reason)
+    }
+
+    /// The patterns that have accepted no difference so far.
+    pub(crate) fn unused(&self) -> Vec<&str> {
+        let entries = self.accept.iter().map(Spanned::get_ref);
+        let unused = entries.filter(|entry| !entry.has_matched.load(Ordering::Relaxed));
+        let patterns = unused.map(|entry| entry.difference.as_str());
+        Vec::from_iter(patterns.filter(|pattern| !pattern.starts_with("unreached:")))
     }
 }
 

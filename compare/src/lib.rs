@@ -88,6 +88,9 @@ pub fn compare(
         out: options.out,
     };
     builds.check_bug()?;
+    if !options.generates_requests && options.sequences.is_empty() && options.shard.is_none() {
+        builds.check_reproduces_bug(options.required)?;
+    }
     let changes = Changes::between(&builds.subjects);
     let scheduler = RefCell::new(Scheduler::new(options, &builds, changes));
     let jobs = std::iter::from_fn(|| scheduler.borrow_mut().next(Instant::now()));
@@ -115,6 +118,7 @@ pub fn compare(
     if problems.is_empty() && !comparison.differences.iter().any(Difference::is_regression) {
         problems.extend(coverage_problem(&comparison, options));
         problems.extend(reach_problem(&comparison, options));
+        problems.extend(expectation_problem(&comparison, options));
         if !open.is_empty() {
             let message = format!(
                 "The time was up before these differences were confirmed or dismissed: {}. Run their commands, or pass a longer --for",
@@ -180,10 +184,30 @@ fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Pr
     let message = format!(
         "{} of {} could not be compared{}",
         missing.len(),
-        count(options.required.len(), "required scenario"),
+        count(options.required.len(), "scenario"),
         example.unwrap_or_default()
     );
     Some(Problem::new(exit, title, &message))
+}
+
+/// A pass needs the expectations of the required scenarios to have been checked.
+fn expectation_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
+    let is_required = |name: &String| {
+        options
+            .required
+            .iter()
+            .any(|scenario| scenario.name == *name)
+    };
+    let mut incomplete = comparison.coverage.incomplete.iter();
+    let (name, failure) = incomplete.find(|(name, _)| is_required(name))?;
+    let message = format!(
+        "Both builds fail an expectation of {name}, so its later expectations were not checked. Correct or remove it: {failure}"
+    );
+    Some(Problem::new(
+        Exit::Inconclusive,
+        "expectations not checked",
+        &message,
+    ))
 }
 
 /// A pass of a whole suite needs to have executed some of the changed code.

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use checker::history::{FaultPhase, FaultRecord};
 use checker::known::{Failure, Symptom};
 use checker::run::Recorded;
-use checker::verdict::{Judgement, Verdict};
+use checker::verdict::{Guarantee, Judgement, Verdict};
 use hunter::transcript::Transcript;
+use measure::limits::AFTER_FAILURE;
 use measure::{Measurement, Worse};
 use reports::suite::comparison::DifferenceKind;
 use runner::campaign::Outcome;
@@ -18,6 +19,11 @@ use crate::logs;
 const RUN_FAILED: &str = "failure:run";
 /// The prefix of the signals that say which metrics a build exports.
 pub(crate) const METRIC_FAMILY: &str = "endpoint:/metrics:";
+
+/// The prefix of the signals for broken limits and unmet expectations.
+pub(crate) const LIMIT_VIOLATION: &str = "violation:limits:";
+/// The prefix of etcd's counters of health checks, which count only gauntlet's own probes.
+const HEALTH_COUNTERS: &str = "metric:etcd_server_health";
 
 /// One value of a run.
 #[derive(Clone, Debug)]
@@ -65,6 +71,8 @@ pub(crate) struct Observation {
     /// The run's compared values, keyed by the ID under which a difference in them would be reported.
     pub(crate) signals: BTreeMap<String, Signal>,
     pub(crate) transcript: Option<Transcript>,
+    /// The number of steps whose expectations were skipped after an earlier step failed.
+    pub(crate) skipped_expectations: u64,
     /// Whether members had to wait for a processor.
     pub(crate) starved: bool,
     pub(crate) dir: Option<PathBuf>,
@@ -144,6 +152,11 @@ impl Observation {
         if judgement.verdict == Verdict::Inconclusive {
             observation.status = RunStatus::Inconclusive;
         }
+        let checks = judgement.checks.iter();
+        let limits = checks.filter(|check| check.guarantee == Guarantee::Limits);
+        let skipped = limits.flat_map(|check| &check.coverage.not_judged);
+        let skipped = skipped.filter(|cases| cases.why == AFTER_FAILURE);
+        observation.skipped_expectations = skipped.map(|cases| cases.count).sum();
         for (failure, finding) in Failure::each(judgement) {
             let known = failure.known.first().cloned();
             observation.add_violation(&failure.symptom(), &finding.title, known);
@@ -215,13 +228,17 @@ impl Observation {
                 .insert(format!("{METRIC_FAMILY}{family}"), signal);
             return;
         }
-        let description = measure::describe(name).map(|text| format!(" ({text})"));
+        if name.starts_with(HEALTH_COUNTERS) {
+            return;
+        }
+        let description = measure::describe(name).filter(|_| !name.starts_with("metric:"));
+        let description = description.map(|text| format!(" ({text})"));
         let description = description.unwrap_or_default();
         let (kind, id, text) = match (name.strip_prefix("http_status:"), &measurement.action) {
             (Some(path), _) => (
                 DifferenceKind::Endpoint,
                 format!("endpoint:{path}"),
-                format!("The HTTP status of {path}"),
+                path.to_owned(),
             ),
             (None, Some(action)) => (
                 DifferenceKind::Measurement,
@@ -248,6 +265,14 @@ impl Observation {
 
     pub(crate) fn has_verdict(&self) -> bool {
         matches!(self.status, RunStatus::Decided | RunStatus::Inconclusive)
+    }
+
+    /// The first broken limit or unmet expectation that no known bug explains.
+    pub(crate) fn unexplained_limit(&self) -> Option<&Signal> {
+        let signals = self.signals.iter();
+        let limits = signals.filter(|(id, _)| id.starts_with(LIMIT_VIOLATION));
+        let mut limits = limits.map(|(_, signal)| signal);
+        limits.find(|signal| signal.known_bug.is_none())
     }
 
     pub(crate) fn has_kind(&self, kind: DifferenceKind) -> bool {

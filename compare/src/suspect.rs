@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::evidence::{ErrorBudget, PairResult, SequentialTest};
 use crate::logs::without_numbers;
-use crate::observation::{METRIC_FAMILY, Observation, Signal};
+use crate::observation::{LIMIT_VIOLATION, METRIC_FAMILY, Observation, Signal};
 
 /// The indexes of the builds in a pair.
 pub(crate) const NEW: usize = 0;
@@ -60,6 +60,13 @@ pub(crate) fn find(pair: &[Observation; 2], sequence: Option<&Sequence>) -> Vec<
         ids.into_iter()
             .filter_map(|id| Suspect::of_signal(id, pair)),
     );
+    // After a violation or a failed step, gauntlet sends other requests and waits for other times, which counters reflect.
+    let has_deviated = |run: &Observation| {
+        run.has_kind(DifferenceKind::Violation) || run.has_kind(DifferenceKind::Failure)
+    };
+    if pair.iter().any(has_deviated) {
+        suspects.retain(|suspect| !suspect.id.starts_with("measurement:metric:"));
+    }
     // A resource and its growth are one difference. A second test would only use up the false-alarm budget.
     let differing = BTreeSet::from_iter(suspects.iter().map(|suspect| suspect.id.clone()));
     suspects.retain(|suspect| {
@@ -258,21 +265,32 @@ impl Suspect {
     pub(crate) fn summary(&self) -> String {
         let text = self.signal.text.trim_end_matches('.');
         let build = if self.new_is_higher { "new" } else { "base" };
+        let [new, base] = [NEW, BASE].map(|build| match &self.signal.measurement {
+            Some(measurement) => measurement.unit.format(self.median(build)),
+            None => String::new(),
+        });
         match self.kind() {
             DifferenceKind::Violation => {
                 let guarantee = self.id.split(':').nth(1).unwrap_or_default();
+                let fault = match self.id.strip_prefix(LIMIT_VIOLATION) {
+                    Some(kind) if kind.starts_with("expectation") => "fails an expectation".into(),
+                    Some(_) => "breaks a limit".into(),
+                    None => format!("violates {guarantee}"),
+                };
                 let known = self.signal.known_bug.iter();
                 let known = String::from_iter(known.map(|bug| format!(" This is {bug}.")));
-                format!("The {build} build violates {guarantee}: {text}.{known}")
+                format!("The {build} build {fault}: {text}.{known}")
             }
             DifferenceKind::Response => format!("{text}."),
             DifferenceKind::Endpoint if self.id.starts_with(METRIC_FAMILY) => {
                 format!("Only the {build} build exports the metric {text}.")
             }
-            DifferenceKind::Endpoint => format!("{text} differs."),
+            DifferenceKind::Endpoint => format!("{text} returns {new} instead of {base}."),
             DifferenceKind::Failure => format!("{text}. This happens on the {build} build."),
-            DifferenceKind::Measurement if self.new_is_higher => format!("{text} is higher."),
-            DifferenceKind::Measurement => format!("{text} is lower."),
+            DifferenceKind::Measurement if self.new_is_higher => {
+                format!("{text} rose from {base} to {new}.")
+            }
+            DifferenceKind::Measurement => format!("{text} fell from {base} to {new}."),
             DifferenceKind::Log => format!("The {build} build logs an error: {text}."),
         }
     }
@@ -292,7 +310,7 @@ impl Suspect {
                 });
                 let median = measurement.unit.format(median);
                 return if lowest == highest {
-                    format!("{median} in {runs}")
+                    format!("{median} ({runs})")
                 } else {
                     format!("{median} (median of {runs}, {lowest} to {highest})")
                 };

@@ -13,6 +13,7 @@ use runner::run::Interrupted;
 use runner::run::progress::Progress;
 use runner::subject::Subject;
 use runner::system::console::causes;
+use runner::system::usage::usage;
 use scenarios::Scenario;
 use scenarios::plan::StoreKind;
 use toml::{Table, Value};
@@ -61,6 +62,26 @@ impl Builds<'_> {
             lines: Vec::new(),
         };
         self.request_runner(NEW, &sequence).map(drop)
+    }
+
+    /// Fails if a bug is to be planted that none of the scenarios reproduces, since the comparison would then pass.
+    pub(crate) fn check_reproduces_bug(&self, scenarios: &[Scenario]) -> anyhow::Result<()> {
+        let Some(id) = self.bug else {
+            return Ok(());
+        };
+        let reproduces = |scenario: &Scenario| {
+            let mut cell = Cell::new(scenario, &self.subjects[NEW], 1, self.out);
+            cell.bug = self.bug;
+            cell.prepare().is_ok_and(|run| !run.plan.expect.is_empty())
+        };
+        if scenarios.iter().any(reproduces) {
+            return Ok(());
+        }
+        let example = scenarios::bugs::find(id).and_then(|bug| bug.shown_by());
+        let hint = String::from_iter(example.map(|name| format!("; try {name}")));
+        Err(usage(format!(
+            "--bug {id}: none of these scenarios reproduces it{hint}"
+        )))
     }
 
     fn request_runner(&self, build: usize, sequence: &Sequence) -> anyhow::Result<HuntRunner> {

@@ -67,9 +67,9 @@ definitions! {
     "step_time" Seconds Higher 0.3 1.0 Steps None "the time that a step took, such as a restart until the member serves";
     "elections" Count Higher 0.5 0.0 TrafficAndSteps None "the growth of the raft term";
     "leader_changes" Count Higher 0.5 0.0 TrafficAndSteps None "how often another member became the leader";
-    "leader_watches_ended" Count Different 0.5 1.0 TrafficAndSteps Sum "require-leader watches that the store closed for lack of a leader";
+    "leader_watches_ended" Count Different 0.5 1.0 TrafficAndSteps Sum "require-leader watches that the store ended for lack of a leader";
     "leader_watches_open" Count Different 0.5 1.0 Steps Sum "require-leader watches that stayed open throughout a step's window";
-    "leader_watch_end_time" Seconds Higher 0.5 0.5 Steps Max "the time until a member had closed its require-leader watches";
+    "leader_watch_end_time" Seconds Higher 0.5 0.5 Steps Max "the time until a member had ended its require-leader watches";
     "exit_time" Seconds Higher 0.5 1.0 TrafficAndSteps Max "the time from SIGTERM or removal to the member's exit";
     "forced_exits" Count Higher 0.5 0.0 TrafficAndSteps Sum "members that had to be killed after SIGTERM or removal";
     "health_ok" Ratio Different 0.3 0.0 TrafficAndSteps Min "the share of requests to `/health` that got status 200";

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use checker::history::{HealthProbe, ObservationRecord};
+use checker::history::{HealthProbe, How, ObservationRecord, ProcessEventKind};
 use checker::run::Run;
 
 use crate::readings::Readings;
-use crate::windows::Windows;
+use crate::windows::{Interval, Windows};
 
 /// The endpoints that are polled during traffic, each with the name of its measurement.
 pub const HEALTH_PATHS: [(&str, &str); 3] = [
@@ -27,6 +27,17 @@ pub(crate) fn read(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings
     }
     for ((name, member), mut probes) in series {
         probes.sort_by_key(|probe| probe.at);
+        // From a planned stop until the next process responds, a missing response says nothing about the store.
+        let (stops, mut last_response) = (planned_stops(run, member), 0);
+        probes.retain(|probe| {
+            if probe.status.is_some() {
+                last_response = probe.at;
+                return true;
+            }
+            let explains =
+                |stop: &Interval| stop.from <= probe.until && stop.until >= last_response;
+            !stops.iter().any(explains)
+        });
         for window in windows.all() {
             // Only a probe that was sent after the step took effect says something about that effect.
             let from = window.done.unwrap_or(window.interval.from);
@@ -41,4 +52,21 @@ pub(crate) fn read(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings
             }
         }
     }
+}
+
+/// The time from the signal to the exit, for each planned exit of a member.
+fn planned_stops(run: &Run<'_>, member: &str) -> Vec<Interval> {
+    let records = run.recorded.observations.list.iter();
+    let stops = records.filter_map(|record| match record {
+        ObservationRecord::Process(exit)
+            if exit.member == member && exit.planned && exit.event != ProcessEventKind::Started =>
+        {
+            let causes = exit.causes.iter();
+            let signals = causes.filter(|cause| matches!(cause.how, How::Killed | How::Stopped));
+            let signalled = signals.map(|cause| cause.at).max();
+            Some(Interval::new(signalled.unwrap_or(exit.at), exit.at))
+        }
+        _ => None,
+    });
+    stops.collect()
 }

@@ -88,7 +88,12 @@ fn member(field: &Field<'_>, plan: &Plan) -> Option<MemberSelector> {
     Some(match name.as_str() {
         "each" => MemberSelector::Each,
         "target" => MemberSelector::Target,
-        "others" => MemberSelector::Others,
+        "others" => {
+            if members.len() == 1 {
+                field.problem("a cluster of one member has no others");
+            }
+            MemberSelector::Others
+        }
         _ => {
             if !members.contains(name.as_str()) {
                 let known = ["each", "target", "others"].into_iter().chain(members);
@@ -100,9 +105,33 @@ fn member(field: &Field<'_>, plan: &Plan) -> Option<MemberSelector> {
 }
 
 fn releases(field: &Field<'_>) -> Option<semver::VersionReq> {
-    let parsed = field.string()?.parse::<semver::VersionReq>();
+    // A bare "3.6" means that branch, as it does in `etcd@3.6`. Cargo's syntax would include later branches.
+    let exact = |part: &str| {
+        let is_bare = part.starts_with(|char: char| char.is_ascii_digit());
+        format!("{}{part}", if is_bare { "=" } else { "" })
+    };
+    let text = field.string()?;
+    let parts = Vec::from_iter(text.split(',').map(str::trim).map(exact));
+    let parsed = parts.join(", ").parse::<semver::VersionReq>();
     let report = |error| field.problem(format!(r#"{error}; write a range such as ">=3.5, <3.7""#));
-    parsed.map_err(report).ok()
+    let range = parsed.map_err(report).ok()?;
+    // If any release matches, so does 3.0.0, a version that the range names, or the one just above such a version.
+    let candidates = range.comparators.iter().flat_map(|bound| {
+        let (minor, patch) = (bound.minor.unwrap_or(0), bound.patch.unwrap_or(0));
+        [
+            (bound.major, minor, patch),
+            (bound.major, minor, patch.saturating_add(1)),
+            (bound.major, minor.saturating_add(1), 0),
+            (bound.major.saturating_add(1), 0, 0),
+        ]
+    });
+    let can_match = candidates
+        .chain([(3, 0, 0)])
+        .any(|(major, minor, patch)| range.matches(&semver::Version::new(major, minor, patch)));
+    if !can_match {
+        field.problem("no release is in this range; all of its conditions must hold");
+    }
+    Some(range)
 }
 
 /// Validates a plan's `[[limit]]` entries, and returns one message for each error.
@@ -152,6 +181,14 @@ mod tests {
     }
 
     #[test]
+    fn a_bare_version_means_that_branch() {
+        let scenario = parse("log = \"x\"\nmax = 0\nreleases = \"3.5\"").unwrap();
+        let plan = crate::plan(&scenario, 1, &Overrides::default()).unwrap();
+        let applies = |version: &str| plan.limits[0].applies_to(&[version.parse().unwrap()]);
+        assert!(applies("3.5.21") && !applies("3.6.0"));
+    }
+
+    #[test]
     fn a_wrong_limit_is_reported_once_with_its_line() {
         for (limit, line, expected) in [
             (
@@ -178,6 +215,13 @@ mod tests {
                 "not measured per step",
             ),
             ("log = \"x\"\nmax = 0\nmember = \"m4\"", 9, "unknown member"),
+            ("log = \"a.*b\"\nmax = 0", 7, "plain text"),
+            ("measure = \"metric:up{a=1}\"\nmax = 0", 7, "labels"),
+            (
+                "log = \"x\"\nmax = 0\nreleases = \">3.5, <3.6\"",
+                9,
+                "no release",
+            ),
             (
                 "log = \"x\"\nmax = 0\nreleases = \"new\"",
                 9,

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use checker::history::words::count;
 use failpoints::symbol::Symbols;
+use reports::quoted;
 use reports::suite::comparison::{
     Comparison, Coverage, Difference, DifferenceKind, Effect, Status,
 };
@@ -268,6 +270,7 @@ impl<'a> Scheduler<'a> {
     /// Starts to investigate the differences in a pair of runs that are neither accepted nor already being tested.
     fn screen(&mut self, id: u64, trial: Arc<Trial>, pair: [Observation; 2]) -> anyhow::Result<()> {
         self.count_coverage(&trial, &pair);
+        self.note_failed_limits(trial.name(), &pair);
         let mut suspects = suspect::find(&pair, trial.sequence());
         // A metric with labels appears at its first event, so one run without it does not mean that the build lacks it.
         suspects.retain(|suspect| !self.exported.iter().all(|ids| ids.contains(&suspect.id)));
@@ -319,6 +322,38 @@ impl<'a> Scheduler<'a> {
         })
     }
 
+    /// Records a limit or expectation that the base build fails, and the expectations that a failure kept from being checked.
+    fn note_failed_limits(&mut self, name: &str, pair: &[Observation; 2]) {
+        let coverage = &mut self.coverage;
+        let [new, base] = pair.each_ref().map(Observation::unexplained_limit);
+        let mut warn = |start: String, rest: &str| {
+            if !coverage
+                .warnings
+                .iter()
+                .any(|warning| warning.starts_with(&start))
+            {
+                coverage.warnings.push(format!("{start}{rest}."));
+            }
+        };
+        if let Some(failure) = base {
+            warn(format!("The base build fails {name}: "), &failure.text);
+        }
+        let skipped = pair[NEW].skipped_expectations as usize;
+        let Some(failure) = new.filter(|_| skipped > 0) else {
+            return;
+        };
+        let steps = count(skipped, "later step");
+        warn(
+            format!("Not checked in {name}, after a failed expectation: "),
+            &steps,
+        );
+        if base.is_some() && coverage.incomplete.iter().all(|(other, _)| other != name) {
+            coverage
+                .incomplete
+                .push((name.to_owned(), failure.text.clone()));
+        }
+    }
+
     fn count_coverage(&mut self, trial: &Trial, pair: &[Observation; 2]) {
         let name = trial.name().to_owned();
         let reason = match (&pair[NEW].status, &pair[BASE].status) {
@@ -334,7 +369,14 @@ impl<'a> Scheduler<'a> {
                 if !matches!(trial.workload, Workload::FunctionFault(_)) =>
             {
                 self.agenda.retry(trial);
-                Some("the new build's run was inconclusive".into())
+                let mut signals = pair[NEW].signals.values();
+                let failure = signals.find(|signal| signal.kind == DifferenceKind::Failure);
+                let why = String::from_iter(failure.map(|failure| format!(". {}", failure.text)));
+                Some(if pair[BASE].status == RunStatus::Inconclusive {
+                    format!("the runs of both builds were inconclusive{why}")
+                } else {
+                    format!("the new build's run was inconclusive{why}")
+                })
             }
             _ => None,
         };
@@ -426,6 +468,9 @@ impl<'a> Scheduler<'a> {
         let mut difference =
             investigation.report(suspect, status, self.builds, self.options.shown_out)?;
         difference.reason = reason.map(str::to_owned);
+        if let Some(file) = &self.options.accepted.file {
+            difference.command += &format!(" --known {}", quoted(file));
+        }
         self.differences.retain(|found| !is_same(found));
         self.differences.push(difference);
         Ok(())
@@ -481,6 +526,11 @@ impl<'a> Scheduler<'a> {
         coverage.probed.retain(|name| !is_compared(name));
         coverage.skipped.retain(|(name, _)| !is_compared(name));
         coverage.scenarios.sort();
+        let unused = self.options.accepted.unused().join(", ");
+        if !unused.is_empty() && !differences.iter().any(Difference::is_regression) {
+            let warning = format!("These accepted differences did not occur: {unused}.");
+            coverage.warnings.push(warning);
+        }
         differences.sort_by_key(|found| (found.status, found.effect, found.kind));
         let comparison = Comparison {
             false_alarm_rate: FALSE_ALARM_RATE,

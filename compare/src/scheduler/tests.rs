@@ -190,6 +190,45 @@ fn a_metric_is_gone_only_if_no_run_exports_it() {
 }
 
 #[test]
+fn an_expectation_that_both_builds_fail_is_listed_with_what_it_hides() {
+    let known = "[[accept]]\ndifference = \"log:absent\"\nreason = \"stale\"";
+    let comparison = Simulation::new(known).compare(|scenario, build| {
+        let mut run = Observation::default();
+        if scenario == "scenario-2" {
+            let symptom = Symptom {
+                by: "limits".into(),
+                what: "expectation GET /typo:status 404".into(),
+                ..Symptom::default()
+            };
+            run.add_violation(&symptom, "GET /typo failed", None);
+            run.skipped_expectations = 2;
+            // A counter that differs because of the failure.
+            let pause = write_pause([9.0, 1.0][build])
+                .signals
+                .remove(PAUSE)
+                .unwrap();
+            run.add_measurement(Measurement {
+                name: "metric:reads".into(),
+                ..pause.measurement.unwrap()
+            });
+        }
+        run
+    });
+    assert_eq!(results(&comparison), []);
+    let coverage = comparison.coverage;
+    assert_eq!(
+        coverage.incomplete,
+        [("scenario-2".to_owned(), "GET /typo failed".to_owned())]
+    );
+    let expected = [
+        "The base build fails scenario-2: GET /typo failed.",
+        "Not checked in scenario-2, after a failed expectation: 2 later steps.",
+        "These accepted differences did not occur: log:absent.",
+    ];
+    assert_eq!(coverage.warnings, expected);
+}
+
+#[test]
 fn a_resource_and_its_growth_are_one_difference() {
     let comparison = Simulation::new("").compare(|_, build| {
         let mut run = Observation::default();

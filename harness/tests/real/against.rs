@@ -93,6 +93,10 @@ fn invalid_arguments_are_named() {
         ),
         ("--store embedded --against ./missing", "--against: "),
         (
+            "keys-only --store embedded --against embedded --bug 14685",
+            "none of these scenarios reproduces it; try defrag-crash",
+        ),
+        (
             "--store embedded --against embedded --known known.toml",
             "known.toml:1: ",
         ),

@@ -79,6 +79,24 @@ fn limits_are_checked_in_the_run_and_again_from_its_directory() {
 }
 
 #[test]
+fn a_pass_names_the_limits_and_expectations_that_were_not_checked() {
+    let rest = r#"
+        [[step]]
+        do = "request"
+        target = "m1"
+        send = ["get"]
+        since = ["3.99.0"]
+        [[limit]]
+        measure = "open_files"
+        max = 1
+        releases = "3.99"
+    "#;
+    let (line, code) = run(&Gauntlet::new(), "embedded", rest);
+    let expected = "Not checked: 1 limit (only for other releases or stores); 1 expectation (only for etcd 3.99.0 and later).";
+    assert!(code == 0 && line.to_string().contains(expected), "{line}");
+}
+
+#[test]
 #[ignore = "needs etcd 3.6.17"]
 fn etcd_is_measured_over_tls() {
     let gauntlet = Gauntlet::new();

@@ -20,6 +20,12 @@ use crate::{catalog, read_all, resources, seconds};
 
 const ENGINE: &str = "stated-limits 1";
 
+/// The start of the detail of a step whose expectation was skipped. The reason follows.
+pub const NOT_CHECKED: &str = "not checked: ";
+
+/// The reason for skipping an expectation after a step has failed or an expectation was not met.
+pub const AFTER_FAILURE: &str = "an earlier step failed";
+
 /// Measurements that cannot exceed the length of a step's window.
 const CLIPPED: [&str; 3] = ["write_pause", "read_pause", "leader_watch_end_time"];
 
@@ -108,7 +114,48 @@ pub fn check(run: &Run<'_>, settings: &Settings<'_>) -> CheckReport {
     let skipped = settings.limits.len() - settings.applicable().count();
     let why = "only for other releases or stores";
     checker.coverage.add_not_judged(skipped, "limit", why);
+    let faults = run.recorded.faults.list.iter();
+    for why in faults.filter_map(reason_not_checked) {
+        checker.coverage.add_not_judged(1, "expectation", why);
+    }
     checker.report()
+}
+
+/// Why a step's expectation was skipped, if this is the record of such a step.
+pub fn reason_not_checked(record: &FaultRecord) -> Option<&str> {
+    let FaultRecord::Fault { detail, .. } = record else {
+        return None;
+    };
+    // The detail has one part for each target.
+    detail.strip_prefix(NOT_CHECKED)?.split("; ").next()
+}
+
+/// What distinguishes an unmet expectation from others, and is the same in each run: its subject with the status or
+/// error code that was observed, or else with what was expected.
+fn identity(expectation: &Expectation) -> String {
+    let observed = expectation.observed.as_str();
+    let code = observed.rsplit_once(" (code ");
+    let outcome = if observed == "success" || observed.starts_with("status ") {
+        observed
+            .split(" with ")
+            .next()
+            .unwrap_or(observed)
+            .to_owned()
+    } else if let Some((_, code)) = code {
+        format!("code {}", code.trim_end_matches(')'))
+    } else {
+        expectation.expected.clone()
+    };
+    format!("{}:{outcome}", expectation.subject)
+}
+
+/// The likely reason why a limit's value is missing.
+fn why_missing(limit: &Limit) -> &'static str {
+    match limit.measure.as_deref().unwrap_or_default() {
+        name if name.starts_with("metric") => "check that the store's /metrics has this name",
+        "exit_time" | "forced_exits" => "it needs a step that terminates or removes the member",
+        _ => "the store does not report it, or what it measures did not happen in this run",
+    }
 }
 
 /// Whether the records are complete and no step failed.
@@ -161,7 +208,11 @@ impl LimitChecker<'_> {
             )
         };
         let says = finding.title.clone();
-        self.add_violation(Kind::new(FindingKind::Expectation), says, finding);
+        let kind = Kind {
+            field: identity(expectation),
+            ..Kind::new(FindingKind::Expectation)
+        };
+        self.add_violation(kind, says, finding);
     }
 
     fn check_limit(&mut self, limit: &Limit, cases: &[Case<'_>]) {
@@ -170,9 +221,8 @@ impl LimitChecker<'_> {
             match &case.observed {
                 Some(observed) => self.check_value(limit, case, observed),
                 None => {
-                    let title = format!("{} was not measured, but has a limit", case.label);
-                    let why = "The store does not report it, or what it measures did not happen in this run.";
-                    self.doubts.push(Finding::new(title, vec![why.into()]));
+                    let title = format!("{} was not measured: {}", case.label, why_missing(limit));
+                    self.doubts.push(Finding::new(title, Vec::new()));
                 }
             }
         }
@@ -197,7 +247,10 @@ impl LimitChecker<'_> {
                 field: name.clone(),
                 ..Kind::new(FindingKind::Limit)
             },
-            None => Kind::new(FindingKind::LogLine),
+            None => Kind {
+                field: limit.log.clone().unwrap_or_default(),
+                ..Kind::new(FindingKind::LogLine)
+            },
         };
         // The value differs from run to run, so it is not part of what identifies the failure.
         let says = [Some(case.label.as_str()), limit.why.as_deref()];
@@ -238,7 +291,9 @@ impl LimitChecker<'_> {
             Breach::Below(min) => {
                 format!("below the minimum of {}", min.describe(self.election_ms))
             }
-            Breach::Above(max) => format!("above the limit of {}", max.describe(self.election_ms)),
+            Breach::Above(max) => {
+                format!("above the maximum of {}", max.describe(self.election_ms))
+            }
         };
         let mut title = format!(
             "{} was {}, {bound}",
@@ -283,9 +338,9 @@ impl LimitChecker<'_> {
         if self.has_machine_problem {
             Some("the machine ran out of a resource, so this is not held against the store")
         } else if is_delayed || has_stalled {
-            Some("the machine was too busy to judge a limit")
+            Some("the machine was too busy to check a limit")
         } else if matches!(side, Breach::Below(_)) && !self.is_complete {
-            Some("the plan was not completed, so a minimum cannot be judged")
+            Some("the plan was not completed, so a minimum cannot be checked")
         } else {
             None
         }

@@ -8,9 +8,14 @@ use semver::{Version, VersionReq};
 use serde::{Deserialize, Serialize};
 
 pub use self::bound::Bound;
-pub use self::check::{Settings, are_met_at_rest, check};
+pub use self::check::{
+    AFTER_FAILURE, NOT_CHECKED, Settings, are_met_at_rest, check, reason_not_checked,
+};
 use crate::catalog::{self, Members, Period};
 use crate::measurement::Unit;
+
+/// The error for a text with `.*` that must not be logged. It would never match, so it would always pass.
+pub const NOT_A_REGEX: &str = "this is matched as plain text, not as a regular expression; quote the part before or after \".*\"";
 
 /// A `[[limit]]` of a scenario: bounds on a measurement or on the number of log lines with some text.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -70,8 +75,12 @@ impl Limit {
                 None => return vec![("measure", format!("unknown measurement {name:?}"))],
             },
             (None, Some(text)) if text.is_empty() || text.contains('\n') => {
-                return vec![("log", "the text must be a part of one line".into())];
+                return vec![(
+                    "log",
+                    "this is empty or has a line break; quote part of one line".into(),
+                )];
             }
+            (None, Some(text)) if text.contains(".*") => return vec![("log", NOT_A_REGEX.into())],
             (None, Some(_)) => (
                 "a count of log lines",
                 Unit::Count,
@@ -91,6 +100,10 @@ impl Limit {
                 "measure",
                 r#"write a path, as in "http_status:/readyz""#.into(),
             ));
+        }
+        if subject.starts_with("metric") && subject.contains('{') {
+            let message = "labels are not supported; a metric is summed over its labels";
+            problems.push(("measure", message.into()));
         }
         for (field, bound) in [("min", self.min), ("max", self.max)] {
             if let Some(Err(allowed)) = bound.map(|bound| bound.check_unit(unit)) {

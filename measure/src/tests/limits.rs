@@ -70,7 +70,7 @@ fn a_limit_applies_to_the_selected_steps_and_members() {
     let pause = |member, max| during("terminate", member, at_most("write_pause", max));
     let others = || Some(MemberSelector::Others);
     script.expect(pause(others(), "2 s"), Holds, "met 1 limit");
-    let title = "write_pause of m2 during step 1 (terminate) was 2.00 s, above the limit of 1.5 election timeouts (1.50 s)";
+    let title = "write_pause of m2 during step 1 (terminate) was 2.00 s, above the maximum of 1.5 election timeouts (1.50 s)";
     let report = script.expect(pause(others(), "1.5 election timeouts"), Violated, title);
     assert_eq!(report.findings[0].finding_kind(), Some(FindingKind::Limit));
     assert_eq!(report.findings[0].members, ["m2"]);
@@ -213,4 +213,64 @@ fn a_step_that_was_not_rejected_is_a_violation() {
         }));
         assert_eq!(check(&script.run(), &settings(&[])).verdict, verdict);
     }
+}
+
+#[test]
+fn unmet_expectations_are_told_apart_by_subject_and_outcome() {
+    for (subject, observed, field) in [
+        ("put", "success", "put:success"),
+        ("put", "\"no space on 7f\" (code 8)", "put:code 8"),
+        ("GET /a", "status 503 with \"12\"", "GET /a:status 503"),
+        ("up", "17", "up:something"),
+    ] {
+        let mut script = Script::new();
+        script.observe(ObservationRecord::Expectation(Expectation {
+            at: 1,
+            step: 0,
+            member: "m1".into(),
+            subject: subject.into(),
+            expected: "something".into(),
+            observed: observed.into(),
+            met: false,
+        }));
+        let report = check(&script.run(), &settings(&[]));
+        assert_eq!(report.findings[0].kind.as_ref().unwrap().field, field);
+    }
+}
+
+#[test]
+fn probes_of_a_member_that_the_plan_restarts_count_once_it_responds() {
+    use checker::history::{Cause, HealthProbe, How, ProcessEvent, ProcessEventKind};
+    let mut script = Script::new();
+    script.observe(ObservationRecord::Process(ProcessEvent {
+        at: 2_100 * MS,
+        member: "m1".into(),
+        pid: 1,
+        event: ProcessEventKind::Signalled { signal: 9 },
+        planned: true,
+        causes: vec![Cause {
+            at: 2_000 * MS,
+            how: How::Killed,
+            by: "kill".into(),
+        }],
+        last_lines: Vec::new(),
+    }));
+    // Only the probes at 1,990 ms and 4,000 ms are left out.
+    for (at, status) in [
+        (500, None),
+        (1_000, Some(200)),
+        (1_990, None),
+        (4_000, None),
+        (5_000, Some(200)),
+        (6_000, None),
+    ] {
+        script.observe(ObservationRecord::Health(HealthProbe {
+            at: at * MS,
+            until: (at + 20) * MS,
+            member: "m1".into(),
+            path: "/livez".into(),
+            status,
+        }));
+    }
+    assert_eq!(script.value("livez_ok"), Some(0.5));
 }

@@ -111,6 +111,11 @@ impl Story {
             story.since = since(&recorded, finding, &story.odd);
             story.about = about::of(&recorded, check, finding, story.since);
             story.proof = proof::of(&recorded, check.guarantee, finding);
+            if check.guarantee == Guarantee::Limits && check.findings.len() > 1 {
+                let more = count(check.findings.len() - 1, "more finding");
+                let about = format!("{} The report has {more} about limits.", story.about);
+                story.about = about.trim_start().to_owned();
+            }
         }
         if let Some(sentence) = unimplemented(report.run) {
             story.about = format!("{} {sentence}", story.about)
@@ -135,7 +140,7 @@ impl Story {
                 StoreKind::Embedded => format!("{}.", capital(&passed)),
                 StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
             };
-            story.about = restrictions(plan);
+            story.about = restrictions(plan, judgement);
             return story;
         }
         let mut options = judgement.options.iter();
@@ -172,8 +177,24 @@ fn unimplemented(run: &Run<'_>) -> Option<String> {
     })
 }
 
-fn restrictions(plan: &Plan) -> String {
+/// What a pass does not cover.
+fn restrictions(plan: &Plan, judgement: &Judgement) -> String {
+    let checks = judgement.checks.iter();
+    let limits = checks.filter(|check| check.guarantee == Guarantee::Limits);
+    let not_checked = limits.flat_map(|check| &check.coverage.not_judged);
+    let not_checked = not_checked.map(|cases| {
+        format!(
+            "{} ({})",
+            count(cases.count as usize, &cases.what),
+            cases.why
+        )
+    });
+    let not_checked = Vec::from_iter(not_checked);
     let lists = [
+        (
+            "Not checked",
+            not_checked.iter().map(String::as_str).collect(),
+        ),
         ("Avoided because of known bugs", plan.avoided()),
         ("Flags omitted", plan.omitted_flags()),
         ("Left out", plan.left_out()),

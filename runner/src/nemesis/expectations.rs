@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use checker::history::{Expectation, MaintenanceRequest, ObservationRecord, Purpose, Request};
+use measure::limits::{AFTER_FAILURE, NOT_CHECKED};
 use scenarios::plan::{Condition, ExpectStep, FirstReleases};
 
 use super::{Nemesis, STEP_LIMIT};
@@ -53,11 +54,11 @@ impl Nemesis {
     pub(super) async fn reason_to_skip(&self, since: &FirstReleases) -> Option<String> {
         // An expectation relies on the state that the earlier steps were meant to create.
         if self.off_course.load(Ordering::Relaxed) {
-            return Some("not judged, since an earlier step did not go as planned".into());
+            return Some(format!("{NOT_CHECKED}{AFTER_FAILURE}"));
         }
         let release = self.admin.cluster().release().await;
         let applies = since.is_all() || release.is_ok_and(|release| since.includes(&release));
-        (!applies).then(|| format!("not judged, since it applies only from etcd {since}"))
+        (!applies).then(|| format!("{NOT_CHECKED}only for etcd {since} and later"))
     }
 
     /// Repeats `read` until the expectation is met or `within` has passed, and records the result.
@@ -174,6 +175,11 @@ impl Nemesis {
                     .await
             }
             Condition::NoLog { text } => {
+                let is_running = self.admin.cluster().is_running(member).await;
+                ensure!(
+                    is_running,
+                    "{member} is not running, so it cannot log anything"
+                );
                 let mut log = self.admin.cluster().log_tail(member).await?;
                 log.each_line(|_| {})?;
                 tokio::time::sleep(within).await;
@@ -255,8 +261,16 @@ async fn read_metric(
     // Some of etcd's gauges drift below zero, so a minimum of 0 is no bound.
     let min = if min == 0 { f64::MIN } else { min as f64 };
     let bounds = min..=max.map_or(f64::MAX, |max| max as f64);
-    Ok(match measure::parse_metrics(&response.body).get(name) {
-        Some(value) => Reading::of(bounds.contains(value), value.to_string()),
-        None => Reading::Unmet("no such metric".into()),
-    })
+    let metrics = measure::parse_metrics(&response.body);
+    if let Some(value) = metrics.get(name) {
+        return Ok(Reading::of(bounds.contains(value), value.to_string()));
+    }
+    let common_prefix = |other: &&String| {
+        let pairs = other.bytes().zip(name.bytes());
+        pairs.take_while(|(left, right)| left == right).count()
+    };
+    let nearest = metrics.keys().max_by_key(common_prefix);
+    let hint = nearest.map(|nearest| format!(" (the nearest name is {nearest})"));
+    let observed = format!("no such metric in /metrics{}", hint.unwrap_or_default());
+    Ok(Reading::Unmet(observed))
 }

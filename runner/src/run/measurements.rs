@@ -57,7 +57,9 @@ pub(crate) fn limit_settings(plan: &Plan) -> Settings<'_> {
 /// Checks the guarantee `limits`. `None` if the scenario does not refer to it in any way.
 pub(super) fn check_limits(plan: &Plan, run: &Run<'_>) -> Option<CheckReport> {
     let mut records = run.recorded.observations.list.iter();
+    let mut faults = run.recorded.faults.list.iter();
     let applies = !plan.limits.is_empty()
+        || faults.any(|record| measure::limits::reason_not_checked(record).is_some())
         || plan.tests.contains(&Guarantee::Limits)
         || records.any(|record| matches!(record, ObservationRecord::Expectation(_)));
     applies.then(|| measure::limits::check(run, &limit_settings(plan)))

@@ -104,7 +104,13 @@ impl RequestStep {
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
         let target = f.target();
         let send = f.require("send", "an array of requests, such as [\"put\"]");
-        let send = send.map(|field| field.known(&field.strings(), "request", Rpc::ALL));
+        let send = send.map(|field| match field.text() {
+            Some(name) => {
+                field.problem(format!("this must be an array; write send = [{name:?}]"));
+                Vec::new()
+            }
+            None => field.known(&field.strings(), "request", Rpc::ALL),
+        });
         Self {
             target,
             send: send.unwrap_or_default(),
@@ -192,6 +198,9 @@ impl ExpectStep {
         if let Some(name) = f.optional("metric") {
             let min = f.count("min", 0..=METRIC_MAX, 0);
             let max = f.take("max").map(|_| f.count("max", 0..=METRIC_MAX, 0));
+            if max.is_none() && f.take("min").is_none() {
+                f.problem("a metric needs \"min\", \"max\" or both");
+            }
             conditions.push(Condition::Metric { name, min, max });
         }
         conditions.extend(f.optional("log").map(|text| Condition::Log { text }));
@@ -215,7 +224,7 @@ impl ExpectStep {
                 if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) =>
             {
                 Err(format!(
-                    "{path:?} is not a path; allowed: for example \"/health\""
+                    "{path:?} is not a path; write, for example, \"/health\""
                 ))
             }
             Condition::Metric { min, max, .. } if max.is_some_and(|max| max < *min) => {
@@ -224,6 +233,12 @@ impl ExpectStep {
             Condition::Log { text } | Condition::NoLog { text } if text.is_empty() => {
                 Err("the text is empty; quote part of a log line".into())
             }
+            Condition::NoLog { text } if text.contains(".*") => {
+                Err(format!("no_log: {}", measure::limits::NOT_A_REGEX))
+            }
+            Condition::NoLog { .. } if self.within_ms == 0 => Err(
+                "no_log observes nothing if \"within\" is 0; set how long to follow the log".into(),
+            ),
             _ => self.since.validate(),
         }
     }
@@ -242,7 +257,7 @@ impl FirstReleases {
     fn validate(&self) -> Result<(), String> {
         match self.0.iter().find(|text| Version::parse(text).is_err()) {
             Some(text) => Err(format!(
-                "since: {text:?} is not a release; allowed: for example [\"3.5.12\", \"3.6.0\"]"
+                "since: {text:?} is not a release; write, for example, [\"3.5.12\", \"3.6.0\"]"
             )),
             None => Ok(()),
         }
@@ -323,6 +338,13 @@ mod tests {
             ("do = 'expect'\nlog = 'a'\nmax = 1", "unknown field \"max\""),
             ("do = 'expect'\nmetric = 'a'\nmin = 2\nmax = 1", "greater"),
             ("do = 'expect'\nlog = 'a'\nsince = ['3.6']", "not a release"),
+            ("do = 'request'\nsend = 'get'", "write send = [\"get\"]"),
+            ("do = 'expect'\nmetric = 'a'", "needs \"min\""),
+            ("do = 'expect'\nno_log = 'a.*b'", "plain text"),
+            (
+                "do = 'expect'\nno_log = 'a'\nwithin = '0 ms'",
+                "observes nothing",
+            ),
             ("do = 'token_lifetime'", "needs auth"),
             ("do = 'repair_value'\nkey = 'k'", "no earlier step corrupts"),
         ] {

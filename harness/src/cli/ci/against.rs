@@ -140,7 +140,11 @@ fn progress_printer() -> impl FnMut(Progress<'_>) {
         }
         if last_line.elapsed() >= PROGRESS_INTERVAL {
             last_line = Instant::now();
-            errln!("{} runs, the last of {}", progress.runs, progress.scenario);
+            errln!(
+                "{} runs done; latest scenario: {}",
+                progress.runs,
+                progress.scenario
+            );
         }
     }
 }

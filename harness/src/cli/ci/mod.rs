@@ -38,8 +38,9 @@ expected bug that did not reproduce, 2 inconclusive or interrupted, 3 a cluster 
 nothing ran on a store (with --strict: a scenario was skipped), 70 gauntlet or an upload failed. A
 violation fails the suite even if later runs pass.
 
-With --against: 0 no regression, 1 the build is worse than the base, 2 too little was compared. Bugs that both builds have
-are not reported. docs/comparing.md describes the comparison.
+With --against: 0 no regression, 1 the build is worse than the base, 2 too little was
+compared, 4 nothing could be compared. Bugs that both builds have are not reported. The --known file
+can accept differences with [[accept]]. docs/comparing.md describes the comparison.
 
 docs/ci.md has examples for GitHub, Prow, GitLab and Jenkins.";
 
@@ -54,8 +55,8 @@ pub(super) struct Args {
     /// A store to test, as for `gauntlet run`. May be repeated.
     #[arg(long, default_value = EMBEDDED)]
     pub(super) store: Vec<String>,
-    /// Compare --store with this base build, and report only what differs. With --for, the time that the suite leaves goes
-    /// to the scenarios that are most likely to exercise the changed functions.
+    /// Compare --store with this base build, and report only what differs. With --for, the remaining time is spent
+    /// on the scenarios that are most likely to exercise the changed functions.
     #[arg(long, value_name = "STORE", requires = "store")]
     against: Option<String>,
     /// Number of runs of each scenario on each store [default: 1; nightly: 10].
@@ -81,7 +82,7 @@ pub(super) struct Args {
     /// Plant a known bug in the scenarios that reproduce it, to verify that the pipeline fails.
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
-    /// Directory for results.json, and for runs with a new violation, a harness failure or no verdict.
+    /// Directory for results.json, and for runs with a new violation, an internal error or an inconclusive result.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
     /// Print results.json instead of the summary.

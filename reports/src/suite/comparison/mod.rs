@@ -134,6 +134,10 @@ pub struct Coverage {
     /// The numbers of differences seen once that did not repeat, and that were not retested for lack of time.
     pub dismissed: u64,
     pub not_retested: u64,
+    /// Scenarios whose later expectations were skipped because both builds fail an earlier one, each with the failure.
+    pub incomplete: Vec<(String, String)>,
+    /// Sentences about probable mistakes in the input, such as a limit that the base build breaks.
+    pub warnings: Vec<String>,
 }
 
 impl Difference {
@@ -154,12 +158,18 @@ impl Difference {
     fn facts(&self) -> Vec<(&'static str, String)> {
         let pairs = count(self.pairs as usize, "pair");
         let (differing, scenario) = (self.pairs_differing, &self.scenario);
+        let is_unconfirmed = self.status == Status::Unconfirmed;
+        let cause = if is_unconfirmed {
+            "; retesting stopped before that was enough"
+        } else {
+            ""
+        };
         let mut facts = vec![
             ("New", self.new.clone()),
             ("Base", self.base.clone()),
             (
                 "Seen",
-                format!("in {differing} of {pairs} of runs of {scenario}"),
+                format!("in {differing} of {pairs} of runs of {scenario}{cause}"),
             ),
             ("ID", self.id.clone()),
         ];
@@ -171,7 +181,7 @@ impl Difference {
 impl ChangedFunctions {
     fn sentence(&self) -> String {
         if let Some(why) = &self.unaimed {
-            return format!("The comparison was not aimed at changed functions: {why}.");
+            return format!("Changed functions are unknown: {why}.");
         }
         let counts = self.lists().into_iter().filter(|(_, all)| !all.is_empty());
         let counts = counts
@@ -221,7 +231,7 @@ impl Results {
         match Exit::of(self.suite.exit) {
             Exit::Violated => format!("✕ {new} is worse than {base}"),
             Exit::Holds => format!("✓ No regression in {new} against {base}"),
-            Exit::NothingRan => format!("✕ Incomplete: {new} against {base}"),
+            Exit::NothingRan => format!("✕ Not compared: {new} against {base}"),
             Exit::Inconclusive => format!("✕ Inconclusive: {new} against {base}"),
             _ => format!("✕ gauntlet failed to compare {new} with {base}"),
         }
@@ -231,10 +241,16 @@ impl Results {
     fn coverage(&self) -> String {
         let coverage = &self.comparison.coverage;
         let number = |number: u64, noun| count(number as usize, noun);
+        let requests = match coverage.responses {
+            0 => String::new(),
+            responses => format!(
+                " and the responses to {} generated requests",
+                grouped(responses)
+            ),
+        };
         let mut text = format!(
-            "Compared {} and the responses to {} generated requests, in {} and {}.",
+            "Compared {}{requests}, in {} and {}.",
             count(coverage.scenarios.len(), "scenario"),
-            grouped(coverage.responses),
             number(coverage.runs, "run"),
             super::rows::took(&self.suite),
         );
@@ -249,7 +265,7 @@ impl Results {
                 "pair",
                 "Held or killed a member in a changed function",
             ),
-            (coverage.dismissed, "difference", "Did not repeat"),
+            (coverage.dismissed, "difference", "Did not reproduce"),
             (coverage.not_retested, "difference", "Not retested"),
         ] {
             if amount > 0 {
@@ -257,6 +273,8 @@ impl Results {
             }
         }
         let percent = 100.0 * self.comparison.false_alarm_rate;
-        text + &format!(" False-alarm rate of the comparison: at most {percent} %.")
+        text += &format!(" False-alarm rate of the comparison: at most {percent} %.");
+        let warnings = coverage.warnings.iter();
+        text + &String::from_iter(warnings.map(|warning| format!(" Warning: {warning}")))
     }
 }

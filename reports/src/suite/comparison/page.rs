@@ -39,7 +39,7 @@ pub fn html(results: &Results) -> String {
                 h2 { "Scenarios" }
                 (list("Compared", &coverage.scenarios))
                 (list("Reached no changed function", &coverage.probed))
-                (list("Skipped", &skipped))
+                (list("Not compared", &skipped))
             }
         }
     })

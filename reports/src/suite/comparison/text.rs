@@ -36,7 +36,10 @@ pub fn text(results: &Results, place: &str) -> String {
     }
     for difference in listed.iter().take(LISTED_MAX) {
         let Difference { id, new, base, .. } = difference;
-        let line = format!("{id}: {new:.80} (base: {base:.80})");
+        let line = match &difference.reason {
+            Some(reason) => format!("{id}: {} Reason: {reason}", difference.summary),
+            None => format!("{id}: {new:.80} (base: {base:.80})"),
+        };
         text.paragraph(&label(difference.label()), &line);
     }
     if listed.len() > LISTED_MAX {
@@ -55,9 +58,9 @@ pub fn text(results: &Results, place: &str) -> String {
     if !comparison.coverage.skipped.is_empty() {
         let skipped = comparison.coverage.skipped.iter();
         let names = first_names(skipped.map(|(name, _)| name.as_str()).collect());
-        text.paragraph(&label("Skipped"), &names);
+        text.paragraph(&label("Not compared"), &names);
     }
-    text.line(&format!("{}{place}/index.html", label("Report")));
+    text.line(&format!("{}{place}/index.html", label("Summary")));
     text.text(false)
 }
 
@@ -68,7 +71,7 @@ fn add_details(text: &mut Text<'_>, difference: &Difference, place: &str) {
         text.paragraph(&label(name), &value);
     }
     if let Some(dir) = &difference.new_dir {
-        text.line(&format!("{}{place}/{dir}/report.html", label("Report")));
+        text.line(&format!("{}{place}/{dir}/report.html", label("Run report")));
     }
     text.command(&label("Run again"), &difference.command);
 }
