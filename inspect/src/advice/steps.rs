@@ -118,7 +118,7 @@ pub(super) fn add_member(
     [
         command(
             format!(
-                "Add {} again. If etcd responds \"unhealthy cluster\", retry after five seconds:",
+                "Add {} again. If etcd responds \"unhealthy cluster\" or \"not enough started members\", retry after five seconds:",
                 member.name()
             ),
             format!(

@@ -19,7 +19,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 /// Only a failing test waits this long.
-const WAIT_LIMIT: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(150);
 const LONG_WAIT: Duration = Duration::from_secs(4);
 /// The key that tests whether a member takes writes. It is not part of the data.
 const PROBE_KEY: &[u8] = b"~probe";
@@ -160,6 +160,18 @@ impl Testbed {
             stream.read_exact(&mut [0])
         };
         request().is_ok()
+    }
+
+    /// Whether a running member has this peer URL in its member list. It responds without a quorum.
+    pub(super) fn lists_peer(&self, url: &str) -> bool {
+        let members = |port: &PortLease| -> std::io::Result<String> {
+            let mut stream = TcpStream::connect(("127.0.0.1", port.port()))?;
+            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            stream.write_all(b"GET /members HTTP/1.0\r\n\r\n")?;
+            std::io::read_to_string(stream)
+        };
+        let mut lists = self.peer_ports.iter().flat_map(members);
+        lists.any(|list| list.contains(&format!("\"{url}\"")))
     }
 
     /// Connects to a member, and logs in if auth is enabled.

@@ -213,7 +213,7 @@ fn run(job: &Job, testbed: Testbed, seed: u64, tally: &Tally) {
             generator.run_healthy(*variation);
         }
         generator.run_damaged(*damage);
-        if number % 50 == 49 {
+        if number % 10 == 9 {
             tally.print();
         }
     }

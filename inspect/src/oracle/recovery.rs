@@ -181,6 +181,7 @@ fn run_commands(
 /// Retries while the cluster is not ready, as the advice says.
 fn run_etcdctl(testbed: &Testbed, state: &State, line: &str) -> Result<(), String> {
     let script = format!(r#"etcdctl() {{ "$TOOL" "$@"; }}; etcdutl() {{ etcdctl "$@"; }}; {line}"#);
+    let added_peer = line.split_once(" --peer-urls ").map(|(_, url)| url);
     let (mut errors, mut has_timed_out) = (String::new(), false);
     let result = wait_for(|| {
         let output = Command::new("sh")
@@ -195,6 +196,7 @@ fn run_etcdctl(testbed: &Testbed, state: &State, line: &str) -> Result<(), Strin
         if output.status.success()
             || mentions(&["has been compacted"])
             || has_timed_out && mentions(&["not found", "already exists"])
+            || has_timed_out && added_peer.is_some_and(|url| testbed.lists_peer(url))
         {
             return Some(());
         }
