@@ -247,8 +247,7 @@ impl Finding {
     /// Whether this is a violation from which clients recover without losing anything.
     pub fn is_harmless(&self) -> bool {
         self.finding_kind()
-            .and_then(FindingKind::harmful_form)
-            .is_some()
+            .is_some_and(|kind| kind.harmful_form().is_some() || kind == FindingKind::AfterCancel)
     }
 
     pub fn new(title: impl Into<String>, explanation: Vec<String>) -> Self {
