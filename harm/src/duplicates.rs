@@ -12,6 +12,9 @@ use crate::finding::{ClientFinding, Evidence, Findings, HarmKind, Severity};
 use crate::keys::{deletes, is_unconditional_write};
 use crate::revisions::{Ordering, Revision, Revisions};
 
+const UNLOCK_ADVICE: &str = "Do not repeat an unlock after locking again with the same lease. Delete a lock key in a \
+                             transaction that compares its create revision.";
+
 pub(crate) fn check<'a>(process: &Process<'a>, revisions: &Revisions<'a>, findings: &mut Findings) {
     if revisions.ordering != Ordering::Found {
         return;
@@ -28,6 +31,9 @@ pub(crate) fn check<'a>(process: &Process<'a>, revisions: &Revisions<'a>, findin
             if let Some(finding) = applied_twice(process, writes, attempts, revisions) {
                 findings.add(process.id, attempts[0].request.kind().to_owned(), finding);
             }
+        }
+        if let Some(note) = released_while_held(process, key, writes, revisions) {
+            findings.add(process.id, "release".to_owned(), (Severity::Note, note));
         }
         if let Some(finding) = released_twice(process, key, writes, revisions) {
             findings.add(
@@ -178,9 +184,7 @@ fn released_twice<'a>(
                  removed the key at revision {}. The client still relied on that key afterwards.",
                 revision.number
             ),
-            advice: "Do not repeat an unlock after locking again with the same lease. Delete a lock key in a \
-                     transaction that compares its create revision."
-                .to_owned(),
+            advice: UNLOCK_ADVICE.to_owned(),
             from: lost.call,
             until: failed.latest(),
             occurrences: 1,
@@ -188,6 +192,48 @@ fn released_twice<'a>(
                 Evidence::request(lost, "no response"),
                 Evidence::request(acquired, "the lock is acquired again"),
                 Evidence::request(retry, &format!("removes the key at revision {}", revision.number)),
+                Evidence::request(failed, "fails, because the key is gone"),
+            ],
+        })
+    })
+}
+
+/// Like [`released_twice`], if the first delete never reached a member: the client locks a key that it still holds,
+/// deletes it, and then relies on it. This is only a note, since a test of the lock could send the same requests.
+fn released_while_held<'a>(
+    process: &Process<'a>,
+    key: &Bytes,
+    writes: &[ClientRequest<'a>],
+    revisions: &Revisions<'a>,
+) -> Option<ClientFinding> {
+    writes.windows(3).find_map(|requests| {
+        let [earlier, again, delete] = requests else {
+            return None;
+        };
+        let was_held = matches!(again.response(), Some(Response::Txn(txn)) if !txn.succeeded);
+        if !was_held || earlier.request != again.request || !matches!(delete.request, Request::Delete(_)) {
+            return None;
+        }
+        let revision = revisions.created_by(delete)?;
+        let failed = failed_ownership_test(process, key, revision, delete)?;
+        let name = Detail::SHORT.key(key);
+        Some(ClientFinding {
+            kind: HarmKind::DuplicateWrite,
+            client: process.describe(delete),
+            member: delete.member.to_owned(),
+            title: format!("A delete of {name} removed a lock that the client still relied on"),
+            detail: format!(
+                "The client acquired a lock that it already held, and then deleted the key at revision {}. That may \
+                 have been a repeated delete, whose first attempt never reached etcd.",
+                revision.number
+            ),
+            advice: UNLOCK_ADVICE.to_owned(),
+            from: again.call,
+            until: failed.latest(),
+            occurrences: 1,
+            evidence: vec![
+                Evidence::request(again, "the lock is acquired again"),
+                Evidence::request(delete, &format!("removes the key at revision {}", revision.number)),
                 Evidence::request(failed, "fails, because the key is gone"),
             ],
         })

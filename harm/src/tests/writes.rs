@@ -85,3 +85,20 @@ fn a_repeated_unlock_is_harm_if_the_client_still_relies_on_the_lock() {
         assert_eq!(script.titles(), expected);
     }
 }
+
+#[test]
+fn an_unlock_whose_first_attempt_never_arrived_is_a_note() {
+    let mut script = Script::default();
+    let client = script.connect(1, "m1");
+    let lock = || if_created_at("mutex/a", 0, leased_put("mutex/a", 10));
+    script.grant(client, 10);
+    let locked_at = script.send(client, lock());
+    script.send(client, lock());
+    script.send(client, delete("mutex/a"));
+    script.send(
+        client,
+        if_created_at("mutex/a", locked_at, put("data", "1")),
+    );
+    let note = "Note: A delete of mutex/a removed a lock that the client still relied on";
+    assert_eq!(script.titles(), [note]);
+}

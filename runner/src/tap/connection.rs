@@ -64,6 +64,7 @@ pub(super) struct Operation {
 
 pub(super) struct ConnectionRecorder {
     pub tap: Arc<Tap>,
+    pub has_member_closed: bool,
     id: u32,
     member: String,
     /// The connection's client numbers. A client in a history has one request in flight at a time, so a connection
@@ -120,6 +121,7 @@ impl Conversation for Connection {
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
         Box::pin(async move {
             if let Some(state) = &mut *self.state.lock().await {
+                state.recorder.has_member_closed = self.closed_by.get() == Some(&Side::Member);
                 state.read(from, bytes).await;
             }
         })
@@ -217,6 +219,7 @@ impl ConnectionRecorder {
         };
         Self {
             tap,
+            has_member_closed: false,
             id,
             member: member.to_owned(),
             clients: Vec::new(),

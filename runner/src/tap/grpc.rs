@@ -87,6 +87,8 @@ impl Grpc {
                 Some(status) if ends => status,
                 _ => return,
             },
+            // Some clients reset their streams when they see that the connection has closed.
+            (Side::Client, _) if recorder.has_member_closed => CallEnd::Broken,
             (Side::Client, _) => CallEnd::Canceled,
             // The member resets a stream whose deadline has passed.
             (Side::Member, StreamEvent::Reset) if stream.has_deadline => CallEnd::Canceled,

@@ -289,3 +289,32 @@ async fn messages_for_canceled_and_unknown_watches_are_recorded() {
     assert_eq!((ids(0), ids(1)), (vec![3, -1, 9], vec![4, 4, 4]));
     assert_eq!(run.watches[1].counted(), Some(2));
 }
+
+#[tokio::test]
+async fn a_stream_that_is_reset_after_the_member_closed_is_broken_and_not_canceled() {
+    let frame = |kind: u8, flags: u8, payload: &[u8]| {
+        let length = u8::try_from(payload.len()).unwrap();
+        [&[0, 0, length, kind, flags, 0, 0, 0, 1], payload].concat()
+    };
+    for (has_member_closed, expected) in [(false, 1), (true, 14)] {
+        let recorded = record(async |tap| {
+            let connection = Connection::new(tap, "m1");
+            let headers = frame(1, 4, b"\x04\x16/etcdserverpb.KV/Range");
+            let empty_request = frame(0, 1, &[0; 5]);
+            let request = [super::http2::PREFACE, &headers, &empty_request].concat();
+            connection.observe(Side::Client, &request).await;
+            if has_member_closed {
+                connection.closed(Side::Member);
+            }
+            let reset = frame(3, 0, &[0, 0, 0, 8]);
+            connection.observe(Side::Client, &reset).await;
+        })
+        .await;
+        let run = Run::of(&recorded, About::default());
+        let outcome = run.traffic()[0].outcome;
+        assert!(
+            matches!(outcome, Some(Outcome::Error { code, .. }) if *code == expected),
+            "{outcome:?}"
+        );
+    }
+}
