@@ -107,12 +107,11 @@ pub(crate) fn truncate_findings(findings: &mut Vec<Finding>) -> u64 {
     excess as u64
 }
 
-/// Moves harmless findings to the end and, unless a member has diverged, stale lists to the front. A client never
-/// recovers from a stale list, but on a diverged member it is only a symptom.
-pub(crate) fn sort_by_harm(findings: &mut [Finding]) {
-    let has_diverged = findings.iter().any(|finding| !finding.odd.is_empty());
+/// Moves harmless findings to the end and, unless the store is `like_etcd`, stale lists to the front. A client never
+/// recovers from a stale list, but in etcd it is only a symptom of a lost or diverged log.
+pub(crate) fn sort_by_harm(findings: &mut [Finding], like_etcd: bool) {
     findings.sort_by_key(|finding| {
-        let is_worst = !has_diverged && finding.finding_kind() == Some(FindingKind::StaleList);
+        let is_worst = !like_etcd && finding.finding_kind() == Some(FindingKind::StaleList);
         (!is_worst, finding.is_harmless())
     });
 }

@@ -114,7 +114,7 @@ impl CheckResult {
                 holds,
                 figures,
             } => {
-                sort_by_harm(&mut findings.broken);
+                sort_by_harm(&mut findings.broken, false);
                 (report.verdict, report.summary) = findings.verdict(holds);
                 let rest = if findings.inconclusive.is_empty() {
                     Verdict::Holds

@@ -199,7 +199,7 @@ fn judge(
         Outcome::Violated { witness, rest } => (witness, rest),
     };
     witness.insert(0, misreported::finding(first, misreported.len() - 1));
-    sort_by_harm(&mut witness);
+    sort_by_harm(&mut witness, false);
     for write in &misreported {
         rest.left_out
             .answer(write.op.id, ExcludedPart::ReturnedData);

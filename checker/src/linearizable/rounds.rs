@@ -135,7 +135,7 @@ pub(super) fn judge(
         order = order.and(Err((1, first.title.clone())));
     }
     malformed.iter_mut().for_each(|finding| finding.kind = None);
-    sort_by_harm(&mut witness);
+    sort_by_harm(&mut witness, options.differences == Default::default());
     witness.extend(malformed);
     witness.iter_mut().for_each(append_count);
     Outcome::Violated {

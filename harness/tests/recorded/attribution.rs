@@ -112,7 +112,7 @@ fn a_misspelt_signature_loads_with_a_warning() {
 }
 
 /// Code that may contain bug IDs, because it does not decide whether a finding is known.
-const MAY_NAME_BUGS: [&str; 5] = [
+const MAY_NAME_BUGS: [&str; 6] = [
     // Switches that plant a bug: in the embedded store, in the design models, and for a suite's control run.
     "store/src/",
     "scenarios/src/models/",
@@ -121,6 +121,7 @@ const MAY_NAME_BUGS: [&str; 5] = [
     "api/src/",
     // Two kinds of finding have the same name as a bug.
     "checker/src/verdict/finding_kind.rs",
+    "model/src/difference.rs",
 ];
 
 /// Comments, tests and example command lines may name bugs too.
