@@ -109,7 +109,7 @@ impl Audit {
         let fails = |bug: &AffectingBug| fail_on == FailOn::AnyBug || bug.is_fixable();
         if self.bugs.iter().any(fails) {
             Exit::Violated
-        } else if self.is_covered() {
+        } else if self.is_covered() && release_of(&self.version) <= newest_known(&self.version) {
             Exit::Holds
         } else {
             Exit::Inconclusive
@@ -117,8 +117,7 @@ impl Audit {
     }
 
     fn is_covered(&self) -> bool {
-        let release = release_of(&self.version);
-        is_etcd(&self.version) && (FIRST..=newest_known(&release)).contains(&release)
+        is_etcd(&self.version) && release_of(&self.version) >= FIRST
     }
 }
 
