@@ -62,10 +62,7 @@ fn lost_write_is_a_violation() {
     bad.op((21, 30), 2, get("a"), got(3, &[kv("a", "1", 2, 2, 1)]));
     let finding = bad.violated();
     assert_eq!(finding.operations, [2, 3]);
-    assert!(
-        finding.explanation.iter().any(|line| line.contains("lost")),
-        "{finding:?}"
-    );
+    assert_eq!(finding.kind.unwrap().what, "lost-write");
     ok.op((21, 30), 2, get("a"), got(3, &[kv("a", "2", 2, 3, 2)]));
     ok.holds();
 }

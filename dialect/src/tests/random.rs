@@ -68,7 +68,7 @@ fn gaps_hide_few_bugs() {
         Fault::StaleRead,
     ] {
         let (mut without_gaps, mut with_gaps) = (0, 0);
-        for seed in 0..seeds(50) {
+        for seed in 0..seeds(100) {
             let shape = Shape {
                 fault: Some(fault),
                 unknown: 0,
