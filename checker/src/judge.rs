@@ -40,7 +40,8 @@ pub struct Options<'a> {
     pub limits: Option<CheckReport>,
     /// The store's known bugs that can occur in this run.
     pub bugs: Vec<KnownBug>,
-    /// Limits of the linearizability check. Its `foreign_compactions`, `partial` and `differences` are taken from the run.
+    /// Options for the linearizability check. Their `foreign_compactions`, `partial` and `differences` are overridden
+    /// with the run's values.
     pub linearizable: linearizable::Options<'a>,
 }
 
@@ -287,8 +288,9 @@ fn mark_inconclusive(checks: &mut [CheckReport], reasons: &[Finding], summary: &
     }
 }
 
-/// Combines checks into the run's verdict, the guarantee to name, and the exit code. The precedence is: violated,
-/// harness fault, liveness, inconclusive, nothing ran, holds.
+/// Combines the checks' reports into the run's verdict, the guarantee to name in the summary, and the exit code. From
+/// highest to lowest precedence, the results are: violated, harness fault, liveness violated, inconclusive, no check
+/// ran, holds.
 pub fn combine(
     checks: &[CheckReport],
     complete: bool,

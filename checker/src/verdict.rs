@@ -46,7 +46,7 @@ pub struct Known {
     pub state: String,
     /// The number of wrong responses or other findings attributed to the bug.
     pub answers: u64,
-    /// The evidence that the violation is this bug, worded to follow "by".
+    /// The evidence that the violation is this bug, as a phrase that reports print after the word "by".
     #[serde(default, skip_serializing_if = "is_default")]
     pub by: String,
     /// Whether the attribution is circumstantial, for example because the bug violates these guarantees in this
@@ -56,7 +56,7 @@ pub struct Known {
     /// Whether the evidence fits other listed bugs equally well.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ambiguous: bool,
-    /// The release on which the bug was seen; empty unless the run had several.
+    /// The release on which the bug was seen; empty unless the run had several releases.
     #[serde(default, skip_serializing_if = "is_default")]
     pub release: String,
 }
@@ -73,7 +73,7 @@ pub struct CheckReport {
     pub rest: Option<Verdict>,
     /// Everything found, the most informative first; at most [`FINDINGS_MAX`].
     pub findings: Vec<Finding>,
-    /// Findings left out because there were more.
+    /// The number of findings that were dropped because they exceeded the maximum for a report.
     #[serde(default)]
     pub findings_omitted: u64,
     /// The cases that were and were not judged.
@@ -177,7 +177,7 @@ pub struct Facts {
     /// The store's functions in which a process crashed, innermost first.
     #[serde(skip_serializing_if = "is_default")]
     pub site: String,
-    /// The watch's misbehaviour, as a phrase that follows its name.
+    /// What the watch did wrong, as a phrase that reports print after the watch's name.
     #[serde(skip_serializing_if = "is_default")]
     pub watch: String,
     /// The number of acknowledged writes that were lost.
@@ -188,7 +188,8 @@ pub struct Facts {
     /// Whether a process reported a data race.
     #[serde(skip_serializing_if = "is_default")]
     pub data_race: bool,
-    /// Preconditions claimed by hunts before format 1.8. Ignored: preconditions are evaluated on the records.
+    /// The signature preconditions that `gauntlet hunt` stored before format 1.8. Ignored, since preconditions are now
+    /// evaluated on the run's records.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<String>,
     /// The releases of the members that produced the finding; empty unless the run had several.
@@ -262,7 +263,7 @@ impl Finding {
         self
     }
 
-    /// Adds the explanation line that states the general rule.
+    /// Adds the explanation line that states the general rule that was violated.
     pub(crate) fn by_rule(mut self, line: impl Into<String>) -> Self {
         self.facts.rule = Some(self.explanation.len());
         self.because(line)

@@ -9,7 +9,7 @@ use crate::history::{
 };
 use crate::run::{Roster, Run, error_text};
 
-/// A member's final state: it was the same in the last two rounds of Status requests.
+/// A member's final status, which was the same in the last two rounds of Status requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SettledMember<'a> {
     pub(super) member: &'a str,
@@ -23,9 +23,9 @@ pub(super) struct SettledMember<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct StatusRounds<'a> {
-    /// Members whose state did not change, by applied index.
+    /// The members whose status was the same in the last two rounds of Status requests, grouped by applied index.
     pub(super) groups: BTreeMap<u64, Vec<SettledMember<'a>>>,
-    /// Members that changed or did not respond, each with the reason.
+    /// The members whose status was still changing or that did not respond to Status, each with the reason.
     pub(super) unsettled: Vec<(&'a str, String)>,
     pub(super) began: u64,
     pub(super) rounds: usize,
@@ -155,8 +155,8 @@ pub(super) enum CatchUp {
     Unseen,
 }
 
-/// The applied index that every member must reach: the one in the leader's first response or, if no leader responded,
-/// the highest in the first round.
+/// The applied index that every member must reach after healing: the index in the leader's first Status response or, if
+/// no leader responded, the highest index in the first round of Status requests.
 fn target(run: &Run<'_>) -> Option<u64> {
     let responses = || {
         run.asked_for(Purpose::LivenessCatchUp)
@@ -240,7 +240,7 @@ pub(super) fn last_start(run: &Run<'_>, member: &str) -> u64 {
 #[derive(Clone, Debug)]
 pub(super) struct FinalRead<'a> {
     pub(super) member: &'a str,
-    /// The reads, each with its range and its response's revision, in order. Never empty.
+    /// The range requests that read the member's final keys, in order, each with its response's revision. Never empty.
     parts: Vec<(&'a Asked, &'a RangeRequest, i64)>,
     /// The revision of the last read.
     pub(super) revision: i64,
@@ -248,7 +248,7 @@ pub(super) struct FinalRead<'a> {
 }
 
 impl<'a> FinalRead<'a> {
-    /// Adds a read. It replaces earlier reads of the same range.
+    /// Adds a range response to the member's final key-values, replacing earlier reads of the same range.
     fn add(&mut self, asked: &'a Asked, range: &'a RangeRequest, response: &'a RangeResponse) {
         self.parts.retain(|(_, other, _)| {
             (&other.key, &other.range_end) != (&range.key, &range.range_end)
@@ -266,7 +266,7 @@ impl<'a> FinalRead<'a> {
         parts.any(|(_, range, _)| in_range(key, &range.key, &range.range_end))
     }
 
-    /// The read whose range has this key, or else the last read.
+    /// The final read whose range contains `key`, or else the last read.
     pub(super) fn read_of(&self, key: Option<&Bytes>) -> &'a Asked {
         let has_key = |range: &RangeRequest| {
             key.is_some_and(|key| in_range(key, &range.key, &range.range_end))
@@ -316,7 +316,7 @@ pub(super) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
 pub(super) struct FinalReads<'a> {
     pub(super) serializable: BTreeMap<&'a str, FinalRead<'a>>,
     pub(super) linearizable: BTreeMap<&'a str, FinalRead<'a>>,
-    /// For each member without a serializable read, the reason.
+    /// For each member whose final keys were not read with a serializable request, the reason.
     pub(super) missing: BTreeMap<&'a str, String>,
 }
 
@@ -325,7 +325,8 @@ impl<'a> FinalReads<'a> {
         self.serializable.is_empty() && self.linearizable.is_empty()
     }
 
-    /// Uses the linearizable reads instead if no serializable read was sent, because the store has none.
+    /// On a store without serializable reads, uses each member's final linearizable read in place of a serializable
+    /// one.
     pub(super) fn or_linearizable(mut self, run: &Run<'a>) -> Self {
         let mut reads = run.asked_for(Purpose::ConvergenceContent);
         if !reads.any(|read| matches!(&read.request, Request::Range(range) if range.serializable)) {

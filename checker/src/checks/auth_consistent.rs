@@ -74,7 +74,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &figures)
 }
 
-/// Whether the plan's last auth switch disabled auth.
+/// Whether the plan's last step that enables or disables auth disabled it.
 fn is_switched_off(run: &Run<'_>) -> bool {
     let nemesis = run.asked_for(Purpose::Nemesis);
     let changes = nemesis.filter_map(|asked| match asked.request {
@@ -470,7 +470,7 @@ impl fmt::Display for Probe<'_> {
 
 #[derive(Clone, Copy, Debug)]
 struct ProbeResponses<'a> {
-    /// The last success or rejection by the auth layer.
+    /// The voter's last response to the probe that was a success or a rejection by the auth layer.
     conclusive: Option<&'a Asked>,
     last: &'a Asked,
     tries: usize,

@@ -51,8 +51,8 @@ impl Findings {
         self.coverage.add_judged(count, what);
     }
 
-    /// Counts cases that the records cannot decide. They appear in the summary and change no verdict; use
-    /// [`Self::inconclusive`] if the guarantee must not hold without them.
+    /// Counts cases that the check cannot judge from the run's records. They appear in the summary and change no
+    /// verdict; use [`Self::inconclusive`] if an unjudged case must prevent the verdict "holds".
     pub(super) fn not_judged(&mut self, count: usize, what: &str, why: &str) {
         self.coverage.add_not_judged(count, what, why);
     }

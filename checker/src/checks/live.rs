@@ -113,7 +113,7 @@ fn is_serializable(asked: &Asked) -> bool {
     matches!(&asked.request, Request::Range(range) if range.serializable)
 }
 
-/// Judges one kind of request on one voter. Returns the time of the first success.
+/// Checks that a voter served a liveness write or read after healing. Returns the time of the first success.
 fn serves(
     run: &Run<'_>,
     voter: &str,
@@ -213,8 +213,8 @@ fn serves(
     served.map(|late| late.until)
 }
 
-/// Adds a finding for a missed deadline. Members depend on each other, so it is inconclusive if any was starved of CPU
-/// time.
+/// Adds a finding for a missed liveness deadline. The finding is inconclusive if any member was starved of CPU time,
+/// since members depend on each other.
 fn too_slow(run: &Run<'_>, kind: FindingKind, mut finding: Finding, findings: &mut Findings) {
     let mut observations = run.recorded.observations.list.iter();
     let starved = observations.find_map(|record| match record {
@@ -343,7 +343,7 @@ fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
 }
 
 /// Whether an alarm that the harness raised may still be active: it was not cleared, or a request with an unknown
-/// outcome may have raised it again.
+/// outcome may have raised it again. `wanted` is true for CORRUPT and false for NOSPACE.
 fn may_be_raised(run: &Run<'_>, wanted: bool) -> bool {
     let mut raised = false;
     for op in run.ops.iter().filter(|op| op.client.is_none()) {

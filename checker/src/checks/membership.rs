@@ -145,7 +145,7 @@ fn difference(by: [&str; 2], lists: [&BTreeMap<u64, &Member>; 2]) -> Option<Stri
         })
 }
 
-/// Finds a difference between a list and the membership changes that the cluster acknowledged.
+/// Finds a difference between a MemberList response and the membership changes that the cluster acknowledged.
 fn wrong(
     list: &BTreeMap<u64, &Member>,
     now: &[MemberInfo],

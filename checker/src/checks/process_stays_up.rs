@@ -5,7 +5,8 @@
 //! acted on that process and explains it. Exits of removed members are expected. A failure that the test machine
 //! caused, such as a full disk, makes the check inconclusive.
 //!
-//! Old records have no causes. In them, a fatal line is planned if the member was terminated shortly before or after it.
+//! Recordings from older gauntlet versions do not say which faults acted on a process. In those, a fatal line is
+//! planned if the member was terminated shortly before or after logging it.
 
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms, quote};
@@ -16,7 +17,7 @@ use crate::history::{
 use crate::run::{Roster, Run};
 use crate::verdict::{Finding, FindingKind};
 
-/// A fatal line within this time of a planned termination is attributed to it.
+/// A fatal log line within this time of a planned termination of the member is attributed to that termination.
 const SHUTDOWN_NS: u64 = 5_000_000_000;
 /// A removed member can exit this long before the harness records the removal.
 const REMOVAL_NS: u64 = 1_000_000_000;
@@ -178,7 +179,7 @@ fn end_of<'a>(line: &LogLine, events: &[&'a ProcessEvent]) -> Option<&'a Process
     ends.next().copied()
 }
 
-/// Whether the line belongs to an unplanned exit, and is reported with that exit.
+/// Whether a fatal log line belongs to an unplanned exit, and so is reported with that exit instead of by itself.
 fn reported_with_an_exit(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     let announces =
         |end: &ProcessEvent| !end.is_planned() && (near(end.at, line.at) || end.logged(&line.line));
@@ -202,7 +203,7 @@ fn reported_with_an_exit(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     }
 }
 
-/// Whether a fault that the plan had injected into the process explains the line.
+/// Whether a fault that the plan had injected into the process explains this fatal log line.
 fn in_planned_end(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     if line.pid.is_none() {
         return in_shutdown(line, events);

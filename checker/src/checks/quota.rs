@@ -83,7 +83,7 @@ fn adds(request: &Request, response: &Response) -> Option<FindingKind> {
     }
 }
 
-/// How deeply the least nested put that a transaction executed is nested. `None` if it executed no put.
+/// The nesting depth of the outermost put that a transaction executed. `None` if it executed no put.
 fn puts(txn: &TxnRequest, response: &TxnResponse, depth: usize) -> Option<usize> {
     let depths = txn
         .taken(response)
@@ -177,7 +177,7 @@ impl<'a> OutOfSpaceProof<'a> {
 
 #[derive(Default)]
 struct Alarms<'a> {
-    /// Responses that show the alarm, in order of time.
+    /// Responses that show that the NOSPACE alarm was active, in order of time.
     shown: Vec<&'a Op<'a>>,
     /// Requests to clear an alarm that may have taken effect.
     cleared: Vec<&'a Op<'a>>,
@@ -213,7 +213,7 @@ impl<'a> Alarms<'a> {
         self.shown.is_empty()
     }
 
-    /// Evidence that the alarm was active throughout a request.
+    /// Evidence that the NOSPACE alarm was active throughout a request.
     fn during(&self, op: &Op<'_>) -> Option<OutOfSpaceProof<'a>> {
         let before = self.shown.partition_point(|shown| shown.latest() < op.call);
         let shown = self.shown[..before].last()?;
@@ -224,7 +224,7 @@ impl<'a> Alarms<'a> {
     }
 }
 
-/// When members' databases were over the quota.
+/// The members' database sizes over time, used to tell when a member was over its quota.
 #[derive(Default)]
 struct Sizes<'a> {
     quota: i64,
@@ -273,8 +273,8 @@ impl<'a> Sizes<'a> {
         self.by_member.is_empty()
     }
 
-    /// Evidence that the member was over its quota throughout a request: it was before and after, and nothing shrank
-    /// its database in between.
+    /// Evidence that a member's database was over the quota throughout a request: Status reported it over the quota
+    /// both before and after the request, and nothing shrank it in between.
     fn during(&self, op: &Op<'_>) -> Option<OutOfSpaceProof<'a>> {
         let by_member = self.by_member.get(op.member)?;
         let answered = op.ret?;

@@ -77,7 +77,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &figures)
 }
 
-/// The values that are unique to one rejected request.
+/// Indexes the rejected writes by their values. Includes only values that no other request wrote.
 fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
     let mut carried: HashMap<&'a Bytes, Option<OperationId>> = HashMap::new();
     for op in ops {

@@ -102,7 +102,7 @@ struct TimedResponse<'a> {
     revision: i64,
 }
 
-/// Whether the response's header has the member's own revision.
+/// Whether this is a key-value request, whose response header has the responding member's own revision.
 fn is_of_keys(op: &Op<'_>) -> bool {
     matches!(
         op.response(),

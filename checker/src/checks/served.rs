@@ -1,4 +1,5 @@
-//! Counts the seconds in which the store served requests. Only these count towards time limits.
+//! Counts the seconds in which the store served requests. Only these count towards the checks' time limits, such as
+//! those for lease expiry and for the delivery of watch events.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ const SECOND: u64 = 1_000_000_000;
 pub(super) struct ServedSeconds(Vec<u64>);
 
 impl ServedSeconds {
-    /// Counts the seconds in which one of `ops` succeeded. Seconds in which an armed fault held a thread of `member`
-    /// (or of any member, if `None`) do not count: the time limit may be waiting for that thread.
+    /// Counts the seconds in which one of `ops` succeeded. Seconds in which an injected fault blocked a thread of
+    /// `member` (or of any member, if `None`) do not count, since the event being timed may depend on that thread.
     pub(super) fn of<'a>(
         run: &Run<'_>,
         member: Option<&str>,
@@ -52,12 +53,13 @@ impl ServedSeconds {
     }
 }
 
-/// Whether an armed fault may have held a thread of the member at some time.
+/// Whether an injected fault may have blocked a thread of the member at some time.
 pub(super) fn was_held(run: &Run<'_>, member: &str) -> bool {
     hits(run, Some(member)).next().is_some()
 }
 
-/// For each armed fault that can hold a thread, the times of its first hit and of its last hit or release.
+/// For each injected fault that can block a thread, the time at which it first triggered, and the time at which it last
+/// triggered or was released.
 fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)> + use<> {
     let mut spans = BTreeMap::new();
     for record in &run.recorded.faults.list {

@@ -12,8 +12,8 @@ pub fn machine_problem(judgement: &Judgement) -> Option<&str> {
     options.find_map(|(name, value)| (name == OPTION).then_some(value.as_str()))
 }
 
-/// Makes liveness inconclusive: every member depends on the others. Violations of safety stand, since no lack of
-/// resources permits a wrong response.
+/// Makes the liveness check inconclusive after the test machine ran out of a resource, since one failed member affects
+/// all others. Safety violations stand, since no lack of resources permits a wrong response.
 pub(super) fn excuse_liveness(checks: &mut [CheckReport], exhaustion: &Exhaustion) {
     for check in checks {
         if check.guarantee != Guarantee::Live || check.verdict != Verdict::Violated {

@@ -1,4 +1,4 @@
-//! Summarizes a run with violations: exit code, sentence, and the guarantee to name.
+//! Summarizes a run with violations: its exit code, a one-sentence verdict, and the guarantee that the summary names.
 
 use std::collections::BTreeSet;
 
@@ -99,7 +99,7 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     format!("{verdict}{}.{rest}", parts.concat())
 }
 
-/// The violated guarantee to name, preferably one with a harmful violation that is not a known bug.
+/// The violated guarantee to name in the summary, preferably one with a harmful violation that is not a known bug.
 pub(crate) fn first_broken(checks: &[CheckReport]) -> Option<Guarantee> {
     let broken = checks.iter().filter(|c| c.verdict == Verdict::Violated);
     let first = broken.min_by_key(|check| {

@@ -1,4 +1,5 @@
-//! Limits the checks that a request outside the history affects, such as a call of the Lock service.
+//! Restricts the checks of a run in which a client sent a request that the history cannot represent, such as a call of
+//! the Lock service.
 //!
 //! Such a request can explain a later response that would otherwise be a violation. An affected check therefore
 //! reports only violations that occurred before the request, and otherwise does not apply.

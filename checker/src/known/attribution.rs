@@ -1,4 +1,5 @@
-//! Attributes a run's violations to known bugs: by signature, as a consequence of a match, or by scenario.
+//! Attributes a run's violations to known bugs. A violation may match a bug's signature, be a consequence of one that
+//! does, or occur in a scenario that is known to reproduce the bug.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -24,8 +25,8 @@ pub struct KnownBug {
     pub shows: Vec<Signature>,
     /// How often this run's scenario reproduces the bug.
     pub here: Frequency,
-    /// Without a matching signature, the bug explains a run's violations only if one of them has one of these
-    /// [`FindingKind`]s. Empty allows any kind.
+    /// The names of the [`FindingKind`]s that are typical of the bug. If no signature matches, a run's violations are
+    /// attributed to the bug only if one of them has such a kind. An empty list allows any kind.
     pub marks: Vec<String>,
     /// The most consecutive acknowledged writes that the bug loses in one crash. A run that loses more is not
     /// attributed to it.
@@ -70,8 +71,8 @@ impl KnownBug {
         })
     }
 
-    /// Whether the run has a finding that is typical of the bug. Divergence violates most guarantees, so without
-    /// this test a bug that causes it would explain any violation in its scenario.
+    /// Whether the run has a finding that is typical of the bug. Diverged members violate most guarantees, so without
+    /// this test, a bug that causes divergence would explain any violation in its scenario.
     fn has_typical_finding(&self, kinds: &BTreeSet<FindingKind>) -> bool {
         let is_listed = |kind: &FindingKind| {
             matches!(kind, FindingKind::Revision | FindingKind::Content)
@@ -90,7 +91,8 @@ pub(crate) struct Attribution {
     pub(crate) new: u64,
     /// Bugs that occasionally cause the new violations in this scenario.
     pub(crate) possible: Vec<String>,
-    /// Guarantees that the matched bugs can violate as a consequence. An inconclusive result there is expected.
+    /// The guarantees that the known bugs found in this run can also violate. Their checks are expected to be
+    /// inconclusive.
     pub(crate) tainted: BTreeSet<Guarantee>,
 }
 
@@ -123,8 +125,9 @@ struct MatchedBug<'b> {
 }
 
 impl MatchedBug<'_> {
-    /// Whether the finding can be a consequence of the matched bug: it is later and on the same members, or on any
-    /// member if half of them are affected. A crash is attributed only by its own signature.
+    /// Whether the finding can be a consequence of the matched bug. It must occur after the bug took effect, and on
+    /// members that the bug damaged, or on any member if at least half of the voters were damaged. A crash is never
+    /// counted as a consequence; it must match a signature itself.
     fn explains(&self, guarantee: Guarantee, finding: &Finding, voters: usize) -> bool {
         guarantee != Guarantee::ProcessStaysUp
             && self.bug.can_break(guarantee)
@@ -134,7 +137,7 @@ impl MatchedBug<'_> {
     }
 }
 
-/// Attributes each violation, sets [`Finding::issue`], and sorts new violations first.
+/// Attributes each violation to a known bug if possible, sets [`Finding::issue`], and sorts new violations first.
 pub(crate) fn attribute(
     run: &Run<'_>,
     checks: &mut [CheckReport],
@@ -198,7 +201,7 @@ pub(crate) fn attribute(
     attribution
 }
 
-/// The bugs that can cause as much loss of data as the run shows.
+/// Filters the known bugs, keeping those that can lose as many consecutive writes as this run lost.
 fn within_loss_limits(run: &Run<'_>, checks: &[CheckReport], bugs: &[KnownBug]) -> Vec<KnownBug> {
     let violated = || {
         checks
@@ -517,7 +520,8 @@ mod tests {
         }
     }
 
-    /// The bug that a finding after a kill is attributed to: #1 by its kind, or #2 by the kill and one of these kinds.
+    /// The test bug to which a finding that follows a kill is attributed. Bug #1 matches by the finding's kind; bug #2
+    /// matches by the kill and one of the kinds in `what`.
     fn issue_after_a_kill(what: &[&str], finding: Finding) -> Option<String> {
         let trace = KnownBug {
             shows: vec![Signature {
@@ -665,7 +669,7 @@ mod tests {
         assert_eq!(attribution.known[0].answers, 2);
     }
 
-    /// Members and their releases by start time. Only release "old" has the bugs.
+    /// Describes a run whose processes are given as (member, start time, release). Only release "old" has the bugs.
     fn upgrade(processes: &[(&str, u64, &str)]) -> About {
         let process = |(member, since, release): &(&str, u64, &str)| MemberRelease {
             member: (*member).into(),

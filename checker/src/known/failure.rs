@@ -9,7 +9,8 @@ use crate::history::ObservationRecord;
 use crate::run::Run;
 use crate::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 
-/// A violation without its keys, revisions, members and times, together with its attribution.
+/// A violation in a form that can be compared between runs: without keys, revisions, members and times, but with the
+/// known bugs to which it is attributed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Failure {
     pub guarantee: Option<Guarantee>,

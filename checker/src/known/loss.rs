@@ -46,8 +46,8 @@ fn is_acknowledged_write(op: &Op<'_>) -> bool {
     op.class == Class::Ok && is_key_value && op.request.writes()
 }
 
-/// The number of consecutive writes between a lost write and the next exit of a member. Without such an exit, no crash
-/// explains the loss.
+/// The number of consecutive writes between a lost write and the next exit of a member. If no member exited afterwards,
+/// no crash can explain the loss.
 fn depth_of_write(lost: &Op<'_>, writes: &[&Op<'_>], exits: &[u64]) -> usize {
     let Some(exit) = exits.iter().find(|exit| **exit >= lost.call) else {
         return usize::MAX;

@@ -96,8 +96,8 @@ preconditions! {
 }
 
 impl Precondition {
-    /// Whether the precondition describes the wrong response itself, such as "the first events of a watch", and not an
-    /// earlier event. A bug with such a precondition leaves the stored data intact.
+    /// Whether the precondition only says which response is wrong, such as "the first events of a watch", instead of
+    /// naming an earlier event. A bug with such a precondition leaves the stored data intact.
     pub(super) fn only_selects_response(self) -> bool {
         matches!(
             self,
@@ -166,7 +166,7 @@ fn step(name: &str, targets: &[String], at: u64) -> Trigger {
     }
 }
 
-/// The faulty members or, if those are unknown, all members of the finding.
+/// The finding's faulty members or, if those are unknown, all members that it mentions.
 fn concerned(finding: &Finding) -> &[String] {
     match finding.odd.as_slice() {
         [] => &finding.members,
@@ -285,7 +285,7 @@ fn events<'w>(watch: &'w Watch<'_>) -> impl DoubleEndedIterator<Item = (u64, &'w
     })
 }
 
-/// Whether the finding concerns only the unbroken series of events without `prev_kv` at the start of `events`.
+/// Whether all events that the finding reports are in the initial run of `events` that lack `prev_kv`.
 fn covers_only_leading_events<'e>(
     finding: &Finding,
     events: impl Iterator<Item = (u64, &'e Event)>,
@@ -495,7 +495,7 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     })
 }
 
-/// The planned kills of faulty members.
+/// The events in which the plan killed one of the finding's faulty members.
 fn kills<'r>(run: &'r Run<'_>, finding: &'r Finding) -> impl Iterator<Item = (&'r str, u64)> {
     let killed = ProcessEventKind::Signalled { signal: 9 };
     let concerns = |member: &String| finding.odd.is_empty() || finding.odd.contains(member);

@@ -6,13 +6,13 @@ use crate::history::{Request, TxnOp};
 use crate::run::{MemberRelease, Op, Run};
 use crate::verdict::Finding;
 
-/// The processes whose release decides whether a finding can be a given bug.
+/// Selects the member processes of which at least one must run an affected release for a finding to be a known bug.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Scope {
     /// The processes that produced the finding.
     Producers,
-    /// The processes that produced the finding, and earlier ones of those members back to this time: damaged data
-    /// survives an upgrade.
+    /// The processes that produced the finding, and the same members' earlier processes back to this time. Earlier
+    /// processes count because damaged data survives an upgrade.
     ProducersSince(u64),
     /// The processes of all members, back to this time.
     ClusterSince(u64),

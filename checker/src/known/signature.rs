@@ -9,7 +9,8 @@ use crate::history::words::quote;
 use crate::run::Run;
 use crate::verdict::{Finding, FindingKind, Guarantee, Kind};
 
-/// In [`Kind::options`] of a hunt's finding: the session had already sent a membership change.
+/// A value in [`Kind::options`] of a finding from `gauntlet hunt`. It says that a membership change was sent earlier in
+/// the same session.
 pub const AFTER_MEMBERSHIP_CHANGE: &str = "after_membership_change";
 
 /// A description of the findings that one bug produces, and of the events that precede them.
@@ -37,14 +38,15 @@ pub struct Signature {
 pub(super) struct SignatureMatch {
     /// The earliest time at which the bug can have had an effect.
     pub(super) since: u64,
-    /// The processes of which one must run an affected release.
+    /// Selects the member processes of which at least one must run a release that has the bug.
     pub(super) scope: Scope,
     /// Describes why the signature matched, for the report. Empty if the kind of finding is sufficient.
     pub(super) evidence: String,
 }
 
 impl Signature {
-    /// The values of `request` in findings from the records. A hunt's own findings name a gRPC method instead.
+    /// The values that a signature's `request` can have for findings of the checker. Findings that `gauntlet hunt`
+    /// makes itself name a gRPC method instead.
     pub const REQUESTS: &[&str] = &[
         "range",
         "put",
@@ -84,7 +86,8 @@ impl Signature {
         AFTER_MEMBERSHIP_CHANGE,
     ];
 
-    /// The common values of `field`. A hunt's own findings can name any field of a response.
+    /// The common values of a signature's `field`. Findings that `gauntlet hunt` makes itself can name any response
+    /// field.
     pub const FIELDS: &[&str] = &[
         "mod_revision",
         "create_revision",
@@ -105,8 +108,8 @@ impl Signature {
             && (site.contains(&self.site) || fingerprint(site) == self.site)
     }
 
-    /// The signature for a bug of little impact. A kind that has harmless special cases then stands only for those, so
-    /// that the bug explains no harmful finding.
+    /// Narrows this signature for a minor bug, so that the bug cannot explain a harmful finding. A finding kind that
+    /// has harmless special cases is replaced by those cases, unless the signature names a request.
     pub fn for_minor_bug(&self) -> Self {
         let narrow = |name: &String| {
             let is_case =
@@ -134,7 +137,8 @@ impl Signature {
         !self.identifies_crash() && self.after.is_empty()
     }
 
-    /// Whether the signature relies on preconditions, after which another bug could produce the same finding.
+    /// Whether the signature relies on preconditions. A match is then uncertain, since another bug could produce the
+    /// same finding after the same events.
     pub(super) fn is_circumstantial(&self) -> bool {
         !self.identifies_crash() && !self.after.is_empty()
     }

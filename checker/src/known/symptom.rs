@@ -7,7 +7,7 @@ use crate::verdict::Guarantee;
 /// Crash messages that begin with one of these have many unrelated causes.
 const GENERIC_REASONS: [&str; 3] = ["runtime error", "fatal error", "execute job failed"];
 
-/// A finding without its keys, revisions, members and times. A hunt stores it in `find.json`.
+/// A finding without its keys, revisions, members and times. `gauntlet hunt` stores it in `find.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Symptom {
     /// The name of the violated guarantee.
@@ -64,7 +64,8 @@ pub(super) fn innermost_function(site: &str) -> &str {
     site.split(" < ").next().unwrap_or_default()
 }
 
-/// A fault that `gauntlet inspect` finds in a member's files. A bug lists those that it causes in `on_disk`.
+/// A defect that `gauntlet inspect` finds in a member's files. A known bug lists the defects that it causes in its
+/// `on_disk` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]

@@ -49,7 +49,7 @@ pub(super) struct Calls<'a> {
     /// The index in `observations` of each of the harness's own requests, by ID.
     asked: BTreeMap<u64, usize>,
     watched: Vec<u32>,
-    /// Lease requests, serializable reads, and requests that read at a past revision.
+    /// The IDs of the lease requests, the serializable reads, and the requests that read at a past revision.
     aside: Vec<OperationId>,
     pub invoked: usize,
     /// Whether lease requests are left out, because the model has no leases.

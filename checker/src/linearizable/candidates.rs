@@ -1,4 +1,5 @@
-//! Lists the indeterminate writes that could have produced a gap revision, given real time and the responses.
+//! Lists the writes with an unknown outcome that could have produced a gap (a revision that no acknowledged write has),
+//! given their invocation times and the recorded responses.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -27,7 +28,8 @@ impl Candidate {
         }
     }
 
-    /// A skipped revision is tried after the writes that responses require, and before other indeterminate writes.
+    /// The candidate that the store skipped the revision without changing a key. It is tried after the writes that
+    /// responses require, and before the other writes with an unknown outcome.
     pub(super) fn skip() -> Self {
         Self {
             step: Step::Skip,
@@ -55,18 +57,18 @@ impl Candidate {
     }
 }
 
-/// The operations and lease expiries that could fill one revision gap.
+/// The operations and lease expiries that could have produced one gap, a revision that no acknowledged write has.
 #[derive(Debug, Default)]
 pub(super) struct GapCandidates {
     pub candidates: Vec<Candidate>,
-    /// A bit mask of the leases whose expiry or revocation could fill the gap, and of the keys that may be attached to
-    /// them. The actual candidates depend on the store's state.
+    /// A bit mask of the leases whose expiry or revocation could have produced this revision, and of the keys that may
+    /// be attached to them. Which of these leases are candidates depends on the store's state.
     pub leases: u128,
     /// A bit mask of the keys and leases that any candidate writes.
     pub any_writes: u128,
 }
 
-/// All indeterminate writes, and the revisions to which responses tie some of them.
+/// All writes with an unknown outcome and, for some of them, the revision that reads prove they produced.
 pub(super) struct MaybeWrites {
     /// The writes with an unknown outcome, sorted by invocation time.
     maybe: Vec<Op>,

@@ -16,11 +16,11 @@ pub(super) struct Check<'a> {
 enum CheckScope<'a> {
     /// Compare the whole response. The request must not change the store.
     Whole,
-    /// A range that explicitly reads at this revision.
+    /// Compare only this range, which explicitly requests the revision being checked, with its response.
     Pinned(&'a RangeRequest, &'a RangeResponse),
 }
 
-/// All checks, sorted by revision and then by operation.
+/// All comparisons of responses with the model's state, sorted by revision and then by operation.
 pub(super) struct Checks<'a> {
     sorted: Vec<Check<'a>>,
 }
@@ -34,7 +34,7 @@ impl<'a> Checks<'a> {
         })
     }
 
-    /// Only the checks of serializable reads and of ranges that read at an explicit revision.
+    /// Collects the comparisons for serializable reads and for ranges that read at an explicit revision, and no others.
     pub(super) fn out_of_order(operations: &Operations<'a>) -> Self {
         let aside = operations.aside.iter().copied();
         Self::of_roles(operations, aside, |role| match role {
@@ -85,7 +85,7 @@ impl<'a> Checks<'a> {
 }
 
 impl<'a> Check<'a> {
-    /// The check of a whole response to a request that changes nothing.
+    /// Creates a check that compares the whole response of a read-only request with the state at `revision`.
     pub(super) fn whole(revision: i64) -> Self {
         Self {
             revision,

@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use super::{NEVER, Options};
 use crate::zones;
 
-/// Marks a missing operation, or the value of an absent key.
+/// The sentinel for a missing operation, and for the value of an absent key.
 const NONE: u32 = u32::MAX;
 
 /// The maximum number of indeterminate puts considered for one revision.
@@ -44,7 +44,7 @@ struct DenseOp {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ordered {
-    /// The highest revision reached.
+    /// The highest revision in the order that was found.
     pub revisions: u64,
     /// The number of revisions produced by unacknowledged puts.
     pub gaps: u64,

@@ -12,9 +12,9 @@ use crate::history::{
 pub(super) struct ObservedKv<'a> {
     pub kv: &'a KeyValue,
     pub with_value: bool,
-    /// A revision at which this was the key's latest version.
+    /// A revision at which this key-value was the key's latest version.
     pub current_at: i64,
-    /// The revision at which the response is compared with the state.
+    /// The revision at which the replay compares the response with the model's state.
     pub compared_at: i64,
     pub op: Op,
 }
@@ -25,7 +25,7 @@ pub(super) struct KeyFacts<'a> {
     /// kept.
     pub shown: Vec<ObservedKv<'a>>,
     pub puts: Vec<(i64, Op)>,
-    /// The spans between consecutive observed versions of one generation of the key, ascending.
+    /// The revision ranges between consecutive observed versions of the key with no delete in between, ascending.
     pub spans: Vec<Span>,
     /// Revisions at which responses reveal the key's exact state, ascending. Each pair has the revision at which the
     /// replay checks a response, and the latest revision whose state is known after that check.
@@ -44,7 +44,7 @@ pub(super) struct Span {
 
 pub(super) struct Facts<'a> {
     pub keys: HashMap<&'a Bytes, KeyFacts<'a>>,
-    /// The key-values of all responses, in operation order, for the checks that need no search.
+    /// The key-values of all responses, in operation order. Used to find contradictions without searching for an order.
     pub shown: Vec<ObservedKv<'a>>,
     /// The indeterminate writes that put each (key, value), in any branch.
     pub maybe_puts: HashMap<(&'a Bytes, &'a Bytes), Vec<Op>>,

@@ -18,16 +18,17 @@ use super::{Options, OrderStep};
 use crate::history::{Bytes, Event, EventKind, KeyValue, Request, Response};
 use crate::model::Store;
 
-/// The number of most recently invoked indeterminate writes, other than plain puts, that are tried for a gap.
+/// When guessing which write produced a revision, only this many of the most recent writes with an unknown outcome are
+/// tried. Plain puts are not subject to this limit.
 const RECENT_WRITES_MAX: usize = 64;
 
 /// The maximum number of indeterminate writes and lease expiries that are tried as the source of one revision.
 const FILLERS_MAX: usize = 4;
 
-/// The budget for steps repeated after wrong guesses, in addition to a quarter of all steps.
+/// After wrong guesses, the replay may repeat this many steps, plus a quarter of all steps, before it gives up.
 const REPEATED_STEPS_MAX: usize = 4096;
 
-/// How many operations after an unexplained revision are examined to guess which write produced it.
+/// How many operations after a revision with no acknowledged write are examined to guess which write produced it.
 const STEPS_AHEAD: usize = 1024;
 
 /// The changes that responses and watch events reveal about individual revisions.
@@ -111,7 +112,7 @@ pub(super) struct ReplayedOrder {
 
 /// A backtracking point: a revision that several indeterminate writes could have produced.
 struct Guess {
-    /// The position of that revision in the sequence being replayed. `done` is the number of steps ordered before it.
+    /// The position of the guessed revision in the sequence being replayed. `done` is the number of steps before it.
     at: usize,
     done: usize,
     mark: Savepoint,
@@ -213,17 +214,17 @@ pub(super) fn order<'a>(
 /// How well a guessed write agrees with the responses that come after it, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
-    /// Later observations require such a change by this revision.
+    /// Later responses require the guessed change to the key to have happened by this revision.
     Needed(i64),
-    /// No observation supports or contradicts the change.
+    /// No response supports or contradicts the guessed change.
     Free,
-    /// The change is possible only together with another indeterminate write.
+    /// The guessed change is possible only if another write with an unknown outcome also took effect.
     Unlikely,
-    /// The change contradicts an observation.
+    /// The guessed change contradicts a response.
     Excluded,
 }
 
-/// The writes to a key between an unexplained revision and the next response that shows the key.
+/// The writes to a key between a revision with no acknowledged write and the next response that shows the key.
 #[derive(Default)]
 struct KeyFuture<'a> {
     /// The number of acknowledged puts before the key is deleted or observed.
@@ -232,11 +233,11 @@ struct KeyFuture<'a> {
     seen: Option<NextObservation<'a>>,
 }
 
-/// What the first response after an unexplained revision shows about a key.
+/// What the first response after a revision with no acknowledged write shows about a key.
 #[derive(Clone, Copy)]
 enum NextObservation<'a> {
     Absent(i64),
-    /// The key has not changed since before the unexplained revision.
+    /// The key has not changed since before the revision whose write is being guessed.
     Unchanged,
     Present(&'a KeyValue),
 }
@@ -254,7 +255,8 @@ struct GapFiller<'a, 's> {
     others: Vec<&'s OrderedOp>,
     /// The indeterminate writes that put each (key, value).
     putting: HashMap<(&'a Bytes, &'a Bytes), Vec<&'s OrderedOp>>,
-    /// Writes that are the only possible source of the value observed at some gap.
+    /// Writes with an unknown outcome that are reserved for one revision, because no other write can have put a value
+    /// that was read with that mod revision.
     reserved: HashSet<OperationId>,
 }
 
@@ -357,8 +359,7 @@ impl<'a, 's> GapFiller<'a, 's> {
         }
     }
 
-    /// Makes an indeterminate write available as the source of later revisions. The pools are sorted by invocation
-    /// time.
+    /// Adds a write with an unknown outcome to the candidates for later revisions, which are sorted by invocation time.
     fn pool(&mut self, op: &'s OrderedOp) {
         let pool = match operation(self.calls, op.id).request {
             Request::Put(put) if put.lease == 0 && !put.ignore_value && !put.ignore_lease => {
@@ -372,7 +373,7 @@ impl<'a, 's> GapFiller<'a, 's> {
         }
     }
 
-    /// Returns the indeterminate writes of these undone steps to the candidate pools.
+    /// After backtracking, makes the unacknowledged writes in the undone `steps` available as candidates again.
     fn return_to_pool(&mut self, steps: &[OrderStep]) {
         for step in steps {
             if let OrderStep::Operation(id) = step
@@ -384,7 +385,8 @@ impl<'a, 's> GapFiller<'a, 's> {
         }
     }
 
-    /// The best indeterminate writes and lease expiries for a gap, best last. Ties go to the latest invocation.
+    /// The unacknowledged writes and lease expiries most likely to have produced a revision, best last. Ties go to the
+    /// latest invocation.
     fn guess(
         &mut self,
         replay: &mut Replay<'a, '_>,
@@ -456,7 +458,8 @@ impl<'a, 's> GapFiller<'a, 's> {
         fillers
     }
 
-    /// Scans the operations after an unexplained revision until `keys` keys have been observed.
+    /// Scans the operations after revision `gap`, which has no acknowledged write, until `keys` keys have been
+    /// observed.
     fn look_ahead(&self, next: usize, gap: i64, keys: usize) -> LookAhead<'a> {
         let mut ahead = LookAhead::default();
         let mut revision = gap;
@@ -564,8 +567,8 @@ impl<'a> LookAhead<'a> {
         }
     }
 
-    /// Rates a guessed write, which makes these `changes`, against later responses. The result is the worst rating of
-    /// any change or, if none is unlikely or excluded, the best.
+    /// Rates how well a guessed write, which makes these `changes`, agrees with later responses. If any change is
+    /// unlikely or excluded, returns the worst rating; otherwise returns the best.
     fn fit(
         &self,
         store: &Store,

@@ -25,8 +25,8 @@ struct Node {
 pub(super) enum Conflict {
     /// `later` returned before `earlier` was invoked, but must come after it.
     RealTime { earlier: Op, later: Op },
-    /// `read` succeeded at a revision below that of `compaction`, but must come after it: its header revision is higher
-    /// than that of the compaction's response.
+    /// `read` succeeded at a revision that `compaction` removed, although the read must come after the compaction: the
+    /// read's header revision is higher than the compaction's.
     ReadBelowCompaction { read: Op, compaction: Op },
     /// A compaction was acknowledged at a revision above the store's.
     CompactionOfFuture { compaction: Op, header: i64 },
@@ -231,7 +231,7 @@ impl Layout<'_, '_> {
         Ok(())
     }
 
-    /// The earliest time at which `step` can take effect, given that it follows the time in `latest`. Also returns the
+    /// The earliest time at which `step` can take effect if it must not precede the time in `latest`. Also returns the
     /// operation that imposes this bound.
     fn not_before(&self, latest: (u64, Option<Op>), step: Step) -> (u64, Option<Op>) {
         let all = &self.operations.all;
@@ -285,7 +285,7 @@ impl Layout<'_, '_> {
     }
 
     /// The bounds that already placed operations impose on a compaction to `revision`: its earliest time, and the
-    /// number of chain nodes that must precede it.
+    /// number of those operations that must precede it.
     fn before_compaction(&self, revision: i64) -> ((u64, Option<Op>), usize) {
         let at = slot(revision, self.revisions.last);
         let mut earliest = self.earliest_write[at];
@@ -387,7 +387,7 @@ impl Layout<'_, '_> {
         Ok(())
     }
 
-    /// The number of ordered operations whose earliest time is before `time`.
+    /// The number of operations in the order that can take effect before `time`.
     fn after(&self, time: u64) -> usize {
         self.chain.partition_point(|node| node.earliest.0 < time)
     }
@@ -466,7 +466,7 @@ impl Layout<'_, '_> {
 struct CompactionCause {
     /// The compaction's earliest time, and the number of ordered operations that precede it.
     place: (u64, usize),
-    /// The compaction, if its result is unknown.
+    /// The compaction request, if its outcome is unknown; `None` if it was acknowledged.
     maybe: Option<Op>,
     revision: i64,
 }

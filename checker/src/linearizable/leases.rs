@@ -8,8 +8,8 @@ use crate::history::{Request, Response};
 pub(super) const NANOS: u64 = 1_000_000_000;
 
 pub(super) struct Leases {
-    /// Acknowledged renewals, sorted by return, as (return time, latest invocation among the renewals returned by
-    /// then).
+    /// Each lease's acknowledged renewals, sorted by return time. An entry has the renewal's return time, and the
+    /// latest invocation time of the renewals that had returned by then.
     renewals: HashMap<i64, Vec<(u64, u64)>>,
     /// Grants whose result is unknown, by lease, sorted by invocation time.
     pub maybe_grants: HashMap<i64, Vec<Op>>,

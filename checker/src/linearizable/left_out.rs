@@ -10,16 +10,16 @@ use crate::history::{
 };
 use crate::run::{ExcludedPart, LeftOut};
 
-/// The maximum number of contradictory writes whose responses are excluded individually. Beyond it, the revision order
-/// is considered lost, and nothing from the first such revision on is checked.
+/// The maximum number of contradictory writes whose responses are excluded individually. If there are more, revisions
+/// are no longer trusted, and nothing is checked from the first contradictory revision on.
 const WRITES_MAX: usize = 8;
 
-/// The maximum number of responses that are excluded for showing a revision that no request can have produced. Beyond
-/// it, the revision is assumed to exist.
+/// The maximum number of responses that are excluded for showing a revision that no request can have produced. If more
+/// responses show that revision, it is assumed to exist.
 const PHANTOMS_MAX: usize = 2;
 
 impl LeftOut {
-    /// A count that grows with every excluded response, used to tell whether a round made progress.
+    /// A count that grows with every excluded response, used to tell whether a pass of the check excluded anything new.
     pub(super) fn size(&self) -> usize {
         let whole = |part: &&ExcludedPart| **part == ExcludedPart::Whole;
         self.answers.len() + self.answers.values().filter(whole).count() + self.beyond.len()

@@ -9,10 +9,11 @@ pub(super) struct RevisionOffset {
     pub member: String,
     /// The time from which the offset is seen, in nanoseconds.
     pub since: u64,
-    /// The bounds of the offset, in revisions; negative means behind.
+    /// The lower bound of the offset, in revisions; negative if the member is behind. The next field is the upper
+    /// bound.
     pub least: i64,
     pub most: i64,
-    /// The number of the member's responses whose revision is off by this amount.
+    /// The number of the member's responses whose revision shows the offset.
     pub responses: usize,
 }
 

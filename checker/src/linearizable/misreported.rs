@@ -4,7 +4,8 @@ use crate::history::{Outcome, Record, Response, TxnOpResponse};
 use crate::run::{MisreportedWrite, OperationId};
 use crate::verdict::{Finding, FindingKind, Kind};
 
-/// A copy of the history in which these writes report the revision that their values have.
+/// A copy of the history in which the responses to `writes` have the correct revision: the mod revision with which
+/// reads and watches returned the written value.
 pub(super) fn corrected(history: &[Record], writes: &[MisreportedWrite<'_>]) -> Vec<Record> {
     let revisions = writes.iter().map(|write| (write.op.id, write.actual));
     let revisions: hashbrown::HashMap<_, _> = revisions.collect();

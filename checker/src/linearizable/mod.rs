@@ -104,8 +104,8 @@ pub enum OrderStep {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     Holds {
-        /// A linearization. It does not list skipped revisions or keys that expired separately; without these,
-        /// [`verify`] confirms it.
+        /// A linearization of the history. It omits revisions that the store skipped and expiries of individual keys,
+        /// neither of which etcd has. If the history has none of these, [`verify`] confirms the order.
         order: Vec<OrderStep>,
     },
     Violated {

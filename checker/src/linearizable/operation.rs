@@ -40,7 +40,7 @@ pub(super) enum CallResult<'a> {
     Unknown,
 }
 
-/// The information about the store that an error carries.
+/// What an error response reveals about the store's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoEffect {
     Compacted,
@@ -90,7 +90,7 @@ pub(super) struct Operations<'a> {
     pub damaged: Option<String>,
     /// Whether key-values in responses may lack versions and revisions, which are then 0.
     pub partial: bool,
-    /// How many revisions may exist in addition to those of requests and leases.
+    /// How many revisions the store may have created in addition to those of requests and lease expiries. 0 for etcd.
     pub spare_revisions: i64,
 }
 

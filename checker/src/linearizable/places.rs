@@ -51,7 +51,8 @@ struct Floating {
     op: u32,
 }
 
-/// For each revision, the latest invocation up to its write, and the earliest return from its write on.
+/// Real-time bounds for each revision: the latest invocation among the operations ordered up to its write, and the
+/// earliest return among the operations ordered from its write on.
 struct TimeBounds {
     called: Vec<u64>,
     returned: Vec<u64>,
@@ -68,7 +69,8 @@ impl TimeBounds {
 }
 
 impl RevisionOrder {
-    /// Returns `None` if no order exists, or if finding one needs the search.
+    /// Sorts the operations by revision. Returns `None` if no order exists, or if finding one needs the exhaustive
+    /// search.
     pub(super) fn of(
         ops: &[OrderedOp],
         calls: &Calls<'_>,

@@ -3,10 +3,10 @@
 use super::calls::NEVER;
 use super::operation::{Op, Operations, Role};
 
-/// Revisions 1 to [`Revisions::last`]; vectors are indexed by revision.
+/// An index of the history's revisions, from 1 to [`Revisions::last`]. Its vectors are indexed by revision.
 pub(super) struct Revisions {
-    /// The last revision to check. Normally the highest that any response shows. If the history has too few writes to
-    /// reach that one, it is the first revision that they cannot reach.
+    /// The last revision to check, normally the highest that any response shows. If the history has too few writes to
+    /// produce that many revisions, this is the first revision that the writes cannot account for.
     pub last: i64,
     /// The acknowledged write that produced each revision; the one with the lowest ID if several claim it.
     pub writer: Vec<Option<Op>>,
@@ -15,7 +15,7 @@ pub(super) struct Revisions {
     pub deadline: Vec<u64>,
     /// For each revision, the earliest return of its write or of any operation after that write.
     pub deadline_with: Vec<u64>,
-    /// The latest invocation of any operation before each revision's write.
+    /// For each revision, the latest invocation time of any operation that is ordered before that revision's write.
     pub started: Vec<u64>,
     /// Acknowledged revocations with their revisions, sorted.
     pub revokes: Vec<(i64, Op)>,

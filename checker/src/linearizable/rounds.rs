@@ -25,7 +25,8 @@ use crate::verdict::{Finding, FindingKind, Kind, sort_by_harm};
 /// The maximum number of times that the check is repeated, each time without the responses found invalid so far.
 const ROUNDS_MAX: usize = 16;
 
-/// The step budget of the second search, which confirms a contradiction that was reached after making choices.
+/// The step budget of a second search with plain backtracking, which confirms a contradiction that the first search
+/// reached after guessing writes.
 const SECOND_SEARCH_STEPS: u64 = 1_000_000;
 
 enum Round {
@@ -39,7 +40,7 @@ enum Round {
     },
 }
 
-/// A history and its observations, either complete or without the excluded parts.
+/// The client history and the harness's observations, either complete or without the responses found invalid.
 #[derive(Clone, Copy)]
 struct Streams<'a> {
     history: &'a [Record],
@@ -363,7 +364,8 @@ fn by_search<'a>(
     }
 }
 
-/// If a mismatch says that a key is gone, and an outdated response hides its delete, reports and excludes that response.
+/// Handles a response that lacks a key that the model still has. If only an earlier, probably stale response rules out
+/// that the key was deleted or expired, reports and excludes that earlier response.
 fn blame_outdated(
     mismatch: &Mismatch,
     known: SearchInput,

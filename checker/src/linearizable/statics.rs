@@ -13,7 +13,7 @@ use crate::history::Request;
 use crate::run::{ExcludedPart, LeftOut};
 use crate::verdict::{self, FINDINGS_MAX, Finding, FindingKind};
 
-/// Findings of one kind between the same members are reported once, with a count.
+/// Findings of one kind between the same members, which are reported once, with a count.
 struct Group {
     kind: Kind,
     members: Vec<String>,
@@ -137,7 +137,7 @@ impl DirectChecks<'_, '_> {
         self.add_named(kind, ops, named, explain);
     }
 
-    /// Adds a finding about an outdated response, which belongs to the first of `ops`.
+    /// Adds a finding about a stale response. The first of `ops` is the operation that got that response.
     fn add_stale(&mut self, kind: Kind, ops: &[Op], explain: impl FnOnce(&Explainer) -> Finding) {
         let general = verdict::Kind::new(kind.finding_kind());
         let specific = self.explainer.stale_kind(ops[0]);
@@ -238,7 +238,8 @@ impl DirectChecks<'_, '_> {
         Some((revision, !matches!(operation.role, Role::Write(_))))
     }
 
-    /// The reads (or else the writes) that are not yet part of a contradiction, sorted by invocation time.
+    /// The reads, or the writes if `reads` is false, that are not yet part of a contradiction, sorted by invocation
+    /// time.
     fn placed(&self, reads: bool) -> Vec<Op> {
         let is_wanted =
             |op: &Op| !self.blamed[*op] && self.place(*op).is_some_and(|(_, read)| read == reads);
@@ -417,8 +418,8 @@ impl DirectChecks<'_, '_> {
         }
     }
 
-    /// Like [`Self::lost_writes`], for puts without a response that another response shows. An outdated response would
-    /// otherwise rule out the put, and the search would blame correct responses.
+    /// Like [`Self::lost_writes`], for puts that got no response but whose value a read returned. Without this step, a
+    /// stale response would rule out the put, and the search would blame correct responses.
     fn lost_indeterminate_writes(&mut self) {
         let facts = self.explainer.facts;
         let mut newer: Vec<_> = facts.gap_values.values().flatten().collect();
@@ -469,8 +470,9 @@ impl DirectChecks<'_, '_> {
         }
     }
 
-    /// Finds a revision that no request can have produced, by comparing the number of unacknowledged revisions with the
-    /// number of indeterminate writes invoked in time. That set only grows with the revision, so counting suffices.
+    /// Finds a revision that no request can have produced, by comparing the number of revisions without an acknowledged
+    /// write with the number of unacknowledged writes invoked early enough to produce them. A write that is early
+    /// enough for one revision is early enough for all later ones, so counting suffices.
     fn phantom(&mut self, domains: &MaybeWrites) {
         let Explainer {
             operations,

@@ -2,8 +2,9 @@
 //!
 //! * A revision that may be skipped has one more candidate in the search: no change.
 //! * Initial keys are in the model from the start, and the revisions before the run are skipped.
-//! * A key that expires separately is not assigned to a revision, since there are too many ways to do that. It stays
-//!   in the model, and may be absent from responses once its TTL has passed and a later revision has no known write.
+//! * On a store that expires keys one by one, an expiry is not assigned to a revision, since there are too many ways
+//!   to do that. The key stays in the model, and may be absent from responses once its TTL has passed and a later
+//!   revision has no known write.
 
 use hashbrown::{HashMap, HashSet};
 
@@ -20,10 +21,10 @@ use crate::history::{
 use crate::model::{Difference, DifferenceKind, Side, Store, bounds};
 use crate::run::{InitialData, LeasedPut, Paired, StoreDifferences, deletes, leased_puts};
 
-/// The most revisions without a change that a history may have. The check needs memory for each.
+/// The maximum number of skipped revisions (those that change no key) in a history. The check needs memory for each.
 pub(super) const SKIPPED_MAX: i64 = 1 << 21;
 
-/// A store's declared differences, with the facts about them that do not change between rounds of the check.
+/// A store's declared differences from etcd, with the related facts that are the same in every pass of the check.
 pub(super) struct Declared<'a> {
     pub differences: StoreDifferences,
     pub initial: InitialData<'a>,
@@ -61,7 +62,7 @@ impl<'a> Declared<'a> {
         }
     }
 
-    /// Whether the history must be exactly one that etcd could produce.
+    /// Whether the store declares no differences, so that the history must be one that etcd could produce.
     pub(super) fn is_strict(&self) -> bool {
         !self.may_skip_any() && !self.differences.expiry_by_key && self.initial.revision <= 1
     }
@@ -70,7 +71,7 @@ impl<'a> Declared<'a> {
         self.skips_from.is_some()
     }
 
-    /// How many revisions may exist in addition to those of requests and of whole leases.
+    /// How many revisions the store may have created in addition to those of requests and of etcd-style lease expiries.
     pub(super) fn spare_revisions(&self) -> i64 {
         if self.may_skip_any() {
             SKIPPED_MAX
@@ -80,7 +81,7 @@ impl<'a> Declared<'a> {
     }
 }
 
-/// What a store's declared differences allow in one round of the check.
+/// The deviations from etcd's behaviour that one pass of the check allows, given the store's declared differences.
 pub(super) struct Tolerance<'a, 's> {
     pub declared: &'s Declared<'a>,
     revisions: &'s Revisions,
@@ -88,8 +89,8 @@ pub(super) struct Tolerance<'a, 's> {
     partial: bool,
     /// The revisions of the run whose write is unknown, ascending.
     unexplained: Vec<i64>,
-    /// For each key, the mod revisions that comparisons confirmed, each with a revision at which it was still current.
-    /// Sorted.
+    /// For each key, the mod revisions that successful comparisons in transactions confirmed, sorted. Each is paired
+    /// with a revision at which the key still had that mod revision.
     confirmed: HashMap<&'a Bytes, Vec<(i64, i64)>>,
     /// The last revision at which a request used each lease that was granted only once.
     lease_used_at: HashMap<i64, i64>,
@@ -199,15 +200,16 @@ impl<'a, 's> Tolerance<'a, 's> {
         self.is_confirmed(key, revision) || self.facts.unchanged(key, revision).is_some()
     }
 
-    /// Whether a later comparison shows that the key existed and did not change at `revision`.
+    /// Whether a comparison in a later transaction shows that the key existed and did not change at `revision`.
     fn is_confirmed(&self, key: &Bytes, revision: i64) -> bool {
         let spans = self.confirmed.get(key).map_or(&[][..], Vec::as_slice);
         let older = &spans[..spans.partition_point(|(modified, _)| *modified < revision)];
         older.last().is_some_and(|(_, until)| *until >= revision)
     }
 
-    /// Whether comparisons rule out that a transaction with an unknown outcome made `revision`. If revisions may be
-    /// skipped, most such transactions would otherwise stay candidates for every later gap.
+    /// Whether a transaction with an unknown outcome cannot have produced `revision`, because of its comparisons. On a
+    /// store that skips revisions, most such transactions would otherwise remain candidates for every later revision
+    /// without an acknowledged write.
     pub(super) fn rules_out_txn(&self, request: &Request, revision: i64) -> bool {
         let Request::Txn(txn) = request else {
             return false;
@@ -229,7 +231,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         required_versions(txn).any(is_outdated) || txn.success.iter().any(is_contradicted)
     }
 
-    /// Whether later responses rule out that a whole lease with these keys expired at `revision`.
+    /// Whether later responses rule out that a lease expired at `revision` and deleted all of these keys at once.
     pub(super) fn rules_out_expiry<'k>(
         &self,
         lease: i64,
@@ -244,9 +246,9 @@ impl<'a, 's> Tolerance<'a, 's> {
             && (self.lease_used_at.get(&lease).is_some_and(is_used_later) || keys.any(survives))
     }
 
-    /// For a response that finds a key deleted at `revision` although the model has it: the earlier response that
-    /// alone rules out a delete or expiry, and the revision at which that could have happened. Stores return outdated
-    /// key-values far more often than they lose a key permanently, so the earlier response is the better one to blame.
+    /// Explains a key that is absent at `revision` although the model has it. If only one earlier response rules out
+    /// that the key was deleted or expired, returns that response's key-value and the revision of the possible removal.
+    /// The earlier response is blamed because stores return stale data far more often than they lose a key.
     pub(super) fn outdated_observation(
         &self,
         operations: &Operations<'a>,
@@ -274,7 +276,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         self.unexplained[..gaps].last().copied()
     }
 
-    /// Whether a key expires separately, and its TTL may have passed when revision `gap` was made.
+    /// On a store that expires keys one by one, whether this key's TTL may have passed when revision `gap` was created.
     fn is_due(&self, kv: &KeyValue, gap: i64) -> bool {
         let declared = self.declared;
         let expires_alone = declared.differences.expiry_by_key && kv.lease != 0
@@ -288,7 +290,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         expires_alone && kv.mod_revision < gap && put().unwrap_or(0) <= self.deadline(gap)
     }
 
-    /// The keys in a range that may have expired separately by `revision`.
+    /// On a store that expires keys one by one, the keys in a range that may have expired by `revision`.
     fn expirable(&self, store: &Store, key: &Bytes, end: &Bytes, revision: i64) -> Vec<Bytes> {
         let (Some(gap), Some(bounds)) = (self.last_unexplained(revision), bounds(key, end)) else {
             return Vec::new();
@@ -298,7 +300,8 @@ impl<'a, 's> Tolerance<'a, 's> {
         keys.map(|kv| kv.key.clone()).collect()
     }
 
-    /// The keys that a request reads or writes and that may have expired separately by the store's revision.
+    /// On a store that expires keys one by one, the keys that a request reads or writes and that may have expired by
+    /// the model's current revision.
     fn expirable_in(&self, store: &Store, request: &Request) -> Vec<Bytes> {
         let declared = self.declared;
         if !declared.differences.expiry_by_key && declared.initial_leases.is_empty() {
@@ -334,7 +337,7 @@ impl<'a, 's> Tolerance<'a, 's> {
     }
 
     /// Whether the response to a request other than a range depends on which of several keys have expired. The search
-    /// tries only none and all of them.
+    /// then tries only two cases: that none of the keys has expired, and that all have.
     pub(super) fn is_ambiguous(&self, store: &Store, request: &Request) -> bool {
         !matches!(request, Request::Range(_)) && self.expirable_in(store, request).len() > 1
     }
@@ -382,7 +385,8 @@ impl<'a, 's> Tolerance<'a, 's> {
         }
     }
 
-    /// Removes the keys that must have expired for a write to make the next revision.
+    /// Removes from the model the keys that must have expired before the write `op`, given its response and later
+    /// reads.
     pub(super) fn expire_before(&self, op: &Operation<'_>, store: &mut Store) {
         let expirable = self.expirable_in(store, op.request);
         if expirable.is_empty() {

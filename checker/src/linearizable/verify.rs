@@ -12,7 +12,7 @@ use super::{Options, OrderStep};
 use crate::history::{ObservationRecord, Record, Request, Response};
 use crate::model::{Checkpoint, Store};
 
-/// The maximum number of store changes kept for backtracking: about 100 MB.
+/// The maximum length of the model's undo log, which is kept for backtracking: about 100 MB.
 const CHANGES_MAX: usize = 1 << 20;
 
 /// Replays an order on the sequential store, and checks every response, every revision and the real-time order.
@@ -74,7 +74,7 @@ pub(super) fn confirm_with_tolerance<'a>(
 }
 
 pub(super) struct ReplayedSet {
-    /// History operations, indexed by ID, since IDs are usually consecutive.
+    /// For each operation ID in the client history, whether the operation has been replayed.
     dense: Vec<bool>,
     sparse: HashSet<OperationId>,
 }
@@ -127,7 +127,7 @@ pub(super) struct Replay<'a, 's> {
     pub granted_by: HashMap<i64, Operation<'a>>,
     /// An undo log of grants: each lease with its previous grant.
     grants: Vec<(i64, Option<Operation<'a>>)>,
-    /// The latest invocation time so far.
+    /// The latest invocation time of the operations replayed so far.
     pub latest: u64,
     /// For each revision, the latest invocation time of any operation that was replayed before it was produced.
     reached: Vec<u64>,
@@ -135,7 +135,7 @@ pub(super) struct Replay<'a, 's> {
     compactions: Vec<(i64, u64)>,
     /// Acknowledged compactions, each with its header revision and return time.
     acknowledged: Vec<(OperationId, i64, u64)>,
-    /// The maximum number of store changes kept for backtracking. `forgotten` counts how often they were discarded.
+    /// The maximum length of the model's undo log. `forgotten` counts how often the log was discarded.
     changes_max: usize,
     forgotten: usize,
 }

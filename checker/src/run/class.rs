@@ -72,7 +72,7 @@ pub fn is_last_word(request: &Request, outcome: &Outcome) -> bool {
     }
 }
 
-/// The entry of `api::errors` that matches an outcome.
+/// The rule in `api::errors` that matches the outcome's error, if any.
 pub(crate) fn rule_of(request: &Request, outcome: &Outcome) -> Option<&'static Rule> {
     match outcome {
         Outcome::Error {

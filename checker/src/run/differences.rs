@@ -1,4 +1,5 @@
-//! The ways in which a store may differ from etcd without violating a guarantee, and the facts needed to allow them.
+//! The ways in which a store may differ from etcd without violating a guarantee, and the data from a run that the
+//! checks need to allow those differences.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,10 @@ const UNIMPLEMENTED: i32 = 12;
 /// Declared differences from etcd that the checks allow. The default allows none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreDifferences {
-    /// A revision need not change any key.
+    /// Whether the store may skip revisions, so that a revision need not change any key.
     pub revision_gaps: bool,
-    /// A lease is only a TTL. Each of its keys expires separately, and its ID may be granted again.
+    /// Whether a lease only gives its keys a TTL. The keys then expire one by one instead of together as in etcd, and
+    /// the lease's ID may be granted again.
     pub expiry_by_key: bool,
     /// The store may have keys and revisions before the run. The harness's first reads show them.
     pub initial_data: bool,
@@ -38,10 +40,10 @@ impl StoreDifferences {
 /// The state of the store before the run's first write.
 #[derive(Debug)]
 pub(crate) struct InitialData<'a> {
-    /// Nothing is known about the writes and compactions up to this revision.
+    /// The store's revision before the run. Nothing is known about the writes and compactions up to this revision.
     pub revision: i64,
     pub keys: BTreeMap<&'a Bytes, &'a KeyValue>,
-    /// The key ranges that were read.
+    /// The key ranges that the harness read before the run's first write.
     pub ranges: Vec<&'a RangeRequest>,
 }
 
@@ -73,7 +75,7 @@ impl<'a> InitialData<'a> {
     }
 }
 
-/// A put with a lease, on a store whose keys expire separately.
+/// A put with a lease, on a store that expires each key by its own TTL instead of all keys of a lease at once.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeasedPut<'a> {
     pub put: Op<'a>,
@@ -121,7 +123,8 @@ pub(crate) fn leased_puts<'a>(ops: &[Op<'a>]) -> HashMap<(&'a Bytes, &'a Bytes),
     puts
 }
 
-/// A client's acknowledged put whose value every read and event shows at another revision than its response.
+/// A client's acknowledged put that returned a wrong revision: every read and watch event has its value with another
+/// mod revision.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MisreportedWrite<'a> {
     pub op: Op<'a>,
@@ -132,8 +135,8 @@ pub(crate) struct MisreportedWrite<'a> {
     pub witness: Op<'a>,
 }
 
-/// Finds the puts that returned a wrong revision, in order of invocation. If revisions may be skipped, nothing else
-/// reveals them, and correct lists and watches would seem to be wrong.
+/// Finds the puts that returned a wrong revision, in order of invocation. On a store that may skip revisions, no other
+/// check detects such puts, and correct lists and watches would seem to be wrong.
 pub(crate) fn misreported_writes<'a>(
     ops: &[Op<'a>],
     history: &'a [Record],

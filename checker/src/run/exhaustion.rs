@@ -1,4 +1,4 @@
-//! Finds the processes that failed because of the test machine.
+//! Finds the member processes that failed because of a problem of the test machine, such as a full disk.
 
 use super::Run;
 use crate::history::{

@@ -6,8 +6,8 @@ use crate::history::OperationId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ExcludedPart {
-    /// The data that a write returns: previous key-values, and the ranges of its transaction. The write keeps its
-    /// position and its effect.
+    /// Only the data that a write returned is excluded: previous key-values, and the range results of its transaction.
+    /// The write keeps its position in the order and its effect.
     ReturnedData,
     /// The whole response is excluded, as if it had never arrived.
     Whole,
@@ -40,7 +40,7 @@ impl LeftOut {
         self.answers.contains_key(&id)
     }
 
-    /// The first revision that was not checked, if the history was cut off.
+    /// The revision from which nothing was checked, if contradictions made the rest of the history unusable.
     pub fn from(&self) -> Option<i64> {
         self.from
     }

@@ -55,12 +55,12 @@ pub struct About {
     pub no_hashes: bool,
     /// The number of steps in the plan. No guarantee holds unless `faults.jsonl` shows that each was performed.
     pub steps: usize,
-    /// The 0-based first step of each round after the first. These rounds are optional, but most of the rounds that
-    /// start must complete.
+    /// The 0-based index of the first step of each round (repetition of the scenario's steps) after the first. These
+    /// rounds need not start, but most of those that do must complete.
     pub rounds: Vec<usize>,
     /// The steps that flip bits in data that members read.
     pub flips: Vec<usize>,
-    /// The steps whose armed faults delay no thread, because they only skip or count calls.
+    /// The plan steps whose injected faults block no thread, because they only skip or count calls.
     pub undelaying: Vec<usize>,
     /// Whether the plan has clients. If so, no guarantee holds unless a client request succeeded.
     pub clients: bool,
@@ -83,7 +83,7 @@ pub struct MemberRelease {
     /// Start of the process, in nanoseconds since the run's start.
     pub since: u64,
     pub release: String,
-    /// The release's known bugs: [`KnownBug::name`](crate::known::KnownBug::name) to
+    /// The release's known bugs, as a map from [`KnownBug::name`](crate::known::KnownBug::name) to
     /// [`KnownBug::state`](crate::known::KnownBug::state).
     pub bugs: BTreeMap<String, String>,
 }

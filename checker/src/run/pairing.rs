@@ -8,19 +8,19 @@ use crate::history::{ObservationRecord, Record, Request, Return, WatchDelivery};
 /// Counts of inconsistencies in the recording itself. Each must be 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Oddities {
-    /// IDs that more than one invocation uses.
+    /// The number of IDs that more than one invocation uses.
     pub ids_twice: u64,
-    /// Returns and watch messages of operations that were not invoked before.
+    /// The number of returns and watch messages for which there is no earlier invocation.
     pub returns_without_invocation: u64,
     /// The number of operations that have a second return record.
     pub returns_twice: u64,
-    /// Returns at a time before their invocation.
+    /// The number of returns whose time is before that of their invocation.
     pub returns_before_invocation: u64,
-    /// Requests that a client sent while it still waited for another; watches do not count.
+    /// The number of requests that a client sent while it still waited for another; watches do not count.
     pub two_in_flight: u64,
 }
 
-/// The requests of both streams with their responses: first the history's, then the observations'.
+/// All requests with their responses: first the clients' (`history.jsonl`), then the harness's (`observations.jsonl`).
 #[derive(Default)]
 pub(crate) struct Paired<'a> {
     pub ops: Vec<Op<'a>>,

@@ -1,4 +1,4 @@
-//! Reads the three streams of a run directory, which may be truncated.
+//! Reads the three record streams of a run directory (history, faults and observations), which may be truncated.
 
 use std::path::Path;
 
@@ -6,7 +6,8 @@ use crate::history::{
     FaultRecord, Folder, Mark, ObservationRecord, ReadError, Reader, Record, StreamRecord,
 };
 
-/// The tolerance between the start times in a run's headers. Older builds read the clocks separately for each header.
+/// How much the start times in the headers of a run's files may differ. Older builds read the clocks anew for each
+/// header.
 const HEADERS_WITHIN_NS: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,6 +1,6 @@
-//! Cuts truncated streams to a common end time.
+//! Cuts a run's truncated record files (the history and the observations) to a common end time.
 //!
-//! Streams can be truncated at different times. A request missing from one would then show up in the other as a
+//! The files can be truncated at different times. A write missing from one would then show up in the other as a
 //! revision that no request created, so both are cut at a time up to which both are complete.
 
 use std::collections::BTreeMap;

@@ -6,16 +6,17 @@ use crate::verdict::FindingKind;
 /// The reason that one transaction precedes another in every serial order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Dependency {
-    /// ww: the second transaction appended the next element, or an unread element after all that were read.
+    /// Write-write: the second transaction appended the element that follows the first one's, or an element that was
+    /// never read and so follows all elements that were.
     WriteWrite {
         key: u32,
         first: u64,
         /// The element that the second transaction appended.
         then: u64,
     },
-    /// wr: the second transaction read a list that ends in the first one's element.
+    /// Write-read: the second transaction read a list that ends in an element that the first transaction appended.
     WriteRead { key: u32, element: u64 },
-    /// rw: the first transaction read a list that lacks the second one's element.
+    /// Read-write: the first transaction read a list that lacks an element that the second transaction appended.
     ReadWrite {
         key: u32,
         /// The last element read; `None` if the list was empty.
@@ -37,7 +38,7 @@ pub struct Step {
     pub because: Dependency,
 }
 
-/// Kinds of cycles by their dependencies, the strongest evidence first.
+/// Kinds of cycles among transactions, classified by their dependencies, from the most to the least severe anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CycleKind {
     /// A cycle of write-write dependencies only.
@@ -107,14 +108,14 @@ pub enum Anomaly {
     IncompatibleOrder {
         readers: [usize; 2],
         key: u32,
-        /// The index of the first difference.
+        /// The index of the first element in which the two lists differ.
         place: usize,
         elements: [u64; 2],
     },
     /// Two transactions read the same version of a list and both appended to it.
     LostUpdate {
         key: u32,
-        /// The last element of that version; `None` if it was empty.
+        /// The last element of the list that both transactions read; `None` if the list was empty.
         read: Option<u64>,
         transactions: [usize; 2],
     },

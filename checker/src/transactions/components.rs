@@ -21,7 +21,8 @@ struct Tarjan<'g> {
     components: Components,
 }
 
-/// Finds the components of `nodes`, using only edges of `kinds`. With `within`, ignores edges between its components.
+/// Finds the strongly connected components of `nodes`, using only edges of `kinds`. If `within` is set, edges between
+/// different components of `within` are ignored.
 pub(super) fn components(
     graph: &Graph,
     nodes: impl Iterator<Item = u32>,

@@ -15,7 +15,8 @@ impl EdgeKinds {
     pub(super) const RW: Self = Self(4);
     pub(super) const PROCESS: Self = Self(8);
     pub(super) const REAL_TIME: Self = Self(16);
-    /// From the end node of a key's version chain to an unread append. It continues the ww or rw edge into that node.
+    /// An edge from the node that follows a key's last ordered append to an append that was never read. It continues
+    /// the write-write or read-write edge into that node.
     pub(super) const CONTINUATION: Self = Self(32);
     pub(super) const ALL: Self = Self(63);
 
@@ -42,7 +43,8 @@ pub(super) struct Edge {
     pub(super) then: u32,
 }
 
-/// The dependency graph. Its nodes are the transactions, then the end nodes of version chains, then the time barriers.
+/// The dependency graph. Its nodes are the transactions, then the nodes that follow each key's last ordered append,
+/// then barrier nodes, which stand for points in time and encode process order and real-time order.
 pub(super) struct Graph {
     pub(super) transactions: u32,
     nodes: u32,
@@ -132,7 +134,8 @@ impl Builder {
         self.chains(&mut events, EdgeKinds::REAL_TIME);
     }
 
-    /// Adds a barrier chain for each group of events. An event is (group, time, is a return, transaction).
+    /// Adds a chain of barrier nodes (points in time) for each group of events, so that a transaction that returned
+    /// precedes those invoked later. An event is (group, time, is a return, transaction).
     fn chains(&mut self, events: &mut [(u32, u64, bool, u32)], kind: EdgeKinds) {
         // At equal times, invocations sort before returns, so that ties impose no order.
         events.sort_unstable();

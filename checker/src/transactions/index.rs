@@ -17,7 +17,7 @@ pub(super) struct Append {
 }
 
 pub(super) struct Index {
-    /// All keys, sorted. A key's index is its number.
+    /// All keys, sorted. A key's index in this list is called its key number.
     pub(super) keys: Vec<u32>,
     /// For each key number, whether some element was appended to the key twice.
     pub(super) ambiguous: Vec<bool>,

@@ -31,7 +31,7 @@ use crate::run::{Class, Op, OperationId, Paired};
 /// The process number of the harness's own requests.
 const HARNESS: u32 = u32::MAX;
 
-/// Transactions on lists, implied by a recorded history.
+/// The list-append transactions that a recorded history implies.
 #[derive(Clone, Debug, Default)]
 pub struct Projection<'a> {
     /// The transactions. Their keys are indices into `keys`.
@@ -81,7 +81,7 @@ static EMPTY: Bytes = Bytes::EMPTY;
 #[derive(Default)]
 struct Projector<'a> {
     projection: Projection<'a>,
-    /// Keys to which a list was put.
+    /// The number assigned to each key to which a list was put.
     numbers: BTreeMap<&'a Bytes, u32>,
     spoiled: BTreeSet<u32>,
     /// The mod revision and list that each process last saw, by (process, key).
@@ -263,7 +263,8 @@ impl<'a> Projector<'a> {
         }
     }
 
-    /// The elements that a put appends to its guarded list; `None` if the put is not a valid append.
+    /// The elements that a put appends to the list that its transaction compared by mod revision; `None` if the put is
+    /// not a valid append.
     fn appended(
         &self,
         put: &PutRequest,

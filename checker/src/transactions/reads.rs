@@ -13,7 +13,7 @@ pub(super) struct ExternalRead<'a> {
     pub(super) appends: bool,
 }
 
-/// The longest read of a key.
+/// The order of a key's elements, as the longest read of that key shows it.
 #[derive(Clone, Debug)]
 pub(super) struct Order<'a> {
     pub(super) elements: &'a [u64],
@@ -38,7 +38,7 @@ struct ReadsBuilder<'a, 'f> {
     index: &'a Index,
     reads: Reads<'a>,
     queue: Vec<u32>,
-    /// For each append, whether an aborted read of it has been reported.
+    /// For each append, whether it has already been reported as aborted but read.
     aborted_read: Vec<bool>,
     found: &'f mut AnomalyList,
 }

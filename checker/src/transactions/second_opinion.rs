@@ -1,4 +1,4 @@
-//! Checks a recorded history for list-append anomalies, as a second opinion.
+//! Checks a recorded history for list-append anomalies, independently of the main linearizability check.
 
 use super::projection::{Projection, project};
 use super::{Anomaly, Figures, Names, Options, Outcome, Status, check};
@@ -17,7 +17,7 @@ pub struct SecondOpinion {
     pub figures: Figures,
     /// Whether strict serializability was proved by replaying a serial order.
     pub proved: bool,
-    /// The number of lists skipped because they were also written in other ways.
+    /// The number of lists that were skipped because their keys were also written by requests other than appends.
     pub spoiled: u64,
 }
 

@@ -7,11 +7,11 @@ use super::{Anomaly, AnomalyList, Status};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions<'a> {
     pub(super) key: u32,
-    /// The appends that took effect, in order.
+    /// The key's appends that took effect and whose order is known, in that order.
     pub(super) chain: Vec<u32>,
     /// `rank[n]` is the number of appends from `chain` that a read of `n` elements contains.
     pub(super) rank: Vec<u32>,
-    /// Appends that took effect after the chain, in unknown order.
+    /// The appends that took effect after all those in `chain`, in unknown order.
     pub(super) rest: Vec<u32>,
     pub(super) reads: Vec<ExternalRead<'a>>,
 }

@@ -34,7 +34,7 @@ impl Coverage {
         add(&mut self.not_judged, count, what, why);
     }
 
-    /// The verdict and summary of a check that found nothing wrong. It holds only if it judged something.
+    /// The verdict and summary of a check that found nothing wrong. The verdict is "holds" only if it judged some case.
     pub fn verdict(&self, holds: String) -> (Verdict, String) {
         if self.judged.is_empty() {
             let summary = "the run has nothing that this check can judge".to_owned();

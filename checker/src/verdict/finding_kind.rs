@@ -199,7 +199,8 @@ finding_kinds! {
 }
 
 impl FindingKind {
-    /// For a kind from which clients recover without losing anything, the harmful kind that it was split from.
+    /// For a harmless special case, from which clients recover without losing anything, returns the general, harmful
+    /// kind.
     pub fn harmful_form(self) -> Option<Self> {
         match self {
             Self::StaleTxn => Some(Self::LostWrite),

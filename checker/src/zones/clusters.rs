@@ -1,4 +1,5 @@
-//! Groups each write with its reads into a cluster, and sweeps over the clusters' zones.
+//! Groups each write with the reads of its value into a cluster, and looks for clusters whose time spans (zones)
+//! conflict.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,4 +1,4 @@
-//! Cross-checks a recorded history with the zone algorithm.
+//! Cross-checks a recorded history with Gibbons and Korach's zone algorithm, which does not use revisions.
 
 use super::{
     Contradiction, Counts, Figures, Outcome, Projection, Value, Violation, check, project,

@@ -59,7 +59,7 @@ pub enum Contradiction {
     BeforeItsWrite,
     /// A read returned the initial value after another value had been established.
     InitialAgain,
-    /// Each of two values precedes the other, so one reappeared although it was written only once.
+    /// Real-time order puts each of two values before the other, so one reappeared although it was written only once.
     CameBack,
 }
 
@@ -90,7 +90,7 @@ pub struct Figures {
     pub writes_dropped: u64,
     /// Reads dropped because they got no response.
     pub reads_dropped: u64,
-    /// Registers skipped because a value that was read is written more than once.
+    /// The number of registers that were skipped because a value that was read had been written more than once.
     pub keys_skipped: u64,
     pub operations_skipped: u64,
 }

@@ -32,7 +32,7 @@ use crate::run::{Class, Op, OperationId, Paired};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Value<'a> {
     Put(&'a Bytes),
-    /// Absent because of the delete at this index of [`Projection::origins`].
+    /// The key is absent because of the delete at this index of [`Projection::origins`].
     Deleted(usize),
 }
 
@@ -46,7 +46,7 @@ pub struct Counts {
     pub absences: u64,
 }
 
-/// Operations on single keys, implied by a recorded history.
+/// The operations on single keys that a recorded history implies.
 #[derive(Clone, Debug, Default)]
 pub struct Projection<'a> {
     pub operations: Vec<Operation<&'a Bytes, Value<'a>>>,

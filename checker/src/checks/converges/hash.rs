@@ -12,8 +12,8 @@ use crate::history::words::{and, ms, verb};
 use crate::history::{Asked, MaintenanceRequest, Outcome, Purpose, Request, Response};
 use crate::run::{Roster, Run, error_text};
 
-/// If the contents are equal, a hash difference counts only if it was seen twice, this far apart. A compaction that is
-/// still deleting revisions changes hashes temporarily.
+/// If two members have equal key-values, a difference in their hashes is a violation only if it was seen twice, at
+/// least this long apart. A compaction that is still deleting revisions changes hashes temporarily.
 const APART_NS: u64 = 1_000_000_000;
 
 #[derive(Clone, Copy)]

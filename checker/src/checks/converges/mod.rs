@@ -193,7 +193,7 @@ fn downgrades(quiet: &StatusRounds<'_>, findings: &mut Findings) {
     }
 }
 
-/// A group of members with the same state, and the largest group, from which it differs.
+/// A group of members with the same state, paired with the largest group of members, whose state is different.
 pub(super) struct DivergedGroup<'c, K, T> {
     pub(super) state: &'c K,
     pub(super) group: &'c [T],

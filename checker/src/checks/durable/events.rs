@@ -122,8 +122,8 @@ impl<'a> KeyChanges<'a> {
         }
     }
 
-    /// Indexes the writes in one branch of a transaction. With `responses` the branch was executed; without, it may
-    /// have been.
+    /// Indexes the writes in one branch of a transaction. `responses` is set if the branch was certainly executed, and
+    /// is `None` if it only may have been.
     fn branch(&mut self, op: &Op<'a>, branch: &'a [TxnOp], responses: Option<&'a [TxnOpResponse]>) {
         let certain = responses.is_some();
         for (index, step) in branch.iter().enumerate() {
@@ -189,8 +189,8 @@ impl<'a> KeyChanges<'a> {
         times.chain(is_initial.then_some(0)).max()
     }
 
-    /// The latest time at which a delete or the end of a lease can have removed the key. A lease removes a key only
-    /// while it is attached, so the lease of a completed put cannot remove the value of a later put.
+    /// The latest time at which a delete, or a lease's expiry or revocation, can have removed the key. A lease removes
+    /// a key only while it is attached, so the lease of a completed put cannot remove the value of a later put.
     pub(super) fn latest_removal(&self, key: &Bytes, read_until: u64) -> RemovalBound<'_, 'a> {
         let explicit = self.removals(key).map(|removal| removal.latest).max();
         let writes = self.writes.get(key).map_or([].as_slice(), Vec::as_slice);
@@ -206,7 +206,7 @@ impl<'a> KeyChanges<'a> {
         }
     }
 
-    /// The latest time at which the lease of a write can have ended; `None` if it cannot have ended.
+    /// The latest time at which the lease of a put can have expired or been revoked; `None` if neither is possible.
     fn lease_end(&self, write: &Write<'a>, writes: &[Write<'a>], read_until: u64) -> Option<u64> {
         match write.lease {
             Lease::None => None,
@@ -239,7 +239,7 @@ pub(super) struct RemovalBound<'e, 'a> {
 }
 
 impl<'a> RemovalBound<'_, 'a> {
-    /// Whether a delete or the end of a lease can have removed this write's value.
+    /// Whether a delete, or a lease's expiry or revocation, can have removed this write's value.
     pub(super) fn explains(&self, write: &Write<'a>) -> bool {
         let own = self.events.lease_end(write, self.writes, self.read_until);
         self.others

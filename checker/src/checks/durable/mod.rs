@@ -136,8 +136,8 @@ fn count_coverage(
     covered
 }
 
-/// The member's content and the time before which it must include every acknowledged write, or the reason why the
-/// member cannot be judged.
+/// Returns a member's final key-values, and a time such that they must reflect every write acknowledged before it.
+/// Otherwise returns the reason why the member's durability cannot be judged.
 fn judgeable<'c, 'a>(
     member: &str,
     contents: &'c FinalReads<'a>,

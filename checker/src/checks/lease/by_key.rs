@@ -1,7 +1,9 @@
-//! Checks leases that are only TTLs, on a store whose keys expire separately.
+//! Checks lease expiry on a store that has a TTL for each key, instead of expiring a lease's keys together as etcd
+//! does.
 //!
 //! A key must last until the TTL has passed since its lease was granted. It must expire soon after the TTL has passed
-//! since it was put. Such a store may delete one key at a time, so that limit restarts whenever a key may have expired.
+//! since it was put. Such a store may delete one expired key at a time, so the deadline for a key's expiry restarts
+//! whenever another key may have expired.
 
 use std::collections::{HashMap, HashSet};
 
@@ -34,7 +36,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &[("leased_puts", puts.len() as u64)])
 }
 
-/// Checks the delete events that no request explains. Returns how many expirations they show.
+/// Checks the watch events for deletes that no request caused, which must be expiries. Returns the number of expiries.
 fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings) -> usize {
     let mut by_revision: HashMap<Option<i64>, Vec<&Op<'_>>> = HashMap::new();
     for op in &run.ops {
@@ -96,7 +98,7 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
     expired.len()
 }
 
-/// Checks that linearizable reads return no overdue key. Returns how many leased puts they returned.
+/// Checks that linearizable reads return no key that should have expired. Returns how many leased puts the reads saw.
 fn judge_reads<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings) -> usize {
     let renewed: HashSet<_> = run
         .ops
@@ -148,7 +150,8 @@ fn judge_reads<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings
     read.len()
 }
 
-/// The times at which a write's response revealed a revision that no acknowledged write made, ascending.
+/// The times at which a key may have expired, ascending: those at which a write's response revealed a revision that no
+/// acknowledged write produced.
 fn possible_expiries(run: &Run<'_>) -> Vec<u64> {
     let writes = run.ops.iter().filter(|op| op.request.writes());
     let mut writes: Vec<_> = writes

@@ -1,8 +1,8 @@
 //! Checks that a lease that is not renewed expires.
 //!
-//! A new leader gives every lease its full TTL again, plus one election timeout (`lessor.Promote` in etcd). The run is
-//! therefore divided into stable periods, in which nothing can have restarted the TTLs, and the deadline starts again
-//! in each. Only seconds in which the store acknowledged a write count as late, so no time passes without a quorum.
+//! A new leader resets every lease to its full TTL plus one election timeout (`lessor.Promote` in etcd). The check
+//! therefore looks for a period with a stable leader in which a lease outlived that extended TTL. Lateness is counted
+//! only in seconds in which the store acknowledged a write, because etcd cannot revoke a lease without a quorum.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,8 +13,8 @@ use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Res
 use crate::run::{Class, Op, Run};
 use crate::verdict::Finding;
 
-/// Seconds with acknowledged writes by which a lease may outlive its TTL. etcd looks for expired leases twice a second,
-/// and retries a failed revocation after three seconds.
+/// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
+/// looks for expired leases twice a second, and retries a failed revocation after three seconds.
 const LATE_MAX: u64 = 5;
 
 /// Evidence that a lease still existed at some time.
@@ -181,7 +181,7 @@ pub(super) struct Lateness {
     deadline: u64,
     /// The time of the leader change that restarted the lease's TTL, if that moved its deadline.
     restarted_at: Option<u64>,
-    /// Seconds with acknowledged writes after the deadline.
+    /// The number of seconds after the lease's deadline in which the store acknowledged a write.
     pub(super) seconds: u64,
 }
 
@@ -191,7 +191,7 @@ struct Term<'a> {
     /// The time of each member's first response in the term.
     first_response: HashMap<&'a str, u64>,
     leader: Option<&'a str>,
-    /// When the last write was sent that was acknowledged in the term.
+    /// The send time of the last write that was acknowledged in this Raft term.
     last_write: u64,
 }
 
@@ -252,7 +252,7 @@ fn stable_periods(run: &Run<'_>) -> Vec<StablePeriod> {
     periods
 }
 
-/// The time spans in which something other than a new term can have restarted the TTLs, in order.
+/// The time spans in which something other than a new Raft term can have reset the leases' TTLs, in order.
 fn restarts_within_terms(run: &Run<'_>, has_terms: bool) -> Vec<(u64, u64)> {
     let mut spans = Vec::new();
     // In another store, any process may keep the deadlines in memory. They restart by the time the store responds.

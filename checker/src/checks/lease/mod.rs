@@ -193,7 +193,7 @@ struct Lease<'a> {
     /// Keep-alives and revocations that did not find the lease.
     gone: Vec<&'a Op<'a>>,
     asked: Vec<&'a Op<'a>>,
-    /// Responses that prove that the lease still existed.
+    /// Responses that prove that the lease still existed at some time.
     sightings: Vec<Sighting<'a>>,
     /// Keys that may have been attached to the lease.
     keys: HashSet<&'a Bytes>,
@@ -251,7 +251,8 @@ fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
     leases
 }
 
-/// Collects the responses that prove that a lease still existed. A remaining TTL does not: a deposed leader may report it.
+/// Collects the responses that prove that a lease still existed. A remaining TTL in a TimeToLive response is not proof,
+/// because a deposed leader may report it.
 fn add_sightings<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
     let mut barrier: Option<&Op<'_>> = None;
     for op in run.ops.iter().filter(|op| !run.left_out.contains(op.id)) {
@@ -316,8 +317,8 @@ fn response_time(op: &Op<'_>) -> u64 {
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The extra seconds that this many leases may need to expire. etcd revokes at most 1,000 per second, and a new leader
-/// with that many leases extends some of them so that 750 expire per second.
+/// The extra seconds that etcd may need to expire this many leases. It revokes at most 1,000 per second, and a new
+/// leader with more leases than that extends some of them so that 750 expire per second.
 fn spread(leases: usize) -> u64 {
     match leases {
         ..1_000 => 0,
@@ -354,7 +355,8 @@ impl<'a> Lease<'a> {
         })
     }
 
-    /// Finds an impossible TimeToLive response, with the reason. A new leader may have added `extra` seconds.
+    /// Finds an impossible TimeToLive response, with the reason. A new leader may have added `extra` seconds to the
+    /// TTL.
     fn invalid_ttl(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
         let granted: Vec<_> = self
             .granted

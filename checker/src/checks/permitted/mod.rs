@@ -210,8 +210,8 @@ fn is_local(request: &Request) -> bool {
     }
 }
 
-/// Whether the request may succeed without a login. A watch's outcome records only its end, and an empty transaction
-/// reads and changes nothing.
+/// Whether the request may be recorded as successful for a client that has not logged in. That is so for a watch, whose
+/// outcome records only that it was closed, and for an empty transaction, which reads and changes nothing.
 fn needs_no_login(request: &Request) -> bool {
     match request {
         Request::Authenticate { .. } | Request::Watch(_) => true,

@@ -16,7 +16,8 @@ use crate::history::{
 };
 use crate::run::{Class, Op, Run};
 
-/// The way in which a request accessed keys. For each, some etcd release omitted the permission check.
+/// The way in which a request accessed keys. These are told apart because etcd releases have omitted the permission
+/// check for particular ways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AccessPath {
     /// The keys were accessed directly, or in a top-level transaction.
@@ -24,8 +25,8 @@ pub(super) enum AccessPath {
     Nested,
     /// The key was read as the previous key-value of a put in a transaction.
     Previous,
-    /// The key was read as the previous key-value of a put in a nested transaction. This succeeds if either the check
-    /// of nested transactions or the check of previous key-values is missing.
+    /// The key was read as the previous key-value of a put in a nested transaction. An unauthorized read of this kind
+    /// succeeds if etcd omits the permission check of either nested transactions or previous key-values.
     NestedPrevious,
     Watch,
     LeaseKeys,
@@ -184,7 +185,8 @@ impl<'a> AttachedKeys<'a> {
         Self(puts)
     }
 
-    /// The keys that may have been attached to a lease when it was used, each with its put.
+    /// The keys that may have been attached to a lease when a request used that lease, each with the put that attached
+    /// it.
     pub(super) fn to(
         &self,
         lease: i64,

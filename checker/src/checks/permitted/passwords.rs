@@ -18,7 +18,7 @@ use crate::verdict::{Finding, FindingKind};
 struct Change<'a> {
     op: &'a Op<'a>,
     password: Option<&'a str>,
-    /// The latest time at which an earlier change of this user can have taken effect.
+    /// The latest time at which an earlier password change or deletion of the same user can have taken effect.
     others_until: u64,
 }
 
@@ -78,7 +78,8 @@ fn users<'a>(run: &'a Run<'a>) -> HashMap<&'a str, User<'a>> {
     users
 }
 
-/// Returns the first login that succeeded with an earlier password, and the first that was rejected with the current one.
+/// Returns the first login that succeeded with an outdated password, and the first login that was rejected although it
+/// had the current password.
 pub(super) fn wrong_log_ins(
     run: &Run<'_>,
     roles: &Roles<'_>,

@@ -28,7 +28,8 @@ struct Permission<'a> {
     range_end: &'a Bytes,
     /// The exclusive end of the range; `None` if it is unbounded.
     end: Option<Vec<u8>>,
-    /// When the request to grant the permission was sent, and the latest time at which it took effect.
+    /// When the request to grant the permission was sent, and the latest time at which that grant can have taken
+    /// effect.
     granted: (u64, u64),
     /// The time by which the permission was certainly revoked.
     until: u64,

@@ -18,7 +18,7 @@ pub(super) enum Property {
     Unique,
     Atomic,
     Bookmarkable,
-    /// A progress notification names an older revision than an earlier message. No event is missed.
+    /// A progress notification has a lower revision than an earlier message of the watch, but no event was missed.
     LateProgress,
     Header,
     Resumable,

@@ -1,4 +1,4 @@
-//! Checks one watch's messages against each other and against the known events.
+//! Checks one watch's messages against each other, and against the events known from writes, reads and other watches.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
@@ -24,9 +24,11 @@ pub(super) struct Deliveries<'a> {
     /// The highest revision of a progress notification, and its arrival time.
     pub(super) progress: Option<(i64, u64)>,
     pub(super) bookmarks: u64,
-    /// Cancellations for compaction that could not be compared with recorded compactions.
+    /// The number of times that the watch was canceled as compacted and this could not be checked against the recorded
+    /// compactions.
     pub(super) compactions_not_judged: usize,
-    /// Events without the requested previous key-value, which the store may have been right to omit.
+    /// The number of events that lack the requested previous key-value, but for which the store may have had a valid
+    /// reason to omit it.
     pub(super) previous_excused: usize,
     /// The client has asked to cancel the watch. etcd then forgets its options, even for events that are still queued.
     is_canceling: bool,
@@ -123,7 +125,8 @@ impl<'a> Deliveries<'a> {
         }
     }
 
-    /// Checks a cancellation for compaction, which requires a compaction above the watch's next revision.
+    /// Checks a response that cancels the watch as compacted. It is valid only after a compaction above the next
+    /// revision that the watch had to deliver.
     fn canceled(
         &mut self,
         watch: &Watch<'a>,

@@ -176,7 +176,7 @@ pub(super) struct EventIndex<'a> {
     /// Operations that the linearizability check excluded. Their writes count as facts; the key-values that they
     /// returned do not.
     left_out: LeftOut,
-    /// The known events by key, then by revision (see [`place`](Self::place)).
+    /// The events that certainly occurred, by key and then by revision (see [`place`](Self::place)).
     keys: BTreeMap<&'a Bytes, BTreeMap<(i64, EventKind), Fact<'a>>>,
     /// Whether any transaction deletes and puts the same key, so that one revision can have both events.
     rewrites: bool,
@@ -192,7 +192,8 @@ pub(super) struct EventIndex<'a> {
     foreign_compactions: bool,
     /// The store's revision before the run.
     initial_revision: i64,
-    /// Set if revisions may lack a write. Otherwise the linearizability check reports a revision that no request made.
+    /// The changes that the run's requests can have made, used to find events that no request caused. Set only if the
+    /// store may skip revisions; otherwise the linearizability check reports such an event's revision.
     possible: Option<PossibleChanges<'a>>,
 }
 
@@ -413,7 +414,8 @@ impl<'a> EventIndex<'a> {
         }
     }
 
-    /// The map key of an event. A key has one event per revision, unless a transaction deletes and puts it.
+    /// The key under which an event is indexed among those of its etcd key. An etcd key has one event per revision,
+    /// unless a transaction both deletes and puts it.
     fn place(&self, revision: i64, kind: EventKind) -> (i64, EventKind) {
         let kind = if self.rewrites { kind } else { EventKind::Put };
         (revision, kind)
@@ -503,8 +505,8 @@ impl<'a> EventIndex<'a> {
         self.compacted_at.get(&revision)
     }
 
-    /// Whether a transaction may have put the key and then deleted it, so that it need not exist at the previous
-    /// revision.
+    /// Whether the transaction at `revision` may have put the key and then deleted it. The deleted key then need not
+    /// have existed at the previous revision.
     pub(super) fn may_be_put_at(&self, revision: i64, key: &Bytes) -> bool {
         let facts = self.keys.get(key);
         let put = facts.is_some_and(|facts| facts.contains_key(&(revision, EventKind::Put)));
@@ -595,8 +597,8 @@ pub(super) struct MemberRevisions<'a>(HashMap<&'a str, MemberTimeline>);
 struct MemberTimeline {
     /// Pairs of a response's arrival time and the highest revision that the member's process had returned by then.
     highest: Vec<(u64, i64)>,
-    /// For each request: when it was sent, the lowest revision returned to it or to any later request, and the request
-    /// that got that revision.
+    /// For each request to the member: its send time, the lowest revision returned to it or to any later request, and
+    /// the ID of the request that got that lowest revision.
     lowest: Vec<(u64, i64, OperationId)>,
 }
 

@@ -146,8 +146,8 @@ fn count_coverage(
     is_active
 }
 
-/// Reports a watch that was still behind when its client gave up waiting, although it broke no time limit. Unless a
-/// fault explains that, the guarantee cannot be said to hold.
+/// Reports a watch that had not received all events when its client gave up waiting, although it exceeded no time
+/// limit. Unless an injected fault explains the delay, the watch check is then inconclusive.
 fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) {
     let gave_up = match watch.op.response() {
         Some(Response::WatchEnd { meanwhile, .. }) if meanwhile.gave_up > 0 => meanwhile.gave_up,
@@ -175,8 +175,8 @@ fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) 
     }
 }
 
-/// Whether the client counted a different number of messages than the history has. Messages after the end of the
-/// watch are not in its count.
+/// Whether the number of messages that the client counted for a watch differs from the number in the history. The
+/// client does not count messages that arrive after the watch is closed.
 fn lacks_messages(watch: &Watch<'_>) -> bool {
     let messages = watch.messages.iter();
     let before_end = messages.filter(|message| Some(message.at) <= watch.op.ret);

@@ -1,8 +1,9 @@
-//! Checks that a member responds to progress requests. Kubernetes cannot serve consistent reads from its cache otherwise.
+//! Checks that a member responds to watch progress requests. Kubernetes needs those responses to serve consistent reads
+//! from its cache.
 //!
 //! etcd drops a request while a watch on the stream is unsynced or starts in the future, or while the stream's buffer
 //! is full (`progressIfSync` in `watchable_store.go`). A single request without a response therefore proves nothing.
-//! A member is accused only if it sent no progress notification in the whole run, although it got many requests on
+//! A member is reported only if it sent no progress notification in the whole run, although it got many requests on
 //! streams that were delivering each write as it happened.
 
 use std::collections::{BTreeMap, HashSet};
@@ -23,8 +24,8 @@ const IGNORED_MIN: usize = 10;
 /// How long a stream must stay open after a progress request for that request to count as ignored.
 const RESPONSE_NS: u64 = 250_000_000;
 
-/// If clients requested progress notifications for this long and none arrived, the check is inconclusive. A duration is
-/// needed besides a count, because only the first and last request between two messages are recorded.
+/// If clients requested progress notifications for this long and none arrived, the check is inconclusive. Counting the
+/// requests is not enough, because only the first and last request between two watch messages are recorded.
 const REQUESTING_NS: u64 = 2_000_000_000;
 
 pub(super) fn judge<'a>(

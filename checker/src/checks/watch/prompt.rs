@@ -4,9 +4,9 @@
 //! seconds in which the member served other clients are counted, so an overloaded or unreachable member is not
 //! reported.
 //!
-//! The same limit applies to requests on the stream. etcd drops a progress request if a watch on the stream is unsynced
-//! or starts in the future (`progressIfSync` in `watchable_store.go`). One ignored request therefore proves nothing:
-//! requests must continue for the whole limit, while the entire stream is silent.
+//! The time limit for events also applies to progress requests. etcd drops such a request if a watch on the stream is
+//! unsynced or starts in the future (`progressIfSync` in `watchable_store.go`). One ignored request therefore proves
+//! nothing: the client must keep sending requests for the whole time limit, while the entire stream is silent.
 
 use std::collections::HashMap;
 
@@ -21,13 +21,13 @@ use crate::verdict::{Finding, FindingKind, Kind};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The number of seconds for which a watch may be silent.
+/// The number of seconds for which a watch that has undelivered events may receive no message.
 const SILENT_MAX: u64 = 5;
 
 /// The maximum number of revisions in one etcd watch message (`watchBatchMaxRevs`).
 const BATCH_MAX: i64 = 1_000;
 
-/// A watch's time limit grows by one second for each multiple of this many bytes of undelivered values.
+/// A watch may be silent for one more second for each multiple of this many bytes of undelivered values.
 const BYTES_PER_SECOND: usize = 500_000;
 
 /// Whether a silence of `seconds` exceeds the time limit, for a watch that has received all events up to revision
@@ -45,7 +45,7 @@ fn is_too_long(seconds: u64, known_events: &EventIndex<'_>, reported: i64) -> bo
     seconds >= SILENT_MAX && seconds >= SILENT_MAX + (on_its_way() / BYTES_PER_SECOND) as u64
 }
 
-/// The seconds in which each member served clients, and the messages on each stream.
+/// The seconds in which each member served clients, and the arrival times of the messages on each watch stream.
 pub(super) struct WatchActivity<'a> {
     members: HashMap<&'a str, ServedSeconds>,
     streams: HashMap<u64, Stream>,
@@ -64,7 +64,8 @@ fn stream_of(watch: &Watch<'_>) -> u64 {
 }
 
 impl<'a> WatchActivity<'a> {
-    /// Indexes members' activity. Skips members whose watches were all too short-lived to exceed the time limit.
+    /// Collects the activity of members and watch streams. Skips members whose watches were all open too briefly to
+    /// exceed the time limit for delivering events.
     pub(super) fn of(run: &Run<'a>, watches: &[Watch<'a>]) -> Self {
         let long = |watch: &&Watch<'_>| {
             let end = watch.op.ret.unwrap_or_default();
@@ -99,7 +100,7 @@ impl<'a> WatchActivity<'a> {
         Self { members, streams }
     }
 
-    /// Whether the watch was open for long enough to exceed the time limit.
+    /// Whether the watch was open for long enough to exceed the time limit for delivering events.
     pub(super) fn can_be_late(&self, watch: &Watch<'_>) -> bool {
         let served = self.members.get(watch.op.member).zip(watch.op.ret);
         served.is_some_and(|(served, end)| served.between(watch.op.call, end) >= SILENT_MAX)

@@ -1,4 +1,4 @@
-//! Messages that no open watch can have received: those after a cancellation, and those for an unknown watch ID.
+//! Finds watch messages that belong to no open watch: those after a cancellation, and those for an unknown watch ID.
 //!
 //! The recorder files a message for an unknown ID under the first watch of its stream.
 
@@ -11,7 +11,8 @@ use crate::verdict::Finding;
 /// The watch ID of a message that is addressed to the whole stream.
 const BROADCAST_ID: i64 = -1;
 
-/// Returns the watch with only its own messages up to its cancellation, and the violations among the other messages.
+/// Removes the stray messages from a watch: those after its cancellation, and those for another watch ID. Returns the
+/// watch without them, and the violations that they prove.
 pub(super) fn separate<'a>(watch: &Watch<'a>) -> (Watch<'a>, Violations) {
     let mut responses = watch.messages.iter().map(|message| &message.response);
     // Histories from other tools have no creation responses.

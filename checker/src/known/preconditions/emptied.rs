@@ -1,4 +1,5 @@
-//! The precondition `emptied`, which needs a replay of the acknowledged writes.
+//! The signature precondition `emptied`: a request deleted all remaining keys. It is found by replaying the
+//! acknowledged writes.
 
 use std::collections::BTreeMap;
 

@@ -13,7 +13,8 @@ use crate::model::{Difference, DifferenceKind, bounds};
 use crate::verdict::{FindingKind, Kind};
 
 impl Explainer<'_, '_> {
-    /// The kind of finding for an outdated response to this operation, if its harm differs from that of others.
+    /// The special kind of finding for a stale response to this operation, if there is one. Stale lists and stale
+    /// failed transactions have their own kinds, because they harm clients differently from other stale responses.
     pub(in super::super) fn stale_kind(&self, op: Op) -> Option<FindingKind> {
         let operation = self.op(op);
         match (operation.request, operation.response()?) {
@@ -36,7 +37,7 @@ impl Explainer<'_, '_> {
         }
     }
 
-    /// Whether a response that was checked at `revision` differs by lacking a put or delete up to that revision.
+    /// Whether a response differs from the model's because it does not reflect a put or delete at or before `revision`.
     pub(in super::super) fn lacks_write(
         &self,
         op: Op,
@@ -62,8 +63,9 @@ impl Explainer<'_, '_> {
         }
     }
 
-    /// Classifies a violation by an operation; `key` and `field` locate it, if known. For a transaction, uses the inner
-    /// request whose response contains the `wrong` key-value, or else one whose range contains the key.
+    /// Classifies a violation in an operation's response. `key` and `field` say which part is wrong, if known. For a
+    /// transaction, uses the inner request whose response contains the `wrong` key-value, or else one whose range
+    /// contains the key.
     pub(in super::super) fn kind(
         &self,
         kind: FindingKind,

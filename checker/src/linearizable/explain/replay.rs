@@ -131,7 +131,8 @@ impl Explainer<'_, '_> {
         }
     }
 
-    /// Explains why the replay failed. `choices` is the number of revision gaps that had alternatives.
+    /// Explains why replaying the order on the model failed. `choices` is the number of revisions without an
+    /// acknowledged write for which the search had several candidates.
     pub(in super::super) fn mismatch(&self, mismatch: &Mismatch, choices: usize) -> Finding {
         let Mismatch { revision, op, why } = mismatch;
         let revision = *revision;

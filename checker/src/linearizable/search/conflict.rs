@@ -1,4 +1,4 @@
-//! Tracks the earlier choices that a contradiction depends on.
+//! Tracks which of the search's earlier choices (guesses of the write behind a revision) a contradiction depends on.
 
 use super::super::facts::Facts;
 use super::super::footprint::{Footprints, KEY_BITS};
@@ -120,7 +120,7 @@ impl<'a, 's> Search<'a, 's> {
         conflict
     }
 
-    /// The earlier choices that determine the state of these keys and leases before a revision.
+    /// The search's earlier choices that determine the state of the keys and leases in `mask` before revision `before`.
     pub(super) fn culprits(&self, mask: u128, before: i64) -> Conflict {
         let mut relevant = self.relevant();
         relevant.add(mask, before, 0);
@@ -133,7 +133,7 @@ impl<'a, 's> Search<'a, 's> {
         conflict
     }
 
-    /// The earlier choices that a mismatching response depends on.
+    /// The search's earlier choices that may have caused a response to differ from the model's.
     pub(super) fn conflict(&self, mismatch: &Mismatch<'a>) -> Conflict {
         let Some(op) = mismatch.op else {
             return self.all_frames();

@@ -154,8 +154,9 @@ impl<'a> Search<'a, '_> {
         Err(Box::new((mismatch, frame.conflict)))
     }
 
-    /// Whether to blame a mismatch on the response instead of on the guessed write. That is so if only a lease differs,
-    /// if the response lists a key twice, or if the guess is a skipped revision or an acknowledged revocation.
+    /// Whether to keep the guessed write after a mismatch, and blame the response instead. The response is blamed if
+    /// only a lease differs, if it lists a key twice, or if the guess is a skipped revision or an acknowledged
+    /// revocation.
     fn is_likely(&self, candidate: Candidate, mismatch: &Mismatch<'a>) -> bool {
         let (Some(op), Reason::Answer(difference)) = (mismatch.op, &mismatch.why) else {
             return false;
@@ -211,8 +212,8 @@ impl<'a> Search<'a, '_> {
     }
 
     /// For a revision that no acknowledged write produced, the time by which its write must have been invoked. Lease
-    /// revocations acknowledged at this revision tighten the bound, except for `made_by`, which is taken to be that
-    /// write.
+    /// revocations acknowledged at this revision tighten the bound. The exception is `made_by`, the revocation that is
+    /// assumed to have produced the revision.
     fn gap_deadline(&self, revision: i64, made_by: Option<Op>) -> u64 {
         let revokes = self
             .revisions
@@ -304,8 +305,8 @@ impl<'a> Search<'a, '_> {
         self.after_write(revision)
     }
 
-    /// Checks that a guessed put fits the key's version numbers, and counts it. Two observed versions of a key
-    /// determine how many puts lie between them.
+    /// Checks that a guessed put fits the key's observed version numbers, and records it. Two observed versions of a
+    /// key determine how many puts lie between them.
     fn supply(&mut self, op: Op, fill: Fill, before: Checkpoint) -> Result<(), Mismatch<'a>> {
         let revision = fill.revision;
         let facts = self.facts;
@@ -386,7 +387,8 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// Records that the search is not exhaustive if several keys of an operation may have expired separately.
+    /// Marks the search as not exhaustive if the response to `op` depends on which of several keys had expired. This
+    /// happens only on stores that expire keys one by one.
     fn note_ambiguity(&mut self, op: Op) {
         let request = self.operations.all[op].request;
         if self.tolerance.is_ambiguous(&self.store, request) {

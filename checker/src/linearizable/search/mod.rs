@@ -1,4 +1,5 @@
-//! Replays all revisions, with a backtracking search for the writes that filled the revision gaps.
+//! Replays all revisions, with a backtracking search for the write behind each gap (a revision that no acknowledged
+//! write produced).
 //!
 //! For each revision, the acknowledged write is applied and its response compared. At a gap, the search instead tries
 //! each indeterminate write and lease expiry that real time and the responses allow. Then every read of that revision
@@ -39,7 +40,7 @@ pub(super) struct Mismatch<'a> {
 
 #[derive(Clone, Debug)]
 pub(super) enum Reason<'a> {
-    /// The store would have returned an error.
+    /// The model rejects the request with this error.
     Refused(Refusal),
     /// The write would change nothing in this state, although it produced a revision.
     NoEffect,
@@ -48,7 +49,7 @@ pub(super) enum Reason<'a> {
     Answer(Difference),
     /// The write changes a key that a response shows to be unchanged.
     Overwrites(ObservedKv<'a>),
-    /// The versions observed for this key up to revision `before` leave no room for another put.
+    /// The key's observed version numbers, up to revision `before`, show that it cannot have had another put.
     OneTooMany {
         key: &'a Bytes,
         before: i64,
@@ -113,7 +114,8 @@ enum Undo<'a> {
     Supplied(&'a Bytes, i64),
 }
 
-/// The write chosen for a revision gap, summarized to find the choices that a later contradiction depends on.
+/// The write chosen for a revision that has no acknowledged write. Summarizes the keys involved, so that the search can
+/// tell which choices a later contradiction depends on.
 #[derive(Clone, Copy)]
 struct Fill {
     revision: i64,
@@ -224,7 +226,8 @@ impl<'a, 's> Search<'a, 's> {
         }
     }
 
-    /// Uses plain backtracking, which is slower but does not rely on the dependency analysis.
+    /// Makes the search use plain backtracking, which is slower than backjumping but does not rely on the analysis of
+    /// which choices a contradiction depends on.
     pub(super) fn step_by_step(mut self) -> Self {
         self.step_by_step = true;
         self
