@@ -12,7 +12,7 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Trailing padding is abbreviated only in strings longer than this.
+/// A run of one repeated character at the end of a string is abbreviated only if the string is longer than this.
 const PADDED_MIN: usize = 4_096;
 
 /// A byte string, serialized as a JSON string if it is UTF-8 and as `{"base64": "…"}` otherwise. A long string that
@@ -166,7 +166,7 @@ enum TaggedBytes {
 }
 
 impl TaggedBytes {
-    /// The maximum length of a padded string. etcd's gRPC messages are smaller.
+    /// The maximum length to which an abbreviated string may expand when it is read. etcd's gRPC messages are smaller.
     const LENGTH_MAX: usize = 64 << 20;
 
     fn bytes(self) -> Result<Bytes, String> {

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// An event at the client proxies that is not a request or a response.
+/// An event at the proxies that record external clients, other than a request or a response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientEvent {
     pub at: u64,
@@ -27,7 +27,7 @@ pub enum ClientEventKind {
     Connected {
         connection: u32,
         member: String,
-        /// `None` if the process could not be identified.
+        /// The connecting process; `None` if it could not be identified.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         process: Option<u32>,
     },
@@ -35,17 +35,17 @@ pub enum ClientEventKind {
         connection: u32,
         /// Whether the member sent anything on the connection.
         established: bool,
-        /// Whether the client closed it, rather than the member or a fault.
+        /// Whether the client closed the connection, rather than the member or a fault.
         by_client: bool,
     },
     /// From now on, invocations with this [`client`](super::Invoke::client) number belong to this connection.
     Assigned { client: u32, connection: u32 },
-    /// A request depends on the order of values, which hashes do not preserve, and was recorded in a weaker form.
-    /// Only the first such request has this event.
+    /// A request compares or sorts by value, but values are recorded as hashes, which do not preserve their order. The
+    /// request was therefore recorded with less detail. Only the first such request has this event.
     ValueOrderHidden,
     /// A client sent a request that is not in the history. Only the first request of each kind has this event.
     Unmodelled {
-        /// A noun phrase, such as `the Lock service`.
+        /// The kind of request, as a noun phrase such as `the Lock service`.
         what: String,
         affects: UnmodelledEffect,
     },
@@ -55,13 +55,14 @@ pub enum ClientEventKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UnmodelledEffect {
-    /// It only reads or watches.
+    /// The request only reads or watches.
     Nothing,
-    /// It renews leases.
+    /// The request renews leases.
     Renewals,
-    /// It changes keys or leases.
+    /// The request changes keys or leases.
     Keys,
-    /// It can stop the cluster from serving, as an alarm or a new voter that never starts does.
+    /// The request can stop the cluster from serving, for example by raising an alarm or adding a voter that never
+    /// starts.
     Availability,
     Anything,
 }

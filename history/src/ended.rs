@@ -92,8 +92,8 @@ impl How {
 }
 
 impl ProcessEvent {
-    /// Whether the process was terminated by a signal that comes from another process. etcd raises SIGINT and SIGTERM
-    /// again after it has handled them.
+    /// Whether the process was terminated by a signal that another process sent. This includes SIGINT and SIGTERM,
+    /// which etcd handles and then raises again.
     pub fn is_termination_request(&self) -> bool {
         matches!(
             self.event,

@@ -89,7 +89,7 @@ pub struct Header {
     /// The build that wrote the file, for example `gauntlet 0.1.0`.
     pub build: String,
     pub clock: ClockPair,
-    /// The checkpoint. Set in every header but the stream's first.
+    /// Set if this header is repeated as a checkpoint within the file; `None` in the file's first line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<Mark>,
 }
@@ -97,7 +97,7 @@ pub struct Header {
 /// A checkpoint in a stream. An interrupted run is judged up to its last checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The checkpoint's time. Everything that was known by then is in the preceding lines.
+    /// The checkpoint's time. Everything that the harness had recorded by then is in the preceding lines.
     pub at: u64,
     /// The number of lines between the stream's first line and this checkpoint.
     pub records: u64,

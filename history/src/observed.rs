@@ -87,11 +87,12 @@ pub enum ObservationRecord {
     Footer(Footer),
 }
 
-/// The revisions that changed keys under the run's prefix since the previous such record, according to a watch.
+/// In a cluster shared with other writers: the revisions that changed the run's own keys since the previous record of
+/// this kind, as a watch on the run's key prefix reported them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct OwnRevisions {
     pub at: u64,
-    /// The prefix of the run's keys in the cluster. The other records omit it.
+    /// The prefix of the run's keys in the cluster. Keys in the other records are stored without it.
     pub prefix: String,
     pub revisions: Vec<i64>,
     /// This record and the earlier ones list every revision that changed the run's keys, up to this revision.

@@ -51,7 +51,7 @@ impl ReadError {
         }
     }
 
-    /// Whether the records read so far are a valid, possibly empty, prefix of the run.
+    /// Whether, despite this error, the records read so far are a valid, possibly empty, prefix of the run.
     pub fn leaves_a_prefix(&self) -> bool {
         match self {
             Self::Early { .. } => true,
@@ -188,7 +188,7 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
         Ok(reader)
     }
 
-    /// The header, with the last checkpoint that was read.
+    /// The file's header, with its `mark` set to the last checkpoint that was read.
     pub fn header(&self) -> &Header {
         &self.header
     }

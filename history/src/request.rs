@@ -47,10 +47,10 @@ pub enum Request {
     /// Watch.Watch: the creation of one watcher. Its messages are watch records; the return of
     /// this invocation is the end of the watch.
     Watch(WatchRequest),
-    /// Auth.Authenticate: a login. The record has a name for the password, not the password itself.
+    /// Auth.Authenticate: a login. The record has a label for the password, not the password itself.
     Authenticate {
         user: String,
-        /// Name of the password used, never the password.
+        /// A label that identifies the password, never the password itself.
         password: String,
     },
     Auth(AuthRequest),
@@ -60,7 +60,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// The kind as it is called in tables and reports, for example `put`.
+    /// The name of the request's kind in tables and reports, for example `put`.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Range(_) => "range",
@@ -133,7 +133,7 @@ pub struct RangeRequest {
     /// Values were requested and returned, but not recorded. The response is checked like a keys-only one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub values_dropped: bool,
-    /// Omit keys with a lower mod revision; 0 means no bound. The next three fields work the same way.
+    /// Omit keys with a lower mod revision; 0 means no bound. The other mod and create revision filters work likewise.
     #[serde(default, skip_serializing_if = "is_default")]
     pub min_mod_revision: i64,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -328,7 +328,7 @@ pub struct Compare {
     /// Exclusive end, as in [`RangeRequest::range_end`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub range_end: Bytes,
-    /// How the stored side (left) is compared to `target` (right).
+    /// The comparison operator, with the key's stored field on the left and `target` on the right.
     pub result: CompareResult,
     pub target: CompareTarget,
 }
@@ -418,7 +418,7 @@ pub enum Access {
     Write,
 }
 
-/// An auth change. Passwords are recorded by name.
+/// A request to the Auth service, other than a login. Passwords are recorded only as labels.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum AuthRequest {
@@ -426,8 +426,8 @@ pub enum AuthRequest {
     Disable,
     UserAdd {
         user: String,
-        /// A name for the password, never the password. Empty if it was passed as a hash, or if the user has none and
-        /// cannot log in with one.
+        /// A label that identifies the password, never the password itself. Empty if the password was passed as a hash,
+        /// or if the user has no password.
         password: String,
     },
     UserDelete {
@@ -435,7 +435,7 @@ pub enum AuthRequest {
     },
     UserChangePassword {
         user: String,
-        /// A name for the password, never the password. Empty if it was passed as a hash.
+        /// A label that identifies the password, never the password itself. Empty if the password was passed as a hash.
         password: String,
     },
     UserGrantRole {

@@ -23,7 +23,8 @@ pub struct ResponseHeader {
 }
 
 impl ResponseHeader {
-    /// The header revision of a compaction response that was not recorded, as etcd's robustness test writes it.
+    /// The sentinel revision for a compaction response whose header was not recorded, as in reports of etcd's
+    /// robustness test.
     pub const UNRECORDED: i64 = -1;
 }
 
@@ -86,7 +87,7 @@ pub enum Response {
     /// says why).
     WatchEnd {
         messages: u64,
-        /// The client's actions since the last message.
+        /// What the client did on the watch stream after the watch's last message.
         #[serde(default, skip_serializing_if = "is_default")]
         meanwhile: Meanwhile,
     },
@@ -102,7 +103,7 @@ pub enum Response {
         header: ResponseHeader,
         members: Vec<Member>,
     },
-    /// Boxed, because it would otherwise increase the size of every record.
+    /// A Status response. It is boxed, because it would otherwise increase the size of every record.
     Status(Box<StatusResponse>),
     HashKv(HashKvResponse),
     Defragment {
@@ -168,7 +169,8 @@ impl Response {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeResponse {
-    /// The response header, which is empty inside a transaction.
+    /// The response header. If the range is part of a transaction, the header may be all zeros; the transaction's own
+    /// header then has the revision.
     #[serde(default)]
     pub header: ResponseHeader,
     pub kvs: Vec<KeyValue>,
@@ -230,12 +232,12 @@ pub struct WatchResponse {
     pub compact_revision: i64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub cancel_reason: String,
-    /// The rest of these revisions' events follows in the next message.
+    /// Whether this message is a fragment, so that the rest of its events follow in the next message.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fragment: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Event>,
-    /// The client's actions since the previous message.
+    /// What the client did on the watch stream between the previous message and this one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub meanwhile: Meanwhile,
 }

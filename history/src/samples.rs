@@ -12,7 +12,7 @@ use super::is_default;
 pub struct ResourceSample {
     pub at: u64,
     pub member: String,
-    /// Whether it was taken at the end of the run. Otherwise it was taken before traffic started.
+    /// Whether the sample was taken at the end of the run. Otherwise it was taken before traffic started.
     pub at_rest: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub open_files: Option<u64>,
@@ -28,7 +28,7 @@ pub struct ResourceSample {
     /// The values of `/metrics` by family, summed over labels.
     #[serde(skip_serializing_if = "is_default")]
     pub metrics: BTreeMap<String, f64>,
-    /// HTTP status codes by path.
+    /// The status code that each of the member's HTTP endpoints returned, by path.
     #[serde(skip_serializing_if = "is_default")]
     pub http: BTreeMap<String, u16>,
 }
@@ -57,7 +57,7 @@ pub struct SchedulerSample {
     /// The longest delay that the machine caused. It is the larger of two times: how long one member's threads waited
     /// in total for a CPU or a stalled disk, and how late the harness itself ran.
     pub waited: u64,
-    /// Like `waited`, for a single thread.
+    /// The longest delay that the machine caused for any single thread. `waited` sums over a member's threads instead.
     pub stalled: u64,
 }
 
@@ -68,7 +68,7 @@ pub struct LogMatches {
     pub member: String,
     pub text: String,
     pub count: u64,
-    /// The first such line.
+    /// The first log line that contains `text`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub first: String,
 }
@@ -80,7 +80,7 @@ pub struct Expectation {
     /// Index of the step in the plan.
     pub step: usize,
     pub member: String,
-    /// The request or page, such as `member_add as alice`.
+    /// The request that was sent or the HTTP page that was read, such as `member_add as alice`.
     pub subject: String,
     pub expected: String,
     pub observed: String,
@@ -90,9 +90,9 @@ pub struct Expectation {
 /// A member that made no progress although no fault and no problem of the machine explains it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hang {
-    /// When the harness began to wait.
+    /// When the harness began to wait for the member to start serving or to exit.
     pub since: u64,
-    /// When it stopped waiting.
+    /// When the harness gave up waiting for the member to start serving or to exit.
     pub at: u64,
     pub member: String,
     pub during: HangStage,
