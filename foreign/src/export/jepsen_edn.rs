@@ -78,7 +78,7 @@ struct JepsenOp {
 }
 
 impl JepsenOp {
-    /// An operation with the same value in its invocation and completion.
+    /// Creates a Jepsen operation whose invocation and completion have the same `:value`.
     fn same(f: &'static str, value: String, kind: &'static str) -> Self {
         Self::new(f, value.clone(), value, kind)
     }

@@ -9,7 +9,8 @@ pub(super) enum Exhausted {
     Configurations,
     Bytes,
     Stopped,
-    /// Another independent part of the history is violated, so this part's result is not needed.
+    /// Another independently checked part of the history (such as another key) is not linearizable, so the result of
+    /// this search is not needed.
     Moot,
 }
 
@@ -24,7 +25,7 @@ impl Exhausted {
     }
 }
 
-/// The maximum number of insertions between two budget checks.
+/// The maximum number of insertions into the search's tables between two checks of the memory budget.
 const CHECK_INTERVAL: usize = 4;
 
 /// The bytes that a vector uses, including a reallocation that may happen before the next budget check.
@@ -51,7 +52,7 @@ pub(super) fn table_bytes<Entry>(len: usize, capacity: usize) -> usize {
     }
 }
 
-/// The budget shared by all parts of one check.
+/// The limits on search states and memory, shared by the searches of all independent parts of one history.
 pub(super) struct Budget<'a> {
     configurations: AtomicU64,
     pub(super) bytes_per_part: usize,

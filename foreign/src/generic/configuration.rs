@@ -52,7 +52,7 @@ impl<const W: usize> Slots<W> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Configuration<const W: usize> {
     pub(super) state: u32,
-    /// The unknown-result operations used so far, as an index into [`UsedCounts`].
+    /// The operations with unknown results that have taken effect in this state, as an index into [`UsedCounts`].
     pub(super) used: u32,
     /// The order of operations that led to this state, as an index into [`Trace`](super::tables::Trace).
     pub(super) trace: u32,
@@ -60,10 +60,10 @@ pub(super) struct Configuration<const W: usize> {
     pub(super) done: Slots<W>,
 }
 
-/// A set of configurations in which none dominates another.
+/// A set of search states (configurations) in which none dominates another, that is, makes it redundant.
 ///
-/// Two configurations are only comparable if they have the same state and the same pending writes done.
-/// One then dominates if it has done all of the other's reads, using no more unknown-result operations.
+/// Two configurations are comparable only if they have the same model state and have applied the same pending writes.
+/// One then dominates if it has applied all of the other's reads, and no more operations with unknown results.
 pub(super) struct Antichain<const W: usize> {
     all: Vec<Entry<W>>,
     /// A hash index over the search states, by model state and applied writes. Built only for larger sets.
@@ -81,7 +81,7 @@ struct Entry<const W: usize> {
 /// Up to this many search states, a linear scan is faster than a hash table.
 const SCAN_MAX: usize = 8;
 
-/// The capacity above which the hash table is freed rather than reused for the next event.
+/// If the hash index has grown beyond this capacity, it is freed instead of being reused for the history's next event.
 const REUSE_MAX: usize = 1 << 10;
 
 impl<const W: usize> Antichain<W> {
@@ -93,7 +93,8 @@ impl<const W: usize> Antichain<W> {
         }
     }
 
-    /// Empties the set. `writes` are the slots of the pending writes from now on.
+    /// Empties the set. `writes` identifies the writes that are pending from now on, by their indexes among the pending
+    /// operations.
     pub(super) fn clear(&mut self, writes: Slots<W>) {
         self.all.clear();
         if self.heads.capacity() > REUSE_MAX {

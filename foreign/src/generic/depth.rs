@@ -70,7 +70,8 @@ impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
         Ok(None)
     }
 
-    /// Advances to the first return of an operation that has not taken effect.
+    /// Advances a search state through the history's events, up to the first return of an operation that has not taken
+    /// effect in it.
     fn advance(&mut self, mut configuration: Configuration<W>) -> Option<Configuration<W>> {
         while let Some(&event) = self.machine.plan.events.get(self.machine.at) {
             match event {
@@ -153,7 +154,8 @@ impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
 
 struct VisitedSet<const W: usize> {
     all: Vec<(Slots<W>, u32, u32)>,
-    /// The most recent entry for each combination of event, state and writes done.
+    /// A hash index over the visited search states. For each combination of history event, model state and applied
+    /// writes, it has the most recent entry.
     heads: HashMap<(u32, u32, Slots<W>), u32, BuildFastHasher>,
 }
 

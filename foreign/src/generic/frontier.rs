@@ -8,7 +8,7 @@ use super::plan::{Event, Kind};
 use super::tables::Number;
 
 pub(super) enum WalkResult<S> {
-    /// The walk stopped just before the target event.
+    /// The breadth-first search reached the point just before the history event at which it was asked to stop.
     Reached,
     DeadEnd(DeadEnd<S>),
     /// More search states are possible at once than the budget allows.
@@ -16,7 +16,7 @@ pub(super) enum WalkResult<S> {
     Exhausted(Exhausted),
 }
 
-/// The breadth-first search state: all configurations before the current event.
+/// The progress of the breadth-first search: all search states that are possible just before the current event.
 pub(super) struct Walk<const W: usize> {
     pub(super) frontier: Vec<Configuration<W>>,
     expansion: Expansion<W>,

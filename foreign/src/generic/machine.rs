@@ -32,7 +32,8 @@ pub(super) struct Machine<'a, M: Model, const W: usize> {
     pub(super) writes: Slots<W>,
     /// Identical operations with unknown results form a class. For each class, how many have been invoked so far.
     called: Vec<u32>,
-    /// The classes of equal unknown-result operations called so far, in the order of their first call.
+    /// The groups of identical operations with unknown results that have been invoked so far, in order of first
+    /// invocation.
     classes: Vec<u32>,
 }
 
@@ -119,8 +120,8 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         self.writes.remove(self.plan.slot(number));
     }
 
-    /// Applies a newly called operation if it is a legal read. All other pending reads were already tried
-    /// when the state was reached.
+    /// Applies a newly invoked operation to a search state if it is a read that is legal there. The other pending reads
+    /// need not be tried, since that was done when the state was reached.
     pub(super) fn settle_one(&self, configuration: &mut Configuration<W>, number: Number) {
         if let Kind::Read { slot } = self.plan.kinds[number as usize] {
             let state = self.states.get(configuration.state);
@@ -154,8 +155,9 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         !writes.any(|slot| model.dead(state, self.plan.op(self.pending[slot as usize])))
     }
 
-    /// Yields every search state reached by applying one pending write or unknown-result operation, writes first.
-    /// Pending reads are not applied to them yet, and they still have the trace of `from`.
+    /// Yields every search state that is reached from `from` by applying one pending write or unknown-result operation,
+    /// writes first. The new states have no pending reads applied yet, and still refer to the operation order of
+    /// `from`.
     pub(super) fn follow(
         &mut self,
         from: Configuration<W>,

@@ -180,7 +180,7 @@ pub struct Operation<Op> {
 /// The limits of a check. With one thread, the verdict depends only on the history and the stop flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
-    /// The maximum number of configurations created, over all parts and both kinds of search.
+    /// The maximum number of search states that a check may create in total.
     pub configurations_max: u64,
     /// The search's memory limit in bytes, excluding the history. The search stops before exceeding it.
     pub bytes_max: usize,

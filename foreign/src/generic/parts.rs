@@ -1,4 +1,5 @@
-//! Checks independent parts of a history on a bounded number of threads, and merges the verdicts.
+//! Checks the independent parts of a history (such as one per key) on a bounded number of threads, and merges the
+//! verdicts.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -167,8 +168,9 @@ fn conclude<M: Model>(
     }
 }
 
-/// Merges the parts' orders. Each operation takes effect at the earliest time that its part's order allows.
-/// That time lies within its interval, so the merged order also respects real time across parts.
+/// Merges the linearizations of a history's independent parts (such as one per key) into one order. Each operation is
+/// assigned the earliest time that is consistent with its own part's linearization. That time lies between the
+/// operation's call and return, so sorting by it gives an order that respects real time.
 fn merge<Op>(history: &[Operation<Op>], orders: Vec<Vec<usize>>) -> Vec<usize> {
     if orders.len() == 1 {
         return orders.into_iter().flatten().collect();

@@ -26,7 +26,7 @@ pub(super) struct Plan<'a, M: Model> {
     pub(super) model: M,
     pub(super) start: M::State,
     pub(super) operations: Vec<&'a Operation<M::Op>>,
-    /// Each operation's index in the history.
+    /// For each operation of the part being searched, its index in the whole history.
     pub(super) index: Vec<usize>,
     pub(super) kinds: Vec<Kind>,
     pub(super) events: Vec<Event>,
@@ -37,7 +37,8 @@ pub(super) struct Plan<'a, M: Model> {
     pub(super) bytes: usize,
 }
 
-/// The peak bytes per operation while a plan is built, including its two timestamped events.
+/// The peak memory per operation, in bytes, while a history is prepared for the search. Includes the operation's call
+/// and return events.
 pub(super) const BYTES_PER_OPERATION: usize = 96;
 
 impl<'a, M: Model> Plan<'a, M> {

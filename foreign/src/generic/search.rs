@@ -21,7 +21,7 @@ const PROBE_WIDTH: usize = 64;
 /// The budget of the bounded depth-first search, in search states per remaining event.
 const PROBE_BUDGET: u64 = 64;
 
-/// Searches for a legal order of one part. Returns `None` if too many operations overlap.
+/// Searches for a linearization of one independent part of a history. Returns `None` if too many operations overlap.
 pub(super) fn search<M: Model>(
     plan: &Plan<M>,
     allowance: &mut Allowance,
@@ -75,7 +75,7 @@ fn search_in<M: Model, const W: usize>(
     }
 }
 
-/// A state, and the pending operations that have taken effect in it.
+/// A model state in the middle of a history, and the pending operations that have taken effect in it.
 pub(super) type CutState<S> = (S, Vec<Number>);
 
 /// For each of the sorted `events` that the search reaches, returns the states that are possible just before it. The

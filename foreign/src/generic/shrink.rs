@@ -15,16 +15,18 @@ const UNCUT_CORE_MAX: usize = 12;
 /// Shrinking stops once a counterexample that starts mid-history has this few operations.
 const CUT_CORE_TARGET: usize = 5;
 
-/// The points at which a counterexample may start, as the number of calls before the failing operation.
+/// The points in the history at which a shrunk counterexample may start, each given as a number of invocations before
+/// the failing operation.
 const CUTS: [usize; 4] = [0, 3, 12, 60];
 
 /// A counterexample that starts mid-history is not useful if it has more possible start states than this.
 const STARTS_MAX: usize = 8;
 
-/// A history with more operations than this is shrunk only after its start has been dropped.
+/// If a history has more operations than this, shrinking only tries counterexamples that start mid-history.
 const UNCUT_HISTORY_MAX: usize = 2_500;
 
-/// `(factor, base)`: a shrinking attempt may create `factor` times as many search states as the first, plus `base`.
+/// The budget of a shrinking attempt, as `(factor, base)`: it may create `factor` times as many search states as the
+/// first attempt did, plus `base`.
 const ATTEMPT: (u64, u64) = (4, 4_096);
 
 pub(super) struct Core<S, Op> {
@@ -75,7 +77,7 @@ pub(super) fn shrink<M: Model>(
     shrinker.cut(part, operation, best)
 }
 
-/// The search budget of a shrinking attempt, given the cost of the first.
+/// The number of search states that a shrinking attempt may create, given the number that the first attempt spent.
 fn attempt(spent: u64) -> u64 {
     ATTEMPT.0 * spent + ATTEMPT.1
 }
@@ -106,7 +108,7 @@ impl<M: Model> Shrinker<'_, M> {
         self.history[i].ret.is_some_and(|ret| ret <= self.end)
     }
 
-    /// Shrinks the history without dropping its start, using a quarter of the budget.
+    /// Looks for a small counterexample that starts at the beginning of the history, using a quarter of the budget.
     fn whole(&mut self) -> Core<M::State, M::Op> {
         let reserve = self.left / 4 * 3;
         self.left -= reserve;

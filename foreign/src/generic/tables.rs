@@ -49,12 +49,12 @@ impl Hasher for FastHasher {
     }
 }
 
-/// The end of a chain, or no parent.
+/// The sentinel for "no index", such as the end of a hash chain, or the predecessor of an order's first step.
 pub(super) const NONE: u32 = u32::MAX;
 
 pub(super) struct States<S> {
     all: Vec<S>,
-    /// The next state with the same hash.
+    /// For each model state, the index of the next state with the same hash.
     next: Vec<u32>,
     heads: HashMap<u64, u32, BuildFastHasher>,
     heap_bytes: usize,
@@ -141,7 +141,8 @@ impl<S: Eq + Hash> States<S> {
     }
 }
 
-/// Interned lists of (class, count): how many unknown-result operations of each class were used.
+/// Interned lists that say how many operations with unknown results a search state has applied. Identical operations
+/// form a class, and each list entry is (class, count).
 pub(super) struct UsedCounts {
     all: Vec<Box<[(u32, u32)]>>,
     numbers: HashMap<Box<[(u32, u32)]>, u32, BuildFastHasher>,
@@ -185,7 +186,8 @@ impl UsedCounts {
         number
     }
 
-    /// Whether `a` used no more unknown-result operations of any class than `b`.
+    /// Whether count list `a` has, for every group of identical unknown-result operations, no higher count than list
+    /// `b`.
     pub(super) fn is_within(&self, a: u32, b: u32) -> bool {
         if a == b || a == 0 {
             return true;

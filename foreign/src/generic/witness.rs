@@ -10,9 +10,9 @@ pub struct Witness<State, Op> {
     pub operation: usize,
     /// The first few states that are reachable just before that operation.
     pub survivors: Vec<Survivor<State>>,
-    /// Operations that are not linearizable on their own, in call order. A few keep their results; the other
-    /// writes have theirs erased, and the other reads are dropped. This preserves every legal order, so the
-    /// core proves the violation, and [`check`](super::check) rejects it by itself.
+    /// A small counterexample: operations that are not linearizable on their own, in call order. A few keep their
+    /// results; the other writes have theirs erased, and the other reads are dropped. This preserves every legal order,
+    /// so the counterexample proves the violation, and [`check`](super::check) rejects it by itself.
     pub core: Vec<CoreOperation<Op>>,
     /// The states in which the counterexample can start; never empty. This is the initial state or, if that gives a
     /// smaller counterexample, all states reachable at some point in the history. It is violated from each of them.

@@ -16,7 +16,7 @@ use checker::linearizable::Dense;
 #[derive(Serialize, Deserialize)]
 struct Line<'a> {
     call: u64,
-    /// The return time. The field must be present; files with lines that lack it are left to the full reader.
+    /// The operation's return time. If a line omits this field, the file is left to the general `compact-jsonl` reader.
     #[serde(deserialize_with = "Option::deserialize")]
     ret: Option<u64>,
     op: Kind,

@@ -10,7 +10,7 @@ use crate::generic::Operation;
 pub(super) enum Completion<Op> {
     /// The operation took effect before it returned.
     Known(Op),
-    /// All of these operations took effect before the return, in any order.
+    /// The completion stands for all of these operations, which took effect before it, in any order.
     All(Vec<Op>),
     Unknown(Op),
     /// The operation may take effect any number of times.

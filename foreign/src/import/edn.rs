@@ -44,7 +44,7 @@ pub(super) struct Reader<R> {
     place: Position,
     /// The number of bytes that the current form may still use.
     left: usize,
-    /// Whether the file is one vector of forms.
+    /// Whether the file wraps all of its forms in one top-level vector.
     in_vector: bool,
     started: bool,
     /// Whether the input is JSON, which parses as EDN apart from its colons and `null`.

@@ -1,4 +1,4 @@
-//! The content of an imported file.
+//! The types of history that an imported file can contain.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -31,7 +31,7 @@ pub struct Objects<Op> {
     pub origins: Vec<Origin>,
     /// Each operation's object, as an index into `names`.
     pub objects: Vec<u32>,
-    /// The objects' names, by first appearance; the only object of a history may have none.
+    /// The objects' names, in order of first appearance. If the history has only one object, its name may be `None`.
     pub names: Vec<Option<Atom>>,
     pub values: Values,
     /// The number of operations left out because they failed or carry no information.
@@ -43,9 +43,9 @@ pub struct Objects<Op> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub process: u64,
-    /// The line of its invocation, from 1.
+    /// The line of the operation's invocation, counted from 1.
     pub call: u64,
-    /// The line of its completion, if it has one.
+    /// The line of the operation's completion, if it completed.
     pub ret: Option<u64>,
 }
 
@@ -180,7 +180,7 @@ impl History {
         self.len() == 0
     }
 
-    /// Marks the history as a prefix, unless it is marked already.
+    /// Records that the file is truncated, so that the history is only a prefix. An earlier truncation error is kept.
     pub fn mark_cut(&mut self, error: ImportError) {
         let cut = match self {
             Self::Registers(all) => &mut all.cut,

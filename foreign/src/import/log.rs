@@ -28,8 +28,8 @@ pub fn log_lines(input: impl BufRead) -> Result<LogLines, ImportError> {
     Ok(lines)
 }
 
-/// Calls `each` for every event until it returns false. A last line without a line break counts as truncated, since
-/// the rest of a number may be missing: the result then says where.
+/// Calls `each` for every event until it returns false. A last line without a line break counts as truncated, since the
+/// rest of a number may be missing; its position is then returned.
 pub(super) fn read(
     mut input: impl BufRead,
     lines: &mut LogLines,
@@ -122,7 +122,7 @@ fn message(line: &str) -> &str {
     message.trim_start()
 }
 
-/// The end of a line from its process number on, if the line is an event.
+/// The part of a log line from the process number on, if the line is a Jepsen event.
 fn event_text(line: &str) -> Option<&str> {
     let message = message(line);
     let (process, rest) = message.split_once(char::is_whitespace)?;
@@ -141,7 +141,8 @@ fn reject_hidden_event(text: &str, place: Position) -> Result<(), ImportError> {
     )))
 }
 
-/// Rejects a line of only digits after an event: it may be the rest of the event's value.
+/// Rejects a line of only digits that follows an event, since it may be the rest of the event's value after line
+/// wrapping.
 fn reject_wrapped_number(text: &str, place: Position) -> Result<(), ImportError> {
     let text = text.trim();
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -151,7 +152,8 @@ fn reject_wrapped_number(text: &str, place: Position) -> Result<(), ImportError>
         .error("this number may belong to the event above: join the two lines, or delete this one"))
 }
 
-/// Whether an event's meaning depends on its value. Jepsen logs `nil` if there is none, so an absent value was lost.
+/// Whether an event's meaning depends on its value. Jepsen logs `nil` for "no value", so if such an event has no value
+/// at all, the line is damaged.
 fn needs_value(kind: Kind, function: &str) -> bool {
     let has_argument = ["write", "cas", "add", "enqueue"].contains(&function);
     match kind {

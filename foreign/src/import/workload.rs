@@ -30,8 +30,8 @@ const KNOWN: &str = "supported are :read, :write and :cas of a register, :add an
                      :enqueue, :dequeue and :drain of a queue, :acquire and :release of a mutex, \
                      and :txn of appends to lists, or of :read and :write";
 
-/// Detects the workload from the first operation that is unique to one.
-/// Fails if an earlier event is malformed or unsupported.
+/// Detects the workload from the first operation that only one workload uses. Fails if an earlier event is malformed or
+/// unsupported.
 pub fn workload(input: impl BufRead, format: Format) -> Result<Workload, ImportError> {
     let mut found = None;
     events(input, format, |event| {
@@ -104,12 +104,13 @@ pub(super) fn keyed(value: &Form) -> (Option<&Form>, &Form) {
     }
 }
 
-/// The value of an operation on one of several independent objects.
+/// Strips the key from a value of the form `[k v]`, which Jepsen uses for independent objects. Returns other values
+/// unchanged.
 pub(super) fn untupled(value: &Form) -> &Form {
     tuple(value).map_or(value, |(_, value)| value)
 }
 
-/// A key and a value: `[k v]`, as `independent/tuple` is printed, or a record of both.
+/// Splits a value into key and value, if it is `[k v]` (as Jepsen prints `independent/tuple`) or a map with both.
 pub(super) fn tuple(value: &Form) -> Option<(&Form, &Form)> {
     match value {
         Form::Vector(pair) => match pair.as_slice() {

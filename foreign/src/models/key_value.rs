@@ -7,9 +7,9 @@ use crate::generic::{Model, Operation};
 /// A map from keys to strings, all initially empty.
 #[derive(Clone, Debug, Default)]
 pub struct KeyValue {
-    /// For each (key, written value), the prefix that precedes the value in some read.
+    /// For each key and appended value, the content that preceded the value in a read of that key.
     before: Arc<HashMap<(String, String), String>>,
-    /// Keys whose values only grow.
+    /// The keys that are only appended to, so that their values only grow.
     appended: Arc<HashSet<String>>,
 }
 

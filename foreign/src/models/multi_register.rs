@@ -20,7 +20,7 @@ pub struct Access {
 }
 
 impl Model for MultiRegister {
-    /// The registers that were written.
+    /// The values of the registers that have been written.
     type State = BTreeMap<i64, Value>;
     type Op = Vec<Access>;
 

@@ -53,7 +53,7 @@ impl Model for Set {
         matches!(op, Contains(..) | Read(_))
     }
 
-    /// If the history has no removals, the set only grows.
+    /// Returns a model that knows whether the history has removals. Without any, the set only grows.
     fn study(&self, _: &BTreeSet<i64>, operations: &[&Operation<SetOp>]) -> Self {
         Self {
             only_grows: !operations.iter().any(|o| matches!(o.op, Remove(_))),

@@ -23,7 +23,7 @@ pub enum VersionedOp {
 use VersionedOp::{Cas, Read, Write};
 
 impl VersionedOp {
-    /// Splits this into its version and the equivalent unversioned operation.
+    /// Splits the operation into its version and the equivalent unversioned operation.
     pub(crate) fn parts(self) -> (Option<i64>, CasRegisterOp) {
         match self {
             Read(version, seen) => (version, CasRegisterOp::Read(seen)),

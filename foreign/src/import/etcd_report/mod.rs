@@ -62,7 +62,7 @@ pub struct Lines {
     pub client: u64,
     /// The line on which the operation starts, counted from 1.
     pub call: u64,
-    /// The line of its return, if that is a separate line.
+    /// The line of the operation's return, if the file has it on a different line from the invocation.
     pub ret: Option<u64>,
 }
 

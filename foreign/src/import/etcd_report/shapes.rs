@@ -16,7 +16,7 @@ pub(super) struct Operation {
     #[serde(alias = "ClientID")]
     pub client_id: u32,
     pub input: Input,
-    /// Nanoseconds since the test's base time.
+    /// The invocation time, in nanoseconds since the robustness test's base time.
     pub call: i64,
     pub output: Output,
     pub r#return: i64,
@@ -67,7 +67,7 @@ pub(super) struct Txn {
     pub operations_on_failure: Vec<TxnOperation>,
 }
 
-/// An equality test: on the version if one is set, and otherwise on the mod revision.
+/// A transaction's equality comparison: on the key's version if one is set, and otherwise on its mod revision.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Condition {
@@ -205,7 +205,7 @@ pub(super) struct WatchResponse {
     pub events: Vec<WatchEvent>,
     pub is_progress_notify: bool,
     pub revision: i64,
-    /// Nanoseconds since the test's base time.
+    /// When the watch response arrived, in nanoseconds since the robustness test's base time.
     pub time: i64,
     pub error: String,
 }

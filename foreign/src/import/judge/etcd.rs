@@ -1,4 +1,5 @@
-//! Checks an etcd history by revision order, cross-checks it by zones, and checks its watches.
+//! Checks an imported etcd history for linearizability by revision order, cross-checks the result with the zone
+//! algorithm (which ignores revisions), and checks the history's watches.
 
 use std::collections::HashSet;
 

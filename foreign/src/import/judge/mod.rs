@@ -39,8 +39,8 @@ pub const MODELS: [&str; 10] = [
 pub struct Options<'a> {
     /// One of [`MODELS`]. If `None`, the model is inferred from the history's operations.
     pub model: Option<&'a str>,
-    /// The maximum number of configurations per independent object, or of steps in the revision-order
-    /// search. If `None`, each engine uses its default.
+    /// The maximum number of search states per independent object or, for an etcd history, of search steps. If `None`,
+    /// each engine uses its default.
     pub configurations_max: Option<u64>,
     /// The search's memory limit in bytes, excluding the history.
     pub bytes_max: usize,

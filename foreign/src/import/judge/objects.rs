@@ -1,4 +1,4 @@
-//! Checks each independent object with the generic engine.
+//! Checks each independent object of a history (such as one register) with the generic linearizability search.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ use checker::zones;
 
 const ENGINE: &str = "frontier 1";
 
-/// The maximum numbers of operations and of states shown for a counterexample.
+/// The maximum number of operations that a report lists for a counterexample.
 const LISTED_MAX: usize = 12;
 const STATES_MAX: usize = 4;
 

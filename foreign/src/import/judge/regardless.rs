@@ -48,7 +48,8 @@ pub(super) fn is_violated(records: &[Record]) -> bool {
     })
 }
 
-/// For a linearizable KV request, returns the response's revision and whether the request created it.
+/// The revision in the response to a linearizable key-value request, and whether the request was a write that created
+/// that revision. `None` for other requests, whose revisions do not order them.
 fn ordered(request: &Request, response: &Response) -> Option<(i64, bool)> {
     match (request, response) {
         (Request::Range(range), Response::Range(response)) if !range.serializable => {

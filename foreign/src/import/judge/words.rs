@@ -7,7 +7,7 @@ use crate::models::{
     QueueOp, Set, SetOp, Value, VersionedOp, VersionedRegister,
 };
 
-/// The maximum numbers of a value's trailing characters and of elements that are shown.
+/// The maximum number of characters that a report shows from the end of a value.
 const CHARS_MAX: usize = 60;
 const ELEMENTS_MAX: usize = 12;
 
