@@ -12,7 +12,7 @@ use history::{
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     Range(RangeAnswer),
-    /// A range at an older revision, in a store that does not keep old versions.
+    /// A range at an older revision, whose result is unknown because this model does not keep old versions.
     Elsewhen {
         revision: i64,
     },
@@ -306,8 +306,8 @@ impl RangeAnswer {
     }
 }
 
-/// Compares revisions, version and lease. In a partial history, 0 means unknown, and a key-value without a create
-/// revision also lacks its lease.
+/// Compares the revisions, version and lease of two key-values. With `partial`, a recorded 0 means unknown, and a
+/// key-value without a create revision also lacks its lease.
 pub(crate) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
     let agrees = |own, answered| own == answered || partial && answered == 0;
     let lease_agrees = own.lease == answered.lease
@@ -325,7 +325,8 @@ pub struct RangeAnswer {
     pub kept: usize,
     /// The number of keys in the range, regardless of filters and limit.
     pub count: i64,
-    /// The sort target. Equal key-values may come in any order, because etcd's sort is not stable.
+    /// The field by which the range is sorted. Key-values that tie may come in any order, because etcd's sort is not
+    /// stable.
     pub sorted_by: SortTarget,
     pub keys_only: bool,
     /// Whether recorded responses may omit versions and revisions.

@@ -15,7 +15,7 @@ pub enum DifferenceKind {
     Content,
     /// Key-values are not in the requested order.
     Order,
-    /// The previous key-value of a put or delete.
+    /// The previous key-value that a put or delete returned is wrong.
     Previous,
     Deleted,
     /// The request succeeded when it had to fail, or the reverse.
@@ -50,7 +50,7 @@ impl DifferenceKind {
 pub enum Side {
     KeyValue(Option<Box<KeyValue>>),
     Number(i64),
-    /// A value that is described by this text.
+    /// An expected or returned value that is shown as this text.
     Words(&'static str),
 }
 

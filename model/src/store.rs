@@ -15,7 +15,7 @@ pub enum Refusal {
     KeyNotFound,
     /// A put or revocation names a lease that does not exist.
     LeaseNotFound,
-    /// A grant of an existing lease ID, or of ID 0, which the store would have replaced.
+    /// A grant names an existing lease ID, or ID 0, for which etcd would have chosen an ID itself.
     LeaseExists,
     /// The revision is below the compact revision or, for a compaction, not above it.
     Compacted,
@@ -44,7 +44,7 @@ pub struct Checkpoint(usize);
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// The new key-value and the previous one.
+    /// A put, with the new key-value and the previous one.
     Put(Rc<KeyValue>, Option<Rc<KeyValue>>),
     Deleted(Rc<KeyValue>),
     Granted(i64),
@@ -64,7 +64,8 @@ pub struct Store {
     pub(crate) compacted: i64,
     pub(crate) live: BTreeMap<Bytes, Rc<KeyValue>>,
     leases: BTreeMap<i64, BTreeSet<Bytes>>,
-    /// The leases' part of the fingerprint, kept up to date incrementally because a long run has thousands.
+    /// The hash of the leases, which is part of the state's fingerprint. It is updated incrementally, because a long
+    /// run has thousands of leases.
     leases_fingerprint: u128,
     pub(crate) past: Option<BTreeMap<Bytes, Versions>>,
     /// Whether keys have changed since the revision was last incremented.
@@ -152,7 +153,7 @@ impl Store {
         self.settle();
     }
 
-    /// Removes a key that expired at a revision that was skipped.
+    /// Removes one expired key without creating a revision, for stores that expire keys one by one.
     pub fn expire_key(&mut self, key: &Bytes) {
         self.remove(key, self.revision);
         self.dirty = false;
@@ -170,7 +171,7 @@ impl Store {
         self.revision
     }
 
-    /// The revision last compacted at; -1 before the first compaction.
+    /// The revision of the last compaction; -1 before the first compaction.
     pub fn compacted(&self) -> i64 {
         self.compacted
     }
@@ -436,7 +437,7 @@ impl Store {
     }
 }
 
-/// The hash of one item, which is XORed into the fingerprint to add or remove the item.
+/// The hash of one key-value or lease. XORing it into the state's fingerprint adds or removes that item.
 fn print(item: &impl Hash) -> u128 {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let half = |seed: u8| u128::from(hasher.hash_one((seed, item)));

@@ -4,7 +4,8 @@
 use super::{Answer, Refusal, Store};
 use history::{Compare, CompareTarget, KeyValue, RangeRequest, Request, TxnOp, TxnRequest};
 
-/// A transaction with its branches chosen.
+/// A transaction whose comparisons have been evaluated, so that it and its nested transactions each have a branch
+/// chosen.
 struct ResolvedTxn<'a> {
     succeeded: bool,
     branch: &'a [TxnOp],
@@ -35,8 +36,8 @@ impl Store {
         Ok(answer)
     }
 
-    /// Applies a request that has no recorded response. A transaction's ranges are skipped: the search tries such a
-    /// write many times, and its ranges may cost far more than its writes.
+    /// Applies a request that has no recorded response. A transaction's ranges are skipped, because the linearizability
+    /// search tries such a request many times, and its ranges may cost far more than its writes.
     pub fn apply_unanswered(&mut self, request: &Request) -> Result<(), Refusal> {
         let Request::Txn(txn) = request else {
             return self.apply(request).map(drop);
