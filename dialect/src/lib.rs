@@ -13,7 +13,7 @@ use checker::run::{Recorded, StoreDifferences};
 use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 
-/// The declared differences that the checker itself must allow.
+/// The store's declared differences from etcd that the checker must allow, because rewriting records cannot hide them.
 pub fn differences(plan: &Plan) -> StoreDifferences {
     StoreDifferences {
         revision_gaps: lacks(plan, Feature::ConsecutiveRevisions),
@@ -22,7 +22,8 @@ pub fn differences(plan: &Plan) -> StoreDifferences {
     }
 }
 
-/// Rewrites the records to etcd's form, as far as that needs no search.
+/// Rewrites a run's records as etcd would have produced them, for those differences that can be undone without
+/// searching for an order of the operations.
 pub fn normalise(plan: &Plan, recorded: &mut Recorded) {
     other_writers::hide(recorded);
     if lacks(plan, Feature::Details) {

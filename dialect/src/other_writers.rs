@@ -1,7 +1,7 @@
 //! Removes other writers' revisions from the records of a run on a shared cluster. Only the checker's input is changed.
 //!
-//! The revisions that changed the run's keys are renumbered 2, 3, 4, and so on, as in a new store. Any other revision
-//! shows the same keys as the last of them before it, and gets that one's number.
+//! The revisions that changed the run's keys are renumbered 2, 3, 4, and so on, as in a new store. At another writer's
+//! revision the run's keys are unchanged, so it gets the number of the run's latest revision before it.
 
 use checker::history::{
     ErrorOrigin, Mark, ObservationRecord, Outcome, ReadError, Record, Response,
@@ -10,7 +10,8 @@ use checker::run::Recorded;
 
 use crate::revisions::{Role, for_each_outcome, visit};
 
-/// Renumbers the revisions of a run that recorded which of them are its own. Does nothing to any other run.
+/// Removes other writers' revisions by renumbering, if the run recorded which revisions changed its own keys. Otherwise
+/// does nothing.
 pub(crate) fn hide(recorded: &mut Recorded) {
     let (mut own, mut known_until, mut is_complete) = (Vec::new(), None, false);
     for record in &recorded.observations.list {
@@ -88,8 +89,8 @@ fn truncate(recorded: &mut Recorded, known_until: i64) {
     }
 }
 
-/// Makes the outcome of each compaction unknown. Compactions at different revisions may get the same number, and the
-/// second would then have to fail.
+/// Makes the outcome of each compaction unknown. After renumbering, two compactions may have the same revision, and the
+/// checker would then expect the second to fail.
 fn forget_compactions(recorded: &mut Recorded) {
     for_each_outcome(recorded, &mut |outcome| {
         if matches!(outcome.response(), Some(Response::Compact { .. })) {

@@ -9,13 +9,13 @@ use checker::run::Recorded;
 /// What a revision in a request or response stands for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// A change to the run's keys.
+    /// The revision at which one of the run's keys changed.
     Change,
-    /// The state of the store, or an inclusive upper bound.
+    /// The revision of a state of the store, or an inclusive upper bound on revisions.
     State,
-    /// An inclusive lower bound.
+    /// An inclusive lower bound on revisions, such as a watch's start revision.
     Start,
-    /// The operand of a test for equality.
+    /// A revision that a transaction compares for equality.
     Operand,
 }
 

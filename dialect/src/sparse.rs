@@ -7,7 +7,7 @@ use checker::run::{Recorded, StoreDifferences};
 
 use crate::revisions::{Role, visit};
 
-/// Revisions keep their numbers if at most this many can be unused.
+/// Revisions are renumbered only if the number of unused revisions in a run may exceed this.
 const UNUSED_MAX: i64 = 200_000;
 
 /// Renumbers the revisions of a store that starts at a high revision or skips very many. Keeps their order, and enough
