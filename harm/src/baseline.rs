@@ -1,7 +1,7 @@
-//! How a command uses watches and leased keys when there are no faults.
+//! The baseline: how the command under test uses watches and leased keys in a run without faults.
 //!
 //! A watch or a lease that is dropped on purpose while its member is unreachable looks like one that was lost. The
-//! command's run without faults shows which of them it means to keep.
+//! baseline shows which watches and leases the command means to keep.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,10 +14,11 @@ use crate::clients::{Clients, Process};
 use crate::keys::KeyRange;
 use crate::{leases, watches};
 
-/// The maximum number of entries in a table. Further key ranges count as not seen.
+/// The maximum number of key ranges in a baseline table. Further ranges are treated as if the program never used them.
 const ENTRIES_MAX: usize = 1_000;
 
-/// What a command kept in its run without faults. Empty if there was no such run.
+/// The watches and leased keys that the command under test kept alive in a run without faults. Empty if there was no
+/// such run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Baseline {
@@ -47,7 +48,7 @@ pub(crate) struct KeyUsage {
 }
 
 impl KeyUsage {
-    /// Combines two usages into the one that expects less of the program.
+    /// Combines two observations of how a key range was used, keeping the weaker expectation of the program.
     fn merge(self, other: Self) -> Self {
         Self {
             kept_for: self.kept_for.min(other.kept_for),
@@ -57,7 +58,7 @@ impl KeyUsage {
 }
 
 impl Baseline {
-    /// Reads a run directory. Fails if the directory has a newer format.
+    /// Computes the baseline from the directory of a run without faults. Fails if the directory has a newer format.
     pub fn read(dir: &Path) -> Result<Self, ReadError> {
         Ok(Self::of(&Run::of(&Recorded::read(dir)?, About::default())))
     }
@@ -94,10 +95,11 @@ impl UsageTable {
         Self(entries.collect())
     }
 
-    /// How the process's program used `range`. `current` are the ranges that the process uses in the same way now.
+    /// How the process's program used `range` in the run without faults. `current` lists the ranges that the process
+    /// watches, or keeps leased, in the present run.
     ///
-    /// Keys may contain a random part. A range that the baseline lacks is therefore matched with the ranges of the same
-    /// length that only the baseline has.
+    /// Keys may contain a random part. If the baseline lacks `range`, it is therefore matched with the baseline's
+    /// ranges whose keys have the same length and that are not in `current`.
     pub(crate) fn usage(
         &self,
         process: &Process<'_>,

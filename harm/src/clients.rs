@@ -22,20 +22,20 @@ pub(crate) struct Process<'a> {
     name: String,
     /// The last time at which the process is known to have been running.
     pub alive_until: u64,
-    /// In the order in which they were opened.
+    /// The process's connections, in the order in which they were opened.
     pub connections: Vec<Connection<'a>>,
-    /// In the order in which they were sent.
+    /// The process's requests, in the order in which they were sent.
     pub requests: Vec<ClientRequest<'a>>,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct Connection<'a> {
     pub id: u32,
-    /// The ID of the first in a series of connections to one member, each of which replaced the previous one.
+    /// Identifies a series of reconnections to one member, by the ID of the series' first connection.
     pub series: u32,
     pub member: &'a str,
     pub opened: u64,
-    /// `u64::MAX` if the connection was still open at the end.
+    /// When the connection was closed; `u64::MAX` if it was still open at the end of the run.
     pub closed: u64,
     pub established: bool,
     pub closed_by_client: bool,
@@ -156,7 +156,8 @@ impl<'a> Clients<'a> {
 }
 
 impl<'a> Process<'a> {
-    /// Adds a connection to the series of a closed connection to the same member, if there is exactly one such series.
+    /// Groups connections into series of reconnections. A connection continues an earlier one to the same member if
+    /// that is the only one that had been closed and not yet replaced.
     fn link_connections(&mut self) {
         let mut last_of_series: Vec<Connection<'_>> = Vec::new();
         for connection in &mut self.connections {

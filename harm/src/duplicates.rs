@@ -54,7 +54,8 @@ fn first_written_key(request: &Request) -> Option<&Bytes> {
 
 /// Checks consecutive identical writes of one key. `writes` are all of the process's writes of that key.
 ///
-/// The result is a note unless the retry undid another write: by itself, repeating a put leaves the same value.
+/// The finding is only a note, which fails no test, unless the retry undid another write: by itself, repeating a put
+/// leaves the same value.
 fn applied_twice<'a>(
     process: &Process<'a>,
     writes: &[ClientRequest<'a>],

@@ -14,7 +14,7 @@ const FINDINGS_MAX: usize = 50;
 /// The findings about a run's clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientReport {
-    /// In order of time.
+    /// The harm that is certainly a mistake of a client program, in order of time.
     pub findings: Vec<ClientFinding>,
     /// Harm that a correct program may accept, in order of time. Notes never fail a test.
     pub notes: Vec<ClientFinding>,
@@ -44,7 +44,7 @@ pub struct ClientFinding {
     /// The process and connection, such as `worker (pid 123), connection 2`.
     pub client: String,
     pub member: String,
-    /// One line without a full stop.
+    /// A one-line summary of the harm, without a full stop.
     pub title: String,
     pub detail: String,
     /// What the program should do instead.
@@ -53,7 +53,7 @@ pub struct ClientFinding {
     pub until: u64,
     /// How often the process suffered this harm on the same keys. The other fields describe the first time.
     pub occurrences: usize,
-    /// In order of time.
+    /// The requests and events that prove the harm, in order of time.
     pub evidence: Vec<Evidence>,
 }
 
@@ -81,7 +81,7 @@ impl Evidence {
         }
     }
 
-    /// Something that happened to an operation at `at`.
+    /// Creates evidence that describes what happened to an operation at time `at`.
     pub(crate) fn about(op: &Op<'_>, at: u64, text: impl Into<String>) -> Self {
         let operation = match op.id {
             OperationId::History(id) => Some(id),
@@ -93,7 +93,7 @@ impl Evidence {
         }
     }
 
-    /// A request, followed by a remark on its result.
+    /// Creates evidence that describes a request, followed by a remark on its result.
     pub(crate) fn request(op: &Op<'_>, remark: &str) -> Self {
         let request = request(op.request, Detail::SHORT);
         Self::about(op, op.call, format!("{request} on {}: {remark}", op.member))

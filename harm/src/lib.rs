@@ -32,10 +32,11 @@ const MS: u64 = 1_000_000;
 /// How long a client may take to react to a broken watch or an expired lease once it can reach the cluster.
 const REACTION_TIME: u64 = 2_000 * MS;
 
-/// A client can react to a closed connection this long before the proxy has recorded that it closed.
+/// How much earlier a client may notice a closed connection than the recording proxy does.
 const CLOSE_SKEW: u64 = 100 * MS;
 
-/// A watch or a lease that ends this shortly before its process exits has ended as part of that exit.
+/// A watch that is closed, or a lease that is given up, within this time before its process exits counts as part of
+/// that exit.
 const EXIT_TIME: u64 = 500 * MS;
 
 /// Finds the harm that external clients suffered in a run. The report of a run without external clients is empty.

@@ -17,7 +17,7 @@ use crate::limits::unmodelled;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ordering {
     Found,
-    /// Only the revisions that responses and watch events name are known.
+    /// The checker found neither an order nor a violation. Only the revisions in responses and watch events are known.
     Unknown,
     Violated,
 }
@@ -31,7 +31,8 @@ pub(crate) enum Cause<'a> {
 
 pub(crate) struct Change {
     pub kind: EventKind,
-    /// The new key-value of a put, or the deleted one. Without an order, only its key is set.
+    /// The new key-value of a put, or the deleted one. If the checker found no order of the requests, only the key is
+    /// set.
     pub kv: KeyValue,
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct Revision<'a> {
 
 pub(crate) struct Revisions<'a> {
     pub ordering: Ordering,
-    /// In ascending order.
+    /// All known revisions, in ascending order.
     all: Vec<Revision<'a>>,
     by_request: HashMap<OperationId, usize>,
     /// Writes with an unknown outcome that have no effect in the checker's order.
@@ -90,7 +91,7 @@ impl<'a> Revisions<'a> {
         self.by_request.get(&op.id).map(|index| &self.all[*index])
     }
 
-    /// Whether the request of this revision certainly took effect, though perhaps at another revision.
+    /// Whether the request that created this revision certainly took effect, though perhaps at another revision.
     pub(crate) fn is_effect_proven(&self, revision: &Revision<'_>) -> bool {
         let Some(op) = revision.request() else {
             return false;

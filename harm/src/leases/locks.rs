@@ -1,4 +1,4 @@
-//! The holder of a lock, or a candidate in an election, wrote protected keys after its lease had expired.
+//! Detects a lock holder or election candidate that wrote keys protected by the lock after its lease had expired.
 //!
 //! A key counts as protected by a lock if its other writers held the lock when they wrote it.
 
@@ -14,10 +14,12 @@ use crate::finding::{ClientFinding, Evidence, Findings, HarmKind, Severity, key_
 use crate::keys::is_unconditional_write;
 use crate::revisions::{Cause, Revisions};
 
-/// A protected key has at least this many writes under the lock for each write outside it.
+/// A key counts as protected by a lock only if it has at least this many writes under the lock for each write without
+/// it.
 const PROTECTED_RATIO: usize = 10;
 
-/// An owner's unconditional writes between the expiry of its lock key and its next release or acquisition.
+/// The unconditional writes that a client made after its lock key had expired, and before it next released or acquired
+/// the lock.
 struct StaleWrites<'e, 'c, 'a> {
     expiry: &'e Expiry<'c, 'a>,
     lock: Bytes,

@@ -20,7 +20,8 @@ use crate::keys::{KeyRange, compared, deletes, reads};
 use crate::limits::unmodelled;
 use crate::revisions::{Cause, Revision, Revisions};
 
-/// One client object of a process, as far as the requests show: the connections that share leases.
+/// Identifies the owner of leases within a process: a group of connections that share leases, which approximates one
+/// etcd client object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct OwnerId {
     process: u32,
@@ -146,7 +147,8 @@ fn reports_lease_gone(op: &Op<'_>) -> bool {
 }
 
 impl<'c, 'a> Expiry<'c, 'a> {
-    /// Returns `None` unless the expiry is proven and its owner was running at the time.
+    /// Describes the expiry of a lease. Returns `None` unless the expiry is proven and the lease's owner was running
+    /// then.
     fn of(
         run: &Run<'_>,
         owners: &Owners<'c, 'a>,
@@ -226,7 +228,8 @@ impl<'c, 'a> Expiry<'c, 'a> {
         release.map_or(u64::MAX, |request| request.call)
     }
 
-    /// The last renewal, the first failed one, and the expiry.
+    /// The evidence for the expiry: the lease's last successful renewal, its first failed renewal, and the expiry
+    /// itself.
     fn evidence(&self) -> Vec<Evidence> {
         let mut evidence = Vec::new();
         if let Some((renewal, ttl)) = self.last_renewal() {

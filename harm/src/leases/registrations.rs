@@ -13,10 +13,11 @@ use crate::keys::{KeyRange, reads};
 use crate::revisions::Revisions;
 use crate::{EXIT_TIME, MS, REACTION_TIME};
 
-/// The range end of a single key.
+/// The empty `range_end`, which selects a single key.
 static NO_END: Bytes = Bytes::EMPTY;
 
-/// The result is a note if the program may have let the keys go on purpose.
+/// Checks whether the owner of an expired lease recreated the lease's keys. The finding is only a note, which fails no
+/// test, if the program may have let the keys expire on purpose.
 pub(super) fn check<'a>(
     expiry: &Expiry<'_, 'a>,
     owners: &Owners<'_, 'a>,
@@ -147,7 +148,7 @@ pub(super) fn check<'a>(
     Some((Severity::mistake_if(is_wanted), finding))
 }
 
-/// For how long a process kept each key alive that it put with a lease.
+/// For each key that a process put with a lease, how long the process kept that lease alive.
 pub(crate) fn usages<'a>(process: &Process<'a>) -> Vec<(KeyRange<'a>, KeyUsage)> {
     let mut first_puts = BTreeMap::new();
     // The time of each lease's last renewal, and the time at which the lease ends.

@@ -1,4 +1,4 @@
-//! A watch was interrupted and never reopened, although its process kept running.
+//! Detects a watch that was interrupted and never reopened, although its process kept running.
 
 use checker::history::Request;
 use checker::run::Class;
@@ -15,12 +15,15 @@ use crate::{CLOSE_SKEW, MS, REACTION_TIME};
 /// How long a process may take to reopen a watch if it has reopened it before, and so may be in a retry backoff.
 const RETRY_TIME: u64 = 10_000 * MS;
 
-/// How long a process may wait before its first retry, for its watch to count as lost. Exceeds common retry delays.
+/// The minimum time that a process must have had for its first retry before an interrupted watch counts as lost. This
+/// is longer than common retry delays.
 const FIRST_RETRY_TIME: u64 = 3_500 * MS;
 
-/// Checks a watch that was interrupted. `usage` is how the program uses that watch without faults.
+/// Checks whether an interrupted watch was abandoned. `usage` is how the program uses that watch in a run without
+/// faults.
 ///
-/// The result is a note if the program may have dropped the watch on purpose, or may have been waiting to retry.
+/// The finding is only a note, which fails no test, if the program may have dropped the watch on purpose, or may have
+/// been waiting to retry.
 pub(super) fn check<'a>(
     process: &Process<'a>,
     group: &[ClientWatch<'a>],
@@ -116,8 +119,8 @@ pub(super) fn check<'a>(
     Some((Severity::mistake_if(is_wanted && had_time), finding))
 }
 
-/// Whether the process turned to another watch of these keys, or to reading them. A single successful read after the
-/// deadline does not count: it is a test's final assertion.
+/// Whether the process replaced an interrupted watch with another watch of the same keys, or with reads of them. A
+/// single successful read after the deadline for reopening does not count: it is a test's final assertion.
 fn has_other_source(
     process: &Process<'_>,
     watch: &ClientWatch<'_>,

@@ -1,4 +1,4 @@
-//! A watch was interrupted, and the next one started too late.
+//! Detects events that a client missed because it reopened an interrupted watch at too high a revision.
 
 use checker::history::Request;
 use checker::history::words::count;
@@ -136,7 +136,8 @@ fn lists(request: &Request, range: KeyRange<'_>) -> bool {
     })
 }
 
-/// Whether the new watch starts at the revision of a list that any process made in between, such as a child process.
+/// Whether the new watch starts at the revision of a list request that any process, such as a child process, made
+/// between the two watches.
 fn starts_at_any_list(run: &Run<'_>, watch: &ClientWatch<'_>, successor: &ClientWatch<'_>) -> bool {
     let between = watch.ended_at..successor.request.call;
     run.traffic().iter().any(|op| {
@@ -148,7 +149,7 @@ fn starts_at_any_list(run: &Run<'_>, watch: &ClientWatch<'_>, successor: &Client
     })
 }
 
-/// The highest revision at which the process learned the state of the watched keys by other means, or 0.
+/// The highest revision at which the process learned the state of the watched keys other than from the watch, or 0.
 fn listed_revision(
     process: &Process<'_>,
     watch: &ClientWatch<'_>,

@@ -37,7 +37,7 @@ struct ClientWatch<'a> {
     /// The first revision that the watch has not delivered.
     next_revision: i64,
     end: WatchEnd,
-    /// `u64::MAX` if the watch was still open at the end of the run.
+    /// When the watch was closed or broke; `u64::MAX` if it was still open at the end of the run.
     ended_at: u64,
 }
 
@@ -184,7 +184,7 @@ impl<'a> ClientWatch<'a> {
         messages.any(|message| !message.response.events.is_empty())
     }
 
-    /// Whether the client knew that the watch was established, and then lost it against its will.
+    /// Whether the client knew that the watch was established, and then lost it without having canceled it.
     fn was_interrupted(&self) -> bool {
         let is_known = |(created_at, _): (u64, i64)| {
             self.start_revision() > 0
@@ -290,7 +290,7 @@ impl WatchEnd {
 }
 
 impl WatchEvent<'_, '_> {
-    /// The request or lease expiry that caused the event.
+    /// Creates evidence that cites the request or lease expiry that caused the event.
     fn evidence(&self, remark: &str) -> Evidence {
         let Revision {
             number, known_at, ..

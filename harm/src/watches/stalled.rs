@@ -1,7 +1,7 @@
-//! A watch stayed open on a member that a fault had cut off, and delivered nothing while its keys changed.
+//! Detects a watch that stayed open on a member that a fault had cut off, and delivered nothing while its keys changed.
 //!
-//! This is only a note. The events arrive once the member is back, and the requests do not show whether the program can
-//! tolerate the delay.
+//! This is reported only as a note, which fails no test. The events arrive once the member is back, and the requests do
+//! not show whether the program can tolerate the delay.
 
 use checker::history::{FaultPhase, FaultRecord};
 use checker::run::Run;
@@ -12,11 +12,12 @@ use crate::clients::Process;
 use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
 use crate::revisions::Revisions;
 
-/// The shortest silence that counts as a stall. With etcd's default timeouts, a member without a leader
-/// takes about this long to cancel the watches that require one.
+/// The shortest time without messages for which a watch counts as stalled. With etcd's default timeouts, a member
+/// without a leader takes about this long to cancel the watches that require one.
 const STALL_TIME: u64 = 4_000 * MS;
 
-/// The shortest delay of an event in a stall. It is less than the silence, since nothing is committed during an election.
+/// A watch counts as stalled only if an event was delayed by at least this long. This is shorter than the required time
+/// without messages, since nothing is committed during an election.
 const EVENT_DELAY: u64 = 2_000 * MS;
 
 pub(super) fn check<'a>(
