@@ -184,7 +184,7 @@ pub fn got(revision: i64, kvs: &[KeyValue]) -> Ends {
     }))
 }
 
-/// A key-value: key, value, create revision, mod revision, version.
+/// Builds a key-value from its key, value, create revision, mod revision and version.
 pub fn kv(
     key: &str,
     value: &str,

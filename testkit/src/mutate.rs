@@ -162,7 +162,7 @@ fn apply(history: &mut History, at: usize, mutation: Mutation, rng: &mut Rng) ->
     }
 }
 
-/// The response of the other branch, as if its keys did not exist.
+/// Replaces a transaction's response with one for its other branch, as if that branch's keys did not exist.
 fn other_branch(history: &mut History, at: usize) -> bool {
     let op = &mut history.ops[at];
     let Request::Txn(request) = &op.request else {

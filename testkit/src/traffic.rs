@@ -28,7 +28,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Half puts, half gets, on ten keys.
+    /// The parameters for a history of half puts and half gets, on ten keys.
     pub fn plain(operations: usize, clients: u32, unknown: bool) -> Self {
         Self {
             operations,
@@ -187,8 +187,8 @@ impl Running {
         }
     }
 
-    /// 36 % puts, a tenth of them leased; 40 % gets; 8 % deletes; 10 % guarded transactions; 2 %
-    /// ranges over everything; 4 % leases; one compaction in 2,000.
+    /// Generates a request of the mixed workload: 36 % puts, a tenth of them leased; 40 % gets; 8 % deletes; 10 %
+    /// guarded transactions; 2 % ranges over all keys; 4 % lease requests; one compaction in 2,000.
     fn of_mix(&mut self, key: Bytes) -> Request {
         match self.rng.below(2_000) {
             0 => Request::Compact {

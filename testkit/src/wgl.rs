@@ -24,7 +24,7 @@ const HEAD: usize = 0;
 struct Entries {
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// The operation, and whether this is its call.
+    /// For each list entry, the operation's index, and whether the entry is its call rather than its return.
     what: Vec<(usize, bool)>,
     returns: Vec<usize>,
 }

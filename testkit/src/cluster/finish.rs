@@ -110,7 +110,7 @@ impl Sim {
         self.records()
     }
 
-    /// Like [`finish`](Self::finish), a minute later.
+    /// Like [`finish`](Self::finish), after advancing the simulated clock by a minute.
     pub fn finish_later(mut self) -> Recorded {
         self.now += 60_000_000_000;
         self.finish()

@@ -92,11 +92,11 @@ impl Shape {
 pub struct Op {
     pub client: u32,
     pub member: String,
-    /// Milliseconds.
+    /// The invocation time, in milliseconds.
     pub call: u64,
     pub ret: u64,
     pub request: Request,
-    /// `None` if the response is lost.
+    /// The request's outcome; `None` if the response was lost.
     pub outcome: Option<Outcome>,
 }
 
@@ -162,9 +162,9 @@ struct Simulation {
     /// The leases that clients know, with their expiration times.
     leases: BTreeMap<i64, u64>,
     fresh: u64,
-    /// Last known mod revision of each key, for guards.
+    /// The last mod revision that clients saw for each key, used in the comparisons of their transactions.
     seen: BTreeMap<Bytes, i64>,
-    /// The header revision of the stale read.
+    /// The header revision to return for the injected stale read.
     stale: Option<i64>,
 }
 
