@@ -132,13 +132,13 @@ impl ResponseKind {
         meaning(self).meaning == Meaning::Exact
     }
 
-    /// Whether the request lies at or before its response's revision: it neither saw nor made a later write.
+    /// Whether the request is ordered at or before its response's revision: it neither saw nor made a later write.
     pub fn place_at_most(self) -> bool {
         matches!(meaning(self).meaning, Meaning::Exact | Meaning::LowerBound)
     }
 
-    /// Whether the request lies at or after its response's revision: that revision was applied before the
-    /// request took effect.
+    /// Whether the request is ordered at or after its response's revision: that revision was applied before the request
+    /// took effect.
     pub fn place_at_least(self) -> bool {
         self.orders() || self == Self::LeaseKeepAlive
     }

@@ -183,7 +183,8 @@ pub struct Rule {
     pub message: &'static str,
     /// [`ErrorClass::Definite`] or [`ErrorClass::Refused`], never unknown.
     pub class: ErrorClass,
-    /// When the error is raised. If the request can also be read-only, this describes the writing form.
+    /// The stage at which etcd raises the error. For a kind of request that can be read-only or writing, such as Txn,
+    /// this is the stage for the writing form.
     pub stage: Stage,
     /// The lines in etcd's source that raise the error, as `file:line at tag`.
     pub sources: &'static [&'static str],

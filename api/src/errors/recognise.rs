@@ -14,19 +14,19 @@ macro_rules! recognisers {
 recognisers! {
     is_compacted: OUT_OF_RANGE "etcdserver: mvcc: required revision has been compacted";
     is_future_revision: OUT_OF_RANGE "etcdserver: mvcc: required revision is a future revision";
-    /// The user lacks a permission. Maintenance requests return the internal message; locks and
-    /// elections return the usual message with code Unknown.
+    /// The user lacks a permission. For this error, Maintenance requests return the auth package's internal message,
+    /// and Lock and Election requests return the usual message with code Unknown.
     is_permission_denied:
         PERMISSION_DENIED "etcdserver: permission denied",
         UNKNOWN "etcdserver: permission denied",
         UNKNOWN "auth: permission denied";
-    /// The member does not know the token, so the client must log in again. Maintenance requests return
-    /// the internal message.
+    /// The member does not know the token, so the client must log in again. For this error, Maintenance requests return
+    /// the auth package's internal message.
     is_invalid_auth_token:
         UNAUTHENTICATED "etcdserver: invalid auth token",
         UNKNOWN "auth: invalid auth token";
-    /// The token predates the last change to users, roles or permissions, so the client must log in again.
-    /// 3.5.1 returns the internal message.
+    /// The token predates the last change to users, roles or permissions, so the client must log in again. For this
+    /// error, etcd 3.5.1 returns the auth package's internal message.
     is_auth_old_revision:
         INVALID_ARGUMENT "etcdserver: revision of auth store is old",
         UNKNOWN "auth: revision in header is old";

@@ -14,13 +14,13 @@ use super::ResponseKind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub kind: ResponseKind,
-    /// The variant of the request, such as "physical"; may be empty.
+    /// The variant of the request that was measured, such as "physical" for a compaction; may be empty.
     pub what: &'static str,
     pub release: &'static str,
     pub answers: u32,
-    /// The number of responses below the expected revision or range, which means that the member was lagging.
+    /// The number of responses whose header revision was lower than expected, which means that the member was lagging.
     pub below: u32,
-    /// The number of responses above the expected revision or range.
+    /// The number of responses whose header revision was higher than expected.
     pub above: u32,
 }
 
