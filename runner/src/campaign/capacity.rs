@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 /// How long processor use is measured before one more run starts.
 pub(crate) const SAMPLE: Duration = Duration::from_millis(500);
-/// Another run starts only if at least this many CPUs were idle during the last sample.
+/// `--jobs auto` starts another run only if at least this many CPUs were idle during the last measurement.
 const MIN_IDLE: f64 = 0.4;
 const MAX_RUNS_PER_PROCESSOR: usize = 4;
 /// Memory that is reserved for each run: three members, their clients and the checker.

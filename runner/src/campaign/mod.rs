@@ -212,7 +212,7 @@ pub struct PreparedRun {
     pub options: RunOptions,
     /// Requirements that the store or the machine does not meet. If there are any, the run is skipped.
     pub missing: Vec<String>,
-    /// Whether the store already has the bug that was to be planted.
+    /// Whether the store already has the known bug that the run was asked to plant (deliberately reintroduce).
     pub already_present: bool,
 }
 
@@ -289,7 +289,7 @@ pub struct Outcome {
     pub faults_failed: u64,
     pub rounds: u64,
     pub time_to_verdict_ms: u64,
-    /// The run directory, until it is removed.
+    /// The run directory; `None` once it has been removed.
     pub dir: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -350,7 +350,8 @@ impl Outcome {
         }
     }
 
-    /// Builds a run's outcome from its verdicts. Fields that need more than the verdicts keep their defaults.
+    /// Builds a run's outcome from the checker's verdicts. Fields that the verdicts do not determine keep their
+    /// defaults.
     pub fn of_judgement(plan: &Plan, judgement: &Judgement) -> Self {
         let known = judgement.known.iter();
         Self {
@@ -421,7 +422,7 @@ impl Outcome {
         }
     }
 
-    /// Drops the large fields, for callers that keep many outcomes.
+    /// Drops the outcome's large fields, to save memory in callers that keep many outcomes.
     pub fn in_brief(self) -> Self {
         Self {
             expected: None,
@@ -470,8 +471,8 @@ pub fn median(times: impl IntoIterator<Item = u64>) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Jobs {
     These(usize),
-    /// As many parallel runs as the CPUs can sustain, and at least one per CPU. With more, starved members would hold
-    /// needless elections and miss the timing that a scenario depends on.
+    /// Runs as many scenarios in parallel as the CPUs can sustain, and at least one per CPU. With more, starved members
+    /// would hold needless elections and miss the timing that a scenario depends on.
     AsFit,
 }
 

@@ -25,8 +25,8 @@ impl HitCount {
         (bound(middle - spread), bound(middle + spread))
     }
 
-    /// The probability that `held` runs of an affected store all pass. Uses Laplace smoothing, so that three of three is
-    /// not taken as a rate of 100 %.
+    /// The probability that a store with the bug passes `held` runs in a row. Uses Laplace smoothing, so that three
+    /// reproductions in three runs are not taken as a rate of 100 %.
     pub fn missed(self, held: u64) -> f64 {
         let shows = (self.shown + 1) as f64 / (self.runs + 2) as f64;
         (1.0 - shows).powf(held as f64)
@@ -41,7 +41,7 @@ impl fmt::Display for HitCount {
     }
 }
 
-/// The original reproduction rate, which later counts are compared with.
+/// The rate at which a failure originally reproduced. Later runs are compared with it.
 #[derive(Clone, Copy, Debug)]
 pub struct Rate(f64);
 
@@ -62,7 +62,8 @@ impl Rate {
         (evidence.abs() >= enough).then_some(evidence > 0.0)
     }
 
-    /// The number of runs after which a test that is still inconclusive counts as "not sustained".
+    /// The maximum number of runs for the sequential test. If the test is still inconclusive then, the failure counts
+    /// as no longer reproducing at this rate.
     pub fn runs_max(self) -> u64 {
         (20.0 / self.0).ceil() as u64
     }

@@ -1,4 +1,4 @@
-//! Resolves the bugs that can be planted in a store.
+//! Looks up the known bugs that can be planted (deliberately reintroduced) in a store.
 
 use scenarios::bugs::{self, Planting};
 use scenarios::plan::{Plan, PlantedBy, StoreKind};
@@ -23,7 +23,7 @@ pub fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
     }
 }
 
-/// The known-bug list's entry for a bug switch of the embedded store.
+/// The known-bug list's entry for a bug that can be enabled in the embedded store.
 pub(crate) fn row(bug: Bug) -> &'static bugs::Bug {
     match bugs::find(bug.id()) {
         Some(row) => row,

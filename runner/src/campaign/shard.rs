@@ -14,7 +14,7 @@ pub struct Shard {
     pub parts: usize,
 }
 
-/// The variables in which a CI system numbers the copies of a job.
+/// The environment variables in which a CI system numbers the parallel copies of a job.
 struct Numbering {
     index: &'static str,
     first: usize,
@@ -114,7 +114,8 @@ pub struct ShardResult {
 
 const MAX_LISTED: usize = 10;
 
-/// Why these results are not exactly the shards of one invocation, a sentence each. The first result is the reference.
+/// Checks that these results are exactly the shards of one invocation, and returns a sentence for each problem. All
+/// results are compared with the first.
 pub fn gaps(results: &[ShardResult]) -> Vec<String> {
     let Some(first) = results.first() else {
         return Vec::new();

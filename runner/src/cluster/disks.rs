@@ -99,7 +99,7 @@ impl Cluster {
         Ok(stats.reads + stats.writes + stats.syncs)
     }
 
-    /// Whether a `slow_fsync` fault is holding a call of the member that began at least `min_age` ago.
+    /// Whether a `slow_fsync` fault is delaying an fsync that the member began at least `min_age` ago.
     pub(super) async fn is_stuck_in_fsync(
         &self,
         name: &str,

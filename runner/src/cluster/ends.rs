@@ -15,7 +15,7 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use super::{exhaustion, logs};
 
-/// How long a process may take to exit after it was killed, and after an I/O error.
+/// How long a process may take to exit after it was killed. The next constant is the limit after an I/O error.
 const KILL_EXIT_LIMIT: Duration = Duration::from_secs(5);
 const ERROR_EXIT_LIMIT: Duration = Duration::from_secs(3);
 
@@ -44,7 +44,7 @@ pub(super) struct InjectedFaults {
 
 enum Injection {
     Done(Cause),
-    /// A fault armed through a tracer, which knows whether it has been triggered.
+    /// A fault that was set in the process through its tracer, which knows whether the fault has been triggered.
     Armed {
         how: How,
         by: String,

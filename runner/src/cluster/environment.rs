@@ -1,4 +1,4 @@
-//! What a run needs around its members: the commands of a store file, or a gateway to a running cluster.
+//! The infrastructure around a run's members: the commands of a store file, or a gateway to a running cluster.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub(crate) const COMMANDS_LOG: &str = "commands.log";
 
 pub(super) const POLL: Duration = Duration::from_millis(25);
 
-/// The shape of a store that is more than one local process per member.
+/// How a store is deployed, if it is not simply one local process per member.
 #[derive(Debug)]
 pub(crate) enum Topology {
     /// A store file, and the program of each of its services.
@@ -46,7 +46,7 @@ impl Topology {
         }
     }
 
-    /// The number of members, if the scenario does not choose it.
+    /// The number of members that the deployment prescribes. `None` if the scenario chooses it.
     pub(crate) fn members(&self) -> Option<u32> {
         match self {
             Self::Deployed(deployment, _) => deployment.members,

@@ -28,9 +28,10 @@ pub struct Flags<'a> {
     pub(super) tls: Option<&'a MemberFiles>,
     pub(super) auth: bool,
     pub(super) plan: &'a ClusterPlan,
-    /// Flags in addition to the plan's: for a planted bug, or for this start only.
+    /// Flags in addition to the plan's: those that enable a planted bug, or that apply to this start only.
     pub(super) further: Vec<&'a str>,
-    /// The store file's placeholders. They take precedence, since a remote member has its own addresses.
+    /// The values of the store file's placeholders. They override the harness's values, since a remote member has its
+    /// own addresses.
     pub(super) variables: deploy::Variables,
 }
 

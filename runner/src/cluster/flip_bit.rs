@@ -15,8 +15,8 @@ use super::{Cluster, find_mut};
 const FRAME: usize = 8;
 
 impl Cluster {
-    /// Flips one bit of a WAL record of a member that is down. If the member has since started successfully with a
-    /// flipped bit, that bit is not flipped back.
+    /// Flips one bit of a WAL record of a member that is down. A second call normally flips the same bit back, but not
+    /// if the member has started successfully in between.
     pub async fn flip_bit(&self, name: &str, part: RecordPart) -> anyhow::Result<String> {
         let runs = self.runs_on(name).await?;
         let log = {

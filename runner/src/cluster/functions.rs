@@ -54,7 +54,8 @@ pub enum Unfit {
     Step(usize, String),
 }
 
-/// Checks that the store supports every fault that the plan arms, and can release every hold that the plan releases.
+/// Checks that the store supports every fault that the plan arms, and that every thread that the plan releases from a
+/// fault can be released.
 pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
     let steps = plan.steps.iter().enumerate();
     let arms = || {
@@ -87,7 +88,7 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
     Ok(())
 }
 
-/// Checks that a function armed at its return has a return instruction.
+/// Checks that a function has a return instruction, if a fault is to trigger when it returns.
 fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
     let Ok(Binding::Place(Place::Symbol {
         symbol,

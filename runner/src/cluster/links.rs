@@ -17,7 +17,7 @@ pub(super) struct LinkFault {
     imposed: Option<Imposed>,
     /// The affected links that have no proxy: those between network namespaces or between remote members.
     dropped: BTreeSet<Link>,
-    /// The links' counters when the fault began.
+    /// The links' traffic counters at the time the fault began.
     before: BTreeMap<Link, LinkStats>,
 }
 

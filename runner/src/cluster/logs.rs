@@ -87,8 +87,8 @@ pub(super) struct LogSegment {
     pub(super) ended: u64,
 }
 
-/// Returns the fatal lines of a member's log, given the run's start time. A line without a timestamp is bounded by
-/// the timestamps before and after it.
+/// Returns the fatal lines of a member's log, given the run's start time. If a line has no timestamp, the timestamps
+/// before and after it bound its time.
 pub(super) fn fatal_lines(
     path: &Path,
     member: &str,
@@ -201,7 +201,7 @@ pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
 }
 
 /// Returns the error message if the process whose log starts at `from` exited because of one of `flags`. etcd prints
-/// it either first, or last through its logger.
+/// that message either at the start of its output or, through its logger, at the end.
 pub(super) fn rejected_flag(path: &Path, from: u64, flags: &[String]) -> Option<String> {
     let mut log = File::open(path).ok()?;
     log.seek(SeekFrom::Start(from)).ok()?;

@@ -29,11 +29,11 @@ pub enum Life {
 /// How a member's process is controlled.
 pub(super) enum Control {
     Local,
-    /// It is a child process, and a service of the store file rather than a member of the cluster.
+    /// A child process that is a service of the store file, such as a database, rather than a member of the cluster.
     Service(ServiceState),
-    /// Through the commands of the store file.
+    /// The member is controlled through the commands of the store file.
     Remote(RemoteState),
-    /// Not at all: it belongs to a cluster that was already running.
+    /// The member cannot be controlled: it belongs to a cluster that was already running.
     External,
 }
 

@@ -118,7 +118,7 @@ impl Cluster {
         self.record_membership().await
     }
 
-    /// Notes that a new member has joined, so that a later exit is no longer excused as a failed join.
+    /// Notes that a new member has joined. If it exits after this, the exit is no longer attributed to a failed join.
     pub async fn wait_until_known(&self, name: &str) -> anyhow::Result<()> {
         find_mut(&mut *self.inner.members.lock().await, name)?.unknown_to_some = false;
         Ok(())
@@ -153,7 +153,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Records the new membership, which stops the member's clients. Returns its data directory.
+    /// Records the membership without this member, which stops its clients. Returns the member's data directory.
     pub(super) async fn mark_removed(&self, name: &str) -> anyhow::Result<PathBuf> {
         let data = {
             let mut members = self.inner.members.lock().await;

@@ -69,7 +69,7 @@ pub(crate) use self::template::member_placeholders;
 pub use self::template::{Program, Template, TemplateError};
 pub use self::tracing::{Armed, Happenings, tracer_killed};
 
-/// The directories of a run that hold one directory for each member, and for each service.
+/// The subdirectory of a run that holds one directory per member. `SERVICES_DIR` does the same for services.
 const MEMBERS_DIR: &str = "members";
 pub(crate) const SERVICES_DIR: &str = "services";
 
@@ -351,7 +351,7 @@ impl Cluster {
         }
     }
 
-    /// Notes that the member has served a request, for which it needed its disk and its peers.
+    /// Notes that the member has served a request, which proves that it has used its disk and its peer links.
     pub(crate) async fn mark_served(&self, name: &str) {
         if let Some(member) = self.inner.members.lock().await.get_mut(name) {
             member.has_served = true;
@@ -508,7 +508,7 @@ pub enum Happening {
     Hit {
         /// How often this process has reached the fault's location so far.
         number: u64,
-        /// The number of hits that triggered the fault since the last event.
+        /// How many times the fault has been triggered since the previous event was reported.
         times: u64,
         /// The thread ID and the system call's path argument, if known.
         at: Option<(i32, Option<String>)>,

@@ -1,5 +1,5 @@
-//! Sets failpoints in members, from gofail terms or from an armed fault. A thread is held by making it sleep at the
-//! failpoint, and hits are detected by polling the failpoint's count.
+//! Sets failpoints in members, either from gofail terms or to implement an `arm` step. A thread is blocked by making it
+//! sleep at the failpoint, and hits are detected by polling the failpoint's count.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -130,7 +130,7 @@ struct HitPoller {
 }
 
 impl HitPoller {
-    /// Polls until it is stopped, the process exits or the receiver is dropped.
+    /// Polls the failpoint's hit count until polling is stopped, the process exits or the receiver is dropped.
     async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> anyhow::Result<()> {
         loop {
             let last = tokio::select! {

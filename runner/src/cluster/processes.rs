@@ -18,7 +18,7 @@ use super::{Cluster, LogTail, find, find_mut, logs, points, starved};
 /// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
 const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
 
-/// The shutdown time limit is extended to this multiple while the member is starved of CPU time.
+/// While a member is starved of CPU time, its time limit for shutting down is extended by up to this factor.
 const STARVED_LIMITS_MAX: u32 = 4;
 
 /// How long it may take until the exit of a process is noticed.
@@ -215,7 +215,8 @@ impl Cluster {
     }
 
     /// Sends SIGTERM, waits for the exit, and returns the former pid. A paused member is resumed to handle the signal.
-    /// Fails if the member does not exit in time; it is then killed, and recorded as hanging if nothing explains it.
+    /// Fails if the member does not exit in time. The member is then killed, and a shutdown hang is recorded unless a
+    /// fault or the machine explains the delay.
     pub async fn terminate(&self, name: &str) -> anyhow::Result<i32> {
         if self.is_remote() {
             return self
@@ -372,7 +373,8 @@ impl Cluster {
         LogTail::open(&log, from).with_context(|| format!("cannot read {}", log.display()))
     }
 
-    /// The members that the plan left paused, and those it left down. Services come first, since members need them.
+    /// The members that the plan left paused, and those it left down. Services such as a database are listed before
+    /// members, which depend on them.
     pub async fn broken(&self) -> (Vec<String>, Vec<String>) {
         let members = self.inner.members.lock().await;
         let up = |m: &Member| m.life == Life::Up && m.is_running();

@@ -20,9 +20,9 @@ tokio::task_local! {
 #[derive(Debug)]
 pub struct ReachProbe {
     symbols: Arc<Symbols>,
-    /// Entry addresses in the file.
+    /// The functions' entry addresses, as they appear in the binary file.
     entries: Vec<u64>,
-    /// The entries that were reached, or why a process could not be traced.
+    /// The entry addresses that were executed, or why a process could not be traced.
     reached: Mutex<Result<BTreeSet<u64>, String>>,
 }
 
@@ -43,7 +43,7 @@ impl ReachProbe {
         (result, probe.update(|reached| reached.clone()))
     }
 
-    /// The probe of the enclosing call to [`observe`](Self::observe), if there is one.
+    /// The set of breakpoints of the enclosing call to [`observe`](Self::observe), if there is such a call.
     pub(super) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()
     }

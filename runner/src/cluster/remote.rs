@@ -1,5 +1,5 @@
 //! Members that are controlled through the commands of a store file. [`Site`] runs and verifies the commands; this
-//! module records their effects as those of local processes are recorded.
+//! module records their effects in the same form as for local processes.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -121,7 +121,8 @@ impl Removal {
         Ok(timeout(POLL, self.process.exit()).await.is_ok())
     }
 
-    /// Waits until the process exits or its time is up. Returns what kept it from exiting, if that is known.
+    /// Waits until the removed member's process exits or its time limit expires. Returns what kept it from exiting, if
+    /// that is known.
     async fn wait(&mut self) -> anyhow::Result<Option<ExitObstacle>> {
         let learn_limit = if self.has_slow_fsync {
             EXIT_LIMIT

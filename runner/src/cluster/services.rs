@@ -146,7 +146,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops the services, last first. They get SIGTERM, so that they can release shared memory and the like.
+    /// Stops the services in reverse order. They get SIGTERM, so that they can release resources such as shared memory.
     pub(super) async fn stop_services(&self) -> anyhow::Result<()> {
         const CAUSE: &str = "the end of the run";
         for name in self.services().iter().rev() {

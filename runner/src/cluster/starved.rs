@@ -76,8 +76,8 @@ impl Waits {
     }
 }
 
-/// Whether a process is seen fully asleep several times within a second. If so, it is not waiting for the machine, even
-/// though a busy machine can make it look starved.
+/// Whether all threads of a process are seen asleep several times within a second. If so, the process is not waiting
+/// for a CPU or a disk, even if its scheduler statistics make it look starved.
 pub(super) async fn is_idle(process: &Handle) -> bool {
     const LOOKS: u32 = 50;
     const ASLEEP_MIN: u32 = 3;

@@ -10,7 +10,7 @@ use semver::Version;
 use super::environment::Topology;
 use super::flags::{Flags, PLACEHOLDERS};
 
-/// The placeholder for all the flags that etcd would be passed.
+/// The placeholder that expands to all the flags that gauntlet would pass to etcd.
 const ETCD_FLAGS: &str = "{etcd_flags}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ enum Word {
     Own(Text),
     /// An etcd flag, omitted if its value is empty.
     Flag(Text),
-    /// The plan's flags as the store spells them, followed by the flags for this start only.
+    /// The plan's flags as the store spells them, followed by any flags that apply to a single start of the member.
     PlanFlags(FlagSet),
 }
 
@@ -92,7 +92,7 @@ impl Template {
         Ok((program, template))
     }
 
-    /// Splits a command that may use these placeholders, and requires none of them.
+    /// Splits a command into its program and arguments. The command may use these placeholders, but none is required.
     pub(crate) fn split(
         command: &str,
         flags: &FlagSet,
@@ -122,7 +122,7 @@ impl Template {
         Ok((program.clone(), Self { words, topology }))
     }
 
-    /// The template of members that gauntlet does not start.
+    /// An empty command template, for members that gauntlet does not start.
     pub(crate) fn empty() -> Self {
         Self {
             words: Vec::new(),

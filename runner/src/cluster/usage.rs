@@ -1,4 +1,4 @@
-//! Reads what members' processes use, from `/proc` and their directories. The functions block briefly.
+//! Reads members' resource usage from `/proc` and from their data directories. The functions block briefly.
 
 use std::collections::BTreeMap;
 use std::fs::{File, read_dir, read_to_string};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Cluster, find};
 
-/// The maximum number of processes of one member, and of files in its data directory, that are read.
+/// At most this many processes, and this many files in the data directory, are read for one member.
 const PROCESSES_MAX: usize = 64;
 const FILES_MAX: usize = 100_000;
 
@@ -15,7 +15,7 @@ const FILES_MAX: usize = 100_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ThreadTimes {
     pub(crate) running: u64,
-    /// Time that it was runnable and waited for a CPU.
+    /// The time that the thread was runnable and waited for a CPU.
     pub(crate) waiting: u64,
 }
 

@@ -103,7 +103,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Gets a token from each member before a password change, which must invalidate them.
+    /// Gets an auth token from each member before a password change, to verify later that the change invalidates them.
     async fn log_in_before_the_change(&self) -> anyhow::Result<()> {
         let (user, later) = account(0);
         for member in self.admin.cluster().serving().await {
@@ -119,7 +119,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Sends each member a request with the token that it issued before the change.
+    /// Sends each member a request with the token that it issued before the password change.
     async fn try_old_tokens(&self) -> anyhow::Result<()> {
         let (user, _) = account(0);
         let get = Request::Range(RangeRequest {
@@ -195,8 +195,8 @@ fn invalid_changes() -> Vec<AuthRequest> {
     ]
 }
 
-/// The requests for user and role `number`. Of every three users, one is kept, one loses its role, and one is
-/// deleted.
+/// The requests that create and modify the user and role with this `number`. Of every three users, one is kept, one
+/// loses its role, and one is deleted.
 fn lifecycle(number: u32) -> Vec<Request> {
     let ((user, later), role) = (account(number), role(number));
     let (u, r) = (|| user.clone(), || role.clone());

@@ -10,7 +10,7 @@ use super::Nemesis;
 use super::events::InFlight;
 
 impl Nemesis {
-    /// Performs an action and returns the detail to record. Fails if the action had no effect.
+    /// Performs a step's action, and returns a description for the step's record. Fails if the action had no effect.
     pub(super) async fn act(
         &self,
         step: usize,
@@ -174,7 +174,7 @@ struct Targets<'a> {
 }
 
 impl<'a> Targets<'a> {
-    /// Runs `act` on all targets concurrently, and joins the details that it returns.
+    /// Runs `act` on all targets concurrently, and joins the descriptions that it returns.
     async fn each<F>(&self, act: impl Fn(&'a str) -> F) -> anyhow::Result<String>
     where
         F: Future<Output = anyhow::Result<String>>,
@@ -194,7 +194,7 @@ impl<'a> Targets<'a> {
     }
 }
 
-/// Adapts an action that has no detail to record.
+/// Wraps an action that returns no description, so that its step is recorded with an empty one.
 async fn silent(done: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<String> {
     done.await.map(|()| String::new())
 }

@@ -213,7 +213,7 @@ struct FaultWatcher {
 }
 
 impl FaultWatcher {
-    /// Runs until the process exits, or the fault is disarmed and all its events are recorded.
+    /// Records an armed fault's events until the process exits, or until the fault is disarmed and no event is left.
     async fn watch(self, mut happenings: Happenings, mut stopped: oneshot::Receiver<()>) {
         let mut recorded = 0;
         loop {

@@ -17,7 +17,7 @@ use crate::cluster::has_valid_checksum;
 
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
-/// How many snapshots are taken at most, if the revision changes meanwhile.
+/// The maximum number of attempts to take a snapshot of the current revision. An attempt fails if the revision changes.
 const SNAPSHOT_ATTEMPTS: u32 = 5;
 
 impl Nemesis {

@@ -30,7 +30,7 @@ struct ArmedDiskFault {
     needed: bool,
     /// The active rules, each with the member whose disk it is on.
     rules: Vec<(String, RuleId)>,
-    /// The number of operations affected by rules that have since been cleared.
+    /// The number of I/O operations that this fault affected through rules that have since been cleared.
     acted: u64,
 }
 

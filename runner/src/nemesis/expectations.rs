@@ -25,7 +25,7 @@ const QUOTE_MAX: usize = 120;
 pub(super) struct Claim<'a> {
     pub(super) step: usize,
     pub(super) member: &'a str,
-    /// The request, page or metric.
+    /// The name of the request, HTTP page or metric that the expectation is about.
     pub(super) subject: String,
     pub(super) expected: String,
 }
@@ -36,7 +36,7 @@ pub(super) enum Reading {
     Unmet(String),
     /// The member has no such page, which waiting cannot change.
     Missing(String),
-    /// No response, or one that proves nothing.
+    /// The member did not respond, or its response neither confirms nor refutes the expectation.
     Unknown(String),
 }
 
@@ -115,7 +115,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Records whether a claim was met, and returns the detail for the step's record.
+    /// Records whether a step's expectation was met, and returns a description for the step's record.
     pub(super) async fn record_claim(
         &self,
         claim: Claim<'_>,
@@ -200,7 +200,7 @@ fn log_result(is_logged: bool) -> String {
     if is_logged { "such a line" } else { "none" }.to_owned()
 }
 
-/// The subject of a condition, and what is expected of it.
+/// Describes a condition in two parts: the page, metric or log that it is about, and what is expected there.
 fn describe(condition: &Condition) -> (String, String) {
     match condition {
         Condition::Page {

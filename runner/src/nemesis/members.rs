@@ -17,7 +17,7 @@ const PROPAGATION_LIMIT: Duration = Duration::from_secs(3);
 /// Delay before restarting a new member that exited because a peer did not know about it yet.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
 
-/// The detail of a step that stopped a member. Empty for a remote member, whose pid is unknown.
+/// Formats the pid for the record of a step that stopped a member. Empty for a remote member, whose pid is unknown.
 fn describe_pid(member: &str, pid: i32) -> String {
     match pid {
         0 => String::new(),
@@ -44,7 +44,7 @@ impl Nemesis {
         Ok(String::new())
     }
 
-    /// Starts a member that is down. Fails if another process serves its port, since the new one then cannot.
+    /// Starts a member that is down. Fails if another process already listens on the member's port.
     async fn start(&self, member: &str, flag: Option<&str>) -> anyhow::Result<()> {
         self.verify_down(member, "before it is started").await?;
         self.admin.cluster().restart(member, flag).await

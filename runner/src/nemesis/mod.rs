@@ -115,14 +115,15 @@ impl Nemesis {
         self.given_up.load(Ordering::Relaxed)
     }
 
-    /// Starts no further step, and ends the faults for clients early.
+    /// Prevents further steps from starting, and ends the running client-facing faults early.
     pub async fn stop(&self) {
         self.stopped.send_replace(true);
         self.client_faults.interrupt().await;
     }
 
-    /// Runs a phase's steps in rounds, until `end`. A failed step is recorded, and the run is still checked. Slow
-    /// failures abort the round, and all later ones if the cluster cannot be healed.
+    /// Runs a phase's steps in rounds, until `end`. A failed step is recorded, and the run is still checked. If failed
+    /// steps take too long, the rest of the round is skipped, and so are all later rounds if the cluster cannot be
+    /// healed.
     pub async fn walk(
         &self,
         plan: &Plan,

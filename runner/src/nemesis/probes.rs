@@ -38,7 +38,7 @@ const LARGE_TXN_OPS: usize = 129;
 /// The TTL of `lease_grant`, in seconds. Longer than a run.
 const LEASE_TTL_S: i64 = 86_400;
 
-/// Raft drops a membership change that follows another too closely.
+/// The delay between membership changes, because Raft drops one that follows another too closely.
 const MEMBERSHIP_PAUSE: Duration = Duration::from_millis(30);
 
 const SPARE_PORTS_MAX: usize = 64;
@@ -242,7 +242,8 @@ impl Nemesis {
         })
     }
 
-    /// The member ID and peer URLs to put in a request: those of the step's `of`, else a learner's, else made-up ones.
+    /// The member ID and peer URLs to put in a membership request. They are those of the member that the step's `of`
+    /// field names or, without that field, those of a learner. If there is no learner, they are made up.
     async fn member_argument(&self, step: &RequestStep) -> anyhow::Result<(u64, Vec<String>)> {
         let member = if let Some(target) = &step.of {
             let name = self.resolve_one(target).await?;

@@ -15,11 +15,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// only once it knows every member's version.
 const VERSION_LIMIT: Duration = Duration::from_secs(30);
 
-/// A member reports the older storage version before it is on disk, because etcd commits its backend every 100 ms
-/// (`docs/findings/downgrade.md`). This delay is enough even on a busy machine.
+/// How long to wait after a member reports the downgraded storage version. It reports the version before it is on disk,
+/// because etcd commits its backend every 100 ms (`docs/findings/downgrade.md`). This delay is enough even on a busy
+/// machine.
 const COMMIT_DELAY: Duration = Duration::from_secs(1);
 
-/// Older releases cannot migrate their storage to the previous release's schema.
+/// The first release that supports downgrades. Older ones cannot migrate their storage to the previous schema.
 const FIRST_WITH_DOWNGRADE: Version = Version::new(3, 6, 0);
 
 /// The messages that a member logs when it learns the cluster version.

@@ -177,7 +177,7 @@ impl Nemesis {
         self.repeat_until_done(count, what, once).await
     }
 
-    /// Returns the last request and its outcome, or the request that failed.
+    /// Grants a lease, puts a key with it and revokes it. Returns the last request that was sent, with its outcome.
     async fn one_lease(
         &self,
         prefix: &str,
@@ -241,8 +241,8 @@ impl Nemesis {
         Ok((request, outcome))
     }
 
-    /// Sends a request to the serving member that `turn` selects, skipping members that refuse the connection. A
-    /// request that was sent is never resent, since it may still take effect.
+    /// Sends a request to one of the serving members, chosen round-robin by the counter `turn`. Skips members that
+    /// refuse the connection. A request that was sent is never resent, since it may still take effect.
     pub(super) async fn ask_serving(
         &self,
         turn: u32,

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::Nemesis;
 
-/// How long a store may keep responding after a fault: a wrapper may pass the signal on.
+/// How long a store may keep responding after it was killed or paused: a wrapper may need time to pass the signal on.
 const GRACE: Duration = Duration::from_secs(2);
 
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ const OUTSIDE_THE_GROUP: &str = "the store runs outside the process group of its
 /// A proxy or simulated disk. A fault on it has an effect only if the store uses it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Route {
-    /// The proxies of these links. For a slow link, the proxy must also know which member dialled.
+    /// The proxies on these links. For a slow-link fault, a proxy must also know which member opened each connection.
     Links {
         links: BTreeSet<Link>,
         needs_dialler: bool,

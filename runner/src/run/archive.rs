@@ -15,7 +15,7 @@ const EXTRACTED_MAX: u64 = 1 << 30;
 const NAME_MAX: u64 = 1 << 16;
 const HEADER: u64 = 512;
 
-/// The error for an archive that lacks its end, and so may lack files.
+/// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
 pub struct TruncatedArchive;
 

@@ -1,4 +1,4 @@
-//! Probes the machine for what a plan needs beyond processes and loopback.
+//! Checks whether the machine has the privileges and kernel features that a plan needs, such as ptrace or FUSE.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -102,7 +102,8 @@ pub fn needed(plan: &Plan) -> BTreeSet<Capability> {
     needed
 }
 
-/// File descriptors that a run needs apart from its clients. Five etcd members behind proxies used 211.
+/// The file descriptors that a run needs in addition to those of its clients. Five etcd members behind proxies used
+/// 211.
 const BASE_FILES: u64 = 300;
 
 /// The open-file limit to request, if the machine allows it. Concurrent runs share it.

@@ -54,7 +54,8 @@ pub(crate) fn limit_settings(plan: &Plan) -> Settings<'_> {
     }
 }
 
-/// Checks the guarantee `limits`. `None` if the scenario does not refer to it in any way.
+/// Checks the `limits` guarantee: the scenario's bounds on measurements and logs. `None` if the scenario does not use
+/// it.
 pub(super) fn check_limits(plan: &Plan, run: &Run<'_>) -> Option<CheckReport> {
     let mut records = run.recorded.observations.list.iter();
     let mut faults = run.recorded.faults.list.iter();

@@ -113,7 +113,8 @@ pub async fn run(
     })
 }
 
-/// Deletes members' data, unless there is a violation or `keep_data` is set. A violation updates `latest-violated`.
+/// Deletes members' data, unless there is a violation or `keep_data` is set. After a violation, points the
+/// `latest-violated` link at this run.
 pub fn put_away(dir: &Path, options: &RunOptions, verdict: Verdict) -> anyhow::Result<()> {
     let violated = verdict == Verdict::Violated;
     if violated {

@@ -13,7 +13,8 @@ use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use crate::system::console::errln;
 use crate::workload::traffic::Counters;
 
-/// Interval between lines when not on a terminal. The second value applies once a run has lasted [`LONG`].
+/// The intervals between progress lines when the output is not a terminal. The second applies once a run has lasted
+/// [`LONG`].
 const LINE_INTERVALS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
 const LONG: Duration = Duration::from_secs(300);
 

@@ -105,7 +105,8 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     entries.map(|entry| entry.path())
 }
 
-/// A file or directory that someone else put into a run directory. The members' data directories are not searched.
+/// Finds a file or directory in a run directory that gauntlet did not create. Members' data directories are not
+/// searched.
 pub fn added_file(dir: &Path) -> Option<PathBuf> {
     let members = dir.join("members");
     let is_top_level =

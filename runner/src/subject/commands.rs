@@ -37,7 +37,7 @@ pub(super) fn resolve(
     Ok((pin, program))
 }
 
-/// The release of the etcd binary that one of these commands runs, or names by its path.
+/// If the store's commands run an etcd binary or name one by its path, returns that binary's release.
 pub(super) fn wrapped_etcd<'a>(
     commands: impl IntoIterator<Item = &'a str>,
     dir: &Path,

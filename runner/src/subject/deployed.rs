@@ -1,4 +1,4 @@
-//! Stores that are a deployment in a store file, or a cluster that is already running.
+//! Resolves two kinds of store under test: a deployment that a store file describes, and an already running cluster.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -107,7 +107,7 @@ fn etcd_release(file: &StoreFile) -> anyhow::Result<Option<Version>> {
     Ok(Some(release))
 }
 
-/// The first half of the store file's SHA-256, followed by that of its program.
+/// A hash that identifies a deployment: half of the store file's SHA-256, followed by half of its program's.
 fn combined_hash(file: &Path, program: &Path) -> anyhow::Result<String> {
     let (of_file, of_program) = (sha256_of(file)?, sha256_of(program)?);
     Ok(format!("{of_file:.32}{of_program:.32}"))
@@ -137,8 +137,8 @@ fn connects_to_service(deployment: &Deployment, command: &Template) -> bool {
     services.any(|service| command.uses(&format!("{}.port", service.name)))
 }
 
-/// Describes a cluster that is already running. Runs use a new prefix under `key_prefix`, and of the cluster-wide
-/// features only those in `allowed`. Fails if an endpoint does not respond.
+/// Describes a cluster that is already running. Each run uses a new prefix under `key_prefix`. Features that affect the
+/// whole cluster are used only if they are in `allowed`. Fails if an endpoint does not respond.
 pub fn running_cluster(
     options: ConnectOptions,
     key_prefix: &str,

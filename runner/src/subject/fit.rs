@@ -1,4 +1,4 @@
-//! Fits a plan to the binaries that its members run.
+//! Adapts a plan to the flags that its members' binaries accept.
 
 use install::{FlagSet, Spelling};
 use scenarios::plan::{Action, Plan, StoreKind};
@@ -6,7 +6,7 @@ use scenarios::stores::flags;
 
 use crate::cluster::Program;
 
-/// Without these flags, members would share etcd's default ports and directory.
+/// The flags that every binary must accept. Without them, members would share etcd's default ports and directory.
 pub(super) const REQUIRED_FLAGS: [&str; 7] = [
     "--name",
     "--data-dir",
@@ -83,7 +83,7 @@ pub fn enable_assertions<'a>(plan: &mut Plan, programs: impl IntoIterator<Item =
     }
 }
 
-/// Returns the part of the plan that needs this harness flag, if any.
+/// Describes the part of the plan that needs this flag, which the harness sets. `None` if the flag can be omitted.
 fn needed_by(plan: &Plan, flag: &str, is_stated: impl Fn(&str) -> bool) -> Option<&'static str> {
     let cluster = &plan.cluster;
     let (part, needed) = match flag {
@@ -105,7 +105,8 @@ fn needed_by(plan: &Plan, flag: &str, is_stated: impl Fn(&str) -> bool) -> Optio
     needed.then_some(part)
 }
 
-/// Updates the plan to the default that members use without this flag, since checks derive time limits from the plan.
+/// Updates the plan to etcd's default value for a flag that is omitted, because checks derive time limits from the
+/// plan.
 fn use_default(plan: &mut Plan, flag: &str) {
     let cluster = &mut plan.cluster;
     let fields: &[&str] = match flag {

@@ -135,7 +135,7 @@ pub fn unknown_flags(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// Whether the embedded store supports a plan's flag, or the flag is omitted for it.
+/// Whether the embedded store can run a plan with this flag: it either supports the flag or runs without it.
 pub fn embedded_takes(flag: &str) -> bool {
     let called = flags::called(flag, &embedded_release());
     called.is_empty() || store::config::takes(&called)

@@ -59,7 +59,7 @@ pub fn received() -> Option<&'static str> {
 /// Signals within this time count as one, because `timeout` signals both the process and its group.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
-/// Whether SIGHUP is ignored, as under `nohup`. It is the lowest bit of the mask.
+/// Whether this process ignores SIGHUP, as under `nohup`. SIGHUP is the lowest bit of the mask of ignored signals.
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

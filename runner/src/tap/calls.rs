@@ -42,7 +42,7 @@ pub(super) struct CallStream {
 }
 
 struct PendingRequest {
-    /// One operation, or one for each of [`value_order::variants`].
+    /// The history operations recorded for this request: usually one, or one for each of its [`value_order::variants`].
     operations: Vec<Operation>,
     /// The request as it was sent, if it was recorded in another form.
     original: Option<Request>,
@@ -179,7 +179,7 @@ impl CallStream {
         })
     }
 
-    /// Returns `None` if the history cannot represent the request.
+    /// Records a request's invocation in the history. Returns `None` if the history cannot represent the request.
     async fn invoke(
         &self,
         recorder: &mut ConnectionRecorder,
@@ -313,7 +313,7 @@ impl PendingRequest {
     }
 }
 
-/// The possible effect of a request of this call whose content is unknown.
+/// What a request to this call's method may have changed, if the request's content could not be decoded.
 pub(super) fn possible_effect(call: Call) -> UnmodelledEffect {
     use Call::{
         Alarm, AuthStatus, Downgrade, LeaseKeepAlive, MemberList, RoleGet, RoleList, UserGet,

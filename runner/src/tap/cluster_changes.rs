@@ -1,4 +1,4 @@
-//! Keeps the harness in step with what clients do to the cluster itself: auth, membership and alarms.
+//! Tracks the changes that external clients make to the cluster itself: auth, membership and alarms.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl ClusterChange {
 }
 
 impl Tap {
-    /// Called before the request is forwarded.
+    /// Prepares the harness for a client's change to the cluster, before the request is forwarded.
     pub(super) async fn prepare_for(&self, change: &ClusterChange) {
         if let ClusterChange::Password { password, .. } = change {
             self.remember_password(password);
@@ -89,7 +89,7 @@ impl Tap {
         }
     }
 
-    /// Called when the request has ended, before a response is forwarded.
+    /// Updates the harness's view of the cluster once a client's request has ended, before the response is forwarded.
     pub(super) async fn follow(&self, change: ClusterChange, end: &CallEnd) {
         let Some(admin) = self.admin().filter(|_| !end.is_rejection()) else {
             return;
@@ -123,7 +123,8 @@ impl Tap {
         }
     }
 
-    /// Reads the member list to find removals whose outcome was unknown, and members that the command has started.
+    /// Reads the member list to find removals whose outcome was unknown, and members that the user's command has
+    /// started.
     pub(super) async fn reconcile_members(&self, admin: &Admin) {
         let Some(changed_at) = self.state().members_changed_at else {
             return;

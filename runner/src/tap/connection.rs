@@ -20,7 +20,7 @@ use super::grpc::Grpc;
 use super::http2::PREFACE;
 
 pub(super) struct Connection {
-    /// `None` only while the connection is dropped.
+    /// The connection's state. `None` only while the connection is being dropped.
     state: Mutex<Option<ConnectionState>>,
     /// The side that closed the connection first.
     closed_by: OnceLock<Side>,
@@ -36,7 +36,7 @@ struct ConnectionState {
 }
 
 enum Protocol {
-    /// The client's first bytes, and what the member sent meanwhile, until they tell the protocols apart.
+    /// The protocol is not known yet. Buffers the first bytes in both directions until they identify it.
     Undecided {
         client: Vec<u8>,
         member: Vec<u8>,
@@ -50,9 +50,9 @@ enum Protocol {
 /// Why the rest of a connection is not parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unparsed {
-    /// No request can go unrecorded as a result.
+    /// Parsing stopped for a reason that cannot leave any request unrecorded.
     Harmless,
-    /// It is malformed, but the member may be more lenient than this parser.
+    /// The data is malformed, but the member may be more lenient than this parser and still execute requests.
     Malformed,
 }
 
@@ -67,8 +67,8 @@ pub(super) struct ConnectionRecorder {
     pub has_member_closed: bool,
     id: u32,
     member: String,
-    /// The connection's client numbers. A client in a history has one request in flight at a time, so a connection
-    /// needs several.
+    /// The client IDs under which this connection's requests are recorded. A client in a history has one request in
+    /// flight at a time, so concurrent requests need several IDs.
     clients: Vec<u32>,
     idle_clients: BTreeSet<u32>,
 }

@@ -44,7 +44,8 @@ impl TestCluster {
         self.admin.recorder().clock().now()
     }
 
-    /// Records that the clients have exited or are being stopped, so that their watches and leases may end.
+    /// Records that the clients have exited or are being stopped, so that the end of their watches and leases is
+    /// expected.
     pub async fn record_exit(&self) {
         self.tap.command_exited().await;
     }
@@ -54,8 +55,8 @@ impl TestCluster {
     }
 }
 
-/// Starts the plan's cluster, runs `clients`, and reads the final state. `clients` also walks the plan's traffic steps.
-/// Values are recorded as hashes, unless `record_values` is set.
+/// Starts the plan's cluster, runs `clients`, and reads the final state. `clients` must also run the plan's fault steps
+/// for the traffic phase. Values are recorded as hashes, unless `record_values` is set.
 pub async fn drive<T>(
     plan: &Plan,
     options: &RunOptions,

@@ -101,7 +101,7 @@ impl Grpc {
 }
 
 impl GrpcStream {
-    /// Returns `None` if the call is not part of etcd's API.
+    /// Starts tracking the gRPC call on a new stream. Returns `None` if the call is not part of etcd's API.
     fn open(recorder: &ConnectionRecorder, fields: &Fields) -> Option<Self> {
         let call = Call::from_name(field(fields, ":path")?.rsplit_once('.')?.1)?;
         let metadata = CallMetadata {

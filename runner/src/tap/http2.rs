@@ -49,7 +49,7 @@ pub(super) enum StreamEvent {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ParseError {
-    /// The protocol is not HTTP/2, but HTTP/1.1 or TLS.
+    /// The connection is not plain HTTP/2. It may be HTTP/1.1 or TLS.
     Other,
     Damaged,
 }

@@ -41,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The largest message that is decoded, in bytes. etcd limits the size of requests, but not of responses.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// The same limit if values are recorded, since the message must then fit into one line of the history.
+/// The largest message that is decoded if values are recorded, since it must then fit into one line of the history.
 const RECORDED_BYTES_MAX: usize = 8 << 20;
 
 const PASSWORDS_MAX: usize = 1_000;
@@ -56,7 +56,8 @@ pub struct Tap {
 
 #[derive(Default)]
 struct TapState {
-    /// Set while the tap is attached. The cluster's proxies hold the tap, so a permanent reference would be a cycle.
+    /// The harness's client for the cluster. It is set only while recording is attached: the cluster's proxies hold
+    /// this recorder, so a permanent reference would be a cycle.
     admin: Option<Admin>,
     connections: u32,
     /// The highest client number so far, and the numbers that no connection is using.
@@ -109,8 +110,8 @@ impl Tap {
         })
     }
 
-    /// Starts recording at the cluster's client proxies. While the result lives, the harness also follows the changes
-    /// that clients make to auth and membership.
+    /// Starts recording at the cluster's client proxies. Until the returned guard is dropped, the harness also tracks
+    /// the changes that clients make to auth and membership.
     pub async fn attach(self: &Arc<Self>, admin: &Admin) -> Attachment {
         self.state().admin = Some(admin.clone());
         self.record(self.now(), ClientEventKind::RecordingStarted)
@@ -131,7 +132,8 @@ impl Tap {
         }
     }
 
-    /// Records that the command has exited or is being stopped, and catches up with what it did to the members.
+    /// Records that the user's command has exited or is being stopped, and looks up any membership changes that it
+    /// made.
     pub async fn command_exited(&self) {
         self.record_exits().await;
         self.forget_processes().await;
@@ -199,7 +201,7 @@ impl Tap {
         self.state().users.get(token).cloned()
     }
 
-    /// Remembers which user owns a token, and returns the token's number.
+    /// Remembers which user owns an auth token, and returns the number that stands for the token in the history.
     fn remember_token(&self, token: String, user: String) -> u64 {
         let mut state = self.state();
         state.users.insert(token, user);

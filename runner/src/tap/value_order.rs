@@ -11,7 +11,8 @@ use checker::history::{
     SortOrder, SortTarget, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 
-/// The maximum number of nested transactions with such comparisons. Each doubles the number of variants.
+/// The maximum number of transactions in one request that compare values with `<` or `>`. Each doubles the number of
+/// variants that are recorded.
 const BRANCHINGS_MAX: usize = 3;
 
 fn orders_values(compare: &Compare) -> bool {
@@ -52,7 +53,7 @@ fn has_range(request: &Request, is_wanted: impl Fn(&RangeRequest) -> bool) -> bo
     }
 }
 
-/// Whether the request must be rewritten.
+/// Whether the request depends on the order of values, and so must be rewritten before its values are hashed.
 pub(super) fn affects(request: &Request) -> bool {
     has_range(request, sorts_by_value) || !branchings(request).is_empty()
 }
@@ -63,8 +64,9 @@ pub(super) fn weakens(request: &Request) -> bool {
         || !branchings(request).is_empty()
 }
 
-/// The requests to record. Bit `n` of a variant's index is set if the comparisons of branching `n` hold in it. Returns
-/// `None` if there would be too many.
+/// The variants of a request to record, one for each combination of outcomes of its `<` and `>` value comparisons. Bit
+/// `n` of a variant's index is set if the comparisons of the `n`th such transaction hold in it. Returns `None` if there
+/// would be too many.
 pub(super) fn variants(request: &Request) -> Option<Vec<Request>> {
     let count = branchings(request).len();
     let variant = |mut bits: usize| {
@@ -86,7 +88,8 @@ fn rewrite_range(range: &mut RangeRequest) {
     }
 }
 
-/// Visits transactions in the order of [`branchings`], and consumes one bit for each.
+/// Rewrites a transaction into one variant, in which each `<` or `>` value comparison has a fixed outcome. Visits
+/// transactions in the order of [`branchings`], and consumes one bit of the variant's index for each.
 fn rewrite_txn(txn: &mut TxnRequest, bits: &mut usize) {
     if has_ordering_compare(txn) {
         let result = if *bits & 1 == 1 {
@@ -113,7 +116,7 @@ fn rewrite_txn(txn: &mut TxnRequest, bits: &mut usize) {
     }
 }
 
-/// The index of the variant that takes the same branches as the response.
+/// Of the recorded variants of a transaction, the index of the one that takes the same branches as the response.
 pub(super) fn variant_of(request: &Request, response: &Response) -> usize {
     fn bits(txn: &TxnRequest, response: &TxnResponse, branchings: &[&TxnRequest]) -> usize {
         let position = branchings

@@ -30,7 +30,8 @@ pub(super) struct Watches {
     canceling: BTreeSet<i64>,
     /// The history's IDs of the most recently canceled watches, by the store's ID.
     canceled: BTreeMap<i64, u64>,
-    /// Whether some watch is not recorded or no longer remembered. If so, an unfamiliar ID may be legitimate.
+    /// Whether some watch is not recorded or no longer remembered. If so, a response with an unknown watch ID may be
+    /// legitimate.
     has_unrecorded: bool,
     /// Whether a message could not be read. Later messages cannot be matched to watches, and are not recorded.
     is_lost: bool,

@@ -5,7 +5,7 @@ use scenarios::plan::Plan;
 
 use crate::workload::admin::Admin;
 
-/// The bytes that one write may add to the database.
+/// The number of bytes by which one write may grow the database: one bbolt page.
 const PAGE: i64 = 4096;
 
 /// Recovers from an exceeded quota as etcd's maintenance guide describes: compacts, defragments each member and

@@ -13,7 +13,7 @@ use crate::cluster::{MemberEnded, Waits};
 use crate::workload::admin::Admin;
 use crate::workload::setup::Unresponsive;
 
-/// Traffic is first probed after this time, so that short runs are not probed at all.
+/// How long traffic runs before members are first probed for hangs. Shorter runs are not probed at all.
 const FIRST_PROBE: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -26,7 +26,7 @@ const QUICK_DEFRAGMENT_KEYS: u32 = 100_000;
 /// Text with which the Go and Rust runtimes report a crash.
 const CRASH_MESSAGES: [&str; 3] = ["panic", "fatal error:", "SIGSEGV"];
 
-/// Whether a read that was sent at `sent` and failed had been waiting, as opposed to being rejected.
+/// Whether a failed read that was sent at `sent` took long enough to count as a timeout rather than a rejection.
 pub(crate) fn has_timed_out(sent: Instant) -> bool {
     sent.elapsed() > Duration::from_secs(2)
 }

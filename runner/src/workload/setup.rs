@@ -17,7 +17,8 @@ const PRELOADED_AT_ONCE: usize = 64;
 /// How long the setup may go without progress, for example until all members serve for the first time.
 const START_LIMIT: Duration = Duration::from_secs(50);
 
-/// The time limit passed to retrying requests. It is longer than [`START_LIMIT`], so that one always expires first.
+/// The time limit for retrying a request. It is longer than [`START_LIMIT`], so that `START_LIMIT` always expires
+/// first.
 const RETRY_LIMIT: Duration = START_LIMIT.saturating_mul(2);
 
 /// The member that is asked first for a request that any voter can serve.
@@ -33,7 +34,7 @@ pub(crate) struct Unresponsive {
     pub(crate) since: Instant,
 }
 
-/// Runs a part of the setup. Fails with [`Unresponsive`] if it is not done [`START_LIMIT`] after `since`.
+/// Runs a part of the setup. Fails with [`Unresponsive`] if it has not finished within [`START_LIMIT`] of `since`.
 async fn in_time<T>(
     member: &str,
     since: Instant,

@@ -25,12 +25,13 @@ use crate::system::console::{causes, errln};
 /// The positive control: a bug that is planted to verify that gauntlet detects it, and the scenario to plant it in.
 const CONTROL: (&str, &str) = ("14685", "defrag-crash");
 const CONTROL_RUNS: u64 = 2;
-/// Extra runs, one at a time, for a scenario that was inconclusive or did not reproduce its expected bug.
+/// The maximum number of extra runs, made one at a time, of a scenario that was inconclusive or did not reproduce its
+/// expected bug.
 const FURTHER_RUNS: u64 = 2;
 
 /// The interval between progress lines when the output is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// One in this many runs is a long run, starting with the second.
+/// One in this many runs of a scenario has extended traffic, starting with its second run.
 const LONG_EVERY: u64 = 10;
 
 pub struct SuiteOptions<'a> {
@@ -62,7 +63,8 @@ struct Planned<'a> {
     long_ms: Option<u64>,
 }
 
-/// A run to execute, with the index of its planned cell, or `None` for the positive control.
+/// A run to execute, with the index of its scenario-and-store pair in the suite. The index is `None` for the positive
+/// control, which checks that a planted bug is detected.
 type Next<'a> = (Option<usize>, Cell<'a>);
 
 impl<'a> Work<'a> {
@@ -132,7 +134,7 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// The cells of this shard, the longest first.
+    /// The scenario-and-store pairs that this shard runs, the longest-running first.
     fn planned(&self) -> anyhow::Result<Vec<Planned<'a>>> {
         let mut planned = Vec::new();
         let mut rejected = None;
@@ -176,7 +178,8 @@ impl<'a> Work<'a> {
         Ok((!plan.rounds.is_empty()).then_some(long_ms))
     }
 
-    /// Executes these runs and records their outcomes. Clears `can_repeat` once every cell has been skipped.
+    /// Executes these runs and records their outcomes. Clears `can_repeat` once every scenario has been skipped on
+    /// every store.
     fn execute<'c>(
         &mut self,
         jobs: Jobs,
@@ -201,7 +204,8 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Adds a run to its cell. Keeps the run directory only for a new violation, a harness failure or an inconclusive run.
+    /// Adds a run to the results of its scenario and store. Keeps the run directory only for a new violation, a harness
+    /// failure or an inconclusive run.
     fn record(
         &mut self,
         index: usize,
@@ -259,7 +263,7 @@ impl Planned<'_> {
     }
 }
 
-/// Runs a cell. Every error except an interruption by a signal becomes an outcome.
+/// Runs one scenario on one store. Every error except an interruption by a signal becomes an outcome.
 fn outcome_of(cell: &Cell<'_>) -> anyhow::Result<Outcome> {
     let outcome = cell.prepare().and_then(|mut ready| {
         if let Some(time_ms) = cell.overrides.time_ms {

@@ -1,4 +1,4 @@
-//! Orders a suite's cells and assigns them to shards.
+//! Orders a suite's cells (pairs of a scenario and a store) and assigns them to shards.
 //!
 //! Each machine computes the split on its own, so it depends only on the scenarios and the number of stores: not on the
 //! seed, the order of the scenarios on the command line, or what the machine can run.
@@ -27,7 +27,8 @@ const LONG: [&str; 11] = [
 /// The seed of the plans from which durations are estimated.
 const ESTIMATE_SEED: u64 = 0;
 
-/// Every scenario with the index of every store. The longest come first, so that none runs alone at the end.
+/// Pairs every scenario with the index of every store. The longest scenarios come first, so that none runs alone at the
+/// end.
 pub(crate) fn order(
     scenarios: &[Scenario],
     stores: usize,
@@ -43,7 +44,7 @@ pub(crate) fn order(
     Ok(timed.into_iter().flat_map(on_each_store).collect())
 }
 
-/// The shard's share of cells that are in [`order`].
+/// Selects this shard's share of the scenario-and-store pairs, which must be sorted by [`order`].
 pub(crate) fn take<T>(cells: Vec<T>, shard: Option<Shard>) -> Vec<T> {
     let cells = cells.into_iter().enumerate();
     let own = cells.filter(|(index, _)| shard.is_none_or(|shard| shard.has(*index)));

@@ -20,7 +20,7 @@ use super::shard::Shard;
 use crate::system::console::{causes, errln};
 use crate::system::usage::usage;
 
-/// Attempts for each archive that is still pending when the command ends.
+/// How many more times each archive is tried if its upload is still pending when the command ends.
 const FINAL_ATTEMPTS: u32 = 4;
 /// The delay after a failed upload. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -36,9 +36,9 @@ pub struct UploadOptions {
 }
 
 enum Destination {
-    /// One object for each directory, under this URL.
+    /// Each directory is uploaded as its own object under this URL prefix.
     Prefix(Url),
-    /// One object for all directories, as a signed URL allows.
+    /// All directories are uploaded as one object, since a signed URL allows only one.
     Object(Url),
     Command(String),
 }

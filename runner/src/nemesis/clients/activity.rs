@@ -22,7 +22,7 @@ pub struct ClientUsage {
 }
 
 impl ClientUsage {
-    /// Why an action cannot affect clients with this usage, if it cannot.
+    /// If clients use only these parts of the API and the action therefore cannot affect them, returns the reason.
     pub fn rules_out(&self, action: &Action) -> Option<&'static str> {
         match action {
             Action::LoseResponse { .. } if !self.writes => Some("no client wrote a key"),
@@ -34,8 +34,8 @@ impl ClientUsage {
     }
 }
 
-/// Called with the member and the kind of an applied write, before its response is forwarded. Returns whether it has
-/// kept the response from the client.
+/// A callback that receives the member and the kind of an applied write, before the response is forwarded. Returns
+/// whether it has withheld the response from the client.
 pub(super) type WriteInterceptor = Box<dyn FnMut(&str, &'static str) -> bool + Send>;
 
 /// The live state of a run's clients, taken from the history as it is recorded.
@@ -98,7 +98,7 @@ impl ClientActivity {
         self.state().responses
     }
 
-    /// Returns `None` if writes are already being intercepted.
+    /// Passes applied writes to a callback until the returned guard is dropped. `None` if a callback is already set.
     pub(super) fn intercept_writes(
         &self,
         interceptor: WriteInterceptor,

@@ -20,16 +20,17 @@ const FLAP_SILENCE: Duration = Duration::from_millis(150);
 /// How long flapping waits for clients to recover. gRPC's first reconnection backoff is about a second.
 const FLAP_RECOVERY_LIMIT: Duration = Duration::from_millis(2_500);
 
-/// How long a recorded response may take to be forwarded. etcd sends a new watch its old events up to 100 ms later.
+/// How long a recorded response may take to reach the client. etcd sends past events to a new watch up to 100 ms after
+/// creating it.
 const FORWARDING_TIME: Duration = Duration::from_millis(3);
 
 /// The minimum time between two dropped responses, so that the client can react to the first undisturbed.
 const REACTION_TIME: Duration = Duration::from_millis(500);
 
-/// After dropping a write's response, how long to wait for a write of another kind to drop the response to.
+/// After dropping the response to one kind of write, how long to wait for another kind, whose response is dropped too.
 const NEXT_WRITE_LIMIT: Duration = Duration::from_millis(1_500);
 
-/// How long events are withheld from watches before the compaction.
+/// How long events are withheld from watches before those events are compacted.
 const WATCH_ABSENCE: Duration = Duration::from_millis(700);
 
 /// A key that is written and deleted to advance the revision, so that a compaction can overtake the clients' watches.
@@ -179,7 +180,7 @@ impl Nemesis {
         Ok(status.header.revision)
     }
 
-    /// Adds two revisions, and leaves no key.
+    /// Advances the revision by two, by putting a key and deleting it again.
     async fn advance_revision(&self) -> anyhow::Result<()> {
         let put = Request::Put(PutRequest {
             key: Bytes::from(FILLER_KEY),

@@ -23,7 +23,7 @@ const PRECONDITION_LIMIT: Duration = Duration::from_secs(3);
 
 const ACTIVITY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The clients did nothing that a fault could act on.
+/// The error for a fault that had nothing to act on, for example because no client opened a watch.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct NothingToActOn(String);
@@ -43,7 +43,7 @@ pub(super) struct ClientFaults {
     interrupted: watch::Sender<bool>,
     /// The target members of each fault that is currently in effect, by step index.
     pub(super) in_effect: watch::Sender<BTreeMap<usize, Vec<String>>>,
-    /// When each step ran to its end.
+    /// When each step completed without being interrupted, by step index.
     completed: Arc<Mutex<BTreeMap<usize, Instant>>>,
 }
 
@@ -110,7 +110,8 @@ impl Nemesis {
         self.client_faults.completed().clone()
     }
 
-    /// Runs a fault for clients, and records its outcome. The fault records its own start, once it has chosen members.
+    /// Runs a client-facing fault, and records its outcome. The fault records its own start, once it has chosen
+    /// members.
     pub(super) async fn client_step(
         &self,
         step: usize,

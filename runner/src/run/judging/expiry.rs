@@ -1,4 +1,4 @@
-//! Recognises differences between members that a lease's expiry explains, in the stored evidence of a hunt.
+//! Recognises, in the stored findings of `gauntlet hunt`, differences between members that a lease's expiry explains.
 
 use checker::history::{Request, Response};
 use checker::run::{Class, Op, Run};
@@ -7,7 +7,7 @@ use client::calls::{Call, GrpcService};
 
 use super::Evidence;
 
-/// A lease with a shorter TTL, in seconds, may expire during a session.
+/// A lease with a TTL below this many seconds may expire during a session of `gauntlet hunt`.
 pub const SHORT_TTL: i64 = 60;
 
 /// Whether a lease's expiry, or any other write, can change the response of this method.
@@ -34,7 +34,8 @@ fn is_state_of_keys(finding: &Finding) -> bool {
         .is_some_and(depends_on_keys)
 }
 
-/// Whether an unrevoked lease with a short TTL existed during the comparison of members that ended at `end`.
+/// Whether a lease could have expired while the members' states were being compared: it had a short TTL and was not
+/// revoked. `end` is the time at which the comparison finished.
 fn had_short_lease(run: &Run<'_>, end: u64) -> bool {
     let latest_first = || run.traffic().iter().rev().filter(move |op| op.call <= end);
     // A comparison lists the leases once on each voter, and once more after the restart.

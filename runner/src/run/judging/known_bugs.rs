@@ -91,7 +91,7 @@ pub(super) fn member_releases(plan: &Plan, run: &Run<'_>) -> Vec<MemberRelease> 
     releases
 }
 
-/// The store of the last `swap` step on this member that began before the given time.
+/// The store that the member was last swapped to before the given time, according to the `swap` steps begun by then.
 fn last_swap<'p>(plan: &'p Plan, run: &Run<'_>, member: &str, before: u64) -> Option<&'p StorePin> {
     run.recorded.faults.list.iter().rev().find_map(|record| {
         let FaultRecord::Fault {
@@ -112,7 +112,8 @@ fn last_swap<'p>(plan: &'p Plan, run: &Run<'_>, member: &str, before: u64) -> Op
     })
 }
 
-/// The store with which a member joined, from the first member list that has it.
+/// The store that a member ran when it joined. The time of joining is taken from the first member list that includes
+/// it.
 fn store_at_join<'p>(plan: &'p Plan, run: &Run<'_>, member: &str) -> Option<&'p StorePin> {
     let joined = run
         .recorded

@@ -102,7 +102,8 @@ fn judge_with_story(
 /// The step limit of the linearizability search for a hunt session.
 const HUNT_STEPS_MAX: u64 = 300_000;
 
-/// Violations that the records cannot show, found by the additional comparisons of `gauntlet hunt`.
+/// Violations that `gauntlet hunt` found through its own comparisons, and that the checker cannot derive from the
+/// records.
 pub type Evidence = Vec<(Guarantee, Finding)>;
 
 pub const EVIDENCE: &str = "evidence.json";
@@ -306,7 +307,8 @@ fn read_files(story: &mut Story, differ: bool, serve: bool, found: &Inspection) 
     }
 }
 
-/// Whether members' data differs at the end. `None` if there is no violation that their files could explain.
+/// Whether members' data differs at the end of the run. `None` if the run has no violation that inspecting their data
+/// files could explain.
 fn data_differ(judgement: &Judgement) -> Option<bool> {
     let data = [
         Guarantee::Linearizable,
@@ -365,7 +367,7 @@ fn write_pages(
     Ok(story)
 }
 
-/// Whether the member with this number, counted from 1, runs the second store in a hunt's mixed cluster.
+/// Whether the member with this number, counted from 1, runs the second of the two stores in a mixed cluster.
 pub fn runs_second_store(number: u32) -> bool {
     number.is_multiple_of(2)
 }

@@ -40,8 +40,8 @@ fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
     plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(is_values_note)
 }
 
-/// Adjusts the plan's summary to the faults that a test really ran: steps stop when the command exits, and it may
-/// request others.
+/// Adjusts the plan's summary to the faults that were actually injected. They can differ from the plan, because steps
+/// stop when the user's command exits, and the command may request further faults.
 pub(super) fn fit_to_command(mut planned: About, plan: &Plan, recorded: &Recorded) -> About {
     if !is_test(plan, recorded) {
         return planned;
@@ -66,7 +66,7 @@ pub(super) fn fit_to_command(mut planned: About, plan: &Plan, recorded: &Recorde
     planned
 }
 
-/// Derives the result of a test, and amends the judgement with it. Returns `None` for other runs.
+/// For a run of `gauntlet test`, derives the test's result and adds it to the judgement. Returns `None` for other runs.
 pub(super) fn conclude(
     (dir, folder): (&Path, Folder<'_>),
     plan: &Plan,

@@ -30,7 +30,7 @@ const RECOGNISED_BYTES: u64 = 16 << 20;
 /// The kernel's limit on a chain of symbolic links.
 const LINKS_MAX: usize = 40;
 
-/// A destination that gauntlet does not write to: exit code 64.
+/// The error for an output path that gauntlet must not or cannot write to. It causes exit code 64.
 #[derive(Debug, thiserror::Error)]
 #[error("{} {reason}", path.display())]
 pub(crate) struct BadDestination {
@@ -260,7 +260,8 @@ pub fn check(path: &Path, kind: OutputKind) -> anyhow::Result<()> {
     Output::create(path, kind, &[]).map(drop)
 }
 
-/// [`check`] for the named files in `dir`. A directory that does not exist yet has nothing to protect.
+/// Calls [`check`] for each named file in `dir`. Succeeds if `dir` does not exist yet, since nothing can be
+/// overwritten.
 pub fn check_in(dir: &Path, files: &[(&str, OutputKind)]) -> anyhow::Result<()> {
     if !dir.exists() {
         return Ok(());

@@ -5,7 +5,7 @@ use prost::bytes::{Buf as _, Bytes, BytesMut};
 
 use crate::tap::connection::Unparsed;
 
-/// The maximum size of a head or a line, in bytes. Go's server has the same limit.
+/// The maximum size of a message's header section or of a single line, in bytes. Go's server has the same limit.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 const HEADERS_MAX: usize = 128;
 
@@ -165,7 +165,7 @@ fn header<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a str> {
     Some(std::str::from_utf8(header.value).ok()?.trim())
 }
 
-/// How the headers delimit the body, if they do.
+/// How the headers delimit the body: by length or in chunks. `None` if they do not say.
 fn body_framing(headers: &[Header<'_>]) -> Result<Option<Expected>, Unparsed> {
     if header(headers, "transfer-encoding")
         .is_some_and(|coding| coding.eq_ignore_ascii_case("chunked"))

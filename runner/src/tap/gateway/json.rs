@@ -137,7 +137,7 @@ fn encode_field(field: &FieldDescriptor, value: &Value, encoded: &mut Vec<u8>) -
     Some(())
 }
 
-/// An integer may be a number or a string, and may be written like `5.0` or `1e3`.
+/// Parses an integer field, which may be a JSON number or a string, and may be written like `5.0` or `1e3`.
 fn integer(value: &Value) -> Option<i128> {
     let whole = |float: f64| (float.fract() == 0.0).then_some(float as i128);
     match value {

@@ -33,7 +33,8 @@ pub(super) struct Gateway {
 }
 
 struct Exchange {
-    /// `None` if the request is not a call of the gateway, or if the call has ended.
+    /// The gRPC call that this exchange maps to. `None` if its path is not one of the gateway's, or if the call has
+    /// ended.
     call: Option<CallStream>,
     is_head: bool,
     is_upgrade: bool,
@@ -284,7 +285,7 @@ fn error_status(message: &Value) -> CallEnd {
     }
 }
 
-/// The call that a request target selects.
+/// The gRPC method that the path of an HTTP request maps to.
 fn route(target: &str) -> Option<Call> {
     let path = match target.strip_prefix("http://") {
         Some(absolute) => &absolute[absolute.find('/')?..],

@@ -84,7 +84,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Restores the remaining state that the harness expects: sets auth to match the last acknowledged change, and
+    /// Undoes the nemesis's lasting changes other than alarms: sets auth to match the last acknowledged change, and
     /// cancels a downgrade that the members have not carried out.
     pub async fn take_back_rest(&self) -> anyhow::Result<()> {
         let (auth, downgrade) = {

@@ -289,9 +289,9 @@ impl Admin {
         response.ok_or_else(|| anyhow!("the request was unexpectedly reported as already applied"))
     }
 
-    /// Like [`Admin::insist`], for requests that are not idempotent. If an attempt has an unknown outcome and a later
-    /// attempt fails with an error that `done` accepts, the earlier attempt took effect and the result is `None`. The
-    /// member `avoid` is skipped.
+    /// Like [`Admin::insist`], for requests that are not idempotent. `done` recognises the error that means "already
+    /// applied". If that error follows an attempt with an unknown outcome, the earlier attempt took effect, and the
+    /// result is `None`. No request is sent to the member `avoid`.
     pub async fn insist_or_find_done(
         &self,
         purpose: Purpose,

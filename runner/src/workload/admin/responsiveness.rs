@@ -16,9 +16,9 @@ const LOCAL_LIMIT: Duration = Duration::from_secs(2);
 /// How a voting member that failed the liveness probes responds to requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Responsiveness {
-    /// It rejects requests promptly.
+    /// The member rejects requests promptly.
     Rejects,
-    /// Requests that need a quorum time out, and Status does not.
+    /// The member responds to Status, but requests that need a quorum time out.
     LocalOnly,
     /// Even Status times out.
     Silent,

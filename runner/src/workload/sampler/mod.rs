@@ -16,10 +16,11 @@ use crate::run::measurements::limit_settings;
 use crate::workload::admin::Admin;
 use crate::workload::traffic::Gate;
 
-/// How long members get at rest to notice that their watch clients have left.
+/// After traffic has ended, how long members get to notice that their watch clients have disconnected.
 const SETTLE_LIMIT: Duration = Duration::from_secs(2);
 
-/// How long members get at rest to meet a scenario's limits, since they free resources in the background.
+/// After traffic has ended, how long members get to meet a scenario's resource limits. They free resources in the
+/// background.
 const LIMITS_SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
 const SETTLE_POLL: Duration = Duration::from_millis(200);
@@ -46,7 +47,8 @@ impl<'a> Sampler<'a> {
         })
     }
 
-    /// Runs `traffic`, and samples health and scheduling meanwhile. Health is not probed while `clients` is shut.
+    /// Runs `traffic`, and samples health and scheduling meanwhile. Health is not probed while `clients` blocks
+    /// requests.
     pub async fn during<T>(
         &self,
         clients: &Gate,
@@ -62,8 +64,8 @@ impl<'a> Sampler<'a> {
         Ok(result)
     }
 
-    /// Records each member's resources at rest, and the log lines that limits refer to. Waits briefly if they may
-    /// still improve.
+    /// Records each member's resource usage after traffic has ended, and the log lines that the scenario's limits refer
+    /// to. If a limit is not met yet, first waits briefly, since members free resources in the background.
     pub async fn finish(&self) -> anyhow::Result<()> {
         let (admin, settings) = (self.admin, limit_settings(self.plan));
         let start = Instant::now();

@@ -1,4 +1,4 @@
-//! Reads members' resources and searches their logs.
+//! Reads members' resource usage, and searches their logs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -124,7 +124,7 @@ fn limited_names<'a>(plan: &'a Plan, prefix: &'a str) -> impl Iterator<Item = &'
     limits.filter_map(move |limit| limit.measure.as_deref()?.strip_prefix(prefix))
 }
 
-/// Counts the lines with each limit's text in each member's log.
+/// For each `[[limit]]` on log lines, counts the matching lines in each member's log.
 pub(super) async fn search_logs(
     admin: &Admin,
     settings: &Settings<'_>,

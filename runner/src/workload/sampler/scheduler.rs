@@ -21,7 +21,8 @@ type Threads = BTreeMap<ThreadId, ThreadTimes>;
 pub(super) struct SchedulerSampler<'a> {
     admin: &'a Admin,
     interval: Duration,
-    /// Whether a thread that is stuck in I/O is the machine's fault. The plan's own disk faults look the same.
+    /// Whether a thread that is stuck in I/O is blamed on the machine. False if the plan has disk faults, which look
+    /// the same.
     counts_io: bool,
     /// The time and the threads of the previous sample.
     since: u64,
@@ -54,7 +55,7 @@ impl<'a> SchedulerSampler<'a> {
         }
     }
 
-    /// Records the time since the previous sample.
+    /// Records how long members ran and waited since the previous sample.
     pub(super) async fn sample(&mut self) -> anyhow::Result<()> {
         let record = ObservationRecord::Scheduler(self.advance().await?);
         Ok(self.admin.recorder().observe(record).await?)

@@ -17,7 +17,7 @@ const KEYS_PER_LEASE: u32 = 1_000;
 const LEASE_SHARED_S: i64 = 60;
 const LEASE_SHARED_PART: i64 = 20;
 
-/// The key whose version counts the compactions.
+/// The key through which API servers coordinate compaction. Its version counts the compactions.
 pub(super) const TURNS: &str = "compact_rev_key";
 
 /// The state that an API server keeps between requests.
@@ -176,7 +176,7 @@ impl ApiServer {
         })
     }
 
-    /// Updates the API server's state from a response, and prepares the follow-up request. An error has none.
+    /// Updates the API server's state from a response, and prepares the follow-up request. Nothing follows an error.
     pub(super) fn learn(&mut self, outcome: &Outcome) {
         let Some(pending) = self.pending.take() else {
             return;

@@ -15,7 +15,7 @@ use rand_chacha::ChaCha20Rng;
 use scenarios::stream::Stream;
 
 const LENGTH_MAX: usize = 64;
-/// Maximum number of appends per client, which keeps different clients' elements distinct.
+/// The maximum number of appends per client. Each client numbers its elements within its own range of this size.
 const APPENDS_MAX: u64 = 1_000_000_000;
 
 pub(super) struct Lists {

@@ -9,8 +9,8 @@ use checker::model::bounds;
 
 const EVENTS_MAX: usize = 4_096;
 
-/// The revision, kind and key of events that certainly occurred. Deletes of ranges, in transactions and by leases are
-/// left out.
+/// The revision, kind and key of events that certainly occurred. Deletes are left out if they were part of a range
+/// delete or a transaction, or were caused by a lease.
 #[derive(Debug, Default)]
 pub(super) struct RecentWrites(Mutex<VecDeque<(i64, EventKind, Bytes)>>);
 

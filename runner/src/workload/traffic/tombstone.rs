@@ -21,8 +21,8 @@ impl Tombstone {
         })
     }
 
-    /// Sends, in place of the plain delete, a transaction that deletes a key and puts it again. etcd rejects that as a
-    /// duplicate key, unless the delete covers all keys from this one onwards.
+    /// Generates a transaction that deletes a key and puts it again, to use instead of a plain delete. The delete
+    /// covers all keys from this one onwards, because etcd would otherwise reject the transaction for a duplicate key.
     pub(super) fn rewrite(&mut self, put: PutRequest) -> Request {
         self.key = Some(put.key.clone());
         let delete = DeleteRequest {

@@ -20,7 +20,7 @@ use tonic::metadata::MetadataValue;
 
 use super::Shared;
 
-/// Capacity of the request queue in addition to the create requests. It is used for progress requests.
+/// The capacity of a watch stream's request queue beyond its create requests. The extra room is for progress requests.
 const OUTGOING_MAX: usize = 4;
 
 /// The watch ID of a response that applies to all watches on the stream.
@@ -82,7 +82,8 @@ impl StreamWatch {
         self.meanwhile.taken_back > 0
     }
 
-    /// Every second watch is canceled at the end of its lifetime. The others end with the stream.
+    /// Whether to cancel this watch explicitly when its lifetime ends. Every second watch is; the others end with the
+    /// stream.
     fn should_cancel(&self) -> bool {
         self.id.is_multiple_of(2) && self.watch_id.is_some() && !self.is_canceling()
     }

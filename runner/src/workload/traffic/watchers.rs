@@ -25,7 +25,7 @@ pub struct Watcher {
     profile: Profile,
     rng: ChaCha20Rng,
     client: UnaryClient,
-    /// The request with which a watch cache resumes.
+    /// The request with which to resume watching, if this watcher imitates a Kubernetes watch cache.
     next: Option<WatchRequest>,
     opened: tokio::sync::watch::Sender<bool>,
     /// Whether some watches filter their events.
@@ -108,8 +108,9 @@ impl Watcher {
         tokio::try_join!(readers, self.watch()).map(|_| ())
     }
 
-    /// Lists all keys repeatedly, starting after the first watch is open so that caches are filled first. The values
-    /// are not recorded, because they would make the history far too large.
+    /// Lists all keys repeatedly, to load the connection that the watches use. Starts after the first watch is open, so
+    /// that watch caches are filled first. The values are not recorded, because they would make the history far too
+    /// large.
     fn reader(&self, id: u32) -> impl Future<Output = ClientEnd> + use<> {
         let list = Request::Range(RangeRequest {
             key: Bytes::from([0]),

@@ -11,10 +11,10 @@ use scenarios::stores::{Feature, lacks};
 use crate::workload::admin::Admin;
 use crate::workload::setup::content_reads;
 
-/// The longest TTL that every run waits for, in seconds.
+/// At its end, every run waits for leases with a TTL of up to this many seconds to expire.
 const TTL_MAX: u64 = 5;
 
-/// The longest TTL that a scenario about leases waits for, in seconds.
+/// A scenario that tests leases waits for leases with a TTL of up to this many seconds to expire.
 const TESTED_TTL_MAX: u64 = 30;
 
 /// How many seconds to keep waiting after a lease's deadline: the `lease` check's limit of 5 whole seconds, a partial

@@ -151,7 +151,7 @@ fn is_rejection(outcome: &Outcome, is_known: fn(i32, &str) -> bool) -> bool {
     matches!(outcome, Outcome::Error { code, message, .. } if is_known(*code, message))
 }
 
-/// Whether a request succeeded or failed with an auth error. Auth errors are checked as auth, not as liveness.
+/// Whether a request succeeded or failed with an auth error. An auth error proves liveness; the auth check judges it.
 fn serves(outcome: &Outcome) -> bool {
     outcome.response().is_some()
         || is_rejection(outcome, is_invalid_auth_token)

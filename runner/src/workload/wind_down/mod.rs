@@ -25,10 +25,12 @@ pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
 
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long to poll Status until two consecutive rounds are equal.
+/// How long to wait for the cluster to settle, which it has once two consecutive polls of all members' Status are
+/// equal.
 const REST_LIMIT: Duration = Duration::from_secs(20);
 
-/// The shorter time limit for final changes and for settling, if a voter has failed the liveness probes.
+/// The time limit for the final writes and for settling if a voter has failed the liveness probes. It is shorter than
+/// usual.
 const FAILED_LIMIT: Duration = Duration::from_millis(500);
 
 const LOCK_LEASE: i64 = 0x6761_756e_746c_6574;
@@ -37,7 +39,7 @@ const ROUND: Duration = Duration::from_millis(100);
 
 const HASH_ROUNDS: u32 = 2;
 
-/// Delay between HashKV rounds: long enough to compact a run's few thousand revisions.
+/// The delay before members' HashKV results are read again: long enough to compact a run's few thousand revisions.
 const HASH_PAUSE: Duration = Duration::from_millis(1100);
 
 /// Maximum attempts of an auth probe that gets no conclusive response.

@@ -1,4 +1,4 @@
-//! Prevents keys-only reads from returning keys with a lease, if the plan avoids that known bug.
+//! Prevents keys-only reads from returning keys with a lease, if the plan avoids the known bug that such reads trigger.
 
 use checker::history::{Bytes, PutRequest, RangeRequest};
 use scenarios::plan::Profile;

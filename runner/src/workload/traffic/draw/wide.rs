@@ -16,7 +16,8 @@ const TARGETS: [SortTarget; 5] = [
     SortTarget::Mod,
     SortTarget::Value,
 ];
-/// Probabilities that a range has a limit, each of the four revision filters, and a past revision.
+/// The probability that a range has a limit. The next two constants are for each revision filter and for a past
+/// revision.
 const LIMITED: f64 = 0.5;
 const BOUNDED: f64 = 0.2;
 const PAST: f64 = 0.2;

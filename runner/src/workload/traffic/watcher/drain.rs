@@ -1,8 +1,10 @@
-//! Keeps a stream open after traffic ends, until its watches have received the events of acknowledged writes. If
-//! the run has had no progress notification, also until its progress requests get a response.
+//! Keeps a watch stream open after traffic ends, until its watches have received the events of all acknowledged writes.
+//! If no watch in the run has had a progress notification yet, the stream also waits for a response to its progress
+//! requests.
 //!
-//! The checker's time limit counts only seconds in which the member served requests. While the stream is behind, its
-//! client therefore keeps reading a key over the same connection. The first read that fails ends the wait.
+//! The checker reports a missing event only if the member served requests for several seconds without sending it. To
+//! provide that evidence, the client keeps reading a key over the same connection while it waits. The wait ends at the
+//! first read that fails.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,7 +17,8 @@ use tokio::time::{Instant, sleep};
 use super::{StreamWatch, WatchClient, Watches};
 use crate::workload::traffic::Seen;
 
-/// How long to wait on a silent watch stream: the checker's limit of 5 s, plus a partial second at each end.
+/// How long to wait on a silent watch stream: the 5 s after which the checker reports a missing event, plus a partial
+/// second at each end.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// The longest wait for a watch stream that keeps delivering a backlog.
@@ -28,7 +31,8 @@ const PROBE_LIMIT: Duration = Duration::from_secs(2);
 const PROBE_KEY: &str = "gauntlet/watch-probe";
 
 impl StreamWatch {
-    /// Whether the watch has delivered events, and no watch has ever received progress.
+    /// Whether to keep waiting for a progress notification: this watch has delivered events, and no watch in the run
+    /// has had such a notification.
     fn awaits_progress(&self, seen: &Seen) -> bool {
         self.messages > 1 && !seen.has_progress.load(Ordering::Relaxed)
     }
