@@ -5,16 +5,17 @@ use serde::Deserialize;
 use crate::bugs::{self, Bug};
 use crate::plan::{Action, Event, Plan, Step};
 
-/// The variable that enables etcd's own assertions.
+/// The environment variable that enables etcd's own assertions.
 pub(crate) const VERIFY: &str = "ETCD_VERIFY";
 
 /// The key in [`Plan::drawn`] that lists the bug triggers that the run avoids.
 const AVOIDED: &str = "avoided";
 
-/// The maximum for `lease_free_digits`. At 5, keys whose number starts with 0 to 4 never get a lease.
+/// The maximum for `lease_free_digits`, the setting that keeps some keys free of leases so that keys-only reads of them
+/// avoid a known bug. With a value of 5, keys whose number starts with a digit from 0 to 4 never get a lease.
 const LEASE_FREE_DIGITS_MAX: u32 = 5;
 
-/// A trigger that runs can avoid: the `avoid` field of a known bug.
+/// A trigger of a known bug that runs can avoid. It is the value of the bug's `avoid` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Trigger {

@@ -88,7 +88,7 @@ pub fn parse_action(
     }
 }
 
-/// Reads a number or a Boolean as such, and anything else as a string.
+/// Parses a field's text as a number or a Boolean if possible, and otherwise as a string.
 fn value_of(text: &str) -> toml::Value {
     let number = text.parse::<i64>().map(toml::Value::from).ok();
     let boolean = || text.parse::<bool>().map(toml::Value::from).ok();

@@ -85,7 +85,7 @@ pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD
 /// The values of `ETCD_VERIFY` that enable etcd's assertions.
 const VERIFY_VALUES: [&str; 4] = ["all", "assert", "lock", "storage_wal"];
 
-/// Validates an entry of the members' environment. What a flag can configure must be passed as a flag.
+/// Validates an environment variable for members. A variable is rejected if etcd has a flag for the same setting.
 fn variable(variable: &str) -> Result<(), String> {
     match variable.split_once('=') {
         None | Some(("", _)) => Err(format!(
@@ -172,7 +172,7 @@ fn timing(f: &mut Fields<'_, '_>) -> (u64, u64) {
     )
 }
 
-/// Reads the flags. An element that is an array contributes one sampled flag; an empty string stands for none.
+/// Reads the members' flags. If an element is an array, one flag is sampled from it; an empty string means no flag.
 fn flags_of(f: &mut Fields<'_, '_>, field: &Field<'_>) -> Vec<String> {
     let elements =
         field.elements("an array of flags; a nested array is a random choice among its flags");

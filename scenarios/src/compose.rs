@@ -22,7 +22,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("compact", "behind = \"0..50\""),
 ];
 
-/// Actions that are never sampled. Most need a hand-picked binary, breakpoint or disk.
+/// Actions that randomly composed scenarios never use. Most need a specific binary, breakpoint or disk.
 const LEFT_OUT: &[&str] = &[
     "arm",
     "disarm",

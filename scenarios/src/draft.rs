@@ -17,7 +17,7 @@ pub(crate) struct Draft {
     pub(crate) room: usize,
     /// The stores that members are upgraded or downgraded to, in order.
     pub(crate) releases: Vec<String>,
-    /// The release that a step means by `store = "next"` at this point of the plan.
+    /// The release that `store = "next"` refers to in the step that is being read.
     pub(crate) next: Option<String>,
     pub(crate) flaws: Vec<Flaw>,
     /// A warning about an obsolete field that was ignored.

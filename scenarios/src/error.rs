@@ -23,7 +23,7 @@ pub enum Error {
     )]
     UnknownScenario {
         name: String,
-        /// The end of the message: the closest names, then all names.
+        /// The end of the error message, which suggests the closest scenario names and then lists all of them.
         hint: String,
     },
     /// A `--set path=value` that does not fit the plan.

@@ -17,7 +17,7 @@ pub enum Subject {
     Embedded(Option<String>),
 }
 
-/// The first expectation that applies to this subject.
+/// The first of the plan's expected verdicts that applies to this store.
 ///
 /// A pre-release also matches as its final release (`3.6.0-rc.1` as `3.6.0`), since it would otherwise meet hardly
 /// any requirement. The embedded store is expected to hold unless a bug is planted in it.
@@ -100,7 +100,7 @@ impl Plan {
         expected.map_or(Comparison::Unstated, |row| row.compare(judgement))
     }
 
-    /// The store that expectations apply to. `None` for a custom command, which has no expectations.
+    /// The plan's store, in the form used to look up expected verdicts. `None` for a custom command, which has none.
     pub fn subject(&self) -> Option<Subject> {
         match self.store.kind {
             StoreKind::Etcd => {

@@ -235,7 +235,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    /// Every key with its field, in the order of the file: for tables whose keys are names.
+    /// Every key of the table with its value, in file order. Used for tables whose keys the user chooses.
     pub(crate) fn entries(&self) -> Vec<(Spanned<String>, Field<'t>)> {
         let content = self.content.into_iter().flatten();
         let mut entries: Vec<_> = content

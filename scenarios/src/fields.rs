@@ -178,7 +178,8 @@ impl<'t, 'd> Fields<'t, 'd> {
         self.number(name, name, Unit::Count, bounds, or)
     }
 
-    /// A time in milliseconds; bounds and default are in microseconds. The plan calls it `NAME_ms`.
+    /// Reads a time field and returns milliseconds. The bounds and the default are in microseconds. In the plan, the
+    /// field's name gets the suffix `_ms`.
     pub(crate) fn millis(
         &mut self,
         name: &'static str,
@@ -188,7 +189,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         self.number(name, &format!("{name}_ms"), Unit::Millis, bounds, or)
     }
 
-    /// A time in microseconds. The plan calls it `NAME_us`.
+    /// Reads a time field and returns microseconds. In the plan, the field's name gets the suffix `_us`.
     pub(crate) fn micros(
         &mut self,
         name: &'static str,

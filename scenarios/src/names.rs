@@ -10,7 +10,7 @@ pub(crate) fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) 
     }
 }
 
-/// `; did you mean "a" or "b"?`, or an empty string if no name is close.
+/// A suggestion to append to an error message, such as `; did you mean "a" or "b"?`. Empty if no known name is close.
 pub(crate) fn nearest(name: &str, known: &[&str]) -> String {
     let mut scored: Vec<_> = known
         .iter()

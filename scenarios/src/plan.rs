@@ -55,7 +55,8 @@ pub struct Plan {
     pub typed: Vec<String>,
     /// Every sampled choice, as name and value, for display in the terminal and the report.
     pub drawn: Vec<(String, String)>,
-    /// The index of the first step of each additional round. No round starts after the traffic's time has elapsed.
+    /// The index of the first step of each round (repetition of the scenario's steps) after the first. No round starts
+    /// after the traffic's time has elapsed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rounds: Vec<usize>,
     /// The guarantees that the scenario targets. A run that did not exercise them is inconclusive.
@@ -69,10 +70,10 @@ pub struct Plan {
     /// A known bug that is planted in the store at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<Planted>,
-    /// The other binaries, which `swap` steps switch members to.
+    /// The binaries other than the initial one, to which `swap` steps switch members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub swaps: Vec<StorePin>,
-    /// The spec of the store under test, if members start on another release and are upgraded to it.
+    /// The `--store` value of the store under test, if members start on another release and are upgraded to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub under_test: Option<String>,
     #[serde(default)]

@@ -14,7 +14,8 @@ use crate::plan::{PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
 use crate::stores::pin::StorePin;
 use crate::{Overrides, Scenario, bugs, check, cluster, library, overrides, steps, traffic};
 
-/// The number of seeds with which a file is validated: enough to cover every option of a small choice.
+/// The number of seeds with which a scenario file is validated: enough to sample every option of a field that has only
+/// a few.
 const CHECKED_SEEDS: u64 = 64;
 
 /// Generates a scenario's plan. The same seed and overrides give the same plan, byte for byte.

@@ -9,10 +9,11 @@ use crate::stores::pin::{StoreKind, StorePin};
 /// The first minor release that supports downgrading.
 const FIRST_WITH_DOWNGRADE: (u64, u64) = (3, 6);
 
-/// In `releases` and in steps: the store under test. A plan that uses it starts on [`PREVIOUS`].
+/// The placeholder for the store under test, in a scenario's `releases` and steps. A plan that uses it starts its
+/// members on [`PREVIOUS`].
 pub(crate) const UNDER_TEST: &str = "store";
 
-/// In `releases` and in steps: the minor release before the store under test.
+/// The placeholder, in a scenario's `releases` and steps, for the minor release before the store under test.
 pub(crate) const PREVIOUS: &str = "previous";
 
 /// The patch release that upgrade and downgrade scenarios use for each minor release.
@@ -81,7 +82,7 @@ impl Plan {
         swapped.unwrap_or(&self.store)
     }
 
-    /// Makes the plan test another store. The caller has to pin it.
+    /// Replaces the plan's store under test. The caller must then record the new store's version and hash in the plan.
     pub fn replace_tested_store(&mut self, spec: &str) {
         match self.under_test.take() {
             Some(old) => {

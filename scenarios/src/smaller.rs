@@ -98,7 +98,7 @@ impl Plan {
     }
 }
 
-/// Maps the names of the removed members (`members + 1..=of`) to remaining members.
+/// After the cluster shrinks from `of` to `members` members, maps the name of a removed member to a remaining one.
 fn rename(value: &mut Value, members: u32, of: u32) {
     match value {
         Value::String(text) => {

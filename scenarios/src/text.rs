@@ -10,7 +10,7 @@ use crate::plan::{ClusterPlan, PLAN_MAJOR, Plan, Profile, TrafficPlan};
 use crate::stores::pin::{StoreKind, StorePin};
 
 impl Plan {
-    /// The plan as TOML, with one step, client, sampled choice or expectation per line.
+    /// Serializes the plan as TOML, with one step, client, sampled choice or expectation per line.
     pub fn to_toml(&self) -> String {
         let Self {
             major,

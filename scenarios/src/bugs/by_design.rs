@@ -27,7 +27,8 @@ pub(super) static BEHAVIORS: LazyLock<Vec<Behavior>> = LazyLock::new(|| {
     }
 });
 
-/// Why a hunt's finding is intended behaviour of etcd, if it is.
+/// If a finding of `gauntlet hunt` is on the list of etcd's intended behaviours, returns the explanation from that
+/// list.
 pub fn by_design(guarantee: Guarantee, finding: &Finding) -> Option<&'static str> {
     BEHAVIORS
         .iter()

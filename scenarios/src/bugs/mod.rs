@@ -44,7 +44,7 @@ pub struct Bug {
     /// so that files that already use the ID keep loading.
     #[serde(default)]
     replaceable: bool,
-    /// A one-line description, worded to follow a colon.
+    /// A one-line description of the bug, worded so that it can follow the bug's name and a colon.
     pub title: String,
     /// The impact on users, in one line.
     pub costs: String,
@@ -88,7 +88,8 @@ pub struct Bug {
     /// Whether the embedded store always has this bug.
     #[serde(default)]
     embedded: bool,
-    /// Requests that most sessions of a hunt leave out, because the bug would mask others.
+    /// The requests that trigger this bug. Most sessions of `gauntlet hunt` omit them, because the bug would mask
+    /// others.
     pub hunt_avoids: Option<AvoidedRequests>,
     /// How to reintroduce the bug in releases that have the fix.
     pub put_back: Option<PutBack>,
@@ -180,8 +181,8 @@ impl Bug {
         self.can_name(plan.shadows_built_in) && names.contains(&plan.scenario)
     }
 
-    /// Whether this bug's lists of scenarios apply. A built-in bug's lists do not apply to a user's scenario that
-    /// merely has the name of a built-in one (`shadows_built_in`).
+    /// Whether this bug's lists of scenario names can refer to the scenario. They cannot if the bug is built in and the
+    /// scenario is a user's file that merely has the name of a built-in one (`shadows_built_in`).
     fn can_name(&self, shadows_built_in: bool) -> bool {
         self.is_users || !shadows_built_in
     }
@@ -362,7 +363,8 @@ pub fn find(id: &str) -> Option<&'static Bug> {
     record().iter().find(|bug| bug.has_id(id))
 }
 
-/// The bugs of all stores that this plan runs, each with its range in the first store that has it.
+/// The known bugs of all stores that this plan runs. Each comes with its range of affected releases, taken from the
+/// first store that has the bug.
 pub fn of(plan: &Plan) -> Vec<(&'static Bug, &'static Range)> {
     let has = |bug: &'static Bug| {
         let mut stores = std::iter::once(&plan.store).chain(&plan.swaps);
@@ -371,7 +373,8 @@ pub fn of(plan: &Plan) -> Vec<(&'static Bug, &'static Range)> {
     record().iter().filter_map(has).collect()
 }
 
-/// The bugs of one store, each with its range. A custom build has the bugs of the version that it reports.
+/// The known bugs of one store, each with its range of affected releases. A custom build has the bugs of the version
+/// that it reports.
 pub fn of_store(store: &StorePin) -> Vec<(&'static Bug, &'static Range)> {
     let has = |bug: &'static Bug| Some((bug, bug.range_in(store)?));
     record().iter().filter_map(has).collect()

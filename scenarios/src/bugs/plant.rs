@@ -16,8 +16,8 @@ pub enum Planting {
     AlreadyPresent,
 }
 
-/// Plants a bug in a plan whose store is pinned; see [`note`].
-/// Fails with [`Error::Plan`] if the bug is unknown or cannot be planted in this release.
+/// Makes a plan reintroduce a known bug in its store, which must already be resolved to a binary; see [`note`]. Fails
+/// with [`Error::Plan`] if the bug is unknown or cannot be planted in this release.
 pub fn plant(plan: &mut Plan, id: &str) -> Result<Planting, Error> {
     let id = id.trim_start_matches('#');
     let reject = |message: String| Error::Plan(vec![format!("--bug {id}: {message}")]);

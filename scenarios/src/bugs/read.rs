@@ -32,8 +32,8 @@ pub(super) fn parse_beside(
     struct File {
         #[serde(default)]
         bug: Vec<Spanned<Bug>>,
-        /// The file's `[[accept]]` tables, which list intended differences between two stores. Ignored here; `ci
-        /// --against` reads them.
+        /// Accepts and ignores the file's `[[accept]]` tables. They list intended differences between two builds, and
+        /// only `gauntlet ci --against` reads them.
         #[serde(default, rename = "accept")]
         _accept: Vec<serde::de::IgnoredAny>,
     }
@@ -121,7 +121,7 @@ fn signature_error(signature: &Signature) -> Option<String> {
     ))
 }
 
-/// Reads one signature, or a list of them.
+/// Deserializes a bug's signatures, which a file may write as a single signature or as a list.
 pub(super) fn signatures<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Signature>, D::Error> {
     struct Signatures;
     impl<'de> Visitor<'de> for Signatures {

@@ -107,7 +107,7 @@ fn check_fixed_values(plan: &Plan, index: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster before a step, if all earlier steps succeed. The counts are upper bounds.
+/// The state of the cluster before a step, assuming that all earlier steps succeed. Its member counts are upper bounds.
 struct ClusterState<'p> {
     members: u32,
     voters: u32,

@@ -263,7 +263,8 @@ impl<'p> Simulation<'p> {
         }
     }
 
-    /// Applies a change to the target. A member that may or may not be targeted keeps only the facts that hold either way.
+    /// Applies a step's effect to the states of its target members. A member that may or may not be targeted keeps only
+    /// the facts that hold either way.
     fn change(&mut self, target: &Target, change: Change, sure: bool) {
         if let Target::Leader(name) | Target::Follower(name) = target {
             self.facts.insert(MemberRef::Alias(name.clone()), UP);

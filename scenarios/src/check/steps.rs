@@ -377,7 +377,7 @@ impl<'p> StepValidator<'p> {
 }
 
 impl<'p> StepValidator<'p> {
-    /// Checks that the cluster has the proxies that a fault for clients needs.
+    /// Checks that the cluster has the proxies that a client-facing fault needs.
     fn client_fault_links(&self, action: &Action) -> Result<(), String> {
         let (cluster, name) = (&self.plan.cluster, action.name());
         let has_peer_links = cluster.peer_proxies || cluster.network == Network::Namespaces;
@@ -451,7 +451,7 @@ impl<'p> StepValidator<'p> {
 #[derive(Default)]
 struct TargetSet<'p> {
     members: BTreeSet<&'p str>,
-    /// Whether all of `members` are targeted, rather than a subset chosen at run time.
+    /// Whether all of `members` are targeted, rather than a subset that is chosen at run time.
     exact: bool,
     /// If the target is chosen at run time: its alias, and whether the step targets all members except that one.
     name: Option<(&'p str, bool)>,

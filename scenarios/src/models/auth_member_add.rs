@@ -137,7 +137,8 @@ impl Model {
         })
     }
 
-    /// Finds two members that have applied the same index but differ in `by`. Also returns that index.
+    /// Finds two members that have applied the same index but for which `by` returns different values. Also returns
+    /// that index.
     fn differing<T: PartialEq>(
         &self,
         state: &State,

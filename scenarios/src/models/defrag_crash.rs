@@ -64,7 +64,8 @@ pub(super) struct Store {
     /// How often the key was written since it was created; 0 if it does not exist.
     version: u8,
     mod_revision: u8,
-    /// How often each entry was applied. etcd keeps no such count; the property needs it.
+    /// How often each entry was applied. etcd keeps no such count; the model needs it to check that each is applied
+    /// once.
     applied: [u8; ENTRIES as usize],
 }
 

@@ -72,7 +72,7 @@ impl Protocol {
         }
     }
 
-    /// The bugs that the model can include, starting with its scenario's.
+    /// The bugs that can be enabled in the model. The first is the one that the scenario of the same name reproduces.
     pub const fn bugs(self) -> &'static [Bug] {
         match self {
             Self::DefragCrash => &defrag_crash::BUGS,
@@ -89,9 +89,9 @@ impl Protocol {
         }
     }
 
-    /// Serves stateright's Explorer for one variant until the process exits. `ready` is called first with the bound
-    /// address, in which port 0 is resolved.
-    /// Fails when the address is not on loopback (Explorer has no authentication) or cannot be bound.
+    /// Serves stateright's Explorer for the fixed or a buggy design, until the process exits. `ready` is called first
+    /// with the address that was actually bound. Fails if the address is not on loopback (Explorer has no
+    /// authentication) or cannot be bound.
     pub fn explore(
         self,
         bug: Option<&'static Bug>,

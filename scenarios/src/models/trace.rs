@@ -46,7 +46,7 @@ pub struct Counterexample {
 pub struct Step {
     /// A one-sentence description of the step.
     pub happens: String,
-    /// The new state of each member that the event changed.
+    /// The new state of each member that this step changed.
     pub members: Vec<String>,
 }
 

@@ -14,10 +14,10 @@ pub struct Arm {
     /// The name by which other steps refer to the fault.
     pub fault: String,
     pub target: Target,
-    /// The location as a function or system call, which works without failpoint support.
+    /// The function or system call at which the fault fires. This works without failpoint support.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Place>,
-    /// The name of the failpoint at the same location, for gofail builds and the embedded store.
+    /// The name of the failpoint at which the fault fires, for gofail builds and the embedded store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
     /// The hit on which the fault first fires: 3 means the third time that a member reaches the location.
@@ -46,7 +46,8 @@ pub enum Place {
     Syscall {
         /// The names of the system calls to match.
         call: Vec<String>,
-        /// Match only calls on this path, a pattern with `*`. Without a `/`, it applies to the last component.
+        /// Match only system calls on a path that matches this pattern, in which `*` is a wildcard. A pattern without a
+        /// `/` applies to the path's last component.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         path: Option<String>,
         edge: Edge,
@@ -216,7 +217,8 @@ fn point(field: &Field<'_>) -> String {
     name
 }
 
-/// Reads one name or several. Unlike other arrays, these are all kept, since names differ between releases.
+/// Reads one function or system call name, or an array of them. Other arrays in a scenario are sampled from, but here
+/// all names are kept, since they differ between releases.
 fn alternatives(field: &Field<'_>) -> Vec<String> {
     let names = field.string_choices().unwrap_or_default();
     if names.iter().any(|name| name.trim().is_empty()) {

@@ -20,7 +20,7 @@ impl Fields<'_, '_> {
         self.choose(&field, "target", name)
     }
 
-    /// Reads an optional second target, such as `to`.
+    /// Reads a step's optional second target, such as the `to` field of a network fault.
     pub(super) fn others(&mut self, name: &'static str) -> Option<Target> {
         let field = self.take(name)?;
         Some(self.choose(&field, name, None))

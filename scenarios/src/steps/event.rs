@@ -17,18 +17,18 @@ pub struct When {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "on", rename_all = "snake_case")]
 pub enum Event {
-    /// An armed fault has fired since it was armed.
+    /// An armed fault has fired at least once since it was last armed.
     Hit {
         fault: String,
     },
-    /// A line of a member's log contains this text, since its process started.
+    /// A member has logged a line with this text since its process started.
     Log {
         target: Target,
         text: String,
     },
     /// The request of an earlier background step is in flight.
     InFlight {
-        /// The step's action, for example `defragment`.
+        /// The action of the background step, for example `defragment`.
         action: String,
         target: Target,
     },
@@ -55,7 +55,8 @@ pub enum Event {
 }
 
 impl When {
-    /// `when = { hit = "held put", within = "10 s" }`: one event, and how long to wait for it.
+    /// Reads a step's `when` field, which names one event and how long to wait for it: `when = { hit = "held put",
+    /// within = "10 s" }`.
     pub(super) fn read(mut f: Fields<'_, '_>) -> Self {
         let mut found = Vec::new();
         if let Some(fault) = f.optional("hit") {

@@ -122,7 +122,7 @@ impl RequestStep {
         }
     }
 
-    /// Checks what does not depend on other steps.
+    /// Validates the step on its own, without regard to the plan's other steps.
     pub(crate) fn validate(&self) -> Result<(), String> {
         if self.send.is_empty() {
             return Err("\"send\" is empty; list at least one request".into());
@@ -152,7 +152,7 @@ impl RequestStep {
 pub struct ExpectStep {
     pub target: Target,
     pub condition: Condition,
-    /// The time limit. For [`Condition::NoLog`], how long the log is followed.
+    /// How long to wait for the condition, in milliseconds. For [`Condition::NoLog`], how long the log is followed.
     pub within_ms: u64,
     #[serde(default, skip_serializing_if = "FirstReleases::is_all")]
     pub since: FirstReleases,
@@ -181,7 +181,7 @@ pub enum Condition {
     NoLog { text: String },
 }
 
-/// The largest bound of a metric. Prometheus's floating-point values are exact up to here.
+/// The largest bound that a step may set on a metric. Prometheus's floating-point values are exact up to this number.
 const METRIC_MAX: u64 = 1 << 53;
 
 impl ExpectStep {
@@ -217,7 +217,7 @@ impl ExpectStep {
         }
     }
 
-    /// Checks what does not depend on other steps.
+    /// Validates the step on its own, without regard to the plan's other steps.
     pub(crate) fn validate(&self) -> Result<(), String> {
         match &self.condition {
             Condition::Page { path, .. }

@@ -34,15 +34,15 @@ use crate::fields::Fields;
 use crate::stores::Feature;
 
 actions! { f;
-    /// Maintenance.Defragment.
+    /// Defragment the members' databases (Maintenance.Defragment).
     Defragment "defragment" [needs = &[Feature::Defragment], effect = "was defragmented"] { target: Target = f.target() }
-    /// SIGKILL.
+    /// Kill the members with SIGKILL.
     Kill "kill" [until = Some("restart"), effect = "was killed"] { target: Target = f.target() }
-    /// SIGTERM; waits for the exit.
+    /// Shut the members down with SIGTERM, and wait for them to exit.
     Terminate "terminate" [until = Some("restart"), effect = "was shut down"] { target: Target = f.target() }
-    /// SIGSTOP.
+    /// Pause the members' processes with SIGSTOP.
     Pause "pause" [until = Some("resume"), effect = "was paused"] { target: Target = f.target() }
-    /// SIGCONT.
+    /// Resume paused members with SIGCONT.
     Resume "resume" [after = Some("pauses"), quiet = true] { target: Target = f.target() }
     /// Restart a killed or terminated member on its data. With `wait_ready`, wait until it serves a linearizable read.
     Restart "restart" [after = Some("kills or terminates")] {
@@ -82,7 +82,7 @@ actions! { f;
     }
     /// Invalidate every auth token.
     ExpireTokens "expire_tokens" [effect = "invalidated its auth tokens"]
-    /// Add a new member, start it, give it clients.
+    /// Add a new member, start it, and start clients for it.
     MemberAdd "member_add" [needs = &[Feature::Membership, Feature::Clusters], effect = "joined the cluster"] {
         name: String = f.new_member(),
         learner: bool = f.boolean("learner", false)
@@ -132,7 +132,7 @@ actions! { f;
     Disarm "disarm" { fault: String = f.string("fault") }
     /// Release the threads that an armed fault holds. The fault stays armed.
     Release "release" { fault: String = f.string("fault") }
-    /// Maintenance.Snapshot, read to its end.
+    /// Request a snapshot (Maintenance.Snapshot), and read it to its end.
     Snapshot "snapshot" [needs = &[Feature::Snapshot]] { target: Target = f.target() }
     /// Query a member as monitoring tools do: its hashes, and its metrics, health and version endpoints.
     Inspect "inspect" [quiet = true] { target: Target = f.target() }
@@ -153,7 +153,7 @@ actions! { f;
     AuthDisable "auth_disable" [needs = &[Feature::Auth]]
     /// Enable auth again.
     AuthEnable "auth_enable" [needs = &[Feature::Auth]]
-    /// Leases granted by the harness, each with one key, and then revoked, one after the other.
+    /// Repeatedly grant a lease, attach one key to it and revoke it.
     LeaseChurn "lease_churn" [needs = &[Feature::Lease]] {
         count: u32 = f.count("count", 1..=10_000, "how many") as u32,
         prefix: String = f.string("prefix")
@@ -164,7 +164,7 @@ actions! { f;
         target: Target = f.target(),
         count: u32 = f.count("count", 1..=10_000, 1) as u32
     }
-    /// SIGKILL of every member at the same time, then a restart of all on their data.
+    /// Kill every member with SIGKILL at the same time, then restart all of them with their existing data.
     PowerCycle "power_cycle" [effect = "was killed with all others"] { down_ms: u64 = f.millis("down", 0..=HOUR, 100 * MS) }
     /// SIGKILL every member at once, and restart one with `--force-new-cluster`. The others stay down permanently.
     ForceNewCluster "force_new_cluster" [one = true, needs = &[Feature::ForceNewCluster], effect = "was restarted with --force-new-cluster"] {
@@ -172,8 +172,8 @@ actions! { f;
     }
     /// SIGTERM and restart the members one at a time, waiting until each serves again.
     RollingRestart "rolling_restart" [effect = "was restarted"] { target: Target = f.target() }
-    /// Make the members use the binary `store` from their next start on, for an upgrade or a downgrade. It is named as
-    /// for `--store`, and listed in the plan's `swaps`.
+    /// Make the members use the binary `store` from their next start on, for an upgrade or a downgrade. `store` has the
+    /// syntax of `--store`, and is listed in the plan's `swaps`.
     Swap "swap" { target: Target = f.target(), store: String = f.store("store") }
     /// Maintenance.Downgrade: enable a downgrade to `store`, and wait until every member's data is ready. Does nothing
     /// unless `store` is an older minor release.
@@ -188,8 +188,8 @@ actions! { f;
         failpoint: String = f.string("failpoint"),
         terms: String = f.string("terms")
     }
-    /// Power off: SIGKILL of the members at the same time, and their disks lose what was not
-    /// synced. They stay down until a `restart`.
+    /// Simulate a power loss: kill the members at the same time, and discard the unsynced data on their disks. They
+    /// stay down until a `restart`.
     PowerLoss "power_loss" [until = Some("restart"), effect = "lost power"] (PowerLoss)
     /// Flip one bit of a WAL record on a stopped member. Repeating the step flips it back, if the WAL is unchanged.
     FlipBit "flip_bit" [one = true, needs = &[Feature::EtcdLog], effect = "had a bit of its WAL flipped"] {
@@ -226,7 +226,7 @@ actions! { f;
     ClientsPause "clients_pause" [quiet = true]
     /// Resume the clients.
     ClientsResume "clients_resume" [quiet = true]
-    /// Do nothing; only wait for `after`.
+    /// Do nothing. The step only waits for its `after` delay.
     Sleep "sleep" [quiet = true]
 }
 

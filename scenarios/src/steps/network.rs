@@ -157,7 +157,8 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// The names in scenario files. `None` is `leader_away`, which isolates the leader.
+    /// The partition shapes by their names in scenario files. `leader_away`, which isolates the leader, has no shape of
+    /// its own and maps to `None`.
     pub(crate) const ALL: [(&str, Option<Self>); 6] = [
         ("isolate", Some(Self::Isolate)),
         ("halves", Some(Self::Halves)),
@@ -171,7 +172,7 @@ impl Shape {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Clients {
-    /// Only links between members.
+    /// The fault affects only the links between members, not client links.
     #[default]
     Spared,
     /// The fault affects the targets' client links as well as the links between members.

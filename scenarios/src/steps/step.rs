@@ -16,8 +16,8 @@ pub struct Step {
     /// An event to wait for first. On timeout, the step is not executed and is recorded as failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<When>,
-    /// The delay in microseconds, counted after `when` and from the end of the previous step (from its start, if it
-    /// runs in the background).
+    /// The delay before the step, in microseconds. It starts once the previous step has ended (or started, if that step
+    /// runs in the background) and the `when` event has occurred.
     pub after_us: u64,
     /// Do not wait for the action: the next step's delay starts immediately.
     #[serde(default)]
@@ -108,7 +108,7 @@ fn repeat(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
     }
 }
 
-/// Expands a block once for each entry of `releases`.
+/// Repeats a block of steps once for each release in the scenario's `releases`.
 fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
     let steps = f.require("steps", "");
     f.finish();

@@ -16,9 +16,9 @@ pub enum Target {
     Leader(String),
     /// A voter that does not lead at that moment: the first after the leader in name order.
     Follower(String),
-    /// The member that an earlier `Leader` or `Follower` bound to this name.
+    /// The member to which an earlier `Leader` or `Follower` target gave this alias.
     Bound(String),
-    /// Every member except the one bound to this name.
+    /// Every member except the one with this alias.
     AllButBound(String),
     /// A service of the store file, such as a database.
     Service(String),

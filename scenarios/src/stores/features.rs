@@ -80,11 +80,11 @@ features! {
     FairConnections "fair-connections"
     /// A new store is empty and at revision 1.
     EmptyStart "empty-start"
-    /// Every revision is a change of keys. Without it, a store may skip revisions, or spend them on other requests such
-    /// as lease grants.
+    /// Every revision corresponds to a change of keys. A store without this feature may skip revisions, or spend them
+    /// on other requests such as lease grants.
     ConsecutiveRevisions "consecutive-revisions"
-    /// A lease expires as a whole, and deletes its keys at one revision. Without it, a lease is only a TTL: each key
-    /// expires at its own revision, and lease IDs may repeat.
+    /// When a lease expires, all its keys are deleted at one revision. In a store without this feature, a lease is only
+    /// a TTL: each key expires at its own revision, and lease IDs may repeat.
     AtomicExpiry "atomic-expiry"
     /// Puts and deletes in a transaction return the previous key-values if `prev_kv` is set.
     TxnPrevKv "txn-prev-kv"

@@ -19,11 +19,11 @@ pub struct StoreFile {
     /// The number of members, instead of the scenario's.
     pub members: Option<u32>,
     pub env: BTreeMap<String, String>,
-    /// Runs before anything is started.
+    /// A command that runs before any service or member is started.
     pub setup: Option<String>,
-    /// Runs after everything has been stopped.
+    /// A command that runs after all services and members have been stopped.
     pub teardown: Option<String>,
-    /// The time limit of each command that must exit, such as `30s`.
+    /// The time limit, such as `30s`, of commands that are expected to exit, as `setup` is.
     pub timeout: Option<String>,
     #[serde(rename = "service")]
     pub services: Vec<ServiceTable>,
@@ -36,9 +36,9 @@ pub struct StoreFile {
 pub struct ServiceTable {
     pub name: String,
     pub command: String,
-    /// Runs before the service's first start.
+    /// A command that runs before the service's first start.
     pub setup: Option<String>,
-    /// Succeeds once the service is ready. Without it, the service is ready when it accepts connections.
+    /// A command that succeeds once the service is ready. If omitted, the service is ready when it accepts connections.
     pub ready: Option<String>,
     #[serde(default)]
     pub env: BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! Flags of etcd's members, by release. For a binary of etcd, this table only says which spellings to try.
+//! The flags that each etcd release accepts. For an actual etcd binary, this table only says which spellings to try.
 
 use semver::Version;
 
@@ -10,14 +10,16 @@ const OMITTED: &str = "cluster.flags_omitted";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SetBy {
-    /// The harness sets this flag in these releases. `text` explains why a scenario cannot set it.
+    /// The harness sets this flag in the releases that the table entry lists. The entry's `text` explains why a
+    /// scenario cannot set it.
     Harness,
     /// The harness sets this flag, and a scenario may override it.
     Default,
     /// The flag is never set. `text` explains why a scenario cannot set it.
     Nobody,
-    /// Scenarios may set this flag. The row's `releases` spell it as `flag`, its `others` spell it as `text`, and all
-    /// remaining releases run without it. A row whose flag includes `=value` applies only to that value.
+    /// Scenarios may set this flag. In the table entry, `flag` is its spelling in `releases`, and `text` is its
+    /// spelling in `others`. All remaining releases run without it. An entry whose flag includes `=value` applies only
+    /// to that value.
     Scenarios,
 }
 

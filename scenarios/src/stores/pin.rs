@@ -1,8 +1,8 @@
-//! The store that a plan is pinned to.
+//! Identifies the exact store binary that a plan runs on.
 
 use serde::{Deserialize, Serialize};
 
-/// The binary a plan is pinned to.
+/// The exact binary that a plan runs on: its name, version and hash.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StorePin {
     /// The store's name, as passed to `--store`.
@@ -28,12 +28,13 @@ pub struct StorePin {
 }
 
 impl StorePin {
-    /// Whether clients connect to etcd or the embedded store as gauntlet starts it, so that no proxy is in between.
+    /// Whether gauntlet starts etcd or the embedded store itself, so that the store cannot include a proxy in front of
+    /// its members.
     pub fn is_started_directly(&self) -> bool {
         self.kind != StoreKind::Command && self.name.is_empty() && self.endpoints().is_none()
     }
 
-    /// Precedes the addresses in the `spec` of a cluster that is already running.
+    /// The prefix of a store's `spec` if the store is an already running cluster. The cluster's addresses follow it.
     pub const ENDPOINTS: &str = "endpoints:";
 
     /// The client URLs, if the store is a cluster that is already running.

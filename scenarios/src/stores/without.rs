@@ -13,7 +13,8 @@ pub fn lacks(plan: &Plan, feature: Feature) -> bool {
     plan.store.without.iter().any(|name| name == feature.name())
 }
 
-/// The key in [`Plan::drawn`] that lists what the deployment cannot do.
+/// The key in [`Plan::drawn`] that lists the parts of the scenario that were omitted because of how the store is
+/// deployed.
 const LEFT_OUT: &str = "left_out";
 
 impl Plan {
@@ -102,8 +103,8 @@ impl Without {
             .collect()
     }
 
-    /// A feature that an operation needs and the store lacks. If a lease is only a TTL, Kubernetes' use of leases is
-    /// sent, and no other.
+    /// A feature that an operation needs and the store lacks. On a store whose leases are only per-key TTLs, Kubernetes
+    /// events are the only lease operation that counts as supported.
     fn missing_for(&self, operation: Operation) -> Option<Feature> {
         let needs = operation.needs();
         if needs.contains(&Feature::Lease) && self.lacks(Feature::AtomicExpiry) {

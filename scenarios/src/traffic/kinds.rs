@@ -67,7 +67,7 @@ weights! {
     List list = 4
     /// Linearizable range of a prefix with a limit.
     ListLimit list_limit = 3
-    /// Count or keys only of a prefix.
+    /// Range of a prefix that returns only the count, or only the keys.
     Count count = 2 [RangeOptions]
     /// Serializable range of a prefix.
     ListSerializable list_serializable = 2 [Serializable]
@@ -85,7 +85,7 @@ weights! {
     /// Delete of one key; half of them ask for the previous key-value.
     Delete delete = 5 [DeleteRange]
     DeletePrefix delete_prefix = 1 [DeleteRange]
-    /// Compare-and-set of one key on its mod revision, value or version, with a read otherwise.
+    /// Compare-and-set of one key on its mod revision, value or version. If the comparison fails, the key is read.
     TxnCas txn_cas = 10 [Txn]
     /// Transaction of several operations on distinct keys of one prefix.
     TxnMulti txn_multi = 5 [Txn]
@@ -107,17 +107,17 @@ weights! {
     LeaseGrantNegative lease_grant_negative = 0 [Lease]
     LeaseRevoke lease_revoke = 1 [Lease]
     LeaseKeepAlive lease_keep_alive = 1 [Lease]
-    /// Lease time to live, with keys.
+    /// LeaseTimeToLive request that also lists the lease's keys.
     LeaseTimeToLive lease_time_to_live = 1 [Lease]
-    /// Lease revocation, of a lease that any client asked for.
+    /// Revocation of a lease that any client has requested.
     LeaseRevokeAny lease_revoke_any = 0 [Lease]
-    /// Lease keep-alive, of a lease that any client asked for.
+    /// Keep-alive of a lease that any client has requested.
     LeaseKeepAliveAny lease_keep_alive_any = 0 [Lease]
-    /// Lease time to live, with keys, of a lease that any client asked for.
+    /// LeaseTimeToLive request, with keys, for a lease that any client has requested.
     LeaseTimeToLiveAny lease_time_to_live_any = 0 [Lease]
     LeaseList lease_list = 1 [Lease, LeaseList]
-    /// Compaction at the revision of this client's own put (sent first if there was none since its last compaction),
-    /// so never at a delete: see `compact_delete`.
+    /// Compaction at the revision of one of this client's puts. A put is sent first if the client has made none since
+    /// its last compaction. This never compacts at a delete; `compact_delete` does that.
     Compact compact = 1 [Compact]
     /// A watch of a prefix or key.
     Watch watch = 2 [Watch]
@@ -127,14 +127,14 @@ weights! {
     AlarmList alarm_list = 0 [Alarm]
     /// A request that must be rejected: an empty key, a duplicate key, a future revision, or a nonexistent lease.
     Wrong wrong = 1 [Txn, Lease, Compact, Validation, PutOptions, DeleteRange, AtomicExpiry]
-    /// A delete of one key and, if it deleted it, a compaction at exactly its revision and a watch of
-    /// the key from that revision on.
+    /// A delete of one key. If the key existed, a compaction at exactly the delete's revision follows, and then a watch
+    /// of the key from that revision.
     CompactDelete compact_delete = 0 [Compact, Watch, DeleteRange]
-    /// A transaction that deletes a key and all after it and puts the key again, and a compaction at exactly its
-    /// revision.
+    /// A transaction that deletes all keys from one key onwards and puts that key again, followed by a compaction at
+    /// exactly the transaction's revision.
     CompactRewrite compact_rewrite = 0 [Compact, Txn]
-    /// Keep-alive of the next lease that any client revokes, right after the revocation is acknowledged, like an owner
-    /// who is unaware of it. A grant instead if no lease is revoked within 100 ms.
+    /// Keep-alive of the next lease that any client revokes, sent right after the revocation is acknowledged, as by an
+    /// owner who is unaware of it. If no lease is revoked within 100 ms, a lease is granted instead.
     LeaseKeepAliveRevoked lease_keep_alive_revoked = 0 [Lease]
     // Requests in the form that the Kubernetes API server sends, which every store for Kubernetes supports.
     /// A put, on condition that the key does not exist.
@@ -148,7 +148,7 @@ weights! {
     KubeList kube_list = 0
     /// A read of a nonexistent key, to get the current revision. A list served from a cache waits for that revision.
     KubeRevision kube_revision = 0
-    /// The number of keys of a prefix, by a count or by the keys alone.
+    /// Counts the keys of a prefix, with a count-only or a keys-only range.
     KubeCount kube_count = 0
     /// Like `kube_update`, but for a Kubernetes event: its key has a lease that many keys share.
     KubeEvent kube_event = 0 [Lease]

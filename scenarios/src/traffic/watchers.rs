@@ -25,9 +25,9 @@ pub struct WatcherPlan {
     pub of: Vec<WatchOf>,
     /// The start revisions. One is sampled for each watch.
     pub starts: Vec<WatchStart>,
-    /// The maximum distance of a past start from the current revision.
+    /// For a watch that starts in the past: how many revisions before the current one it may start.
     pub past: u32,
-    /// The maximum distance of a future start from the current revision.
+    /// For a watch that starts in the future: how many revisions after the current one it may start.
     pub future: u32,
     /// Time between requests for progress, in milliseconds; 0 means none.
     #[serde(default)]
@@ -35,14 +35,15 @@ pub struct WatcherPlan {
     /// For how many milliseconds after its start a watch is read slowly; 0 means never.
     #[serde(default)]
     pub slow_ms: u64,
-    /// The delay between reads during that period, in milliseconds. Unread messages fill the HTTP/2 stream window, and
-    /// then the store's own buffers.
+    /// The delay between reads while a watch is read slowly (see `slow_ms`), in milliseconds. Unread messages fill the
+    /// HTTP/2 stream window, and then the store's own buffers.
     #[serde(default)]
     pub pause_ms: u64,
     /// How many watches share a stream, as those of etcd's own client do.
     #[serde(default = "alone")]
     pub together: u32,
-    /// Clients that list all keys again and again over the same connection, and are numbered after the watcher.
+    /// The number of extra clients that repeatedly list all keys over the watcher's connection. Their client IDs follow
+    /// the watcher's.
     #[serde(default)]
     pub readers: u32,
 }
@@ -107,7 +108,7 @@ impl WatchStart {
         ("listed", Self::Listed),
     ];
 
-    /// The default kinds of start revision. None of them needs a list request first.
+    /// The default kinds of start revision for watches. None of them needs a list request first.
     const USUAL: [Self; 4] = [Self::Past, Self::Now, Self::Future, Self::Compacted];
 }
 
@@ -127,7 +128,8 @@ struct WatcherGroup {
     readers: Dist,
 }
 
-/// The scenario's watchers, or those of its profile. They are numbered after the clients.
+/// Reads the scenario's watchers, or takes those of its traffic profile. Their client IDs follow those of the other
+/// clients.
 pub(super) fn read(
     f: &mut Fields<'_, '_>,
     profile: &str,
