@@ -14,13 +14,13 @@ use serde_json::{Value, json};
 use crate::draw;
 use crate::sequence::{Line, LineAction, Placeholders, Sequence, Setup};
 
-/// A shrunk sequence of at most this many lines is assumed to trigger only one bug.
+/// A shrunk sequence of at most this many requests and faults is assumed to trigger only one bug.
 pub(crate) const FEW: usize = 4;
 
 /// Requests of some shape are too common to avoid if they make up this percentage of their gRPC method's requests.
 const COMMON_PERCENT: usize = 35;
 
-/// A sample of generated requests, for estimating how common a shape is.
+/// A sample of generated requests, for estimating how often requests with a given set of fields are generated.
 static SAMPLE: LazyLock<Vec<RequestShape>> = LazyLock::new(|| {
     let drawn = (0..20).flat_map(|seed| {
         draw::sequence(&Default::default(), seed, Setup::of(1, 1), 150, |_| false).lines
@@ -136,7 +136,7 @@ fn flatten(operation: &Value, parts: &mut Vec<Value>) {
     }
 }
 
-/// The number of JSON nodes in a value, not counting default values.
+/// The number of nodes in a JSON value, not counting those with default values.
 fn size(value: &Value) -> usize {
     match value {
         Value::Object(fields) => 1 + fields.values().map(size).sum::<usize>(),

@@ -17,7 +17,7 @@ pub(crate) const NO_EXPIRY_WITHIN: Duration = Duration::from_secs(SHORT_TTL as u
 /// The maximum number of times that leases are listed and revoked. A request fails once if its auth token has expired.
 const ROUNDS_MAX: usize = 4;
 
-/// Revokes the leases that could expire soon. Returns whether none is left for certain.
+/// Revokes the leases that could expire soon. Returns true if it is certain that no such lease remains.
 pub(crate) async fn revoke_short_leases(client: &mut Client) -> anyhow::Result<bool> {
     // A store that cannot list its leases is not granted short ones.
     if !client.shared.support.has_call(Call::LeaseLeases) {

@@ -170,7 +170,7 @@ impl LiveSession<'_> {
         self.await_recovery(&member).await
     }
 
-    /// Resumes a paused member with a read already queued, to check its response before it has caught up.
+    /// Resumes a paused member with a read already queued, to check how it responds before it has caught up.
     async fn resume(&mut self, number: u32) -> anyhow::Result<()> {
         let read = Line {
             member: number,

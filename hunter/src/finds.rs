@@ -35,8 +35,9 @@ impl StoredFinding {
         self.finding.is_confirmed() && !is_long
     }
 
-    /// Whether a later sighting should replace this finding and be shrunk instead. A new finding that has reproduced is
-    /// replaced only if it needed several clients and the later one needs one: races between clients prevent shrinking.
+    /// Whether a later occurrence should replace this finding as the one to shrink. A finding that matches no known bug
+    /// and has reproduced is replaced only if it needed several clients and the later occurrence needs one, because
+    /// races between clients prevent shrinking.
     pub(crate) fn is_superseded_by(&self, later: &Reproducer) -> bool {
         let clients = |by: &Reproducer| match by {
             Reproducer::Requests(sequence) => Some(sequence.setup.clients),
@@ -82,7 +83,7 @@ impl StoredFinding {
     }
 }
 
-/// Merges findings with the same cause and sums their sightings. The most severe comes first.
+/// Merges findings with the same cause and adds up how often they were seen. The most severe finding comes first.
 pub fn by_cause<'a>(entries: impl Iterator<Item = &'a StoredFinding>) -> Vec<HuntFinding> {
     let mut entries: Vec<_> = entries.collect();
     entries.sort_by_key(|entry| (entry.finding.sort_key(), entry.finding.pending));

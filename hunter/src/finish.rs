@@ -21,7 +21,8 @@ use crate::session::HuntRunner;
 use crate::shrink::shrink;
 use crate::worker::{SessionResult, run_session};
 
-/// Time limits for shrinking one finding. A known bug gets less: it only needs shrinking enough to be avoided.
+/// Time limits for shrinking one finding. A known bug gets less time: shrinking only has to identify the request that
+/// later sessions should avoid.
 const SHRINK_LIMIT: Duration = Duration::from_secs(150);
 const SHRINK_KNOWN_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for measuring the reproduction rate: a slow scenario would occupy a job for many minutes.
@@ -163,7 +164,7 @@ fn measure_rate(
     Ok(last.and_then(|shown| shown.dir))
 }
 
-/// A runner for the newest release of each other branch, if that release is installed.
+/// Runners for trying a finding on other etcd branches: one for the newest release of each branch, if it is installed.
 fn others(runner: &HuntRunner) -> impl Iterator<Item = HuntRunner> {
     NEWEST.iter().filter_map(move |version| {
         let spec = format!("etcd@{version}");

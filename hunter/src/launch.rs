@@ -1,4 +1,4 @@
-//! Translates the command of a store under test into a line of a finding's script.
+//! Translates the command that starts a store into a line of the shell script that reproduces a finding.
 
 use std::path::Path;
 

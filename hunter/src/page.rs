@@ -157,7 +157,8 @@ fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence, launch
     }
 }
 
-/// Appends the state queries and the restart that end every session, if `call` is one of those queries.
+/// If `call` is one of the queries that compare members' states at the end of a session, appends those queries and the
+/// final restart to the sequence.
 fn with_comparison(sequence: &Sequence, call: &str) -> Sequence {
     let mut sequence = sequence.clone();
     let queries = Call::from_name(call)

@@ -24,7 +24,8 @@ use crate::session::HuntRunner;
 
 /// The number of function entries and returns at which one run pauses a thread.
 const AT_ONCE: usize = 4;
-/// In a generated scenario, the number of steps between the pauses under traffic and the pauses with clients stopped.
+/// The number of steps that separate a generated scenario's two phases: pausing threads under traffic, and pausing them
+/// with clients stopped.
 const BETWEEN: usize = 5;
 /// The number of breakpoint addresses per request to the tracer.
 const ARMED_AT_ONCE: usize = 1_000;
@@ -47,7 +48,7 @@ const SHARED: [&str; 6] = [
     "/etcdserver.",
 ];
 
-/// The traffic under which a function is paused: the cheapest kind that reaches it.
+/// The kind of traffic to run while a thread is paused in a function: the cheapest kind that executes the function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum TrafficKind {
@@ -105,7 +106,7 @@ pub(crate) fn reached(runner: &HuntRunner) -> anyhow::Result<Vec<HoldSite>> {
     Ok(places)
 }
 
-/// Sets the breakpoints, and then runs the plan until it kills the member.
+/// Sets one-shot breakpoints on the functions, and runs the plan's steps up to the one that kills the member.
 async fn trace_reached(
     admin: &Admin,
     plan: &Plan,

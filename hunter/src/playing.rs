@@ -66,7 +66,7 @@ pub(crate) struct LiveSession<'a> {
     evidence: Evidence,
     mode: CheckMode,
     is_mixed: bool,
-    /// Members compact on a timer, which changes their hashes.
+    /// Whether members compact on a timer, which changes their hashes.
     compacts_by_itself: bool,
 }
 

@@ -16,7 +16,8 @@ pub const FILE: &str = "hunt.json";
 #[serde(default)]
 pub struct Progress {
     stores: Vec<String>,
-    /// Other settings that must match for a hunt to resume: the binaries, the planted and forgotten bugs, and the shard.
+    /// The settings besides the stores that must match for a hunt to resume: the binaries, the planted bug, the bugs
+    /// removed from the known-bug list, and the shard.
     builds: String,
     /// The total time limit and the time spent, in seconds.
     time_s: f64,
@@ -41,7 +42,7 @@ pub struct Progress {
     pub(crate) places_all: usize,
     /// The names of the findings that this hunt has seen. Its directory may also have findings of earlier hunts.
     pub finds: BTreeSet<String>,
-    /// For each search strategy, the number of this hunt's findings that it saw first.
+    /// For each search strategy, the number of this hunt's findings that the strategy was the first to produce.
     pub(crate) finds_by: BTreeMap<String, u64>,
     #[serde(skip)]
     path: PathBuf,

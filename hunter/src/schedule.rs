@@ -36,9 +36,11 @@ const GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// A finding of a known bug is not shrunk until the hunt has searched for this long, unless it is a crash or a hang.
 const OTHERS_FIRST: Duration = Duration::from_secs(90);
 const FINISHING_MAX: usize = 2;
-/// The number of initial plain sessions (one member, no flags, no faults). They are the fastest.
+/// The number of sessions at the start of a hunt that use one member, no flags and no faults. Such sessions are the
+/// fastest.
 const PLAIN: u64 = 16;
-/// After this many consecutive sessions that fail or test nothing, the hunt falls back to plain sessions, or gives up.
+/// After this many consecutive sessions that fail or test nothing, the hunt falls back to sessions with one member, no
+/// flags and no faults, or gives up.
 const EMPTY_BEFORE_PLAIN: u64 = 5;
 const EMPTY_MAX: u64 = 30;
 /// The maximum number of times that one symptom is stored and shrunk as a fresh finding.
@@ -269,7 +271,8 @@ impl<'a> Hunt<'a> {
             .filter(|entry| self.progress.finds.contains(&entry.finding.name))
     }
 
-    /// Findings of earlier hunts that this hunt has not seen. They are not evidence about its stores.
+    /// The findings of earlier hunts that this hunt has not seen again. They say nothing about the stores that it
+    /// tests.
     pub fn earlier(&self) -> impl Iterator<Item = &StoredFinding> {
         self.finds
             .all()
@@ -453,8 +456,8 @@ impl<'a> Hunt<'a> {
         self.progress.save()
     }
 
-    /// Reschedules a failed batch of functions to pause. Unlike a random session, it is not covered by any other
-    /// session.
+    /// Reschedules a batch of functions to pause, after its run failed. A failed random session is not retried, but no
+    /// other session would cover these functions.
     fn retry(&mut self, work: Work) {
         match (work, &mut self.sweep) {
             (Work::Reach, sweep) => {
@@ -504,8 +507,8 @@ impl<'a> Hunt<'a> {
         }
     }
 
-    /// Stores a session's findings. A repeat only increments its counter. Of the others, at most one is stored per
-    /// known bug, plus one that matches no known bug, since one bug often violates several guarantees.
+    /// Stores a session's findings. A repeat of a stored finding only increments its counter. Of the rest, at most one
+    /// is stored per known bug, plus one that matches no known bug, since one bug often violates several guarantees.
     fn store(&mut self, by: Option<By>, at: usize, shown: &SessionResult) -> anyhow::Result<()> {
         let mut causes = BTreeSet::new();
         for seen in &shown.seen {

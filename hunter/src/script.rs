@@ -31,10 +31,11 @@ const MEMBER_FLAGS: &str = r#"--name m$1 --listen-client-urls $(client $1) --adv
     --listen-peer-urls $(peer $1) --initial-advertise-peer-urls $(peer $1) --initial-cluster $cluster \
     --initial-cluster-state ${state:-new} "#;
 
-/// The file beside a finding's page that describes etcd's API to grpcurl.
+/// The protobuf descriptor file that describes etcd's API to grpcurl. It is written beside a finding's README.
 pub(crate) const PROTOSET: &str = "etcd.protoset";
 
-/// Other stores need not have etcd's JSON gateway. A watch ends when its request stream is closed.
+/// The script's shell functions for stores other than etcd. They use grpcurl, since such stores may lack etcd's JSON
+/// gateway. A watch ends when its request stream is closed.
 const FOR_COMMAND: &str = r#"ask() {
   answer=$({ echo "$3"; [[ $2 != *Watch ]] || sleep 2; } | grpcurl -plaintext -max-time 3 -protoset "$protoset" \
     ${token:+-H "token: $token"} -d @ 127.0.0.1:$((base + 2 * $1 - 2)) $2 2>&1 | tr -s ' \n' ' '); echo "$2: $answer"
@@ -146,7 +147,7 @@ pub(crate) fn script(sequence: &Sequence, release: Option<&Version>, launch: &La
 #[derive(Default)]
 struct Script {
     text: String,
-    /// The sequence as text, to check which placeholders it uses.
+    /// The request sequence as text, which is searched to find out which placeholders it uses.
     uses: String,
     /// Whether to send requests by gRPC with their empty fields, which the JSON gateway would omit.
     by_grpc: bool,
@@ -161,7 +162,8 @@ impl Script {
         let _ = writeln!(self.text, "{command}");
     }
 
-    /// The name by which `ask` takes a call.
+    /// The name of a gRPC method as the script's `ask` function expects it: a grpcurl method name or a JSON gateway
+    /// path.
     fn path(&self, call: Call) -> String {
         if self.by_grpcurl {
             call.path().as_str().trim_start_matches('/').to_owned()

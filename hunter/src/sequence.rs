@@ -77,11 +77,11 @@ pub enum Fault {
     /// Kills and restarts the member while the preceding requests are in flight: `micros` microseconds after they are
     /// sent.
     Crash,
-    /// The member is killed until `heal`.
+    /// Kills the member. It stays down until a `heal` line.
     Kill,
-    /// The member is stopped by a signal until `heal`.
+    /// Pauses the member with a signal, until a `heal` line.
     Pause,
-    /// The member is partitioned from its peers until `heal`. Clients can still reach it.
+    /// Partitions the member from its peers, until a `heal` line. Clients can still reach it.
     Cut,
     Heal,
     /// Waits half a second, so that leases can expire and members can elect a leader.
@@ -142,7 +142,8 @@ impl Serialize for LineAction {
     }
 }
 
-/// A request, or a fault. It is parsed as `Line<String>` first, so that an unknown call gets its own error.
+/// One line of a sequence: a request or a fault. It is parsed as `Line<String>` first, so that an unknown method name
+/// gets its own error message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Line<A = LineAction> {
@@ -281,7 +282,8 @@ pub struct Sequence {
 }
 
 impl Sequence {
-    /// Removes lines for members that have not joined. They would not be sent, and are invalid in a file.
+    /// Removes the lines that target members that have not joined. Such lines would not be sent, and are invalid in a
+    /// file.
     pub(crate) fn drop_absent(&mut self) {
         let mut members = self.setup.members;
         self.lines.retain_mut(|line| {

@@ -72,7 +72,7 @@ impl PlayResult {
         Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
     }
 
-    /// Whether this run hit a known bug that `other` did not, or has a new finding while `other` has none.
+    /// Whether this run hit a known bug that the `other` run did not, or has a new finding while `other` has none.
     fn has_bug_absent_from(&self, other: &Self) -> bool {
         let is_own = |own: &Sighting| other.seen.iter().all(|seen| seen.known != own.known);
         self.seen.iter().any(is_own)
@@ -336,8 +336,9 @@ impl HuntRunner {
     }
 }
 
-/// Calls `play` until it returns a result. If the sequence fails to run twice while a default cluster of the same size
-/// works, it counts as not reproducing: shrinking may have left a combination of flags that etcd rejects.
+/// Calls `play` until it returns whether a finding reproduced. If the sequence cannot be run in two attempts, although
+/// a default cluster of the same size works, it counts as not reproducing: shrinking may have left a combination of
+/// flags that etcd rejects.
 fn reproduces(
     sequence: &Sequence,
     mut play: impl FnMut(&Sequence) -> anyhow::Result<bool>,

@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::session::HuntRunner;
 
-/// The file that records a shard's run. Its directory is beside the findings, so that it is collected with them.
+/// The name of the file that records that a shard ran. Its directory is beside the findings, so that it is collected
+/// with them.
 const FILE: &str = "shard.json";
 
 #[derive(Serialize, Deserialize)]
 pub struct ShardRecord {
     pub shard: Shard,
-    /// The name of each release, and the SHA-256 of each other store.
+    /// The stores that the shard tested: releases by name, and other stores by SHA-256.
     stores: Vec<String>,
     /// Whether the shard tested something and ran for its full time.
     complete: bool,

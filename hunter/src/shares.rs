@@ -26,8 +26,8 @@ impl By {
     }
 }
 
-/// The time charged to each search strategy: its seconds, divided by the share that it had when it used them. A new
-/// finding therefore affects only future scheduling.
+/// The time charged to each search strategy. Each session's duration is divided by the share of time that its strategy
+/// had at that moment, so a new finding, which changes the shares, affects only future scheduling.
 pub(crate) struct Shares(BTreeMap<By, f64>);
 
 impl Shares {

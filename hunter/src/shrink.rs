@@ -90,7 +90,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Tries only the last requests, and then the sequence without the kinds of line that make every attempt slow.
+    /// Tries keeping only the last requests. Then tries removing the kinds of request and fault that make every attempt
+    /// slow.
     fn kinds(&mut self) -> anyhow::Result<()> {
         // The first seven lines create keys and leases.
         for (first, tail) in [(0, 1), (7, 1), (7, 20)] {
@@ -167,7 +168,8 @@ fn within(line: &Line) -> Vec<Line> {
         .collect()
 }
 
-/// The line without its part at `index`, if there is one. The parts are its user, and its request's fields and elements.
+/// Returns the sequence line without its removable part at `index`, or `None` if there is no such part. The removable
+/// parts are the line's user, and its request's fields and array elements.
 fn without_part(line: &Line, mut index: usize) -> Option<Line> {
     let mut line = line.clone();
     if line.user.is_some() {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::sequence::{Line, all_keys};
 use runner::run::judging::expiry::depends_on_keys;
 
-/// Stands in for the response to a rejected query.
+/// The placeholder that is compared instead of a response if a member rejects a state query.
 pub(crate) const REFUSED: &str = "refused";
 
 /// Each call that was queried, with its response as JSON.

@@ -1,4 +1,5 @@
-//! Fits requests to the features that a store has, so that a hunt does not report its declared differences.
+//! Adapts requests to the features that a store has, so that a hunt does not report features that are declared as
+//! missing.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::sequence::{Line, OPERATIONS, Sequence, Twin};
 
-/// The prefix of all keys if the store cannot read its whole keyspace, or has keys of its own. It is a Kubernetes resource.
+/// The prefix of all generated keys if the store cannot read its whole keyspace, or has keys of its own. It is the
+/// prefix of a Kubernetes resource.
 pub(crate) const PREFIX: &str = "/registry/pods/default/";
 const PREFIX_END: &str = "/registry/pods/default0";
 
@@ -183,7 +185,8 @@ impl Support {
         }
     }
 
-    /// Whether a request means the same in both runs of a twin.
+    /// Whether a request means the same in two runs of a sequence, so that the responses can be compared. A request
+    /// that names a revision does not if the runs may assign revisions differently.
     pub(crate) fn is_comparable(&self, line: &Line) -> bool {
         let names_revision = || {
             let text = line.request.to_string();
@@ -192,7 +195,8 @@ impl Support {
         self.has_repeatable_revisions() || !names_revision()
     }
 
-    /// Removes the fields in which two runs of a twin are declared to differ.
+    /// Removes the response fields that may differ between two runs of a sequence because of features that a store
+    /// lacks.
     pub(crate) fn remove_declared_differences(&self, call: Call, response: &mut Value) {
         if !self.has_repeatable_revisions() {
             remove_recursively(response, &["revision", "modRevision", "createRevision"]);
@@ -205,7 +209,8 @@ impl Support {
         }
     }
 
-    /// Whether a request, with its placeholders filled, is invalid and the store is declared not to reject it.
+    /// Whether a request, with its placeholders filled in, is invalid, and the store is declared not to validate
+    /// requests as etcd does.
     pub(crate) fn is_unchecked(
         &self,
         call: Call,
@@ -231,7 +236,8 @@ impl Support {
             .collect();
     }
 
-    /// The line without the options that the store lacks, or `None` if it cannot be sent at all. A fitted line stays as it is.
+    /// Removes the options that the store lacks from a request. `None` if the request cannot be sent at all. Applying
+    /// this twice changes nothing more.
     pub(crate) fn fit(&self, line: &Line) -> Option<Line> {
         let mut fitted = line.clone();
         let is_supported =

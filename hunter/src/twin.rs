@@ -30,7 +30,8 @@ pub(crate) const STORES_DIFFER: &str = FindingKind::OtherStore.name();
 /// The maximum number of restarts added to the second run of a sequence. Each takes as long as a hundred requests.
 const RESTARTS_MAX: usize = 6;
 
-/// Whether the responses to this and later requests depend only on earlier requests, and not on time or on random IDs.
+/// Whether responses remain deterministic from this request on: they depend only on earlier requests, not on time or on
+/// random IDs.
 pub(crate) fn is_repeatable(line: &Line) -> bool {
     let number = |field: &str| line.request[field].as_str()?.parse::<i64>().ok();
     let Some(call) = line.call() else {
@@ -50,7 +51,8 @@ pub(crate) fn is_repeatable(line: &Line) -> bool {
 }
 
 impl Twin {
-    /// Builds the twin sequence, with the index of the original line for each of its lines.
+    /// Builds the variant of the sequence for the second run. Each of its lines comes with the index of the original
+    /// line.
     pub(crate) fn of(
         &self,
         first: &Sequence,

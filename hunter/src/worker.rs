@@ -24,7 +24,7 @@ const REQUESTS: usize = 400;
 pub struct SessionResult {
     pub by: Reproducer,
     pub seed: u32,
-    /// The findings, except for intended behaviour.
+    /// The session's findings, except for those that are intended behaviour of etcd.
     pub seen: Vec<Sighting>,
     pub(crate) tally: Tally,
     pub(crate) ends_again: bool,
@@ -199,7 +199,7 @@ pub(crate) fn requests(
     Ok((at, shown))
 }
 
-/// How many minor releases `other` is ahead, if both stores are etcd.
+/// By how many minor releases the `other` store is newer, if both stores are etcd.
 fn minors_ahead(runner: &HuntRunner, other: &HuntRunner) -> Option<i64> {
     let minor = |runner: &HuntRunner| Some(runner.subject.pin.release()?.minor.cast_signed());
     Some(minor(other)? - minor(runner)?)

@@ -35,7 +35,8 @@ pub(crate) const QUIET: Duration = Duration::from_millis(30);
 const END_LIMIT: Duration = Duration::from_millis(500);
 pub(crate) const POLL: Duration = Duration::from_millis(3);
 
-/// For each call: the number of accepted, rejected and timed-out requests, and their total time in microseconds.
+/// Statistics by gRPC method: the numbers of accepted, rejected and timed-out requests, and their total time in
+/// microseconds.
 pub(crate) type Tally = BTreeMap<String, [u64; 4]>;
 
 /// The messages of a response, or the error.
@@ -67,7 +68,7 @@ pub(crate) struct SessionState {
     pub(crate) sent: Mutex<Vec<usize>>,
     /// The responses, if they are to be compared with those of a second run of the sequence.
     pub(crate) responses: Option<Mutex<Responses>>,
-    /// Each user's current password, identified by the user who had it initially.
+    /// Each user's current password, stored as the credentials of the user to whom that password was first assigned.
     pub(crate) passwords: Mutex<HashMap<String, Credentials>>,
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) watches: Mutex<JoinSet<()>>,
@@ -242,7 +243,8 @@ impl Client {
         Ok(())
     }
 
-    /// Whether a request is invalid at this point, and the store is declared not to reject it.
+    /// Whether a request is invalid in the current state, and the store is declared not to validate requests as etcd
+    /// does.
     fn is_unchecked(&self, line: &Line) -> bool {
         let support = &self.shared.support;
         support.lacks(Feature::Validation)
@@ -413,7 +415,7 @@ impl Client {
         counts[3] += u64::try_from(took.as_micros()).unwrap_or(0);
     }
 
-    /// Updates the placeholders and the session's state from a successful response.
+    /// Updates the session's state, and the values of placeholders such as `$revision`, from a successful response.
     fn learn(&self, call: Call, line: &Line, request: &Value, messages: &[Vec<u8>]) {
         if let Some((user, password)) = line.sets_password() {
             let owner = Credentials::with_password(password);

@@ -24,7 +24,7 @@ pub(crate) struct SessionStatus {
     away: Option<(u32, Fault)>,
     /// A member is being killed during requests.
     crashing: bool,
-    /// Losing one more voter would lose quorum.
+    /// Whether losing one more voter would lose quorum.
     quorum_at_risk: bool,
     peer_url_changed: bool,
     auth_enabled: bool,
@@ -119,7 +119,7 @@ impl SessionStatus {
         self.peer_url_changed
     }
 
-    /// Whether the other members would keep quorum and reach each other if one more failed.
+    /// Whether the remaining members would keep quorum and reach each other if one more member failed.
     pub(crate) fn can_spare_member(self) -> bool {
         self.away.is_none() && !self.quorum_at_risk && !self.peer_url_changed
     }
@@ -142,7 +142,7 @@ impl SessionStatus {
         }
     }
 
-    /// Whether a request is skipped because its member cannot receive it.
+    /// Whether a request must be skipped because its target member cannot receive it.
     pub(crate) fn skips(self, call: Call, member: u32, clients: u32) -> bool {
         if self.away == Some((member, Fault::Cut)) {
             // A write to a partitioned member could apply later and prevent a single client's state comparison.

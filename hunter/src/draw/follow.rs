@@ -16,7 +16,7 @@ fn from_compacted() -> Value {
     json!({"createRequest": watch})
 }
 
-/// Whether a request may delete keys. A compaction at exactly its revision must keep the tombstones.
+/// Whether a request may delete keys. If so, compacting at exactly its revision tests that tombstones are kept.
 fn deletes(line: &Line) -> bool {
     let operations = |branch: &str| line.request[branch].as_array().into_iter().flatten();
     let mut all = operations("success").chain(operations("failure"));
@@ -25,7 +25,8 @@ fn deletes(line: &Line) -> bool {
 }
 
 impl Generator {
-    /// Follow-up requests that quickly reveal whether a request worked, each with the number of lines to wait before it.
+    /// Generates follow-up requests that quickly reveal whether a request worked. Each comes with the number of
+    /// sequence lines to leave before it.
     pub(super) fn follow(&mut self, line: &Line) -> Vec<(usize, Line)> {
         let Some(call) = line.call() else {
             return Vec::new();
@@ -108,7 +109,8 @@ impl Generator {
         line
     }
 
-    /// Requests about a learner that was added but never started. The last usually removes it, since etcd allows only one.
+    /// Generates requests about a learner that was added but never started. The last usually removes the learner, since
+    /// etcd allows only one.
     fn about_added(&mut self) -> Vec<(usize, Line)> {
         let calls = [Call::MemberUpdate, Call::MemberPromote, Call::MoveLeader];
         let mut calls = Vec::from_iter(calls.into_iter().filter(|_| self.per_cent(40)));
@@ -131,7 +133,7 @@ impl Generator {
         calls.into_iter().map(about).collect()
     }
 
-    /// Requests to send after a campaign, which only succeed if the election has a leader.
+    /// Generates requests to send after an Election.Campaign request. They succeed only if that election has a leader.
     pub(super) fn about_elected(&mut self, campaign: &Line) -> Vec<Line> {
         let election = json!({"name": campaign.request["name"]});
         let calls = [Call::Leader, Call::Observe];
@@ -174,7 +176,7 @@ impl Generator {
         }
     }
 
-    /// A fault and its recovery, each with the number of lines to wait before it.
+    /// Generates a fault and its recovery. Each comes with the number of sequence lines to leave before it.
     pub(super) fn faults(&mut self) -> Vec<(usize, Line)> {
         if self.members == self.setup.members && self.per_cent(20) {
             return self.newcomer();

@@ -1,4 +1,4 @@
-//! Generates the transactions that Kubernetes sends, for a store that has no others.
+//! Generates the transactions that Kubernetes sends, for a store that supports no other transactions.
 
 use client::calls::Call;
 use serde_json::{Value, json};
@@ -25,7 +25,8 @@ impl Generator {
         txn
     }
 
-    /// The next write of a transaction's key, with the mod revision that the response showed.
+    /// Generates another conditional write of a transaction's key, using the mod revision from that transaction's
+    /// response.
     pub(super) fn retry(&mut self, txn: &Line) -> Line {
         Line {
             member: self.member(),

@@ -22,7 +22,7 @@ use crate::{state, twin};
 const USERS: [&str; 3] = ["root", "alice", "bob"];
 const ROLES: [&str; 3] = ["root", "reader", "writer"];
 
-/// The number of distinct keys in two of three sequences. The other sequences use 30.
+/// The number of distinct keys that two thirds of all sequences use. The other sequences use 30.
 const FEW_KEYS: usize = 8;
 
 /// The first member's peer URL, which no other member may use.
@@ -70,8 +70,8 @@ const FLAGS: &[(&str, u64)] = &[
     (COMMIT_LATE, 30),
 ];
 
-/// A flag that lets a member join in a cluster's first five seconds. It is not used for a single member, which could
-/// then be removed.
+/// A flag that lets a member join in a cluster's first five seconds. A single-member cluster does not get it, because
+/// the flag would also allow removing the only member.
 const JOIN_AT_ONCE: &str = "--strict-reconfig-check=false";
 
 /// A flag that slows compaction down, so that a crash can interrupt it.
@@ -115,7 +115,7 @@ const FOCUS: [GrpcService; 5] = {
     [KV, Watch, Lease, Auth, Maintenance]
 };
 
-/// The number of half-second waits in a session that tests lease expiry. Together they outlast a short lease.
+/// The number of half-second waits in a session that tests lease expiry. Their total exceeds the TTL of a short lease.
 const WAITS: usize = 16;
 
 /// The maximum number of candidates generated per request in the sequence.
@@ -127,7 +127,7 @@ struct Generator {
     /// The index of the hot key, which most requests use.
     first: usize,
     setup: Setup,
-    /// Whether the store has only the transactions that Kubernetes sends.
+    /// Whether the store supports only the transactions that Kubernetes sends.
     kubernetes_only: bool,
     members: u32,
     /// The member that most recently recovered or joined.
@@ -175,7 +175,8 @@ pub(crate) fn setup(seed: u64, mixed: Option<&str>) -> Setup {
     setup
 }
 
-/// Generates the setup for a sequence that runs twice. The second run uses the `other` store, if there is one.
+/// Generates the cluster setup for a sequence that runs twice so that the responses can be compared. The second run
+/// uses the `other` store, if there is one.
 pub(crate) fn twins(seed: u64, other: Option<&str>) -> Setup {
     let mut stream = Stream::new(seed, "hunt/twin");
     let own = [
@@ -363,7 +364,7 @@ impl Generator {
         drawn.map(|(call, _)| *call)
     }
 
-    /// Remembers the member that joins or recovers in this line of the sequence.
+    /// If this line of the sequence makes a member join or recover, remembers that member.
     fn passed(&mut self, line: &Line) {
         match line.fault() {
             Some(Fault::Join) => {
@@ -444,7 +445,8 @@ impl Generator {
         }
     }
 
-    /// This sequence's calls with their weights. A random subset is omitted, so that the rest reach deeper states.
+    /// Chooses the gRPC methods that this sequence uses, with their weights. A random subset is omitted, so that the
+    /// rest are called often enough to reach deeper states.
     fn some_calls(&mut self) -> Vec<(Call, u64)> {
         let mut some = Vec::new();
         let locks = self.per_cent(20);
