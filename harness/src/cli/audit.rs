@@ -149,8 +149,8 @@ fn official_release(version: Version) -> Release {
     (version, spec)
 }
 
-/// Finds the releases that the arguments name. Those that are not files or `--store` values are joined into one text,
-/// so that pasted output needs no quotes.
+/// Finds the etcd releases that the arguments name. Arguments that are not files or `--store` values are joined into
+/// one text, so that pasted output needs no quotes.
 fn releases_in(arguments: &[String]) -> anyhow::Result<Vec<Release>> {
     let (mut releases, mut texts, mut words) = (Vec::new(), Vec::new(), Vec::new());
     for argument in arguments {

@@ -135,7 +135,7 @@ pub(super) fn check(
     Ok(conclusion)
 }
 
-/// The result for a truncated input of which nothing can be checked.
+/// The result for an input that is truncated so early that nothing can be checked.
 pub(super) fn too_little_left(why: &str) -> Conclusion {
     errln!("gauntlet: inconclusive: {why}");
     Conclusion::failure(Exit::Inconclusive)
@@ -176,7 +176,8 @@ pub(super) fn describe_lines(LogLines { events, total }: LogLines) -> String {
     format!("  {events} of {total} lines were read as client events")
 }
 
-/// A fast path for files of plain puts and gets, which avoids building records. Returns `None` unless the history holds.
+/// A fast path for files of plain puts and gets, which avoids building records. Returns `None` unless the history
+/// passes the check.
 fn plainly_holds(path: &Path, args: &Args, options: &Options) -> Option<(Judged, usize)> {
     let format = matches!(args.format, None | Some(Format::CompactJsonl));
     let model = matches!(args.model.as_deref(), None | Some("etcd"));

@@ -58,7 +58,7 @@ impl Coverage {
         }
     }
 
-    /// The time spent, which must reach the time requested.
+    /// The time that a command spent checking. It must reach the requested time for the command to pass.
     pub(crate) fn time(spent: Duration, requested: Duration) -> Self {
         let [spent_text, requested_text] = [spent, requested].map(|time| {
             let rounded = Duration::from_secs(time.as_secs());
@@ -81,7 +81,7 @@ fn inflect(noun: &str, count: u64) -> String {
     noun.replace("(s)", if count == 1 { "" } else { "s" })
 }
 
-/// The result of a command, with the coverage that supports it.
+/// The result of a command, together with how much it checked.
 #[derive(Clone, Debug)]
 #[must_use]
 pub(crate) struct Conclusion {
@@ -101,8 +101,8 @@ impl Conclusion {
         json: false,
     };
 
-    /// The result of a command that checks something. `work` counts its runs or the like: if zero, the result is
-    /// "nothing ran".
+    /// The result of a command that checks something. `work` counts its units of work, such as runs. If that count is
+    /// zero, the result is "nothing ran".
     pub(crate) fn new(exit: Exit, work: Coverage) -> Self {
         Self {
             claimed: exit,
@@ -111,7 +111,8 @@ impl Conclusion {
         }
     }
 
-    /// A result that is not a pass, and so needs no coverage. Exit code 0 becomes "nothing ran".
+    /// A result other than a pass, which therefore need not state how much was checked. Exit code 0 becomes "nothing
+    /// ran".
     pub(crate) fn failure(exit: Exit) -> Self {
         Self::new(exit, Coverage::some(0, "check(s)"))
     }
@@ -142,7 +143,7 @@ impl Conclusion {
         }
     }
 
-    /// A sentence that says how much was checked, or what was checked too little for a pass.
+    /// A sentence that says how much was checked or, if that was too little for a pass, what was lacking.
     fn statement(&self) -> Option<String> {
         if !is_pass(self.claimed) || self.coverage.is_empty() {
             return None;
@@ -173,7 +174,7 @@ impl Conclusion {
     }
 }
 
-/// Whether an exit code says that nothing new is wrong.
+/// Whether an exit code is a pass: the command found no new problem.
 fn is_pass(exit: Exit) -> bool {
     matches!(exit, Exit::Holds | Exit::Known)
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use client::connect::{ConnectOptions, Login};
 use runner::system::usage::usage;
 
-/// The IDs of these flags, for `conflicts_with_all`.
+/// The clap IDs of the connection flags, for use in `conflicts_with_all`.
 pub(super) const FLAGS: [&str; 6] = ["endpoints", "cacert", "cert", "key", "user", "password"];
 
 #[derive(Debug, Default, clap::Args)]

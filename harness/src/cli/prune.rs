@@ -34,7 +34,7 @@ pub(super) struct Args {
     violated: bool,
 }
 
-/// A number below this without a unit is probably a mistake.
+/// A size below this many bytes that was passed without a unit is probably a mistake.
 const SMALL: u64 = 1 << 20;
 
 pub(super) fn size(text: &str) -> Result<u64, String> {

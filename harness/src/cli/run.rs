@@ -369,7 +369,8 @@ impl Args {
     }
 }
 
-/// A run's object in `--json` and `summary.json`. Unlike in other files, `verdict` and `dir` are never null.
+/// A run's JSON object for `--json` and `summary.json`. Its `verdict` and `dir` are never null, unlike in gauntlet's
+/// other files.
 fn line(outcome: &Outcome) -> Value {
     let mut line = serde_json::json!(outcome);
     line["verdict"] = outcome.verdict_name().into();

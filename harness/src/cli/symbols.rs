@@ -62,7 +62,7 @@ struct Match {
     /// The number of direct calls, if all callers are known.
     #[serde(skip_serializing_if = "Option::is_none")]
     calls: Option<usize>,
-    /// Addresses at which a result is read.
+    /// The addresses of the instructions at which callers read a result of the function.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reads: Vec<String>,
 }

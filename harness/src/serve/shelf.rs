@@ -392,7 +392,7 @@ impl RunIndex {
         }
     }
 
-    /// Describes a run that has no verdict. Returns `None` if the directory has no plan yet.
+    /// Describes a run that has not been checked. Returns `None` if the directory has no plan yet.
     fn without_story(&self, place: &RunLocation) -> Option<Entry> {
         self.open(&join_path(&place.dir, "plan.toml"))?;
         // A running process locks the directory before it writes the plan.

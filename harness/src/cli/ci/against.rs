@@ -24,7 +24,7 @@ use crate::cli::conclusion::Conclusion;
 /// The interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Compares `--store` with `base`. `suite` has the fields of the results that do not depend on the stores.
+/// Compares the `--store` build with the `base` build. `suite` provides the result fields that do not depend on either.
 pub(super) fn main(
     args: &Args,
     base: &str,

@@ -201,7 +201,8 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Runs the nightly hunt and adds its result. A hunt that fails or stops early fails the suite, whose results are kept.
+/// Runs the nightly hunt and adds its result to the suite. If the hunt fails or stops early, the suite fails, but its
+/// other results are kept.
 fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite) {
     let time = args.time.map_or(HUNT, |time| time / 3);
     let options = HuntOptions {
