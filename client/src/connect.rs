@@ -26,7 +26,7 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ConnectOptions {
     /// Client URLs, or `HOST:PORT`.
     pub endpoints: Vec<String>,
-    /// Without it, the system's certificate authorities are trusted.
+    /// The CA certificate to trust. If `None`, the system's certificate authorities are trusted.
     pub cacert: Option<PathBuf>,
     /// The client certificate and its private key.
     pub identity: Option<(PathBuf, PathBuf)>,
@@ -77,7 +77,7 @@ pub(crate) fn open_channel(
 /// A connection to a member that gauntlet did not start.
 #[derive(Clone)]
 pub struct MemberConnection {
-    /// `HOST:PORT`.
+    /// The member's client address, as `HOST:PORT`.
     pub address: String,
     pub session: Session,
     url: String,

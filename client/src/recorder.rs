@@ -29,7 +29,8 @@ use crate::secrets::Secrets;
 
 const QUEUE_RECORDS_MAX: usize = 16_384;
 
-/// The interval between checkpoints in the history. A run that is killed loses at most this much of it.
+/// The interval between checkpoints in the history. If a run is killed, at most this much time is lost from its
+/// history.
 const MARK_EVERY_NS: u64 = 100_000_000;
 
 /// Interval at which the writer polls the queue. The queue is large enough for the records of one interval.
@@ -94,7 +95,7 @@ pub struct Recorder {
     observer: Arc<OnceLock<Arc<dyn HistoryObserver>>>,
 }
 
-/// A handle on the writer thread. [`Writer::finish`] writes the footers.
+/// A handle on the writer thread. [`Writer::finish`] writes the footers that mark the files as complete.
 pub struct Writer {
     thread: std::thread::JoinHandle<anyhow::Result<()>>,
 }
@@ -105,8 +106,8 @@ pub struct Writer {
 pub struct RecorderGone(String);
 
 impl Recorder {
-    /// Creates the three files in `dir` with their headers, and starts the writer.
-    /// Fails when a file cannot be created.
+    /// Creates the history, faults and observations files in `dir` with their headers, and starts the writer thread.
+    /// Fails if a file cannot be created.
     pub fn create(dir: &Path, clock: RunClock, build: &str) -> anyhow::Result<(Self, Writer)> {
         Self::start(StreamFiles::create(dir, clock, build)?, clock)
     }
@@ -143,7 +144,8 @@ impl Recorder {
         self.clock
     }
 
-    /// Omits the footers, to show that the run was aborted and its files must be checked as a prefix.
+    /// Makes the writer omit the files' footers, which shows that the run was aborted and that its records are
+    /// incomplete.
     pub fn abandon(&self) {
         self.abandoned.store(true, Ordering::SeqCst);
     }
@@ -345,7 +347,7 @@ impl Writer {
 }
 
 struct StreamFiles {
-    /// The header that all streams share, except for the stream name.
+    /// The header that all record files share, except for the stream name in it.
     header: Header,
     history: LineWriter,
     faults: LineWriter,
@@ -443,8 +445,8 @@ impl StreamFiles {
         Ok(())
     }
 
-    /// Writes a checkpoint: everything queued before `at` is either written or listed as in flight. Requests are queued
-    /// before they are sent, so no other request can have taken effect by then.
+    /// Writes a checkpoint, which states that everything queued before `at` is either written or listed as in flight.
+    /// Requests are queued before they are sent, so no unrecorded request can have taken effect by then.
     fn mark(&mut self, at: u64) -> anyhow::Result<()> {
         self.marked_at = at;
         let mark = |of: &LineWriter, in_flight| {

@@ -16,8 +16,8 @@ use tonic::{Code, Status};
 use super::decode;
 use crate::connect::{Login, TlsPem, open_channel};
 
-/// The maximum response size in bytes. It is far above tonic's default of 4 MiB, because a larger response fails with
-/// `OutOfRange`, which is also etcd's code for a compacted revision.
+/// The maximum response size in bytes. It is far above tonic's default of 4 MiB, because tonic fails an oversized
+/// response with `OutOfRange`, which could be mistaken for etcd's error for a compacted revision.
 pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// An HTTP/2 flow-control window that holds only a few messages, in bytes.
@@ -111,7 +111,7 @@ fn password_by_name(name: &str) -> String {
 pub struct Session {
     channel: Channel,
     token: Option<MetadataValue<Ascii>>,
-    /// The password for the next login, if the harness did not assign it.
+    /// The password for the next login, if it is not the one that the harness derives from the user name.
     password: Option<String>,
 }
 
@@ -281,8 +281,8 @@ fn deadline_outcome(limit: Duration) -> Outcome {
     }
 }
 
-/// Converts a status to its recorded form. A status without a source error came from the server. If the source is
-/// "connection refused", the request was never sent.
+/// Converts a gRPC status to its recorded form. A status without an underlying Rust error came from the server. If the
+/// underlying error is "connection refused", the request was never sent.
 pub fn error_outcome(status: &Status) -> Outcome {
     let mut origin = ErrorOrigin::Server;
     let mut cause = status.source();
