@@ -1,4 +1,4 @@
-//! Runs the commands of a store file that must exit, each with a time limit.
+//! Runs a store file's short-lived commands, such as `setup`, each with a time limit.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -23,7 +23,8 @@ const OUTPUT_MAX: u64 = 1 << 30;
 /// How many bytes from the end of a command's output are logged, and quoted in an error.
 const TAIL_BYTES: u64 = 2_000;
 
-/// A command of a store file that must exit. It is split using shell quoting rules, but runs without a shell.
+/// A short-lived command of a store file, such as `setup`. It is split using shell quoting rules, but runs without a
+/// shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
     program: PathBuf,
@@ -110,7 +111,7 @@ pub(crate) struct Executor {
     dir: PathBuf,
     timeout: Duration,
     log: PathBuf,
-    /// Each running command holds a read guard.
+    /// A lock on which each running command holds a read guard, so that taking the write guard waits for all of them.
     running: Arc<RwLock<()>>,
 }
 

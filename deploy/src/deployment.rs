@@ -14,13 +14,13 @@ use crate::text::{Text, Variables};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// The placeholders of every command.
+/// The placeholders that every command of a store file may use.
 const GLOBAL: [&str; 2] = ["store_dir", "run_id"];
 
-/// The placeholders of a service's `setup` and `ready`.
+/// The placeholders that a service's `setup` and `ready` commands may use.
 const OF_SERVICE: [&str; 4] = ["name", "data_dir", "client_host", "client_port"];
 
-/// The placeholders of `slow`.
+/// The placeholders of the `slow` command, which slows a link down.
 const OF_SLOW_LINK: [&str; 3] = ["delay_us", "jitter_us", "bytes_per_second"];
 
 /// A validated store file.
@@ -29,7 +29,7 @@ pub struct Deployment {
     pub(crate) file: PathBuf,
     /// The absolute path of the store file's directory.
     pub dir: PathBuf,
-    /// The number of members, instead of the scenario's.
+    /// The number of members, if the store file overrides the scenario's.
     pub members: Option<u32>,
     pub timeout: Duration,
     pub services: Vec<Service>,
@@ -80,8 +80,8 @@ pub struct Host {
 }
 
 impl Deployment {
-    /// Validates the content of the store file at `path`. `of_member` are the placeholders of a member's own command,
-    /// which `env` may use too. Errors name the key.
+    /// Validates the content of the store file at `path`. `of_member` lists the placeholders that a member's command
+    /// may use; the file's `env` values may use them too. Each error names the TOML key that is invalid.
     pub fn new(path: &Path, file: &StoreFile, of_member: &[String]) -> anyhow::Result<Self> {
         let path = std::path::absolute(path)?;
         let dir = path.parent().unwrap_or(&path).to_owned();

@@ -144,7 +144,8 @@ impl Remote {
 }
 
 impl RunningCluster {
-    /// Removes unsuitable traffic. Returns the reasons why the plan cannot be run.
+    /// Removes the traffic that cannot be sent to an already running cluster. Returns the reasons, if any, why the plan
+    /// cannot be run there.
     pub fn fit(&self, plan: &mut Plan) -> Vec<String> {
         // These requests include empty keys, which a prefix would make valid.
         if std::mem::take(&mut plan.traffic.profile.weights.wrong) > 0 {

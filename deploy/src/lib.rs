@@ -1,4 +1,5 @@
-//! Stores that are more than one local process per member. See docs/stores.md.
+//! Supports stores that are not simply one local process per member: those with services or remote members, and
+//! clusters that are already running. See docs/stores.md.
 //!
 //! * A [`Deployment`] is a validated store file. A [`Site`] runs its commands during one run, and undoes their effects
 //!   afterwards, however the run ends.

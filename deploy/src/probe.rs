@@ -1,4 +1,4 @@
-//! Finds out whether a store is behind an address. Nothing here is recorded.
+//! Probes whether a store is listening at an address. These probes are not recorded in the run.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub enum Reachability {
 }
 
 impl Reachability {
-    /// Whether a process is behind the address.
+    /// Whether a process is listening at the address.
     pub fn is_listening(self) -> bool {
         matches!(self, Self::Responds | Self::Silent)
     }

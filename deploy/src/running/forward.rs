@@ -24,7 +24,7 @@ use tonic::{Status, Streaming};
 
 use super::{RETRY_DELAY, Upstream, needs_login};
 
-/// The metadata with which a client asks the member to fail a stream if it has no leader.
+/// The gRPC metadata with which a client asks a member to fail a stream if the member has no leader.
 pub(super) const REQUIRE_LEADER: &str = "hasleader";
 
 type Responses = BoxStream<'static, Result<Vec<u8>, Status>>;
@@ -196,7 +196,8 @@ impl ForwardedCall {
     }
 }
 
-/// Passes on a member's own error. A failure of the connection to it leaves the outcome unknown.
+/// Returns a member's error to the client unchanged. If the connection to the member failed instead, returns an error
+/// that leaves the outcome unknown.
 fn relay_error(status: Status) -> Status {
     if status.source().is_some() {
         Status::unavailable(format!("gauntlet: {}", explain(&status)))

@@ -160,7 +160,8 @@ impl Gateway {
         &self.upstream.cluster
     }
 
-    /// Writes the first key under the run's prefix, and starts recording the revisions that change keys there.
+    /// Writes the first key under the run's prefix, and starts recording the revisions at which keys under that prefix
+    /// change.
     pub async fn open(&self, recorder: Recorder) -> anyhow::Result<()> {
         for login in &self.upstream.logins {
             // If this fails, the first request to the member tries again.
@@ -188,7 +189,8 @@ impl Gateway {
         listeners.spawn(forward::serve(self.upstream.clone(), member, listener));
     }
 
-    /// Completes the record of revisions, and removes the run's keys and leases. Returns the failures.
+    /// Finishes recording the revisions at which the run's keys changed, and removes the run's keys and leases. Returns
+    /// the failures.
     pub async fn close(&self) -> Vec<anyhow::Error> {
         let upstream = &self.upstream;
         let had_written = upstream.namespace.close();

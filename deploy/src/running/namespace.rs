@@ -18,11 +18,12 @@ enum ChosenBy {
 }
 
 pub(super) struct Namespace {
-    /// The prefix of everything that the run writes.
+    /// The key prefix of everything that the run writes, including the harness's marker keys.
     root: String,
-    /// The prefix of the run's own keys.
+    /// The prefix, below `root`, that is added to the keys in the run's requests.
     prefix: Vec<u8>,
-    /// The IDs that the run chooses are moved away from 0 by this much, which preserves their signs and their order.
+    /// The offset by which lease IDs that the run chooses are moved away from 0. This preserves their signs and their
+    /// order.
     lease_offset: i64,
     /// The leases that the run may have been granted, by their IDs in the cluster.
     leases: Mutex<BTreeMap<i64, ChosenBy>>,
@@ -71,7 +72,8 @@ impl Namespace {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves a request into the namespace. Fails if the call is not one that a namespace confines.
+    /// Rewrites a request's keys and lease IDs to those used in the shared cluster. Fails if the call could have
+    /// effects outside the run's namespace.
     pub(super) fn map_request(&self, call: Call, bytes: &[u8]) -> Result<Vec<u8>, Status> {
         if !self.is_open.load(Ordering::SeqCst) {
             return Err(Status::unavailable("gauntlet: the run has ended"));
@@ -156,7 +158,7 @@ impl Namespace {
         }
     }
 
-    /// Moves a response out of the namespace.
+    /// Rewrites a response's keys and lease IDs back to those that the run uses.
     pub(super) fn unmap_response(&self, call: Call, bytes: Vec<u8>) -> Result<Vec<u8>, Status> {
         match call {
             Call::Range => rewrite(&bytes, |range: &mut pb::RangeResponse| {

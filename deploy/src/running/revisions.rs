@@ -19,7 +19,7 @@ use tonic::metadata::MetadataValue;
 use super::forward::REQUIRE_LEADER;
 use super::{RETRY_DELAY, RETRY_LIMIT, Upstream};
 
-/// A watch that is silent for this long moves to the next member, since its own may be partitioned.
+/// If the watch is silent for this long, it moves to the next member, since its current member may be partitioned.
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);

@@ -32,8 +32,8 @@ pub(super) struct LinkState {
 }
 
 impl Site {
-    /// Makes `wanted` the only faults on links between members. It is called once earlier changes have finished.
-    /// Fails if a command fails or has no effect.
+    /// Makes the faults that `wanted` returns the only ones on links between members. `wanted` is called once earlier
+    /// changes to links have finished. Fails if a command fails or has no effect.
     pub async fn set_link_faults(
         &self,
         wanted: impl FnOnce() -> anyhow::Result<LinkFaults>,

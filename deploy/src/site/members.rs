@@ -15,7 +15,7 @@ use crate::command::{Finished, Hook};
 use crate::deployment::{Host, Remote};
 use crate::probe::{Reachability, connect, probe};
 
-/// How long a fault may take to show after its command has exited.
+/// How long a fault may take to become observable after the command that injects it has exited.
 pub(super) const EFFECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// A member counts as paused if it does not respond for this long.
@@ -44,7 +44,7 @@ impl Site {
         change(self.state().members.entry(name.to_owned()).or_default())
     }
 
-    /// Runs one of a member's commands. Fails if the file lacks it, or if it fails.
+    /// Runs one of a member's commands. Fails if the store file does not define the command, or if the command fails.
     pub(super) async fn run(
         &self,
         key: &str,
@@ -128,7 +128,7 @@ impl Site {
         self.take_down("stop", &self.remote()?.stop, name).await
     }
 
-    /// Whether the file has a `kill` command. If not, it has a `stop` command.
+    /// Whether the store file has a `kill` command. If not, it has a `stop` command.
     pub fn can_kill(&self) -> bool {
         self.remote().is_ok_and(|remote| remote.kill.is_some())
     }
@@ -187,7 +187,7 @@ impl Site {
         Ok(())
     }
 
-    /// Appends a member's new log lines to `log`. Does nothing if the file has no `log` command.
+    /// Appends a member's new log lines to `log`. Does nothing if the store file has no `log` command.
     pub async fn fetch_log(&self, name: &str, log: &Path) -> anyhow::Result<()> {
         let mut log = OpenOptions::new().create(true).append(true).open(log)?;
         if let Some(mut new) = self.read_new_log(name).await? {

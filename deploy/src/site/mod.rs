@@ -35,7 +35,7 @@ pub struct Site {
 
 #[derive(Default)]
 struct State {
-    /// The placeholders of all commands.
+    /// The values of the placeholders that every command may use.
     variables: Variables,
     /// The store file, locked while the run uses its remote members.
     lock: Option<File>,
@@ -73,7 +73,7 @@ impl Site {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs the setup commands of the file, and of the first `members` remote members.
+    /// Runs the store file's `setup` command, and the setup commands of the first `members` remote members.
     pub async fn open(&self, members: usize) -> anyhow::Result<()> {
         let remote = self.deployment.remote.iter();
         let hosts = Vec::from_iter(remote.flat_map(|remote| &remote.hosts).take(members));
