@@ -7,7 +7,8 @@ use runner::system::usage::usage;
 use serde::Deserialize;
 use toml::Spanned;
 
-/// The prefixes of differences' IDs, and of functions that need not be reached.
+/// The valid prefixes of accepted IDs: one for each kind of difference, and one for changed functions that runs need
+/// not execute.
 const PREFIXES: [&str; 7] = [
     "violation:",
     "response:",
@@ -30,7 +31,7 @@ pub struct AcceptedDifferences {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
-    /// An ID, in which `*` matches any text.
+    /// The ID of the accepted difference, in which `*` matches any text.
     difference: String,
     reason: String,
     /// The only scenario in which the difference is accepted.

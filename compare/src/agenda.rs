@@ -1,4 +1,5 @@
-//! Chooses the trials that screen for differences, the most promising first.
+//! Chooses which trials (workloads that run once on each build) to run in search of differences, the most promising
+//! first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,13 +12,15 @@ use crate::Options;
 use crate::changes::Changes;
 use crate::trial::{FunctionFault, REQUESTS, Trial, Workload};
 
-/// Of this many trials, one is a sequence of generated requests and one is a fault in a changed function.
+/// In each cycle of this many trials, one sends generated requests and one injects a fault into a changed function.
 const CYCLE: u64 = 6;
-/// The number of generated sequences that are required, for a patch and for different releases.
+/// The minimum number of generated request sequences: if the builds differ by a patch, and if they are different
+/// releases.
 const REQUIRED_SEQUENCES: [u64; 2] = [2, 8];
-/// A scenario is skipped unless the time limit allows this many runs of it, which confirming a difference takes.
+/// A scenario is skipped unless the time limit allows this many runs of it, the number needed to confirm a difference.
 const RUNS_PER_SCENARIO: u32 = 10;
-/// For a patch, up to this many scenarios that are more relevant run before each required one.
+/// If the builds differ by a patch, each required scenario is preceded by up to this many optional ones that are more
+/// relevant to the patch.
 const RELEVANT_PER_REQUIRED: usize = 2;
 /// How many times a required scenario is retried if it could not be compared.
 const RETRIES_MAX: u32 = 2;
@@ -117,7 +120,7 @@ impl<'a> Agenda<'a> {
         self.queue.remove(index)
     }
 
-    /// The next trial of a comparison that has time left. `None` if nothing can run.
+    /// The next trial to run while the comparison has time left. `None` if nothing can run.
     pub(crate) fn next(&mut self, changes: &Changes) -> Option<Trial> {
         self.trials += 1;
         let is_first_round = self.round == self.options.runs;
@@ -142,7 +145,8 @@ impl<'a> Agenda<'a> {
         self.queue.pop_front()
     }
 
-    /// Queues every scenario with a new seed, starting with those that reach changed functions that few others do.
+    /// Queues every scenario with a new seed. Scenarios come first if they execute changed functions that few other
+    /// scenarios do.
     fn start_round(&mut self, changes: &Changes) {
         let seed = self.options.seed.wrapping_add(self.round);
         self.round += 1;
@@ -192,8 +196,8 @@ impl<'a> Agenda<'a> {
     }
 }
 
-/// Orders the first round. `ranked` has each scenario and whether it is required, the most relevant first. A required
-/// scenario waits for at most `lead` optional ones, and only for those that are more relevant.
+/// Orders the first pass through the scenarios. `ranked` lists them, the most relevant first, each with whether it is
+/// required. At most `lead` optional scenarios run before a required one, and only if they are more relevant.
 fn first_round<T>(ranked: impl Iterator<Item = (T, bool)>, lead: usize) -> Vec<(T, bool)> {
     let (mut order, mut waiting) = (Vec::new(), VecDeque::new());
     for entry @ (_, is_required) in ranked {

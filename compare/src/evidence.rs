@@ -15,7 +15,7 @@ use reports::suite::comparison::{DifferenceKind, Effect};
 /// The highest probability that a whole comparison of two equal builds reports a regression.
 pub(crate) const FALSE_ALARM_RATE: f64 = 0.01;
 
-/// The result of one pair of runs for one suspect.
+/// Whether one pair of runs matches a suspected difference, contradicts it, or does neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PairResult {
     Match,
@@ -23,8 +23,9 @@ pub(crate) enum PairResult {
     Contradiction,
 }
 
-/// Each bet's initial share, and its payout for each [`PairResult`]. The first is best for a difference that appears in
-/// every pair, the third for one that appears rarely, and the last for one that the base build also has at times.
+/// The bets that make up the sequential test: each one's initial weight, and its payout for each [`PairResult`]. The
+/// first is best for a difference that appears in every pair of runs, the third for one that appears rarely, and the
+/// last for a symptom that the base build also has at times.
 const BETS: [(f64, [f64; 3]); 4] = [
     (0.4, [4.0, 0.0, 0.0]),
     (0.2, [3.0, 0.5, 0.0]),
@@ -64,8 +65,9 @@ pub(crate) struct ErrorBudget {
 }
 
 impl ErrorBudget {
-    /// Starts a test. Each group of kinds has a fixed share of the rate, so that noisy measurements do not weaken the tests
-    /// of violations. A group's n-th test gets `1 / (n (n + 1))` of that share. Improvements have their own budget.
+    /// Starts the statistical test of a suspected difference. Kinds of difference are grouped, and each group has a
+    /// fixed share of the false-alarm rate, so that noisy measurements do not weaken the tests of violations. A group's
+    /// n-th test gets `1 / (n (n + 1))` of that share. Improvements have their own budget.
     pub(crate) fn start_test(&mut self, kind: DifferenceKind, effect: Effect) -> SequentialTest {
         let (group, share) = match kind {
             DifferenceKind::Violation => (0, 0.5),

@@ -15,7 +15,8 @@ use crate::trial::{Builds, Trial, Workload};
 
 /// A difference is usually confirmed once it has repeated this often. After that, only two retests run at a time.
 const CONFIRMING_MATCHES: u32 = 6;
-/// A difference is large from this strength on. For a measurement, that is a multiple of its tolerance.
+/// The score from which a suspected difference counts as large. For a measurement, the score is the difference divided
+/// by the measurement's tolerance.
 const LARGE_STRENGTH: f64 = 5.0;
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";
@@ -23,15 +24,16 @@ const REQUESTS_FILE: &str = "requests.jsonl";
 
 pub(crate) struct Investigation {
     pub(crate) trial: Arc<Trial>,
-    /// The suspects that are neither confirmed nor dismissed.
+    /// The suspected differences that are neither confirmed nor dismissed yet.
     pub(crate) suspects: Vec<Suspect>,
-    /// The pair of runs in which they were found.
+    /// The pair of runs, one per build, in which the suspected differences were found.
     first_pair: [Observation; 2],
     /// Whether a reported difference refers to the first pair's directories.
     is_reported: bool,
     started: u32,
     recorded: u32,
-    /// Pairs that finished before an earlier one. The order of evidence must not depend on how long runs take.
+    /// Pairs of runs that finished before a pair that started earlier. They wait here, because the order of evidence
+    /// must not depend on how long runs take.
     finished: BTreeMap<u32, [Observation; 2]>,
 }
 
@@ -52,8 +54,9 @@ impl Investigation {
         self.first_pair.iter().any(|run| run.starved)
     }
 
-    /// Whether a suspect is probably a regression: it is of a kind that load does not cause, it repeats steadily, or it is
-    /// large and has repeated every time. Once the time is up, a large one also gets its first retest this way.
+    /// Whether a suspected difference is probably a regression: machine load cannot cause it, it repeats steadily, or
+    /// it is large and has repeated every time. After the time limit, a large difference that has not been retested yet
+    /// also counts, so that it gets one retest.
     pub(crate) fn is_urgent(&self, is_time_up: bool) -> bool {
         self.suspects.iter().any(|suspect| {
             let is_exact = suspect.kind() <= DifferenceKind::Endpoint;
@@ -77,13 +80,13 @@ impl Investigation {
         self.started - self.recorded < limit
     }
 
-    /// Returns the number of a new pair.
+    /// Starts a retest, and returns the number of its pair of runs.
     pub(crate) fn start_pair(&mut self) -> u32 {
         self.started += 1;
         self.started - 1
     }
 
-    /// Records a pair, and returns the suspects that are now confirmed or dismissed.
+    /// Records a retest's pair of runs, and returns the suspected differences that are now confirmed or dismissed.
     pub(crate) fn record(
         &mut self,
         number: u32,
@@ -104,7 +107,7 @@ impl Investigation {
         decided
     }
 
-    /// Describes a suspect, and keeps the run directories that the description refers to.
+    /// Describes a suspected difference, and keeps the run directories that the description refers to.
     pub(crate) fn report(
         &mut self,
         suspect: &Suspect,
@@ -159,7 +162,8 @@ impl Investigation {
         })
     }
 
-    /// Adds what a reader needs to the first pair's directories: the input, and a report for generated requests.
+    /// Adds files for the user to the directories of the first pair of runs: the scenario or requests that ran and, for
+    /// generated requests, a report.
     fn complete_run_dirs(&self) -> anyhow::Result<()> {
         for dir in self.first_pair.iter().filter_map(|run| run.dir.as_ref()) {
             match &self.trial.workload {

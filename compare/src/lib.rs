@@ -52,7 +52,7 @@ pub struct Options<'a> {
     pub sequences: &'a [Sequence],
     pub generates_requests: bool,
     pub start: Instant,
-    /// How long to look for differences. Without it, only what is required runs.
+    /// How long to look for differences. If `None`, only the required scenarios and sequences run.
     pub time: Option<Duration>,
     pub seed: u64,
     pub jobs: Jobs,
@@ -162,7 +162,8 @@ fn tidy(out: &Path) {
     }
 }
 
-/// A pass needs more than half of the required scenarios, and with `--strict` all of them.
+/// Returns a problem if too few scenarios were compared. A pass needs more than half of the required scenarios, and
+/// with `--strict` all of them.
 fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
     let coverage = &comparison.coverage;
     let required = options.required.iter().map(|scenario| &scenario.name);
@@ -210,7 +211,7 @@ fn expectation_problem(comparison: &Comparison, options: &Options<'_>) -> Option
     ))
 }
 
-/// A pass of a whole suite needs to have executed some of the changed code.
+/// Returns a problem if a whole suite ran without executing any of the changed code, which prevents a pass.
 fn reach_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
     let functions = &comparison.functions;
     let is_accepted = |name: &String| {

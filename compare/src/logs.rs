@@ -7,12 +7,13 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// Limits on what is read from one log, and on the distinct messages of one run.
+/// The maximum number of bytes read from one log. The next constants limit the number and length of distinct messages.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 const MESSAGES_MAX: usize = 200;
 const MESSAGE_CHARS_MAX: usize = 120;
 
-/// The number of lines with each message, and the first of those lines.
+/// For each error message in the logs of a run's members: the number of lines with it, and the first of them as an
+/// example.
 pub(crate) fn errors(run: &Path) -> BTreeMap<String, (u32, String)> {
     let mut errors = BTreeMap::new();
     let members = std::fs::read_dir(run.join("members")).into_iter().flatten();
@@ -31,8 +32,8 @@ pub(crate) fn errors(run: &Path) -> BTreeMap<String, (u32, String)> {
     errors
 }
 
-/// If a line reports an error, returns its message without numbers, and its message with the error. etcd logs most
-/// errors as warnings with an `error` field.
+/// If a log line reports an error, returns two strings: the message with its numbers masked, for grouping, and the
+/// original message with its `error` field, as an example. etcd logs most errors as warnings with an `error` field.
 fn parse_error(line: &str) -> Option<(String, String)> {
     if !line.starts_with('{') {
         // The text formats of etcd 3.4 and of logrus.

@@ -17,7 +17,7 @@ use runner::run::{judging, measurements};
 use crate::logs;
 
 const RUN_FAILED: &str = "failure:run";
-/// The prefix of the signals that say which metrics a build exports.
+/// The ID prefix of the compared values that record which metrics a build exports.
 pub(crate) const METRIC_FAMILY: &str = "endpoint:/metrics:";
 
 /// The prefix of the signals for broken limits and unmet expectations.
@@ -25,7 +25,7 @@ pub(crate) const LIMIT_VIOLATION: &str = "violation:limits:";
 /// The prefix of etcd's counters of health checks, which count only gauntlet's own probes.
 const HEALTH_COUNTERS: &str = "metric:etcd_server_health";
 
-/// One value of a run.
+/// One value on which runs are compared: an event, a count of logged errors or a measurement.
 #[derive(Clone, Debug)]
 pub(crate) struct Signal {
     pub(crate) kind: DifferenceKind,
@@ -112,7 +112,7 @@ impl Observation {
         observation
     }
 
-    /// Reads a scenario's run. With `violations_only`, everything else is ignored.
+    /// Reads the values to compare from a scenario's run. With `violations_only`, reads only the violations.
     pub(crate) fn of_outcome(outcome: &Outcome, violations_only: bool) -> anyhow::Result<Self> {
         let Some(dir) = &outcome.dir else {
             let why = outcome.why.clone().unwrap_or_default();
@@ -219,7 +219,7 @@ impl Observation {
         }
     }
 
-    /// Adds a measurement. Of several steps with the same action, the worst counts.
+    /// Adds a measurement. If it was taken for several steps with the same action, the worst value is kept.
     pub(crate) fn add_measurement(&mut self, measurement: Measurement) {
         let (name, value) = (&measurement.name, measurement.value);
         if let Some(family) = name.strip_prefix("metric_family:") {

@@ -1,9 +1,9 @@
 //! Ranks scenarios by how likely they are to exercise the changed functions, before any of them has run.
 //!
-//! A scenario's file describes the mechanism that it tests in the words that etcd's code uses. The ranking is a text
-//! search (BM25) in those files for the words in the names of the changed functions, their callers and callees, and their
-//! log messages. Reaching a function is not a substitute: every run starts the loop that purges WAL files, but few
-//! would notice if it did nothing.
+//! A scenario's file describes the mechanism that it tests in the same words as etcd's code. The ranking is therefore a
+//! text search (BM25) of those files. The search terms come from the names of the changed functions, their callers and
+//! callees, and their log messages. Ranking by which scenarios execute a function would not be enough: every run starts
+//! the loop that purges WAL files, but few would notice if that loop did nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -19,7 +19,8 @@ const RECEIVER_WEIGHT: f64 = 0.6;
 const CALLEE_WEIGHT: f64 = 0.35;
 const STRING_WEIGHT: f64 = 0.2;
 const CALLER_WEIGHTS: [f64; 2] = [0.5, 0.25];
-/// If a function has more callers or callees than this, each says less about it, and gets less weight.
+/// If a changed function has more callers or callees than this, their names say less about the change, and get less
+/// weight.
 const NEIGHBOURS_MAX: f64 = 4.0;
 /// How many times a word in a scenario's name or title counts.
 const TITLE_WEIGHT: usize = 4;
@@ -56,7 +57,8 @@ const SYNONYMS: [(&str, &str); 20] = [
 pub(crate) struct Vocabulary(BTreeMap<String, f64>);
 
 impl Vocabulary {
-    /// The words of these functions. `with_neighbours` adds those of their callers, callees and strings in both builds.
+    /// The search terms from the names of these functions. `with_neighbours` adds terms from their callers, callees and
+    /// string constants in both builds.
     pub(crate) fn of_functions(
         names: &BTreeSet<&str>,
         builds: [&Symbols; 2],

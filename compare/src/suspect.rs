@@ -13,29 +13,30 @@ use crate::evidence::{ErrorBudget, PairResult, SequentialTest};
 use crate::logs::without_numbers;
 use crate::observation::{LIMIT_VIOLATION, METRIC_FAMILY, Observation, Signal};
 
-/// The indexes of the builds in a pair.
+/// The index of the new build's run in a pair of runs, one per build.
 pub(crate) const NEW: usize = 0;
 pub(crate) const BASE: usize = 1;
 
-/// An event differs if only one build has it, and a count of log lines if it is more than ten times the other.
+/// The tolerance for counts. An event counts as a difference if only one build has it, and a count of log lines does if
+/// it is more than ten times that of the other build.
 const COUNT_TOLERANCE: Tolerance = Tolerance {
     absolute: 0.5,
     relative: 9.0,
 };
-/// The maximum number of pairs that retest a suspect.
+/// The maximum number of pairs of runs that retest a suspected difference.
 const PAIRS_MAX: u32 = 40;
-/// A violation is dismissed unless it repeats within this many retests. Other differences must repeat in half of
-/// theirs.
+/// A suspected violation is dismissed unless it repeats within this many retests. Other differences must repeat in half
+/// of their retests.
 const VIOLATION_PATIENCE: u32 = 4;
 /// A suspected difference is dismissed once its e-value (the evidence for it) falls below this.
 const EVIDENCE_MIN: f64 = 0.1;
 
-/// A difference in one pair of runs.
+/// A difference between the builds that one pair of runs showed, and that retests must confirm.
 #[derive(Clone, Debug)]
 pub(crate) struct Suspect {
     pub(crate) id: String,
     pub(crate) effect: Effect,
-    /// The signal of the build that has it, or that has the higher value.
+    /// The value that differs, from the build that has the event or the higher value.
     pub(crate) signal: Signal,
     /// The ID of the difference to look for in retests. If the other build did not violate the guarantee at all, any
     /// violation of it counts, since a timing-dependent bug looks different in each run.
@@ -45,7 +46,7 @@ pub(crate) struct Suspect {
     new_is_higher: bool,
     /// Each build's values so far.
     samples: [Vec<f64>; 2],
-    /// The retests so far, and those that matched.
+    /// The number of retests so far, and the number of them that showed the difference again.
     pub(crate) retests: u32,
     pub(crate) matches: u32,
     /// The statistical test. It starts only once the difference has repeated, so noise does not use up the false-alarm
@@ -153,13 +154,14 @@ impl Suspect {
         self.signal.kind
     }
 
-    /// Whether retesting either suspect also retests the other.
+    /// Whether two suspected differences are the same, so that retesting one also retests the other.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.effect == other.effect
             && (self.id == other.id || self.retested_id == other.retested_id)
     }
 
-    /// How unlikely the first pair's difference is to be noise. It only orders the retests.
+    /// A score for how unlikely the difference in the first pair of runs is to be noise. It is used to prioritise
+    /// retests.
     pub(crate) fn strength(&self, starved: bool) -> f64 {
         let Some(measurement) = &self.signal.measurement else {
             return match self.kind() {
@@ -188,7 +190,8 @@ impl Suspect {
         Some(if build == NEW { 1.0 } else { 0.0 })
     }
 
-    /// The value that separates the builds. It depends only on earlier pairs, as the test requires.
+    /// The value that one build is predicted to exceed and the other to stay below. It depends only on earlier pairs of
+    /// runs, as the statistical test requires.
     fn threshold(&self) -> f64 {
         let [new, base] = [NEW, BASE].map(|build| self.median(build));
         match self.kind() {
@@ -244,7 +247,7 @@ impl Suspect {
         self.test.as_ref().map_or(1.0, SequentialTest::evidence)
     }
 
-    /// Whether further retests are unlikely to confirm it.
+    /// Whether further retests are unlikely to confirm the suspected difference.
     pub(crate) fn is_dismissed(&self) -> bool {
         let is_too_rare = if self.kind() == DifferenceKind::Violation {
             let other_build = if self.new_is_higher { BASE } else { NEW };
@@ -326,7 +329,7 @@ impl Suspect {
     }
 }
 
-/// The smallest difference that counts.
+/// The tolerance of a compared value: smaller differences between the builds are ignored.
 fn tolerance(signal: &Signal) -> Tolerance {
     let measurement = signal.measurement.as_ref();
     measurement.map_or(COUNT_TOLERANCE, |measurement| measurement.tolerance)

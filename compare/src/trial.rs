@@ -21,9 +21,9 @@ use toml::{Table, Value};
 use crate::observation::Observation;
 use crate::suspect::{BASE, NEW};
 
-/// The name of generated requests in reports.
+/// The name that reports show, instead of a scenario's name, for a sequence of generated requests.
 pub(crate) const REQUESTS: &str = "generated requests";
-/// The environment under which one held thread does not stop the others.
+/// The environment setting for members that keeps one paused thread from stopping their other threads.
 const HOLD_ENVIRONMENT: [&str; 2] = ["GOMAXPROCS=8", "GOGC=off"];
 
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub(crate) enum Workload {
 pub(crate) struct Trial {
     pub(crate) workload: Workload,
     pub(crate) seed: u64,
-    /// Whether it must be compared however little time there is.
+    /// Whether the builds must be compared on this workload, however little time there is.
     pub(crate) is_required: bool,
     /// Whether the base build runs only if the new build reaches a changed function.
     pub(crate) is_probe: bool,
@@ -95,8 +95,8 @@ impl Builds<'_> {
     }
 }
 
-/// Makes the builds run under the same conditions: without the features that either lacks, and with etcd's assertions in
-/// both if either is an own build.
+/// Makes the builds run under the same conditions: without the features that either lacks, and with etcd's assertions
+/// in both if either is a custom build.
 pub(crate) fn equalize(mut subjects: [Subject; 2]) -> anyhow::Result<[Subject; 2]> {
     let mut without = subjects[NEW].without.clone();
     without.merge(&subjects[BASE].without);

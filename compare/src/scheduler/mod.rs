@@ -27,7 +27,8 @@ const BACKGROUND_SHARE: u64 = 4;
 const RETESTS_FIRST_AFTER: f64 = 0.85;
 /// How long probable regressions are still retested after the time is up.
 const GRACE_PERIOD: Duration = Duration::from_secs(180);
-/// The maximum numbers of suspects of one trial, and of trials that wait for retests. The weakest are dropped.
+/// The maximum number of suspected differences kept per trial, and of trials that wait for retests. The weakest are
+/// dropped.
 const SUSPECTS_MAX: usize = 32;
 const INVESTIGATIONS_MAX: usize = 40;
 /// The comparison is inconclusive if it ends while an unconfirmed regression has at least this e-value.
@@ -38,13 +39,14 @@ pub(crate) struct Job {
     pair: u64,
     pub(crate) build: usize,
     pub(crate) trial: Arc<Trial>,
-    /// The functions to watch.
+    /// The symbol table and the addresses of the changed functions on which this run sets breakpoints.
     pub(crate) breakpoints: Option<(Arc<Symbols>, Vec<u64>)>,
 }
 
 struct PendingPair {
     runs: [Option<Observation>; 2],
-    /// The investigation and the pair's number in it; `None` for a pair that screens for differences.
+    /// For a retest, the ID of its investigation and the number of its pair of runs. `None` for a run that searches for
+    /// new differences.
     retest: Option<(u64, u32)>,
     /// Whether the base build runs only if the new build's run turns out to execute a changed function.
     is_probing: bool,
@@ -55,16 +57,16 @@ pub(crate) struct Scheduler<'a> {
     builds: &'a Builds<'a>,
     changes: Changes,
     agenda: Agenda<'a>,
-    /// Decides which run of a pair starts first.
+    /// The random number stream that decides which build's run starts first in each pair.
     order: Stream,
     jobs: VecDeque<Job>,
     pairs: BTreeMap<u64, PendingPair>,
     next_pair: u64,
-    /// By the ID of their first pair.
+    /// The differences that are being retested, by the ID of the pair of runs that first showed them.
     investigations: BTreeMap<u64, Investigation>,
     budget: ErrorBudget,
     background_runs: u64,
-    /// How often each difference did not repeat.
+    /// How often each suspected difference was dismissed because it did not repeat.
     dismissals: BTreeMap<String, u32>,
     /// The violations that the base build had in any run.
     base_violations: BTreeSet<String>,
@@ -158,7 +160,7 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// The most promising investigation that is `eligible` and can use another pair.
+    /// The most promising set of suspected differences that is `eligible` and needs another pair of runs.
     fn strongest(&self, eligible: impl Fn(&Investigation) -> bool) -> Option<u64> {
         let all = self.investigations.iter();
         let open = all.filter(|(_, found)| found.has_room() && eligible(found));
@@ -432,8 +434,8 @@ impl<'a> Scheduler<'a> {
         self.keep_if_open(id, investigation)
     }
 
-    /// Whether the checker proved a violation that only the new build has had, and that no known bug explains. It is worth
-    /// a look even if it is too rare to be blamed on the change.
+    /// Whether the checker proved a violation that only the new build has had, and that no known bug explains. Such a
+    /// violation is reported even if it is too rare to be attributed to the change.
     fn is_new_violation(&self, suspect: &Suspect) -> bool {
         (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Worse)
             && suspect.signal.known_bug.is_none()
@@ -476,7 +478,8 @@ impl<'a> Scheduler<'a> {
         Ok(())
     }
 
-    /// Ends an investigation early. Suspects that have repeated, or that load does not cause, are listed as unconfirmed.
+    /// Stops retesting a trial's suspected differences. Those that have repeated, or that machine load cannot cause,
+    /// are listed as unconfirmed.
     fn abandon(&mut self, mut investigation: Investigation) -> anyhow::Result<()> {
         for suspect in std::mem::take(&mut investigation.suspects) {
             let is_exact = matches!(
