@@ -2,11 +2,12 @@
 
 use crate::measurement::{Tolerance, Unit, Worse};
 
-/// The suffix that names the change of a resource between the start of traffic and rest.
+/// The suffix of a measurement's name that denotes a resource's growth, from before traffic to after the cluster has
+/// settled.
 pub const GROWTH: &str = "_growth";
 
 pub(crate) struct Definition {
-    /// A name that ends in `:` is a prefix, which a path or a metric follows.
+    /// The measurement's name. A name that ends in `:` is a prefix, which an HTTP path or a metric name follows.
     pub(crate) name: &'static str,
     pub(crate) unit: Unit,
     pub(crate) worse: Worse,
@@ -22,7 +23,7 @@ pub(crate) enum Period {
     Traffic,
     TrafficAndSteps,
     Steps,
-    /// At rest, and as growth since the start of traffic.
+    /// Measured once the cluster has settled after traffic, both as a value and as growth since the start of traffic.
     RestAndGrowth,
     Rest,
 }
@@ -32,7 +33,7 @@ pub(crate) enum Period {
 pub(crate) enum Members {
     /// Only the cluster has a value.
     None,
-    /// The cluster's value is measured on its own.
+    /// The cluster's value is measured directly, not derived from the members' values.
     Separate,
     Sum,
     Max,

@@ -12,7 +12,7 @@ use crate::windows::{Interval, Windows};
 const SIGKILL: i32 = 9;
 
 struct Exit {
-    /// From the request to the exit.
+    /// The time from the SIGTERM or removal to the member's exit.
     interval: Interval,
     was_forced: bool,
 }

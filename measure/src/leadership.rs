@@ -83,7 +83,8 @@ fn leader_changes(run: &Run<'_>) -> Counter {
 }
 
 struct LeaderWatch {
-    /// From the confirmation of its creation to its end. A watch that lasts until traffic stops never ends.
+    /// The time from the confirmation of the watch's creation to its end. Unbounded if the watch lasts until traffic
+    /// stops.
     open: Interval,
     lost_leader: bool,
 }

@@ -32,7 +32,8 @@ use crate::machine::MachineDelays;
 use crate::readings::Readings;
 use crate::windows::Windows;
 
-/// Only this many steps are listed, since a long run has thousands. Limits apply to all steps.
+/// The maximum number of steps whose measurements are listed, since a long run has thousands. Limits apply to all
+/// steps.
 const LISTED_STEPS_MAX: usize = 200;
 
 /// Computes all measurements that the records allow.

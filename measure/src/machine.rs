@@ -5,7 +5,7 @@ use checker::run::Run;
 
 use crate::windows::Interval;
 
-/// A member is stalled while one of its threads waits for at least this fraction of the time.
+/// A member counts as stalled while one of its threads waits for the machine for at least this fraction of the time.
 const STALLED: f64 = 0.75;
 
 /// The scheduler samples of a run, in order.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Measurements {
     /// Whether the members waited for a CPU or a disk during most of the traffic, so that times say little.
     pub starved: bool,
-    /// What could not be measured has no entry.
+    /// The measured values. A value that could not be measured has no entry.
     #[serde(rename = "measurements")]
     pub list: Vec<Measurement>,
 }
@@ -20,17 +20,17 @@ impl Measurements {
     }
 }
 
-/// One value. Its name, member and step identify it within a run.
+/// One measured value. Its name, member and step identify it within a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Measurement {
     pub name: String,
-    /// `None` for the whole cluster.
+    /// The member that was measured; `None` for the whole cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     /// Index of the step in the plan; `None` for the whole run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<usize>,
-    /// The action of that step.
+    /// The action of the step that was measured, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
     pub value: f64,
@@ -40,7 +40,7 @@ pub struct Measurement {
 }
 
 impl Measurement {
-    /// For example `write_pause of m2 during step 3 (terminate)`. Steps are numbered from 1, as in scenario errors.
+    /// A label such as `write_pause of m2 during step 3 (terminate)`. Steps are numbered from 1, as in scenario errors.
     pub fn label(&self) -> String {
         let step = self.step.zip(self.action.as_deref());
         label(&self.name, self.member.as_deref(), step)
@@ -63,7 +63,7 @@ pub enum Unit {
     Count,
     Bytes,
     PerSecond,
-    /// From 0 to 1.
+    /// A fraction from 0 to 1.
     Ratio,
     /// An HTTP status code.
     Status,
@@ -104,9 +104,9 @@ pub enum Worse {
 /// The size up to which a difference between two runs does not matter.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Tolerance {
-    /// In the measurement's unit.
+    /// The absolute tolerance, in the measurement's unit.
     pub absolute: f64,
-    /// As a multiple of the smaller value.
+    /// The relative tolerance, as a multiple of the smaller value.
     pub relative: f64,
 }
 

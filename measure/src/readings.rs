@@ -14,7 +14,7 @@ pub(crate) struct Reading {
     pub(crate) measurement: Measurement,
     /// The value after discounting all delays that the test machine's load may have caused.
     pub(crate) undelayed: f64,
-    /// When it was observed.
+    /// The period in which the value was observed.
     pub(crate) interval: Interval,
 }
 

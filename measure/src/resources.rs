@@ -1,4 +1,4 @@
-//! Measures the resources that members hold at rest, and their growth since the start of traffic.
+//! Measures the resources that members hold once they have settled after traffic, and the growth since its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use crate::catalog::GROWTH;
 use crate::readings::Readings;
 use crate::windows::{Interval, Window};
 
-/// The paths whose status code is recorded at rest. A GET on a `/v3` path shows whether the gRPC gateway routes it.
+/// The HTTP paths whose status code is recorded after traffic. A GET on a `/v3` path shows whether the gRPC gateway
+/// routes it.
 pub const HTTP_PATHS: [&str; 15] = [
     "/version",
     "/livez",

@@ -6,7 +6,7 @@ use crate::seconds;
 use crate::traffic::{Call, RequestKind, calls, percentile};
 use crate::windows::traffic_interval;
 
-/// Buckets that are shorter, or have fewer requests on average, would mostly show noise.
+/// The minimum length of a bucket. Shorter buckets, like those with too few requests, would mostly show noise.
 const BUCKET_NS_MIN: u64 = 100_000_000;
 const BUCKET_CALLS_MIN: u64 = 8;
 

@@ -27,7 +27,7 @@ pub(crate) struct Call<'a> {
     pub(crate) kind: Option<RequestKind>,
     pub(crate) interval: Interval,
     pub(crate) succeeded: bool,
-    /// Whether it timed out or found the store unavailable. An invalid or unauthorized request is not such a failure.
+    /// Whether the request timed out or found the store unavailable. An invalid or unauthorized request does not count.
     pub(crate) unserved: bool,
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn percentile(values: &mut [u64], percent: usize) -> Option<u64> {
     Some(*values.select_nth_unstable(rank).1)
 }
 
-/// The times from which the plan kept the clients from sending.
+/// The times at which `clients_pause` steps stopped the clients from sending.
 fn client_suspensions(run: &Run<'_>) -> Vec<u64> {
     let steps = Windows::of(run).steps.into_iter();
     let is_pause = |window: &Window<'_>| matches!(window.step, Some((_, "clients_pause")));
@@ -153,9 +153,9 @@ fn client_suspensions(run: &Run<'_>) -> Vec<u64> {
 
 /// The intervals in which a client was waiting and no request of this kind succeeded, in order and disjoint.
 ///
-/// A pause starts when a request of this kind is sent, or any request that needs a quorum and fails. Time in which
-/// clients ask for nothing is therefore not a pause. Failed reads count for writes, because a client only reads after a
-/// timeout.
+/// A pause starts when a client sends a request of this kind, or sends any request that needs a quorum and then fails.
+/// Time in which clients send nothing is therefore not a pause. Failed reads also start a pause of writes, because
+/// after a timeout a client sends only reads.
 fn pauses(calls: &[Call<'_>], kind: RequestKind, suspensions: &[u64]) -> Vec<Interval> {
     let is_success = |call: &Call<'_>| call.succeeded && call.kind == Some(kind);
     let is_failure = |call: &Call<'_>| {
@@ -199,9 +199,9 @@ fn pauses(calls: &[Call<'_>], kind: RequestKind, suspensions: &[u64]) -> Vec<Int
 }
 
 struct MemberWaits {
-    /// From the first request of the member's clients to their last response.
+    /// The time from the first request of the member's clients to their last response.
     active: Interval,
-    /// When the earliest of their outstanding requests was sent.
+    /// When the earliest outstanding request of the member's clients was sent.
     earliest: u64,
 }
 

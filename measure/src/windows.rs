@@ -44,7 +44,7 @@ pub(crate) struct Window<'a> {
 }
 
 pub(crate) struct Windows<'a> {
-    /// `None` if traffic never started.
+    /// The whole traffic phase; `None` if traffic never started.
     pub(crate) traffic: Option<Window<'a>>,
     pub(crate) steps: Vec<Window<'a>>,
 }
@@ -61,13 +61,13 @@ impl<'a> Windows<'a> {
         }
     }
 
-    /// The traffic phase, then the steps.
+    /// All measured periods: the whole traffic phase, and then that of each step.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Window<'a>> {
         self.traffic.iter().chain(&self.steps)
     }
 }
 
-/// Whether steps with this action only wait. They belong to the window of the step before them.
+/// Whether steps with this action only wait. Their time is measured as part of the preceding step.
 pub fn is_wait(action: &str) -> bool {
     action == "sleep" || action.starts_with("wait_")
 }

@@ -13,7 +13,7 @@ use crate::windows::{Interval, Window};
 
 /// Everything that limits are checked against.
 pub(super) struct Evidence<'a> {
-    /// The readings by name and step.
+    /// The measured values, by measurement name and step index.
     readings: BTreeMap<(&'a str, Option<usize>), Vec<&'a Reading>>,
     steps: &'a [Window<'a>],
     samples: &'a [&'a ResourceSample],
@@ -24,9 +24,9 @@ pub(super) struct Evidence<'a> {
 pub(super) struct Case<'a> {
     pub(super) label: String,
     pub(super) member: Option<&'a str>,
-    /// The length of the step's window, in nanoseconds.
+    /// The length of the period for which the step was measured, in nanoseconds.
     pub(super) window: Option<u64>,
-    /// `None` if it was not measured.
+    /// The measured value; `None` if it was not measured.
     pub(super) observed: Option<Observed<'a>>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// The cases of a limit. There is always at least one.
+    /// The values that a limit applies to, one for each selected member and step. There is always at least one.
     pub(super) fn cases(&self, limit: &'a Limit) -> Vec<Case<'a>> {
         let Some(name) = &limit.measure else {
             return self.log_cases(limit);
@@ -175,7 +175,7 @@ impl<'a> Selected<'a> {
         }
     }
 
-    /// Whether it is this member or, for `None`, the cluster.
+    /// Whether this selects the named member or, if `member` is `None`, the cluster.
     fn is(self, member: Option<&str>) -> bool {
         !matches!(self, Self::Nobody) && self.name() == member
     }

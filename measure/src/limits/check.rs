@@ -26,7 +26,7 @@ pub const NOT_CHECKED: &str = "not checked: ";
 /// The reason for skipping an expectation after a step has failed or an expectation was not met.
 pub const AFTER_FAILURE: &str = "an earlier step failed";
 
-/// Measurements that cannot exceed the length of a step's window.
+/// Measured durations that cannot exceed the length of the period for which a step is measured.
 const CLIPPED: [&str; 3] = ["write_pause", "read_pause", "leader_watch_end_time"];
 
 /// The parts of a plan that limits depend on.
@@ -46,7 +46,7 @@ impl Settings<'_> {
     }
 }
 
-/// The side on which a value breaks a limit.
+/// Whether a value is below a limit's minimum or above its maximum.
 #[derive(Clone, Copy)]
 enum Breach {
     Below(Bound),
@@ -59,8 +59,8 @@ fn breach(limit: &Limit, value: f64, election_ms: u64) -> Option<Breach> {
     below.map(Breach::Below).or(above.map(Breach::Above))
 }
 
-/// Whether the resource and log limits are met, so that there is no need to wait longer. Too many matching log lines
-/// are ignored here, since waiting cannot remove them.
+/// Whether the limits on resources and log lines are met, so that the run need not wait longer for members to settle. A
+/// log with too many matching lines is ignored here, since waiting cannot remove lines.
 pub fn are_met_at_rest(
     settings: &Settings<'_>,
     samples: &[&ResourceSample],
@@ -258,7 +258,8 @@ impl LimitChecker<'_> {
         self.add_violation(kind, says, finding);
     }
 
-    /// Makes a limit inconclusive if the step's period was shorter than the maximum, which then could not be exceeded.
+    /// Makes a limit inconclusive if its step was measured for less time than the limit's maximum, so that the maximum
+    /// could not have been exceeded.
     fn check_window(&mut self, limit: &Limit, case: &Case<'_>) {
         if let (Some(name), Some(max), Some(window)) = (&limit.measure, limit.max, case.window)
             && CLIPPED.contains(&name.as_str())
@@ -324,7 +325,7 @@ impl LimitChecker<'_> {
         }
     }
 
-    /// The reason why a breach may not be the store's fault.
+    /// The reason, if any, why a violated limit may not be the store's fault.
     fn excuse(&self, limit: &Limit, observed: &Observed<'_>, side: Breach) -> Option<&'static str> {
         let election = self.election_ms.saturating_mul(1_000_000);
         // A member that stalls for a good part of an election timeout can cause an election soon afterwards.

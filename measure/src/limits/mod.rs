@@ -30,12 +30,12 @@ pub struct Limit {
     pub min: Option<Bound>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<Bound>,
-    /// An action. The limit then applies to the window of each step with this action.
+    /// The name of an action. If set, the limit applies to the measured period of each step with this action.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub during: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberSelector>,
-    /// The etcd releases that it applies to. If set, it applies to no other store.
+    /// The etcd releases that the limit applies to. If set, it does not apply to stores other than etcd.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub releases: Option<VersionReq>,
     /// The reason for the limit, which findings show.
@@ -43,7 +43,7 @@ pub struct Limit {
     pub why: Option<String>,
 }
 
-/// The members that a limit applies to, each on its own.
+/// The members that a limit applies to. Each member is checked against the limit individually.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberSelector {
@@ -57,7 +57,8 @@ pub enum MemberSelector {
 }
 
 impl Limit {
-    /// Whether it applies to a cluster that runs these etcd releases. An empty list stands for another store.
+    /// Whether the limit applies to a cluster that runs these etcd releases. An empty list means a store other than
+    /// etcd.
     pub fn applies_to(&self, versions: &[Version]) -> bool {
         self.releases.as_ref().is_none_or(|releases| {
             // A development build counts as the release that it leads to.
