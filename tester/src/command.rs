@@ -32,7 +32,8 @@ pub(crate) struct RunningCommand {
 }
 
 impl RunningCommand {
-    /// `env` is added to gauntlet's environment. With `reserve_stdout`, all output goes to standard error.
+    /// Starts the user's command, with `env` added to gauntlet's environment. With `reserve_stdout`, all its output
+    /// goes to standard error.
     pub(crate) fn start(
         words: &[String],
         env: Vec<(&str, OsString)>,
@@ -79,7 +80,7 @@ impl RunningCommand {
         }
     }
 
-    /// The names of the command's processes. Their arguments may hold passwords.
+    /// The names of the command's processes. Their arguments are omitted, because they may hold passwords.
     pub(crate) fn process_names(&self) -> Vec<String> {
         let processes = supervisor::descendants(self.supervisor.id().cast_signed(), |_| true);
         processes

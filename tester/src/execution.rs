@@ -71,8 +71,8 @@ impl FinishedRun {
 }
 
 impl Execution<'_> {
-    /// Runs the command once. The steps begin with its first request, or shortly before it if `first_request_after`
-    /// says when to expect that.
+    /// Runs the user's command once. The fault steps begin with the command's first request, or shortly before it if
+    /// `first_request_after` says when to expect that request.
     pub(crate) fn run(
         &self,
         plan: &Plan,
@@ -207,7 +207,7 @@ pub(crate) async fn inject_faults(cluster: &TestCluster, plan: &Plan) -> anyhow:
     Ok(())
 }
 
-/// Stores the record in a run directory, judges the run and writes its reports.
+/// Stores the record of the command's execution in its run directory, checks the run and writes its reports.
 pub(crate) fn judge(
     dir: &Path,
     record: &TestRecord,

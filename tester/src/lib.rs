@@ -31,7 +31,7 @@ pub use crate::supervisor::supervisor_main;
 /// The default time limit of a command whose duration is not known yet.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// Under faults, a command may by default take this many times as long as without, plus the margin.
+/// The default time limit of a command under faults is this multiple of its duration without faults, plus a margin.
 const TIMEOUT_FACTOR: u32 = 10;
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(180);
 

@@ -16,7 +16,7 @@ pub const DEFAULT_SCENARIO: &str = "random-kills";
 
 #[derive(Clone, Debug)]
 pub struct TestOptions {
-    /// `None` selects [`DEFAULT_SCENARIO`], unless the command requests faults itself.
+    /// The scenario to run. `None` selects [`DEFAULT_SCENARIO`], unless the command requests faults itself.
     pub scenario: Option<String>,
     pub store: String,
     pub seed: u64,
@@ -28,12 +28,12 @@ pub struct TestOptions {
     pub timeout: Option<Duration>,
     /// Record values instead of their hashes.
     pub values: bool,
-    /// Fail on findings about clients.
+    /// Whether findings about the behaviour of the user's clients fail the test.
     pub strict: bool,
     pub out: PathBuf,
     /// Send the command's standard output to standard error.
     pub reserve_stdout: bool,
-    /// The arguments that select the settings above, except for the seed, when passed to `gauntlet test`.
+    /// The arguments of `gauntlet test` that reproduce these options, except for the seed.
     pub arguments: Vec<String>,
     pub command: Vec<String>,
 }
@@ -43,7 +43,7 @@ impl TestOptions {
         self.scenario.as_deref().unwrap_or(DEFAULT_SCENARIO)
     }
 
-    /// The scenario's plan, without its own clients.
+    /// Generates the scenario's plan without gauntlet's own clients, since the user's command sends the traffic.
     pub(crate) fn prepare(&self) -> anyhow::Result<PreparedRun> {
         let name = self.scenario_name();
         let scenario = scenarios::find(name)?;

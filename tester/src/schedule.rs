@@ -1,7 +1,7 @@
 //! Decides whether the user's command runs again, and with which faults.
 //!
-//! If no fault hit the command, it runs again with the first fault timed to hit its first request. If it exited before
-//! all client-facing faults were injected, it runs again with the remaining ones.
+//! If the command finished before any fault affected it, it runs again with the first fault timed to hit its first
+//! request. If it exited before all client-facing faults were injected, it runs again with the remaining ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const AIMED_RUNS_MAX: u32 = 2;
 /// Which faults one execution of the command has tested.
 pub(crate) struct Progress {
     pub(crate) has_met_fault: bool,
-    /// The faults for clients that were tested in full, by their index in [`Schedule::plan`].
+    /// The client-facing faults that were tested in full, by their index in [`Schedule::plan`].
     pub(crate) tested_steps: Vec<usize>,
     pub(crate) first_request_after: Duration,
 }
@@ -26,7 +26,8 @@ pub(crate) struct Schedule {
     omitted: Vec<String>,
     /// The scenario's delay before its first step.
     first_delay_us: u64,
-    /// When the command sends its first request. Set once a run has ended without being hit by a fault.
+    /// How long after its start the command sends its first request. Set once a run has ended without being hit by a
+    /// fault.
     first_request_after: Option<Duration>,
     /// The number of runs in which the next fault was timed to hit the first request, but missed it.
     misses: u32,

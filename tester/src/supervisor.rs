@@ -26,7 +26,7 @@ pub(crate) const SUBCOMMAND: &str = "__supervise";
 /// The interval between rounds of SIGKILL. A process may fork while a round is sent.
 const KILL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What became of the command.
+/// The supervisor's message to gauntlet about the outcome of the user's command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     Exited(i32),

@@ -18,7 +18,7 @@ pub(crate) use self::server::ControlServer;
 /// The environment variable with the control URL.
 pub const VARIABLE: &str = "GAUNTLET_CONTROL";
 
-/// Longer than any action takes, since each has time limits of its own.
+/// The timeout of a request for a fault. It is longer than any action takes, since each has time limits of its own.
 const REQUEST_LIMIT: Duration = Duration::from_secs(3 * 3_600);
 
 /// Requests a fault at a control URL. The inner error says why a valid action had no effect.

@@ -24,7 +24,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
-/// The status of a valid action that had no effect.
+/// The HTTP status that is returned if a valid action had no effect.
 pub(super) const NO_EFFECT: StatusCode = StatusCode::CONFLICT;
 
 const CONNECTIONS_MAX: usize = 64;
@@ -33,8 +33,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 14;
 /// How long a client may take to send its request.
 const READ_LIMIT: Duration = Duration::from_secs(30);
 
-/// The actions that cannot be requested: they need preparation before the run, the checker must find them in the plan,
-/// or they act on gauntlet's own clients.
+/// The actions that a running command cannot request. Some need preparation before the run, some must be in the plan
+/// for the checker to know about them, and some act on gauntlet's own clients.
 const SCENARIO_ONLY: [&str; 14] = [
     "arm",
     "clients_pause",
@@ -55,7 +55,7 @@ const SCENARIO_ONLY: [&str; 14] = [
 /// An HTTP status, and the reason for it.
 type Rejection = (StatusCode, String);
 
-/// Serves until it is stopped or dropped.
+/// The HTTP server through which a command requests faults. It serves until it is stopped or dropped.
 pub(crate) struct ControlServer {
     url: String,
     state: Arc<ControlState>,
@@ -75,7 +75,8 @@ struct ControlState {
 }
 
 impl ControlServer {
-    /// Requested faults are recorded as steps from `first_step` on. `seed` resolves their random values.
+    /// Starts the server. Requested faults are recorded as steps from `first_step` on, and `seed` resolves their random
+    /// values.
     pub(crate) async fn start(
         cluster: &TestCluster,
         first_step: usize,
@@ -228,7 +229,7 @@ impl ControlState {
     }
 }
 
-/// Compares in a time that does not depend on where the texts differ.
+/// Compares two secrets in constant time, so that timing does not reveal where they differ.
 fn is_same_secret(given: &str, secret: &str) -> bool {
     let pairs = given.bytes().zip(secret.bytes());
     given.len() == secret.len()
