@@ -21,7 +21,7 @@ use semver::Version;
 pub struct Options<'a> {
     /// The IDs of the bugs to measure; all bugs if empty.
     pub bugs: &'a [String],
-    /// The number of runs per row.
+    /// The number of runs for each pair of a bug and a release.
     pub runs: u64,
     pub jobs: Jobs,
     /// The directory for runs and for the journal, from which an interrupted measurement resumes.
@@ -32,9 +32,9 @@ pub struct Options<'a> {
 
 pub struct Summary {
     pub rows: usize,
-    /// The number of rows in which a run reached a verdict.
+    /// The number of table rows (pairs of a bug and a release) in which a run reached a verdict.
     pub decided: usize,
-    /// The number of rows that contradict the known-bug list.
+    /// The number of table rows (pairs of a bug and a release) that contradict the known-bug list.
     pub wrong: usize,
     pub exit: Exit,
 }
@@ -46,7 +46,7 @@ struct Row {
     role: ReleaseRole,
 }
 
-/// Outcomes of runs, by scenario and release: rows of several bugs may share them.
+/// Outcomes of runs, by scenario and release. Bugs that have the same scenario and release share their runs.
 type Runs = BTreeMap<(String, String), Vec<Outcome>>;
 
 /// Runs each bug's scenario on releases with and without the bug, and writes the table of reproduction rates.
@@ -219,20 +219,21 @@ impl ReleaseCache {
 
 struct Page {
     text: String,
-    /// The number of rows that contradict the known-bug list.
+    /// The number of table rows (pairs of a bug and a release) that contradict the known-bug list.
     wrong: usize,
     exit: Exit,
 }
 
-/// Whether the row matches the known-bug list; `None` if no run reached a verdict.
+/// Whether the results for this bug and release match the known-bug list; `None` if no run reached a verdict.
 fn as_recorded(row: &Row, runs: &[Outcome]) -> Option<bool> {
     let shown = runs.iter().any(|run| shows(row, run));
     let is_decided = shown || runs.iter().any(Outcome::is_decided);
     is_decided.then_some(row.is_affected() == shown)
 }
 
-/// Whether a run reproduced the row's bug. A violation that matches no known bug also counts, if it is of a guarantee
-/// that this bug violates and no known bug of the release explains it. This catches incomplete fixes.
+/// Whether a run reproduced the bug that is being measured. To catch incomplete fixes, a violation that matches no
+/// bug's signature also counts. It must violate a guarantee that this bug violates, and no known bug of the release may
+/// sometimes cause such a violation in this scenario.
 fn shows(row: &Row, seen: &Outcome) -> bool {
     let broken = |bug: &Bug| bug.breaks.iter().any(|g| seen.broken.contains(g));
     let here = |bug: &Bug| bug.sometimes.iter().any(|name| name == row.scenario);

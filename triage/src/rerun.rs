@@ -106,8 +106,8 @@ impl Rerun<'_> {
     }
 }
 
-/// The command line that reruns a plan. It consents to everything that the plan executes, so use it only for a plan
-/// that the user has already allowed.
+/// The command line that reruns a plan. It includes flags that allow everything the plan executes, so use it only for a
+/// plan that the user has already allowed.
 pub fn reproduce_command(dir: &Path, plan: &Plan) -> String {
     let dir = dir.display().to_string();
     format!(
@@ -245,8 +245,8 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     Ok((plan, outcome))
 }
 
-/// Whether a run has the original's verdict and one of its failures. If the original had new failures, only those count. If
-/// only its violated guarantees are known, any of them counts.
+/// Whether a rerun has the original run's verdict and one of its failures. If the original had failures that no known
+/// bug explains, only those count. If only the original's violated guarantees are known, violating any of them counts.
 pub fn is_reproduced(before: &Outcome, now: &Outcome) -> bool {
     let new = before.shown.iter().any(Failure::is_new);
     let mut wanted = before.shown.iter().filter(|f| f.is_new() || !new);

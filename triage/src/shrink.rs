@@ -24,7 +24,7 @@ const ORIGINAL_MAX: u64 = 30;
 /// The original plan is not run again after this many reproductions.
 const ORIGINAL_SHOWN: u64 = 10;
 
-/// The number of runs with and without each fault in the final comparison.
+/// The number of runs with and without each fault, when the shrunk plan is tested for which faults matter.
 const COMPARISON_RUNS_MAX: u64 = 20;
 
 /// Why a search stopped early: `None` for the time limit, or an error, which may be an interruption by a signal.
@@ -194,8 +194,8 @@ fn keep(run: &Path, plan: &Plan, out: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the plan's reproduction rate with all its faults, and without each one. This has its own deadline: the search's
-/// may have expired, and then no rates would be printed.
+/// Prints the plan's reproduction rate with all its faults, and without each one. This has its own deadline, because
+/// the deadline for shrinking may already have passed.
 fn print_fault_effects(tester: &PlanTester<'_>, plan: &Plan) -> Result<(), EarlyStop> {
     let tester = PlanTester {
         deadline: Instant::now() + Duration::from_secs(600),

@@ -67,7 +67,7 @@ pub struct Bisection<'a> {
 }
 
 impl Bisection<'_> {
-    /// Bisects between the older and the newer of `ends`. Calls `on_release` with a table row for each tested release.
+    /// Bisects the releases between the two in `ends`. Calls `on_release` with a table row for each tested release.
     pub fn run(
         &self,
         options: &Options,
@@ -142,7 +142,7 @@ impl Bisection<'_> {
     }
 }
 
-/// Builds the search over the releases between the two ends, with a priority for each.
+/// Builds the search over the releases between the oldest and the newest of the range, with a priority for each.
 fn search(scenario: &str, options: &Options, ends: [&Version; 2]) -> anyhow::Result<Search> {
     let known = install::releases(options);
     let listing = install::list(options)?;

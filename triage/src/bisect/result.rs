@@ -14,9 +14,10 @@ use super::search::{FailureDiff, ReleaseRuns, Search, count};
 #[derive(Serialize)]
 pub struct BisectResult {
     pub(super) scenario: String,
-    /// `None` if both ends behave alike, or one of them reached no verdict.
+    /// Where the behaviour changes. `None` if the oldest and the newest release behave alike, or one of them reached no
+    /// verdict.
     pub(super) found: Option<Boundary>,
-    /// Every release that was tried, in order, starting with the older end and the newer end.
+    /// Every release that was tried, in the order of testing. The first two are the oldest and the newest of the range.
     pub releases: Vec<ReleaseRuns>,
     pub exit: u8,
 }
@@ -28,9 +29,9 @@ pub(super) struct Boundary {
     /// The releases that may have changed the behaviour. The last has the new behaviour; any others could not be
     /// tested.
     first: Vec<Version>,
-    /// The last release that behaves like the older end.
+    /// The last release that behaves like the oldest release of the range.
     last_before: Version,
-    /// The tested releases on either side of the change: with the failure, and without it.
+    /// Of the two tested releases on either side of the change, the one with the failure. `not_shown_by` is the other.
     shown_by: Version,
     not_shown_by: Version,
     /// The probability that `not_shown_by` has the bug although it did not reproduce.

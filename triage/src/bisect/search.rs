@@ -24,17 +24,17 @@ pub struct ReleaseRuns {
     pub runs: Vec<Outcome>,
 }
 
-/// The failures that occur on one end of the range and not on the other.
+/// The failures that occur on only one of the two releases that bound the bisected range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FailureDiff {
-    /// True if the older end fails (the bug was fixed), false if the newer end does (it was introduced).
+    /// True if the oldest release fails (the bug was fixed), false if the newest does (it was introduced).
     pub fixed: bool,
-    /// Unrelated failures, which also occur on the unaffected end.
+    /// Unrelated failures, which also occur on the release without the bug.
     other: Vec<Failure>,
 }
 
 impl FailureDiff {
-    /// Compares the older end with the newer end. Returns `None` if they have the same failures.
+    /// Compares the oldest release of the range with the newest. Returns `None` if they have the same failures.
     pub(super) fn between(ends: &[ReleaseRuns; 2]) -> Option<Self> {
         let [old, new] = [ends[0].all(), ends[1].all()];
         let (fixed, other) = match (are_among(&old, &new), are_among(&new, &old)) {
@@ -121,9 +121,9 @@ pub(super) fn count(releases: &[ReleaseRuns], diff: &FailureDiff) -> HitCount {
     count
 }
 
-/// Chooses which end of the release range to run next. The two alternate until one shows a failure that the other
-/// lacks; then only the unaffected one runs. Returns `None` once the difference is certain, an end cannot be tested, or
-/// it has had `most` runs.
+/// Chooses whether to run the oldest or the newest release of the range next. They alternate until one has a failure
+/// that the other lacks; then only the other runs, to confirm that. Returns `None` once the difference is certain, one
+/// of them cannot be tested, or the chosen one has had `most` runs.
 pub(super) fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
     let next = match FailureDiff::between(ends) {
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
@@ -158,7 +158,7 @@ pub(super) enum Classification {
     Nothing,
 }
 
-/// A binary search between the last release that behaves like the older end and the first that behaves like the newer.
+/// A binary search between the last release known to have the old behaviour and the first known to have the new.
 #[derive(Clone, Debug)]
 pub(super) struct Search {
     /// Each release with its priority, which is `None` once it has been skipped.
@@ -168,7 +168,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Starts a search over the `known` releases between two ends that were already tested.
+    /// Starts a search over the `known` releases that lie between two releases that were already tested.
     pub(super) fn new(
         older: &Version,
         newer: &Version,
@@ -205,7 +205,7 @@ impl Search {
         }
     }
 
-    /// The last release that behaves like the older end.
+    /// The last release that is known to have the old behaviour.
     pub(super) fn last(&self) -> &Version {
         &self.releases[self.last].0
     }
