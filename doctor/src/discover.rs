@@ -9,8 +9,8 @@ use semver::Version;
 /// The subcommands that may start a server.
 const SUBCOMMANDS: [&str; 4] = ["serve", "server", "run", "start"];
 
-/// The words from which the name of the flag for the client address may be composed: those that say whose address it is,
-/// and those that say that it is one.
+/// Words such as "client" that may qualify the name of the flag for the client address. `ADDRESS_WORDS` lists the words
+/// that mark a flag as an address.
 const CLIENT_WORDS: [&str; 7] = ["client", "grpc", "rpc", "etcd", "api", "server", "service"];
 const ADDRESS_WORDS: [&str; 9] = [
     "listen",
@@ -24,11 +24,13 @@ const ADDRESS_WORDS: [&str; 9] = [
     "host",
 ];
 
-/// The same for the data directory.
+/// Words that may qualify the name of the flag for the data directory. `DIRECTORY_WORDS` lists the words that mark a
+/// flag as a directory.
 const DATA_WORDS: [&str; 6] = ["data", "db", "storage", "store", "state", "root"];
 const DIRECTORY_WORDS: [&str; 5] = ["dir", "directory", "datadir", "path", "data"];
 
-/// Words that mark the address of a further listener, as opposed to one that the store connects to.
+/// Words that mark a flag as the address of an additional listener, as opposed to an address that the store connects
+/// to.
 const LISTENER_WORDS: [&str; 8] = [
     "listen",
     "bind",
@@ -52,9 +54,9 @@ const CLUSTER_FLAGS: [(&str, &str); 5] = [
 /// A flag in a program's help.
 #[derive(Debug)]
 struct HelpFlag {
-    /// The name with its dashes.
+    /// The flag's name, including its dashes.
     name: String,
-    /// The rest of the flag's entry.
+    /// The rest of the flag's entry in the help text.
     text: String,
 }
 
@@ -69,7 +71,7 @@ impl HelpFlag {
         self.words().any(|word| words.contains(&word))
     }
 
-    /// Whether the name has one of `nouns`, and otherwise only `qualifiers`.
+    /// Whether the flag's name contains one of `nouns`, and all its other words are `qualifiers`.
     fn is_named_from(&self, qualifiers: &[&str], nouns: &[&str]) -> bool {
         self.has_word(nouns)
             && self
@@ -77,7 +79,8 @@ impl HelpFlag {
                 .all(|word| qualifiers.contains(&word) || nouns.contains(&word))
     }
 
-    /// The default value, if it has a port. It follows the word "default", or else the flag's name.
+    /// The flag's default value, if that is an address with a port. In the help text it follows the word "default", or
+    /// else the flag's name.
     fn default_address(&self) -> Option<&str> {
         let text = match self.text.to_ascii_lowercase().rfind("default") {
             Some(at) => &self.text[at..],
@@ -103,7 +106,7 @@ impl HelpFlag {
         format!("{}={value}", self.name)
     }
 
-    /// The argument that moves a further listener from its default port, on which two members would collide, to loopback.
+    /// The argument that moves an additional listener off its default port, on which two members would collide.
     fn move_listener(&self) -> Option<String> {
         if self.has_word(&["advertise", "advertised"]) {
             return None;

@@ -1,4 +1,4 @@
-//! Starts the store and runs the probes. If a probe crashes or hangs the store, the rest run on a new one.
+//! Starts the store and runs the probes. If a probe crashes or hangs the store, the rest run on a fresh instance.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::probes::{PROBES, Probe};
 use crate::table::{Conformance, Row, Table};
 use crate::target::Target;
 
-/// The cluster that is probed. A store file's number of members takes precedence.
+/// The scenario that defines the cluster to probe. A store file's number of members takes precedence.
 const SCENARIO: &str = r#"
 name = "doctor"
 title = "Probes of the API"
@@ -43,7 +43,7 @@ const BUSY_LOAD_PER_CPU: usize = 4;
 /// The number of log lines that are quoted if a member does not start.
 const QUOTED_LINES: usize = 5;
 
-/// Probes a store. Fails if it cannot be started. After a signal, the remaining rows are inconclusive.
+/// Probes a store. Fails if it cannot be started. After a signal, the remaining probes are reported as inconclusive.
 pub fn examine(target: &Target) -> anyhow::Result<Table> {
     let out = tempfile::tempdir()?;
     let scenario = Scenario::parse("doctor", SCENARIO)?;
@@ -91,8 +91,8 @@ fn describe_failed_start(error: &anyhow::Error, out: &Path) -> String {
     format!("{}{quoted}", causes(error))
 }
 
-/// Adds a row for each remaining probe, until the store must be replaced. `attempt` counts the spoiled attempts at the
-/// next probe.
+/// Runs the remaining probes and records their results, until the store breaks and must be replaced. `attempt` counts
+/// the earlier attempts at the next probe that gave no usable result.
 async fn probe_until_broken(
     admin: &Admin,
     progress: &Progress,
@@ -174,7 +174,8 @@ async fn run_probe(
     Ok(row.with_requests(Some(failure.request), prober.into_requests()))
 }
 
-/// Checks whether every member still responds. If not, returns the result and detail for the last probe's row.
+/// Checks whether every member still responds. If not, returns the result and the description to record for the last
+/// probe.
 async fn find_breakdown(cluster: &Cluster) -> anyhow::Result<Option<(Conformance, String)>> {
     let waits = cluster.waits().await;
     let read = Request::Range(RangeRequest {

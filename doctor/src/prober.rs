@@ -28,7 +28,7 @@ pub(crate) const RESPONSE_LIMITS: [Duration; 3] = [
 /// The interval at which Kubernetes repeats a progress request.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longer values are omitted from the requests that are reported.
+/// Values longer than this are omitted when a probe's requests are reported.
 const REPORTED_VALUE_MAX: usize = 1_000;
 
 /// The fields that hold bytes, which protobuf's JSON encodes as base64.
@@ -151,7 +151,7 @@ pub(crate) enum FailureKind {
     Transient,
 }
 
-/// Why a probe did not get etcd's response, and to which request.
+/// How the store's response to a probe differed from etcd's, and the request that showed the difference.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) kind: FailureKind,
@@ -257,7 +257,7 @@ fn describe(value: &Value) -> String {
     }
 }
 
-/// The client of one attempt at a probe. Its keys have a prefix of their own.
+/// The client for one attempt at a probe. Each attempt uses its own key prefix.
 pub(crate) struct Prober {
     /// A session with each member. Requests go to the first, unless a probe chooses another.
     pub(crate) sessions: Vec<Session>,
@@ -370,7 +370,7 @@ impl Prober {
         Ok((stream, first))
     }
 
-    /// Sends another request on a watch stream. Later responses are attributed to it.
+    /// Sends another request on a watch stream. Reports attribute later responses on the stream to this request.
     pub(crate) async fn send_on(&self, stream: &mut WatchStream, body: Value) {
         stream.request = self.record(Call::Watch, body);
         let message = stream.request.encode();

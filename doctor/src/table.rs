@@ -1,4 +1,4 @@
-//! The conformance table, and the declarations that follow from it.
+//! The table of how a store conforms to etcd's API, and the missing features that are derived from it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::prober::Request;
 use crate::probes::{Declaration, Probe};
 use crate::target::Target;
 
-/// The maximum length of a row's detail, in characters. It may quote the store.
+/// The maximum length of the description of a difference, in characters. A description may quote the store's response.
 const DETAIL_MAX: usize = 400;
 
 /// How a capability of the store compares with etcd's.
@@ -55,15 +55,15 @@ pub struct Row {
     pub about: &'static str,
     pub needed_by_kubernetes: bool,
     pub result: Conformance,
-    /// How the store differs. Empty if it does not.
+    /// How the store differs from etcd. Empty if it does not.
     pub detail: String,
     /// The request that shows the difference.
     pub request: Option<Request>,
-    /// All requests of the probe, if the store differs.
+    /// All requests that the probe sent, if the store differs from etcd.
     pub requests: Vec<Request>,
     #[serde(skip)]
     declaration: Declaration,
-    /// Whether a different response only lacks something.
+    /// Whether the store's response differs from etcd's only by omitting something.
     #[serde(skip)]
     pub(crate) is_incomplete: bool,
 }
@@ -152,7 +152,8 @@ fn serialize_names<S: Serializer>(
     serializer.collect_seq(features.iter().map(|feature| feature.name()))
 }
 
-/// Splits the features that the store lacks into those to declare and those to withhold.
+/// Splits the features that the store lacks into those that its store file declares as missing, and those that it does
+/// not declare because that would hide a difference that matters to Kubernetes.
 fn declare(rows: &[Row], known: BTreeSet<Feature>) -> (BTreeSet<Feature>, BTreeSet<Feature>) {
     let mut missing = known;
     missing.extend(rows.iter().filter_map(Row::missing_feature));

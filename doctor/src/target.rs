@@ -206,7 +206,8 @@ impl Target {
         }
     }
 
-    /// Fails if the settings would not work in a file at `path`, because they refer to their own file's directory.
+    /// Fails if the settings would not work in a store file at `path`, because they refer to the directory of the file
+    /// that they were read from.
     pub fn check_destination(&self, path: &Path) -> anyhow::Result<()> {
         let Some(source) = &self.source else {
             return Ok(());

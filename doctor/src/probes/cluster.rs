@@ -1,4 +1,4 @@
-//! Probes of the Cluster, Maintenance and Auth services. None changes the members.
+//! Probes of the Cluster, Maintenance and Auth services. None changes the cluster's membership.
 
 use checker::history::Request;
 use client::calls::Call;

@@ -8,7 +8,7 @@ use crate::prober::{Failure, ProbeResult, Prober};
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 
-/// A distance to a revision that the store does not reach during a probe.
+/// The number to add to the current revision to get a future revision that the store does not reach during a probe.
 const FAR: i64 = 100_000;
 
 fn with_keys(keys: &[&str]) -> Value {

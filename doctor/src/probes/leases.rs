@@ -15,7 +15,7 @@ const LONG_TTL: i64 = 600;
 /// The TTL of a lease that is to expire, for each attempt. On a busy machine it may expire before its keys are written.
 const SHORT_TTLS: [u64; 3] = [1, 4, 10];
 
-/// The longest minimum TTL that a probe waits for.
+/// The longest TTL whose expiry a probe waits for, in seconds. A store may grant a longer TTL than was requested.
 const AWAITED_TTL_MAX: u64 = 30;
 
 async fn grant_long(prober: &Prober) -> ProbeResult<i64> {

@@ -1,6 +1,7 @@
 //! The table of probes, and the requests that they share.
 //!
-//! A probe prepares its keys only with the transactions that Kubernetes sends, so that it fails for its own capability.
+//! A probe prepares its keys only with the transactions that Kubernetes sends, so that it fails only if the store lacks
+//! the capability that it tests.
 
 mod cluster;
 mod keys;
@@ -16,16 +17,18 @@ use serde_json::{Value, json};
 use self::Declaration::*;
 use crate::prober::{ProbeResult, Prober, Response};
 
-/// What the store file says if a probe fails.
+/// What the generated store file declares about the store if a probe fails.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Declaration {
-    /// Nothing: runs report the difference as a violation if they meet it.
+    /// Nothing is declared, so runs report the difference from etcd as a violation if they encounter it.
     Nothing,
     /// The store lacks the feature.
     Lacks(Feature),
-    /// The store lacks the feature, unless it responded wrongly. A wrong response is a bug for runs to report.
+    /// The feature is declared as missing, unless the store's response was wrong. A wrong response is a bug that runs
+    /// should report.
     LacksUnlessWrong(Feature),
-    /// These features must not be declared as missing, because the `kubernetes` scenario would omit what failed.
+    /// These features must not be declared as missing, because the `kubernetes` scenario would then skip the requests
+    /// that failed the probe.
     Withholds(&'static [Feature]),
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{create_request, delete_request, guarded, update_request};
 use crate::prober::{ProbeResult, Prober};
 
-/// How many updates of one key are sent at once, and how often.
+/// The number of conflicting updates of one key that are sent at once. `ROUNDS` is how often that is repeated.
 const RIVALS: usize = 8;
 const ROUNDS: i64 = 5;
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::keys::write_and_compact;
 use crate::prober::{ProbeResult, Prober, WatchStream};
 
-/// Opens a watch that must be created.
+/// Opens a watch, and fails unless the store confirms its creation.
 pub(super) async fn open(prober: &Prober, create: Value) -> ProbeResult<WatchStream> {
     let (stream, response) = prober.watch(create).await?;
     response.expect(json!({"canceled": false, "created": true}))?;
