@@ -48,7 +48,7 @@ pub(crate) enum Message<E> {
 #[derive(Debug)]
 pub(crate) enum StartError {
     Io(io::Error),
-    /// The process did not send the ready message.
+    /// The helper process did not send the message that says that it is ready.
     Silent,
     Refused(String),
 }

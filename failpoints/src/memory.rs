@@ -9,7 +9,8 @@
 pub fn release() {
     #[cfg(target_env = "gnu")]
     {
-        /// glibc's default threshold. Setting it explicitly stops glibc from raising it.
+        /// glibc's default `M_MMAP_THRESHOLD`, in bytes: freed blocks of this size go straight back to the system.
+        /// Setting it explicitly stops glibc from raising it.
         const LARGE: libc::c_int = 128 * 1024;
         // SAFETY: these take no pointers, and lock the arenas that they change.
         unsafe {

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use globset::{Error, GlobBuilder, GlobMatcher};
 
-/// `*` stops at a slash, as in a shell; `**` does not. A pattern without a slash matches the last component.
+/// A path glob. `*` stops at a slash, as in a shell; `**` does not. A pattern without a slash matches the last path
+/// component.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     glob: GlobMatcher,

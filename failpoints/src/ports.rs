@@ -115,7 +115,8 @@ pub fn claim(port: u16) -> Result<PortLease, PortError> {
     take(&lock_directory()?, port)
 }
 
-/// Hashes a pid to a starting index, so that harnesses with adjacent pids search far apart.
+/// Hashes a pid to the index at which the search for a free port starts, so that harnesses with adjacent pids rarely
+/// try the same ports.
 fn spread(pid: u32, len: usize) -> usize {
     let step = u64::from(pid).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     ((u128::from(step) * len as u128) >> 64) as usize

@@ -62,7 +62,7 @@ impl DiskState {
         Ok(attr)
     }
 
-    /// Makes the process that created a file its owner, instead of the disk server.
+    /// Makes the user and group that created a file its owner. The file would otherwise belong to the disk server.
     pub(super) fn set_creator(&self, ino: Ino, uid: u32, gid: u32) -> io::Result<()> {
         let meta = self.volume.attributes(ino)?;
         if (meta.uid(), meta.gid()) == (uid, gid) {

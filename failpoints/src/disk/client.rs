@@ -82,12 +82,13 @@ impl DiskServer {
         self.0.0.pid()
     }
 
-    /// The server's mount namespace, for [`SpawnSpec::namespaces`](crate::process::SpawnSpec::namespaces).
+    /// The path of the disk server's mount namespace, which a member enters through
+    /// [`SpawnSpec::namespaces`](crate::process::SpawnSpec::namespaces).
     pub fn namespace(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/ns/mnt", self.pid()))
     }
 
-    /// Mounts a disk inside the namespace.
+    /// Mounts a disk inside the disk server's mount namespace.
     ///
     /// * `name`: appears in errors and in the mount table; must be unique in this server.
     /// * `backing`: the directory that stores the files. Its initial contents count as durable. A sibling directory

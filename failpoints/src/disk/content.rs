@@ -144,7 +144,7 @@ impl Content {
         Ok(())
     }
 
-    /// fallocate(2), in the modes that do not shift the data after the range.
+    /// Performs fallocate(2) and records it as an unsynced change. Supports the modes that do not shift data.
     pub(super) fn allocate(
         &mut self,
         file: &File,
@@ -176,7 +176,7 @@ impl Content {
         Ok(())
     }
 
-    /// Makes all records up to `seq` durable. Returns whether the durable size changed.
+    /// Makes the file's unsynced changes up to sequence number `seq` durable. Returns whether the durable size changed.
     pub(super) fn make_durable(&mut self, seq: u64) -> bool {
         let before = self.durable;
         let count = self.records.partition_point(|record| record.seq <= seq);

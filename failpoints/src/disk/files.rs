@@ -62,7 +62,8 @@ impl Volume {
         })
     }
 
-    /// fallocate(2): plain, with `FALLOC_FL_KEEP_SIZE`, `FALLOC_FL_ZERO_RANGE` or `FALLOC_FL_PUNCH_HOLE`.
+    /// Performs fallocate(2), either without flags or with `FALLOC_FL_KEEP_SIZE`, `FALLOC_FL_ZERO_RANGE` or
+    /// `FALLOC_FL_PUNCH_HOLE`.
     pub(super) fn allocate(
         &self,
         inode: &Inode,

@@ -21,11 +21,12 @@ use super::rule::{InjectedFaults, Op, flip};
 use super::shared::{DiskState, Handle};
 use super::tree::Kind;
 
-/// The kernel must not cache names or attributes, because a power loss changes them without notice. It does cache
-/// pages, which the server invalidates.
+/// How long the kernel may cache names and attributes: not at all, because a power loss changes them without notice.
+/// The kernel does cache file pages, which the disk server invalidates.
 const TTL: Duration = Duration::ZERO;
 
-/// The kernel splits larger writes, and each part becomes a separate record.
+/// The maximum size of a FUSE write, in bytes. The kernel splits a larger write, and each part then survives or is lost
+/// separately at a power loss.
 const MAX_WRITE: u32 = 1 << 20;
 
 #[derive(Debug)]

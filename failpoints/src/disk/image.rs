@@ -117,7 +117,7 @@ impl Piece {
     }
 }
 
-/// A partial copy of a file: non-overlapping pieces, by offset.
+/// A partial in-memory copy of a file: non-overlapping pieces of its content, indexed by offset.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
     pieces: BTreeMap<u64, Piece>,

@@ -26,7 +26,7 @@ pub(super) struct Change {
     pub(super) seq: u64,
     pub(super) what: String,
     pub(super) edits: Vec<Edit>,
-    /// The inodes whose links changed. The parent directories are in `edits`.
+    /// The inodes that this directory operation links or unlinks. Their parent directories are in `edits`.
     pub(super) inodes: Vec<Ino>,
     pub(super) moves_directory: bool,
     /// For a rename that replaces an existing file: the renamed file, whose data becomes durable before the rename
@@ -108,13 +108,14 @@ impl Journal {
         }
     }
 
-    /// Removes and returns the changes up to and including `seq`.
+    /// Removes and returns the directory operations up to and including sequence number `seq`, which become durable.
     pub(super) fn commit_until(&mut self, seq: u64) -> Vec<Change> {
         let count = self.changes.partition_point(|change| change.seq <= seq);
         self.changes.drain(..count).collect()
     }
 
-    /// Randomly chooses the changes that survive a power loss, within the ordering rules of the metadata mode.
+    /// Randomly chooses the directory operations that survive a power loss, within the ordering rules of the `Metadata`
+    /// mode.
     pub(super) fn subset(&self, rng: &mut SplitMix64) -> Vec<bool> {
         match self.metadata {
             Metadata::Ordered => {
@@ -152,7 +153,7 @@ impl Journal {
         self.changes.drain(..count).collect()
     }
 
-    /// Extends `chosen` with the older changes that the chosen ones depend on.
+    /// Extends `chosen` with the older directory operations that the chosen operations depend on.
     fn add_dependencies(&self, chosen: &mut [bool]) {
         for index in (0..chosen.len()).rev() {
             if !chosen[index] {

@@ -60,7 +60,7 @@ struct LossPlan {
     survival: Survival,
     /// Whether the writes that survive the power loss may be torn, so that only some of their sectors survive.
     tears: bool,
-    /// All changes before this sequence number survive.
+    /// All unsynced changes before this sequence number survive the power loss.
     cutoff: u64,
     /// Files whose data was written to disk because of a rename, each with the sequence number up to which its writes
     /// survive.
@@ -196,7 +196,8 @@ impl Volume {
 }
 
 impl Namespace {
-    /// Picks the sequence number of a random unsynced change, or `u64::MAX` for a point after the last one.
+    /// Picks the point before which all unsynced changes survive a power loss: the sequence number of a random change,
+    /// or `u64::MAX` if all survive.
     fn pick_cutoff(&self, rng: &mut SplitMix64) -> u64 {
         let mut seqs: Vec<u64> = self.journal.iter().map(|change| change.seq).collect();
         for inode in self.inodes.values() {

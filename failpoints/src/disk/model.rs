@@ -231,7 +231,7 @@ impl Model {
         Some(())
     }
 
-    /// Finds an unchosen step that a later, chosen step depends on.
+    /// Finds a directory operation that is not in `chosen`, although a later operation in `chosen` depends on it.
     fn missing_dependency(&self, chosen: &[bool]) -> Option<usize> {
         let slots = |step: &Step| -> BTreeSet<_> {
             step.edits.iter().map(|(slot, _)| slot.clone()).collect()

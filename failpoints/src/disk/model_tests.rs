@@ -328,7 +328,7 @@ fn strict_directory_sync_also_commits_the_changes_that_it_depends_on() {
     assert_eq!(left, ["a", "b", "b/f"]);
 }
 
-/// The random tests rarely generate an empty write.
+/// Covers empty writes explicitly, because the random tests rarely generate them.
 #[test]
 fn empty_write_does_not_extend_a_file() {
     let mut pair = Pair::new(options(false));

@@ -14,7 +14,8 @@ pub struct Unsynced {
     pub files: Vec<UnsyncedFile>,
     /// Uncommitted directory operations, oldest first; at most 256.
     pub changes: Vec<String>,
-    /// The number of files and directory operations omitted from the lists.
+    /// The number of unsynced files and directory operations that `files` and `changes` omit because of their size
+    /// limit.
     pub omitted: u64,
     /// Bytes written but not durable, in all files.
     pub bytes: u64,
@@ -42,7 +43,7 @@ pub struct UnsyncedFile {
 pub struct PowerLoss {
     /// The data that was unsynced just before the power loss.
     pub unsynced: Unsynced,
-    /// The outcome for each file; at most 256, in the order of [`Unsynced::files`].
+    /// The effect of the power loss on each file; at most 256, in the order of [`Unsynced::files`].
     pub files: Vec<FileLoss>,
     /// The directory operations that survived, oldest first, as in [`Unsynced::changes`]; at most 256.
     pub survived: Vec<String>,

@@ -24,7 +24,7 @@ pub enum Op {
     /// fsync(2), fdatasync(2), of files and of directories, and the sync that
     /// is part of a write under O_SYNC or O_DSYNC.
     Fsync,
-    /// Create, link, rename, unlink, mkdir, rmdir.
+    /// Directory operations: create, link, rename, unlink, mkdir and rmdir.
     Name,
 }
 
@@ -48,7 +48,7 @@ pub enum Effect {
     BitFlip {
         /// The number of bytes per flipped bit; at least 1.
         every: u64,
-        /// The random seed. The choice of bits also depends on the file's path.
+        /// The seed that, together with the file's path, selects the bits to flip.
         #[serde(with = "crate::decimal")]
         seed: u64,
     },
@@ -144,10 +144,10 @@ impl ActiveRule {
 #[derive(Debug, Default)]
 pub(super) struct InjectedFaults {
     pub(super) error: bool,
-    /// The longest delay, and the rule that imposes it.
+    /// The longest delay that any matching rule imposes on the file operation, and that rule's ID.
     pub(super) delay: Option<(Duration, RuleId)>,
     pub(super) quota: Option<u64>,
-    /// The bit flips, as (seed, bytes per flip).
+    /// The bit-flip faults that apply to the file operation, each as (seed, bytes per flipped bit).
     pub(super) flips: Vec<(u64, u64)>,
 }
 

@@ -1,4 +1,4 @@
-//! The process that serves the mounts.
+//! The disk server: the helper process that serves the FUSE mounts of simulated disks.
 
 use std::collections::HashMap;
 use std::io;

@@ -117,7 +117,7 @@ impl DiskState {
         }
     }
 
-    /// The sync that is part of a write under O_SYNC.
+    /// Performs the implicit sync that follows each write to a file opened with O_SYNC.
     pub(super) fn sync_after_write(&self, inode: &Inode) -> io::Result<()> {
         let faults = self
             .rules
@@ -206,7 +206,7 @@ pub(super) struct Gate {
     changed: Condvar,
 }
 
-/// A power loss happened before the operation took effect.
+/// The error for a file operation that had not taken effect yet when a power loss happened.
 #[derive(Debug)]
 pub(super) struct PowerLost;
 
@@ -230,7 +230,8 @@ impl Gate {
         woken.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of power losses so far. An operation reads it when it begins and passes it to `enter`.
+    /// The number of power losses so far. A file operation reads this count when it begins and passes it to `enter`,
+    /// which detects a power loss in between.
     pub(super) fn now(&self) -> u64 {
         self.lock().losses
     }
@@ -249,7 +250,8 @@ impl Gate {
         Ok(GateGuard(self))
     }
 
-    /// Blocks new operations and waits for those in progress. Lasts until [`thaw`](Self::thaw) or [`lost`](Self::lost).
+    /// Blocks new file operations and waits for those in progress. The disk stays frozen until [`thaw`](Self::thaw) or
+    /// [`lost`](Self::lost) is called.
     pub(super) fn freeze(&self) {
         let mut inner = self.lock();
         inner.frozen = true;
@@ -273,7 +275,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// Wakes delayed operations so that they recheck their condition.
+    /// Wakes the file operations that wait in `delay`, so that each checks whether its delay should end early.
     pub(super) fn wake(&self) {
         let _inner = self.lock();
         self.changed.notify_all();

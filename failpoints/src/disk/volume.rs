@@ -28,7 +28,7 @@ pub(super) struct Inode {
     pub(super) ino: Ino,
     pub(super) kind: Kind,
     data: Mutex<FileState>,
-    /// The kernel's reference count: lookups minus forgets.
+    /// The kernel's reference count for this inode: FUSE `lookup` replies minus `forget` requests.
     lookups: AtomicU64,
 }
 

@@ -26,7 +26,7 @@ pub struct Term {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Modifier {
-    /// `N*`: the term is executed only the first N times.
+    /// `N*`: the term is executed only the first N times that it is evaluated.
     Times(u32),
     /// `P%`: the term is executed with this probability, above 0 and at most 100 percent.
     Percent(f64),
@@ -35,9 +35,9 @@ pub enum Modifier {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     Off,
-    /// Passes a value to the failpoint's code, which determines the expected type.
+    /// Passes a value to the code at the failpoint. That code determines the type that the value must have.
     Return(Value),
-    /// Sleeps. gofail's number is in milliseconds.
+    /// Sleeps for this duration. In gofail's syntax, a bare number means milliseconds.
     Sleep(Duration),
     /// Panics, which makes a Go process exit with code 2.
     Panic(Value),
@@ -62,7 +62,7 @@ pub enum Value {
 )]
 pub struct TermError {
     pub text: String,
-    /// The remaining text, starting at the error.
+    /// The unparsed text of the terms, starting at the syntax error.
     pub rest: String,
     pub what: String,
 }

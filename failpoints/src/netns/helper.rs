@@ -221,7 +221,7 @@ fn forward(outside: &TcpStream, port: u16) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies one direction until EOF. An error on either socket shuts down both.
+/// Copies bytes from one socket to the other until EOF. An error on either socket shuts down both.
 fn pump(mut from: &TcpStream, mut to: &TcpStream) {
     match io::copy(&mut from, &mut to) {
         Ok(_) => drop(to.shutdown(Shutdown::Write)),

@@ -79,7 +79,7 @@ pub struct Home {
 /// The namespaces of one cluster. Dropping this kills the helper, which disconnects any members that still run.
 pub struct Namespaces {
     helper: Helper,
-    /// The number of active cuts on each directed link.
+    /// The number of active partitions that cut each directed link. A link is healed when its count returns to zero.
     cuts: Mutex<BTreeMap<Link, u32>>,
 }
 

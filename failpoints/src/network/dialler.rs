@@ -20,7 +20,7 @@ enum SocketOwner {
     /// The harness itself opened the connection, so there is no member to wait for.
     Ourselves,
     Unregistered,
-    /// The socket has been closed, or is on another machine.
+    /// The dialling socket is not in the kernel's table: it has been closed, or is on another machine.
     Missing,
 }
 

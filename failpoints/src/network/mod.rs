@@ -114,7 +114,7 @@ impl fmt::Display for Link {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkStats {
     pub accepted: u64,
-    /// Forwarded connections that a cut reset.
+    /// The number of forwarded connections that were reset because their link was cut.
     pub reset: u64,
     /// Connections refused because of a cut. Connections to an isolated member are refused before the dialler is
     /// identified, so they count on the link with an unknown sender.
@@ -165,12 +165,12 @@ impl Drop for Listener {
 /// Dropping it closes every port and every connection.
 pub struct PeerProxies {
     table: Arc<ProxyTable>,
-    /// Keyed by member name and by whether the listener is for clients.
+    /// The proxies' listeners, keyed by member name and by whether the listener is for clients rather than peers.
     listeners: Mutex<HashMap<(String, bool), Listener>>,
     observer: Arc<OnceLock<Arc<dyn Observer>>>,
 }
 
-/// A handle to an active effect. Pass it to [`PeerProxies::lift`] to remove the effect.
+/// A handle to an active link fault. Pass it to [`PeerProxies::lift`] to remove the fault.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "the effect lasts until it is lifted"]
 pub struct Imposed(u64);
@@ -315,7 +315,7 @@ impl PeerProxies {
         Ok(Imposed(self.table.impose(effect, links).0))
     }
 
-    /// Removes an effect. Other effects and cuts on the same links stay active.
+    /// Removes one link fault. Other faults on the same links stay active.
     pub fn lift(&self, imposed: Imposed) {
         self.table.lift(imposed.0);
     }
@@ -327,7 +327,7 @@ impl PeerProxies {
         Ok(())
     }
 
-    /// Removes all cuts and effects.
+    /// Heals the network: removes all member isolations and link faults.
     pub fn heal_all(&self) {
         self.table.heal_all();
     }

@@ -13,7 +13,8 @@ use super::effect::Slow;
 use super::observe::{Observed, Side};
 use super::wire::{LinkRules, LinkState};
 
-/// The read size, and the most that a blackhole holds before the sender blocks.
+/// The size of one socket read, in bytes. Also the most that the proxy buffers during a blackhole before it stops
+/// reading.
 const BUFFER: usize = 64 * 1024;
 
 /// The maximum bytes in flight on a slow link, per connection and direction.
@@ -22,9 +23,9 @@ const MAX_IN_FLIGHT: usize = 4 << 20;
 /// The reason for resetting a connection.
 #[derive(Debug)]
 pub(super) enum ResetReason {
-    /// One end has failed, and the link allows the other end to notice.
+    /// One socket of the connection has failed, and no fault hides that failure from the other end.
     Broken,
-    /// Bytes were lost, so the stream would continue after a gap.
+    /// A lossy blackhole discarded bytes, so the stream cannot continue without a gap.
     Torn,
 }
 
@@ -48,7 +49,7 @@ pub(super) struct Pump<'a> {
     queue: VecDeque<Chunk>,
     queued: usize,
     last_due: Instant,
-    /// The current slowdown. `number` counts the chunks that it has delayed.
+    /// The delay and bandwidth limit that currently apply to the link. `number` counts the chunks delayed so far.
     slow: Slow,
     number: u64,
     ended: bool,

@@ -30,7 +30,8 @@ const CONNECTIONS_MAX: usize = 400;
 pub(super) struct ProxyConfig {
     pub(super) table: Arc<ProxyTable>,
     pub(super) to: String,
-    /// The dialler of all connections; `None` if it must be identified per connection.
+    /// The name of the endpoint that dials every connection to this proxy; `None` if the dialler must be identified per
+    /// connection.
     pub(super) from: Option<&'static str>,
     pub(super) port: u16,
     /// The observer of client connections, once one is set.

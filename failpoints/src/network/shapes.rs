@@ -36,13 +36,13 @@ pub fn halves<A: AsRef<str>, B: AsRef<str>>(members: &[A], side: &[B]) -> BTreeS
     between(side, &others)
 }
 
-/// The largest minority, taken from the front: one of three members, two of five.
+/// Returns the first members that form the largest minority: one of three members, two of five.
 pub fn minority<M: AsRef<str>>(members: &[M]) -> &[M] {
     &members[..members.len().saturating_sub(1) / 2]
 }
 
-/// Two halves that are connected only through `joint`, which reaches every member. The other members are split in the
-/// order given.
+/// The links to cut for Jepsen's bridge partition: two halves that are connected only through `joint`, which reaches
+/// every member. The other members are split in the order given.
 pub fn bridge<M: AsRef<str>>(members: &[M], joint: &str) -> BTreeSet<Link> {
     let others: Vec<_> = members
         .iter()
@@ -53,9 +53,9 @@ pub fn bridge<M: AsRef<str>>(members: &[M], joint: &str) -> BTreeSet<Link> {
     between(left, right)
 }
 
-/// Every member sees a majority, and no two see the same one: the members form a ring in the order given, and each sees
-/// only its nearest neighbours. With three members and two-way links everyone would see everyone, so the links are
-/// one-way instead: each member receives only from itself and its predecessor.
+/// The links to cut so that every member reaches a majority, but no two members the same majority. The members form a
+/// ring in the order given, and each reaches only its nearest neighbours. With three members that would cut nothing, so
+/// the links are one-way instead: each member receives only from itself and its predecessor.
 pub fn ring<M: AsRef<str>>(members: &[M]) -> BTreeSet<Link> {
     let names: Vec<_> = members.iter().map(AsRef::as_ref).collect();
     let count = names.len();

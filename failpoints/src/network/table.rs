@@ -57,8 +57,8 @@ impl State {
             .flat_map(|(_, links)| links)
     }
 
-    /// Combines all effects on a link. If one endpoint is unknown, every blackhole that could apply does apply, and no
-    /// slowdown does.
+    /// Combines all faults that are active on a link. If one endpoint is unknown, every blackhole that could match the
+    /// link applies, and no slow-link fault does.
     fn rules(&self, link: &Link) -> LinkRules {
         let applies = |effect: &Effect, named: &Link| match (&link.from, &link.to) {
             (Some(_), Some(_)) => named == link,
@@ -272,7 +272,8 @@ impl ProxyTable {
     }
 }
 
-/// A connection's registration in the table. Drop it after the sockets, because a cut waits for the drop.
+/// A connection's entry in the table of open connections. Drop it after the sockets: cutting a link waits for this drop
+/// as proof that the connection is closed.
 pub(super) struct ConnectionEntry {
     table: Arc<ProxyTable>,
     id: u64,

@@ -11,7 +11,7 @@ use super::LinkStats;
 use super::effect::{Effect, How, Slow};
 use crate::helper::lock;
 
-/// The combination of all effects on one directed link.
+/// The combination of all faults that are active on one directed link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LinkRules {
     held: bool,

@@ -27,7 +27,7 @@ impl Handle {
     }
 }
 
-/// The process group, among these, in which a process holds the socket. Reads all of `/proc`.
+/// Returns the process group in `groups` that has a process with the socket `inode` open. Scans all of `/proc`.
 pub(crate) fn group_holding(groups: &[i32], inode: u64) -> Option<i32> {
     let processes = procfs::process::all_processes().ok()?.flatten();
     processes

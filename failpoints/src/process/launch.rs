@@ -19,7 +19,8 @@ use nix::unistd::{Pid, dup2_stdin, getppid, setpgid};
 
 pub(super) const SUBCOMMAND: &str = "__launch";
 
-/// Sent to the spawner just before exec. If it is missing, the launcher never called [`launcher_main`].
+/// The byte that the launcher sends to its parent just before exec. If it never arrives, the executable did not call
+/// [`launcher_main`].
 pub(super) const READY: u8 = b'R';
 
 /// Execs the member if this process was started as a launcher

@@ -176,7 +176,8 @@ impl Handle {
 /// When the process exits, the rest of its process group is killed too.
 pub struct Process {
     handle: Handle,
-    /// Keeps the spawner's thread alive, because its exit would kill the process.
+    /// Keeps the thread that forked this process alive. That thread's exit would kill the process, through the
+    /// parent-death signal.
     _spawner: Option<Spawner>,
 }
 

@@ -67,7 +67,7 @@ pub enum SpawnError {
     /// The launcher started but could not exec the member.
     #[error("cannot start {binary}: {reason}")]
     Member { binary: PathBuf, reason: String },
-    /// The launcher exited or timed out without reporting.
+    /// The launcher executable exited or timed out without reporting that it was about to exec the member.
     #[error("{path} did not act as a launcher: does its main call launcher_main() first?")]
     NotALauncher { path: PathBuf },
     /// A thread could not be started, or the spawner's thread has exited.
@@ -214,7 +214,7 @@ fn open_log(path: &Path) -> Result<File, SpawnError> {
         })
 }
 
-/// Reads until the launcher's end of the pipe is closed by exec or exit.
+/// Reads the launcher's status (its ready byte and any error) from the pipe, until exec or exit closes the other end.
 fn read_report(mut pipe: PipeReader) -> io::Result<Vec<u8>> {
     let deadline = Instant::now() + LAUNCH_TIMEOUT;
     let mut message = Vec::new();

@@ -72,7 +72,7 @@ pub fn connection_owner(local: SocketAddr, remote: SocketAddr, likely: &[i32]) -
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningProcess {
     pub program: String,
-    /// In clock ticks since boot. It distinguishes processes that reuse a pid.
+    /// The process's start time, in clock ticks since boot. It distinguishes processes that reuse a pid.
     pub started: u64,
 }
 

@@ -16,7 +16,7 @@ const PADDING: u8 = 0xcc;
 const CALL_OPCODE: u8 = 0xe8;
 /// The maximum length of a string constant that is compared.
 const STRING_MAX: u64 = 4096;
-/// Go passes a string's pointer and length in consecutive registers of this list.
+/// Go's integer argument registers, in order. A string's pointer and length are passed in two consecutive registers.
 const ARGUMENT_REGISTERS: [Register; 9] = {
     use Register::*;
     [RAX, RBX, RCX, RDI, RSI, R8, R9, R10, R11]
@@ -78,7 +78,7 @@ impl Symbols {
         changes
     }
 
-    /// What a function refers to. Empty if its code cannot be decoded.
+    /// The functions and string constants that a function's code refers to. Empty if the code cannot be decoded.
     pub fn references(&self, function: Function<'_>) -> References<'_> {
         let instructions = decode(self.code(function), function.entry).unwrap_or_default();
         let mut references = References::default();
@@ -251,7 +251,8 @@ fn displacement_field(instruction: &Instruction, bytes: &[u8], address: u64) -> 
     })
 }
 
-/// If the instruction at `index` loads the address of a string, the length that is passed or stored with it.
+/// If the instruction at `index` loads the address of a Go string, returns the string's length, which a nearby
+/// instruction passes or stores with the address.
 fn string_length(instructions: &[Instruction], index: usize) -> Option<u64> {
     let (load, next) = (&instructions[index], instructions.get(index + 1)?);
     if load.mnemonic() != Mnemonic::Lea || next.mnemonic() != Mnemonic::Mov {
@@ -278,8 +279,8 @@ fn string_length(instructions: &[Instruction], index: usize) -> Option<u64> {
     (1..=STRING_MAX).contains(&length).then_some(length)
 }
 
-/// Finds the references that point to a different variable in the new build than in the base build. A variable that
-/// merely moved has one new address, so references that disagree with the most common one have changed.
+/// Finds the references that point to a different variable in the new build than in the base build. All references to a
+/// variable that merely moved agree on its new address, so a reference that disagrees with the majority has changed.
 fn retargeted<'a>(references: impl Iterator<Item = &'a AddressPair>) -> HashSet<AddressPair> {
     let mut counts: HashMap<AddressPair, u32> = HashMap::new();
     references.for_each(|pair| *counts.entry(*pair).or_default() += 1);

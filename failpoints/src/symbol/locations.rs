@@ -1,4 +1,4 @@
-//! Models the locations of a function's results, and each instruction's effect on them.
+//! Models the registers and stack slots that can hold a Go function's results, and how each instruction accesses them.
 //!
 //! Source: Go's `src/cmd/compile/abi-internal.md`. Since Go 1.17, results are returned in registers, and on the
 //! caller's stack if they do not fit. Earlier releases use only the stack.
@@ -7,8 +7,8 @@ use iced_x86::{
     Instruction, InstructionInfo, Mnemonic, OpAccess, OpKind, Register, UsedMemory, UsedRegister,
 };
 
-/// A bit set of result locations that have not been read or overwritten yet: first the registers, then 8-byte stack
-/// slots from the stack pointer up.
+/// A bit set of the registers and stack slots that may still hold a function's unread results. The low bits are
+/// registers; the rest are 8-byte stack slots, from the stack pointer up.
 pub(super) type Locations = u64;
 
 /// The integer result registers, in Go's order. X0 to X14 follow them in the bit set.
@@ -25,15 +25,15 @@ const INTEGERS: [Register; 9] = [
 ];
 const FLOATS: usize = 15;
 const FIRST_SLOT: usize = INTEGERS.len() + FLOATS;
-/// The number of stack slots that are tracked as possible result locations. Callers read a larger result from its
-/// start, so these suffice.
+/// The number of stack slots that are tracked as possibly holding a function's results. This is enough for larger
+/// results too, because callers read a result from its start.
 const SLOTS: u64 = 64 - FIRST_SLOT as u64;
 
 pub(super) const REGISTERS: Locations = (1 << FIRST_SLOT) - 1;
 /// The registers that can hold a function's first result.
 pub(super) const FIRST: Locations = 1 | 1 << INTEGERS.len();
 
-/// The possible locations of one function's results.
+/// The registers and stack area in which one function may return its results.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Convention {
     pub(super) in_registers: bool,
@@ -48,7 +48,7 @@ impl Convention {
         registers | (((1_u128 << slots) - 1) << FIRST_SLOT) as Locations
     }
 
-    /// The result locations that an instruction reads and writes.
+    /// Which of the registers and stack slots that may hold a result the instruction reads, and which it writes.
     pub(super) fn touched(
         self,
         instruction: &Instruction,
@@ -66,7 +66,7 @@ impl Convention {
 pub(super) struct LocationAccess {
     pub(super) read: Locations,
     pub(super) written: Locations,
-    /// Set if the instruction takes the address of a stack slot.
+    /// Set if the instruction takes the address of a stack slot, so that later reads of the slot cannot be tracked.
     pub(super) unclear: bool,
 }
 
@@ -171,8 +171,8 @@ fn slots(instruction: &Instruction, used: &[UsedMemory], bytes: u64) -> Location
     touched
 }
 
-/// The registers that a write barrier variant reads: the value and its destination up to Go 1.20, and none in later
-/// releases (`runtime/asm_amd64.s`).
+/// The registers that a variant of Go's GC write barrier (`runtime.gcWriteBarrier<kind>`) reads: the value and its
+/// destination up to Go 1.20, and none in later releases (`runtime/asm_amd64.s`).
 pub(super) fn write_barrier(kind: &str) -> Locations {
     let value = match kind {
         "" => Register::RAX,

@@ -1,11 +1,12 @@
 //! Parses Go function names and matches patterns against them.
 
-/// A function's full name, in parts: `a/b.(*T).m.func1` is package `a/b`, symbol `(*T).m`, and derived `.func1`.
+/// A Go function's full name, split into parts. `a/b.(*T).m.func1` has the package `a/b`, the symbol `(*T).m` and the
+/// compiler-generated suffix `.func1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Name<'a> {
     full: &'a str,
     base: &'a str,
-    /// The offset of the symbol, after the package and its dot.
+    /// The byte offset at which the symbol starts in the full name, after the package and its dot.
     symbol: usize,
     /// The suffix of a compiler-generated closure or wrapper; empty otherwise.
     derived: &'a str,
@@ -112,14 +113,14 @@ impl<'a> Pattern<'a> {
             && name.suffixes().any(|suffix| glob(&self.base, suffix))
     }
 
-    /// Whether `name` is a closure or wrapper of a function that would match.
+    /// Whether `name` is a compiler-generated closure or wrapper of a function that matches this pattern.
     fn matches_origin_of(&self, name: &Name<'_>) -> bool {
         !name.derived.is_empty()
             && self.name.derived.is_empty()
             && name.suffixes().any(|suffix| glob(&self.base, suffix))
     }
 
-    /// The number of slashes in the pattern; `None` for a bare symbol.
+    /// The number of slashes in the pattern's package path; `None` if the pattern names no package.
     fn slashes(&self) -> Option<usize> {
         let slashes = self.name.base.matches('/').count();
         (slashes > 0 || self.name.symbol > 0).then_some(slashes)

@@ -26,7 +26,7 @@ impl FileId {
 }
 
 const AT_ENTRY: u64 = 9;
-/// How long exec may take to fill in the auxiliary vector.
+/// How long to wait for a process that is in the middle of exec to get its auxiliary vector (`/proc/<pid>/auxv`).
 const EXEC_LIMIT: Duration = Duration::from_secs(2);
 
 /// The load bias: the offset to add to an address in the file to get the address in the process.

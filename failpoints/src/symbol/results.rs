@@ -50,25 +50,28 @@ impl Usage {
 
 /// The maximum number of instructions analyzed for one function.
 const MAX_STEPS: usize = 1_000_000;
-/// The maximum number of caller levels through which a returned result is followed.
+/// How many levels up the call graph to follow a result that callers return without reading it.
 const MAX_DEPTH: usize = 4;
 const CACHED_MAX: usize = 2048;
 
-/// The key for cached analysis results: a function, and the registers and stack slots being tracked. The last part is
-/// `None` when following them into the function, or the caller depth when following them out of it.
+/// The key for cached analysis results: a function's address, the registers and stack slots that may hold a result, and
+/// the direction. The direction is `None` for an analysis of the function's own code, or the call depth for an analysis
+/// of its callers.
 type CacheKey = (u64, Locations, Option<usize>);
 
 #[derive(Clone, Copy)]
 struct Walk {
     results: Convention,
-    /// Whether to follow the locations through a RET into the callers. Otherwise a RET ends the path.
+    /// Whether a RET instruction continues the analysis in the function's callers, which may read a result that is
+    /// still in a register or stack slot. If false, a RET ends the analyzed path.
     callers: bool,
     depth: usize,
 }
 
 pub(super) struct Calls<'a> {
     symbols: &'a Symbols,
-    /// The call sites of each address, found by byte pattern and not yet verified by decoding.
+    /// The candidate call sites of each function address. They were found by byte pattern, and are not yet verified by
+    /// decoding.
     from: HashMap<u64, Vec<u64>>,
     /// Functions that other functions jump to.
     jumps: HashSet<u64>,
@@ -205,7 +208,8 @@ impl<'a> Calls<'a> {
         !self.jumps.contains(&entry.entry) && !self.pointed_to.contains(&entry.entry)
     }
 
-    /// Follows every control-flow path from an instruction until the locations are read or overwritten.
+    /// Decides whether a result is read: follows every control-flow path from instruction `from` until the registers
+    /// and stack slots in `locations` are read or overwritten.
     fn walk(
         &self,
         function: &FunctionEntry,
@@ -284,8 +288,8 @@ impl<'a> Calls<'a> {
         result
     }
 
-    /// The effect of a direct call on the locations. Returns `None`, and updates `locations`, if the traversal
-    /// continues after the call.
+    /// Decides whether a direct call reads a result that is held in `locations` (registers and stack slots). Returns
+    /// `None`, and removes clobbered registers from `locations`, if the analysis continues after the call.
     fn call(
         &self,
         instruction: &Instruction,

@@ -73,7 +73,7 @@ pub(super) struct FunctionEntry {
 pub(super) struct FunctionTable {
     pub(super) layout: Layout,
     vaddr: u64,
-    /// The start and end offsets of the functab within the table.
+    /// The start and end offsets of Go's `functab` (the array of function addresses) within `pclntab`.
     functab: (u64, u64),
     /// The functions, sorted by address.
     pub(super) entries: Vec<FunctionEntry>,
@@ -232,7 +232,8 @@ impl FunctionTable {
             .collect()
     }
 
-    /// All strings from the first function's name to the last one's, which includes the names of inlined functions.
+    /// All names in the table's string area, from the first function's to the last function's. They include inlined
+    /// functions, which have no entry of their own.
     pub(super) fn names<'a>(&self, image: &'a ElfImage) -> impl Iterator<Item = &'a str> {
         let ends = |entry: &FunctionEntry| (entry.name.0, entry.name.0 + entry.name.1);
         let first = self.entries.iter().map(|entry| ends(entry).0).min();
@@ -254,8 +255,8 @@ impl FunctionTable {
 /// header, six slices and a pointer.
 const MINPC: u64 = 8 + 6 * 24 + 8;
 
-/// The number of functions checked for padding before their entry. At most one function in 16 ends exactly on a 16- or
-/// 32-byte boundary and so has no padding after it.
+/// The number of functions that are checked for linker padding before their entry, to confirm a guessed start of the
+/// code. At most one function in 16 lacks padding, because its predecessor ends exactly on a 16- or 32-byte boundary.
 const PADDING_SAMPLE: usize = 256;
 
 /// Finds `runtime.text`, the base address of function entries since Go 1.18. Tries, in order:

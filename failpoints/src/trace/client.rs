@@ -110,7 +110,7 @@ impl Tracer {
         self.request(TracerRequest::Disarm(id), "").await
     }
 
-    /// Resumes the threads that a fault holds. The fault stays armed.
+    /// Resumes the threads that a fault keeps stopped. The fault stays armed.
     pub async fn release(&self, id: ArmId) -> Result<(), TraceError> {
         self.request(TracerRequest::Release(id), "").await
     }

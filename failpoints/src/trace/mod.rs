@@ -79,20 +79,21 @@ pub struct ArmId(pub(crate) u64);
 pub struct Arm {
     pub name: String,
     pub point: Point,
-    /// The first hit that triggers the action, counted from 1.
+    /// The number of the first hit that triggers the action, counted from 1. A hit is a thread reaching the point.
     pub hit: u64,
-    /// The number of hits that trigger the action; 0 means no limit. Other hits are only reported. After the last hold
-    /// at a code point the breakpoints are removed, because each hit stops all threads.
+    /// The number of hits that trigger the action; 0 means no limit. Other hits are only reported. A fault that holds
+    /// threads at a breakpoint removes the breakpoint after its last hold, because every hit stops all threads.
     pub times: u64,
-    /// Code points only: a hit counts only if one of the 32 innermost return addresses on the stack is in one of these
-    /// ranges. Empty means any caller. Needs frame pointers, which Go on amd64 has had since 1.7.
+    /// Restricts a breakpoint to certain callers: a hit counts only if one of the 32 innermost return addresses on the
+    /// stack is in one of these ranges. Empty means any caller. Needs frame pointers, which Go on amd64 has had since
+    /// 1.7.
     pub called_from: Vec<Range<u64>>,
     pub act: Act,
-    /// Code points only: reports each address once, with [`Event::Reached`], and then removes its breakpoint. Thousands
-    /// of breakpoints thus cost almost nothing once the hot code has been hit.
+    /// Whether to report each address only once, with [`Event::Reached`], and then remove its breakpoint. Thousands of
+    /// breakpoints then cost almost nothing once the hot code has been hit. Does not apply to system calls.
     pub once: bool,
-    /// Whether the function to skip is a Go function. If so, skipping it also sets the result registers after the first
-    /// to 0. That must not be done for a C function, whose caller expects one of them to be preserved.
+    /// Whether the function to skip is a Go function. If so, skipping it also zeroes every result register except the
+    /// first. A C function's caller expects one of those registers to be preserved.
     pub go: bool,
 }
 
@@ -158,7 +159,7 @@ pub enum Act {
     /// Go before 1.17 and assembly functions return results on the stack, which this cannot set. In those cases, skip
     /// only functions without results.
     Skip { returns: Returns },
-    /// Only counts and reports hits.
+    /// Injects no fault: only counts and reports the threads that reach the point.
     Report,
     /// System calls only: returns an error. At entry, the call is skipped; at return, it has taken effect and only its
     /// return value is replaced.
@@ -166,12 +167,12 @@ pub enum Act {
         /// The error's name, for example `EIO`.
         errno: String,
     },
-    /// Entry of `write`, `pwrite64` or `sendto` only: writes at most `bytes` bytes. Go then writes the rest with a
-    /// second call, which fails.
+    /// Shortens a `write`, `pwrite64` or `sendto` to at most `bytes` bytes, at the call's entry. Go then writes the
+    /// rest with a second call, which the tracer fails.
     Short {
         bytes: u64,
-        /// The name of the error for the next such call on the same file descriptor, or `KILL` to kill the process
-        /// before that call.
+        /// The name of the error for the next write to the same file descriptor, or `KILL` to kill the process before
+        /// that write.
         errno: String,
     },
 }
@@ -206,7 +207,7 @@ pub enum Returns {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// A thread reached an armed point.
+    /// A thread reached the breakpoint or system call of an armed fault.
     Hit {
         arm: ArmId,
         name: String,
@@ -220,18 +221,19 @@ pub enum Event {
         /// The system call's path or address, if it has one.
         path: Option<String>,
     },
-    /// A thread reached an address of a fault with [`once`](Arm::once) set, for the first time.
+    /// A thread reached one of a fault's addresses for the first time. Sent only for faults with [`once`](Arm::once)
+    /// set.
     Reached {
         arm: ArmId,
         address: u64,
     },
-    /// A held thread resumed or exited.
+    /// A thread that a fault kept stopped has resumed or exited.
     Released {
         arm: ArmId,
         name: String,
         tid: i32,
         held_ns: u64,
-        /// The CPU time that the process's other threads used during the hold, in nanoseconds.
+        /// The CPU time that the process's other threads used while this thread was stopped, in nanoseconds.
         others_cpu_ns: u64,
         /// Whether the other threads made progress: their CPU time exceeds the overhead of the tracer's stops.
         advanced: bool,

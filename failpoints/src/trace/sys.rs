@@ -68,7 +68,7 @@ mod x86_64 {
 
     const MASK_BYTES: usize = size_of::<u64>();
 
-    /// The signals a stopped thread blocks, one bit each from bit 0 = signal 1.
+    /// The signal mask of a stopped thread. Bit 0 stands for signal 1.
     pub(in super::super) fn signal_mask(tid: i32) -> Result<u64, Errno> {
         let mut mask = 0_u64;
         // SAFETY: the kernel writes exactly `MASK_BYTES` bytes to `mask`.
@@ -116,7 +116,8 @@ mod x86_64 {
         Neither,
     }
 
-    /// `PTRACE_GET_SYSCALL_INFO` (Linux 5.3 or newer).
+    /// Whether a stopped thread is entering or leaving a system call. Uses `PTRACE_GET_SYSCALL_INFO` (Linux 5.3 or
+    /// newer).
     pub(in super::super) fn syscall_side(tid: i32) -> Result<SyscallSide, Errno> {
         let info = nix::sys::ptrace::syscall_info(nix::unistd::Pid::from_raw(tid))?;
         Ok(match info.op {

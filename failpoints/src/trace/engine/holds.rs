@@ -1,4 +1,4 @@
-//! Applies faults to threads stopped at an armed point, and resumes them.
+//! Applies faults to threads that stopped at an armed breakpoint or system call, and resumes the threads.
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,8 @@ use super::thread::{Held, Hold, ResumeAction, State};
 use super::tracee::Tracee;
 use crate::trace::{Act, ArmId, Event, ReleasedBy, Returns};
 
-/// While a thread is held, the other threads count as making progress only if they use more CPU time than this. Smaller
-/// amounts can come from the tracer's own stops.
+/// While a fault keeps one thread stopped, the other threads count as making progress only if they use more CPU time
+/// than this. The tracer's own interruptions can cause smaller amounts.
 const NOISE: Duration = Duration::from_micros(50);
 
 impl Tracee {
@@ -24,7 +24,7 @@ impl Tracee {
         time.map_or(Duration::ZERO, Duration::from)
     }
 
-    /// The earliest time at which a hold expires.
+    /// The earliest time at which a fault must release a thread that it keeps stopped.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let held = self
             .threads

@@ -25,7 +25,7 @@ use super::wire::{CLEAR, TracerRequest};
 use crate::helper::{MAX_REQUEST_BYTES, Message, Request};
 use tracee::Tracee;
 
-/// The alarm timeout for the final detach, in seconds. Detaching has its own timeout; this covers a hung system call.
+/// The SIGALRM timeout, in seconds, that kills a tracer that hangs in a system call while it detaches before exiting.
 const DETACH_ALARM_SECS: u32 = 20;
 
 /// Runs until standard input closes, then disarms all faults and exits.

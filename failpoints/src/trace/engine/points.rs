@@ -62,7 +62,7 @@ impl Memory for MemoryFile {
 struct Breakpoint {
     /// The original byte that the `int3` replaced.
     byte: u8,
-    /// Set at a function's entry or return, when the stack pointer points at a return address.
+    /// Whether the breakpoint is at a function's entry or return, where the stack pointer points at a return address.
     at_boundary: bool,
     check: Option<StackCheck>,
     arms: BTreeSet<ArmId>,
@@ -206,7 +206,8 @@ impl Breakpoints {
     }
 }
 
-/// Finds a function's stack check, reading the original bytes in place of existing breakpoints.
+/// Finds the stack growth check in a Go function's prologue. Decodes the original bytes, not the `int3` of existing
+/// breakpoints.
 fn check_at(
     breakpoints: &BTreeMap<u64, Breakpoint>,
     memory: &MemoryFile,

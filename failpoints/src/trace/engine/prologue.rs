@@ -16,7 +16,7 @@ const MORESTACK_BYTES: usize = 320;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StackCheck {
-    /// The address of the first instruction after the check.
+    /// The address of the first instruction after the stack growth check.
     pub(super) end: u64,
     /// The jump targets taken when the stack is too small.
     pub(super) grows: Vec<u64>,
@@ -26,13 +26,13 @@ pub(super) struct StackCheck {
 /// The location of the goroutine pointer at a function's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goroutine {
-    /// In register R14, since Go 1.17.
+    /// The goroutine pointer is in register R14, as in Go 1.17 and later.
     R14,
-    /// Before Go 1.17: thread-local storage, at this offset from the FS base.
+    /// The goroutine pointer is in thread-local storage at this offset from the FS base, as before Go 1.17.
     Local(u64),
 }
 
-/// Finds the stack check; `None` if the function has none or is not a Go function.
+/// Finds the stack growth check in a function's prologue; `None` if the function has none or is not a Go function.
 ///
 /// `read` fills a buffer from an address and returns the number of bytes read.
 pub(super) fn stack_check(

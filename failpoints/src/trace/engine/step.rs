@@ -1,4 +1,4 @@
-//! Steps from a breakpoint to the instruction after it, or past the stack check.
+//! Single-steps a thread past a breakpoint and, at the entry of a Go function, past the stack growth check.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use super::thread::State;
 use super::tracee::Tracee;
 use crate::trace::sys::{self, Resume};
 
-/// The maximum number of single steps, which exceeds the length of any stack check.
+/// The maximum number of single steps after a breakpoint. Go's stack growth check always has fewer instructions.
 const MAX_STEPS: usize = 24;
 
 /// Signals raised by an instruction itself. Blocking them would make the kernel kill the process.
@@ -28,9 +28,10 @@ const SYNCHRONOUS: [i32; 6] = [
 ];
 
 enum StepOutcome {
-    /// The thread is past the breakpoint and any stack check.
+    /// The thread is past the breakpoint, and past Go's stack growth check if the function has one.
     Past,
-    /// The thread jumped to `morestack`, so the function will restart.
+    /// The thread jumped to Go's `morestack` to grow its stack, so the function will restart and hit the breakpoint
+    /// again.
     Restarts,
     Stopped(i32),
     Gone,
@@ -136,7 +137,8 @@ impl Tracee {
         }
     }
 
-    /// The current goroutine, if `address` is the entry of a Go function with a stack check.
+    /// The address of the running goroutine's `g` struct, if `address` is the entry of a Go function with a stack
+    /// growth check.
     pub(super) fn goroutine(&self, address: u64, registers: &user_regs_struct) -> Option<u64> {
         match self.points.check(address)?.goroutine {
             Goroutine::R14 => Some(registers.r14),
@@ -144,7 +146,7 @@ impl Tracee {
         }
     }
 
-    /// Stops all other threads and queues their wait statuses.
+    /// Stops all threads other than `except`, and queues their wait statuses to be handled later.
     fn stop_world(&mut self, except: i32) {
         self.world_stops = true;
         let others: Vec<i32> = self

@@ -8,7 +8,8 @@ use crate::trace::{ArmId, Returns};
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AtExit {
     ReturnValue(i64),
-    /// Restores the third argument, which the kernel's ABI preserves.
+    /// Restores the call's third argument register to this value, because the program expects a system call to preserve
+    /// it.
     ThirdArgument(u64),
 }
 
@@ -18,7 +19,7 @@ pub(super) struct Hold {
     pub(super) name: String,
     pub(super) since: Instant,
     pub(super) until: Instant,
-    /// The CPU time of the whole process when the hold began.
+    /// The CPU time that the whole process had used when the fault stopped this thread.
     pub(super) cpu: Duration,
 }
 
@@ -42,17 +43,17 @@ pub(super) enum ResumeAction {
 #[derive(Default)]
 pub(super) struct SyscallChange {
     pub(super) at_exit: Option<AtExit>,
-    /// At entry: skip the call.
+    /// Whether to skip the system call. Applies when the thread enters the call.
     pub(super) suppress: bool,
-    /// At entry: write at most this many bytes.
+    /// The maximum number of bytes that the system call may write. Applies when the thread enters the call.
     pub(super) count: Option<u64>,
-    /// At exit: replace the return value.
+    /// The value that replaces the system call's return value.
     pub(super) result: Option<i64>,
 }
 
 pub(super) enum State {
     Running,
-    /// The thread is in a group-stop (such as SIGSTOP), which the tracer must not end.
+    /// The thread is stopped by job control, such as SIGSTOP (a ptrace group-stop). The tracer must not resume it.
     Listening,
     /// The thread is stopped at a failpoint until every fault that holds it releases it.
     Held(Box<Held>),
@@ -64,7 +65,7 @@ pub(super) enum State {
 
 pub(super) struct Thread {
     pub(super) state: State,
-    /// An interrupt was requested and the thread has not stopped yet.
+    /// Whether the tracer has sent `PTRACE_INTERRUPT` and the thread has not stopped yet.
     pub(super) interrupted: bool,
     /// The change to apply when the current system call returns.
     pub(super) at_exit: Option<AtExit>,

@@ -11,7 +11,7 @@ use crate::trace::sys::{self, Resume};
 use crate::trace::wire::Rejection;
 
 impl Tracee {
-    /// Seizes every thread that is not traced yet.
+    /// Attaches (`PTRACE_SEIZE`) to every thread that is not traced yet.
     ///
     /// Children of seized threads are attached automatically. Children of other threads appear only in /proc, so it is
     /// rescanned until no new thread appears.
@@ -89,7 +89,8 @@ impl Tracee {
         let _ = sys::resume(tid, how, signal);
     }
 
-    /// Leaves a thread in its group-stop, with a notification when the stop ends.
+    /// Leaves a thread stopped by job control, such as SIGSTOP, and asks the kernel to report when it continues
+    /// (`PTRACE_LISTEN`).
     pub(super) fn listen(&mut self, tid: i32) {
         if self.detaching {
             return self.detach_thread(tid, 0);

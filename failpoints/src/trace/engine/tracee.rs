@@ -28,12 +28,13 @@ pub(super) struct ArmedFault {
     pub(super) acted: u64,
     pub(super) calls: BTreeSet<u64>,
     pub(super) pattern: Option<Pattern>,
-    /// The file descriptor of a write that was cut short.
+    /// The file descriptor of a write that this fault shortened. The next write to it fails or kills the process.
     pub(super) cut: Option<u64>,
 }
 
 impl ArmedFault {
-    /// Counts a hit. Returns its number and whether the fault triggers on it.
+    /// Counts that a thread reached the fault's point. Returns the number of this hit, and whether the fault triggers
+    /// on it.
     pub(super) fn count(&mut self) -> (u64, bool) {
         self.matched += 1;
         let act =
@@ -191,7 +192,7 @@ impl Tracee {
         }
     }
 
-    /// Interrupts every thread, so that each resumes with the currently armed faults.
+    /// Interrupts every thread, so that each is resumed in the ptrace mode that the currently armed faults need.
     fn refresh_threads(&mut self) -> Result<(), String> {
         self.interrupt_all();
         self.wait_until_stopped()
