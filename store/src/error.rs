@@ -101,8 +101,8 @@ impl std::fmt::Display for Error {
 impl std::error::Error for Error {}
 
 impl Error {
-    /// Converts an auth error to the raw status that etcd's Maintenance service returns for it
-    /// (`AuthInfoFromCtx` and `IsAdminPermitted` in server/etcdserver/api/v3rpc/maintenance.go).
+    /// Converts an auth error to the gRPC status that etcd's Maintenance service returns, which skips the usual
+    /// translation of errors (`AuthInfoFromCtx` and `IsAdminPermitted` in server/etcdserver/api/v3rpc/maintenance.go).
     pub fn untranslated(self) -> Status {
         let text = match self {
             Self::InvalidAuthToken => "auth: invalid auth token",

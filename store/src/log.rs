@@ -11,7 +11,7 @@ pub use serde_json::{Value, json};
 
 static IS_MEMBER: AtomicBool = AtomicBool::new(false);
 
-/// Enables logging, because this process is a member.
+/// Enables logging. Called only in a member process, not when the store is used as a library.
 pub(crate) fn open() {
     IS_MEMBER.store(true, Ordering::Relaxed);
 }

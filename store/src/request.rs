@@ -9,7 +9,7 @@ pub struct RequestHeader {
     pub id: u64,
     #[prost(string, tag = "2")]
     pub user: String,
-    /// The auth revision that the user was checked at.
+    /// The auth revision at which the request's user was authenticated.
     #[prost(uint64, tag = "3")]
     pub auth_revision: u64,
 }

@@ -7,8 +7,8 @@ use super::{AuthInfo, AuthStore};
 use crate::Error;
 use crate::bugs::{Bug, Bugs};
 
-/// Checks one user's permissions for key-value requests. Everything is allowed while auth is disabled.
-/// Otherwise each check can fail with [`Error::UserEmpty`], [`Error::AuthOldRevision`], [`Error::PermissionDenied`].
+/// Checks one user's permissions for key-value requests. Everything is allowed while auth is disabled. Otherwise a
+/// check can fail with [`Error::UserEmpty`], [`Error::AuthOldRevision`] or [`Error::PermissionDenied`].
 pub struct Asker<'a, K> {
     pub auth: &'a AuthStore,
     pub who: &'a AuthInfo,
@@ -62,7 +62,7 @@ impl<K: Fn(i64) -> Vec<Vec<u8>>> Asker<'_, K> {
         Ok(())
     }
 
-    /// Revoking a lease, or attaching a key to it, requires write permission on all of its keys.
+    /// Checks that the user may write all keys of a lease, which is required to revoke the lease or attach a key to it.
     pub fn may_write_lease(&self, lease: i64) -> Result<(), Error> {
         if lease == 0 || self.auth.is_admin(self.who).is_ok() {
             return Ok(());

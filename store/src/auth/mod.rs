@@ -213,7 +213,7 @@ impl AuthStore {
         }
     }
 
-    /// A random simple token, not yet valid.
+    /// Generates the random part of a simple token. The token is not valid until `assign_token` is called.
     pub fn new_token(&self) -> String {
         token::random()
     }

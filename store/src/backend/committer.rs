@@ -29,7 +29,8 @@ impl Committer {
         }
     }
 
-    /// Stops the thread. A panic in the thread has already been reported and has poisoned the write lock.
+    /// Stops the commit thread. Ignores a panic in that thread, which has already been reported and has poisoned the
+    /// write lock.
     pub(super) fn stop(&self) {
         let running = self.running.lock().expect("lock poisoned").take();
         if let Some((stop, thread)) = running {

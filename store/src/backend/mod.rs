@@ -49,9 +49,9 @@ impl BackendError {
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// A batch is committed after this time.
+    /// The maximum time between two commits of pending writes.
     pub batch_interval: Duration,
-    /// A batch is committed when it has this many writes.
+    /// The number of pending writes that triggers a commit.
     pub batch_limit: usize,
     pub bugs: Bugs,
 }

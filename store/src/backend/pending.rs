@@ -11,7 +11,8 @@ impl Pending {
         self.0[bucket as usize].insert(key.to_vec(), value);
     }
 
-    /// Returns `Some(None)` if the key was deleted, and `None` if it has no pending write.
+    /// Looks up a key's pending write. Returns `Some(None)` if the key was deleted, and `None` if it has no pending
+    /// write.
     pub(super) fn get(&self, bucket: Bucket, key: &[u8]) -> Option<Option<Vec<u8>>> {
         self.0[bucket as usize].get(key).cloned()
     }

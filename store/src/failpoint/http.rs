@@ -17,7 +17,7 @@ use super::{FailpointError, NAMES, clear, parse_list, set, status};
 
 /// The time limit for a connection, which carries a single request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a panic action waits for in-flight HTTP responses.
+/// How long a failpoint's `panic` action waits for in-flight HTTP responses before it crashes the process.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const BODY_LIMIT: usize = 1 << 16;
 
@@ -39,7 +39,8 @@ impl Drop for InFlightGuard {
     }
 }
 
-/// Waits for in-flight responses, so that a panic does not cut off the response to the request that set it.
+/// Waits for in-flight HTTP responses, so that a failpoint's panic does not cut off the response to the request that
+/// enabled the failpoint.
 pub(super) fn flush_responses() {
     let until = Instant::now() + FLUSH_TIMEOUT;
     while IN_FLIGHT.load(Ordering::SeqCst) > 0 && Instant::now() < until {
@@ -47,7 +48,8 @@ pub(super) fn flush_responses() {
     }
 }
 
-/// Serves on a dedicated thread, so that it responds even while all other threads sleep in failpoints.
+/// Serves gofail's endpoint on a dedicated thread, so that it responds even while all other threads sleep in
+/// failpoints.
 pub(super) fn start(listener: TcpListener) -> std::io::Result<SocketAddr> {
     let address = listener.local_addr()?;
     listener.set_nonblocking(true)?;

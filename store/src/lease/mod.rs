@@ -15,7 +15,7 @@ use crate::bugs::{Bug, Bugs};
 /// The longest TTL, in seconds (server/lease/lessor.go, `MaxLeaseTTL`).
 pub const MAX_TTL: i64 = 9_000_000_000;
 
-/// An expired lease that is still not revoked after this time is reported again.
+/// The interval at which an expired lease is returned for revocation again, until it is revoked.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The remaining TTL of a lease that does not expire on this member: Go's maximum duration, in seconds.
@@ -35,7 +35,7 @@ struct Lease {
     keys: BTreeSet<Vec<u8>>,
     /// The expiry time; `None` unless this member is the leader.
     expiry: Option<Instant>,
-    /// The next time at which the lease is reported as expired.
+    /// The next time at which the lease is returned for revocation: at its expiry, and then after each retry interval.
     due: Option<Instant>,
 }
 

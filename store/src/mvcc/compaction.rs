@@ -20,14 +20,15 @@ pub(super) struct CompactionJob {
     /// Whether the previous compaction had finished when this one was scheduled. As in etcd, this compaction's hash is
     /// stored only if it had.
     pub(super) previous_finished: bool,
-    /// The backend generation. The job is abandoned if the database is replaced.
+    /// How many times the database had been replaced by a snapshot when this compaction was scheduled. The compaction
+    /// is abandoned if that count changes.
     pub(super) generation: u64,
     pub(super) done: oneshot::Sender<()>,
 }
 
 enum Work {
     Compact(CompactionJob),
-    /// Signals the sender once all earlier jobs are done.
+    /// A barrier in the compaction queue: signals the sender once all earlier compactions are done.
     Wait(oneshot::Sender<()>),
 }
 
@@ -96,7 +97,8 @@ impl Drop for Compactor {
     }
 }
 
-/// Follows etcd's scheduleCompaction (server/mvcc/kvstore_compaction.go). Returns `None` if interrupted.
+/// Deletes compacted revisions in batches, like etcd's scheduleCompaction (server/mvcc/kvstore_compaction.go). Returns
+/// `None` if interrupted.
 fn compact(store: &Inner, job: &CompactionJob, stopped: &Receiver<()>) -> Option<RevisionHash> {
     let keep = {
         let mut state = store.state_mut();

@@ -16,8 +16,8 @@ pub(super) struct Hasher<'a> {
 }
 
 impl<'a> Hasher<'a> {
-    /// Hashes revisions up to `rev`. At or below `compact_rev`, only the revisions in `keep` are included.
-    /// If `skip` is set, the first pair is left out.
+    /// Creates a hasher for the revisions up to `rev`. At or below `compact_rev`, only the revisions in `keep` are
+    /// included. `skip` omits the first key-value pair, for the planted bug `hash-skips`.
     pub(super) fn new(compact_rev: i64, rev: i64, keep: &'a HashSet<Revision>, skip: bool) -> Self {
         Self {
             crc: crc32c::crc32c(BUCKET.name().as_bytes()),

@@ -44,7 +44,7 @@ impl Index {
         self.0.get(key)?.get(at)
     }
 
-    /// The keys that exist at `at`, in order.
+    /// The keys in a range that exist at revision `at`, in key order.
     pub(super) fn range(
         &self,
         keys: Keys<'_>,
@@ -71,7 +71,7 @@ impl Index {
             .is_some_and(|index| index.tombstone(revision))
     }
 
-    /// Indexes a stored pair. Must be called in revision order.
+    /// Adds a key-value pair that was read from the backend to the index. Must be called in revision order.
     pub(super) fn restore(&mut self, key: Vec<u8>, revision: Revision, created: i64, version: i64) {
         match self.0.entry(key) {
             Entry::Occupied(mut known) => known.get_mut().put(revision),

@@ -117,8 +117,8 @@ impl KeyIndex {
         }
     }
 
-    /// Adds to `kept` the puts of a transaction at `at` that first deleted the key. Call this after
-    /// [`compact`](Self::compact).
+    /// Handles a transaction at revision `at` that deleted the key and then put it again: adds the revisions of those
+    /// puts to `kept`, so that the compaction keeps them. Call this after [`compact`](Self::compact).
     pub(super) fn keep_rewritten(&self, at: i64, kept: &mut HashSet<Revision>) {
         let generations = self.generations.iter().skip(1);
         let revisions = generations.flat_map(|generation| &generation.revisions);

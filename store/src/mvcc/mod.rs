@@ -75,7 +75,7 @@ pub struct KvHash {
     pub hash_rev: i64,
 }
 
-/// Receives changes in revision order, before the write transaction ends.
+/// Receives the store's changes in revision order, before each write transaction ends. Watches are built on it.
 pub trait Observer: Send + Sync {
     /// Receives all changes of one revision, without `prev_kv`. The store is already at `rev`, so a
     /// concurrent reader also sees these changes.
@@ -112,7 +112,7 @@ impl Inner {
         self.hashes.lock().expect("lock poisoned")
     }
 
-    /// Planted hash-skips: after a restart, hashes leave out the first pair. The correct code hashes all pairs.
+    /// Whether the planted bug `hash-skips` is in effect: after a restart, hashes omit the first key-value pair.
     fn hash_skips(&self) -> bool {
         self.options.bugs.has(Bug::HashSkips) && self.backend.is_reopened()
     }
@@ -251,8 +251,9 @@ impl Store {
         events
     }
 
-    /// Retries `read` until it has read from the current database file. `read` returns the generation of the state that
-    /// it used, which is outdated between [`Backend::replace`] and [`Store::restore`].
+    /// Retries `read` until it has not raced with a snapshot that replaces the database. `read` returns the backend
+    /// generation (the count of replacements) that it saw, which is outdated between [`Backend::replace`] and
+    /// [`Store::restore`].
     fn with_stable_generation<R>(&self, read: impl Fn() -> (u64, R)) -> R {
         let began = Instant::now();
         loop {
@@ -319,7 +320,8 @@ impl Store {
         self.with_stable_generation(|| self.hash_once(rev))
     }
 
-    /// Returns the generation of the hashed database along with the hash.
+    /// Makes one attempt to compute HashKV. Also returns the backend generation, so that the caller can retry if a
+    /// snapshot replaced the database meanwhile.
     fn hash_once(&self, rev: i64) -> (u64, Result<KvHash, Error>) {
         let inner = &self.inner;
         let known = inner.hashes().get(rev);

@@ -11,7 +11,7 @@ pub(super) struct State {
     pub(super) index: Index,
     pub(super) rev: i64,
     pub(super) compact_rev: i64,
-    /// The generation of the backend that this state was loaded from.
+    /// How many times a snapshot had replaced the database when this state was loaded from it.
     pub(super) generation: u64,
 }
 
@@ -33,7 +33,8 @@ pub(super) enum ReadError {
 }
 
 impl State {
-    /// Reads with `current` as the latest revision. `fetch` looks up revision keys in the backend.
+    /// Reads a key range, with `current` as the latest revision. `fetch` loads the key-value pairs from the backend by
+    /// revision.
     pub(super) fn read<K>(
         &self,
         keys: Keys<'_>,

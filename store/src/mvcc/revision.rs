@@ -25,8 +25,8 @@ impl Revision {
         }
     }
 
-    /// As in etcd's server/mvcc/revision.go: both numbers in big-endian form around an underscore,
-    /// so that keys are in the order of revisions.
+    /// Encodes the revision as a backend key, as etcd's server/mvcc/revision.go does: the main and sub revisions in
+    /// big-endian form around an underscore, so that keys sort in revision order.
     pub(super) fn to_key(self) -> [u8; LENGTH] {
         let mut key = [b'_'; LENGTH];
         key[..8].copy_from_slice(&self.main.to_be_bytes());

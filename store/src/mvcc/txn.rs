@@ -140,7 +140,7 @@ impl WriteTxn<'_> {
         }
     }
 
-    /// The current revision: the transaction's own if it has changed anything.
+    /// The store's revision as this transaction sees it, which is one higher once the transaction has changed anything.
     pub fn rev(&self) -> i64 {
         self.begin + i64::from(!self.events.is_empty())
     }
@@ -150,8 +150,8 @@ impl WriteTxn<'_> {
 }
 
 impl Drop for WriteTxn<'_> {
-    /// Publishes the pairs, then the revision, then notifies the observer. In this order, a watcher that
-    /// catches up from the store in between finds the complete revision.
+    /// Makes the written pairs visible, then advances the store's revision, then notifies the observer. This order
+    /// ensures that a watcher that catches up from the store meanwhile never sees a partial revision.
     fn drop(&mut self) {
         if self.events.is_empty() || std::thread::panicking() {
             return;

@@ -81,7 +81,7 @@ impl Applier {
             .send_modify(|status| status.applied = applied);
     }
 
-    /// Sends a command to the raft thread. Returns false if that thread has exited.
+    /// Sends a command to the raft thread. Returns false if the raft thread has exited.
     fn send(&self, command: Command) -> bool {
         self.commands.send(command).is_ok()
     }

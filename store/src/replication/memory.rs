@@ -9,9 +9,9 @@ use super::wal::SnapshotMeta;
 
 pub(super) struct MemoryStorage {
     hard_state: HardState,
-    /// The last raft snapshot; index 0 for none.
+    /// The metadata of the last raft snapshot. Its index is 0 if there is no snapshot.
     meta: SnapshotMeta,
-    /// Index and term of the entry before the first that is kept.
+    /// The index and term of the entry just before the oldest entry in memory.
     before: (u64, u64),
     entries: VecDeque<Entry>,
 }
@@ -48,7 +48,7 @@ impl MemoryStorage {
         &self.hard_state
     }
 
-    /// Appends entries, first truncating the log at the index of the first.
+    /// Appends entries, replacing any existing entries from the first new entry's index on.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = first.index.saturating_sub(self.before.0 + 1);
@@ -140,7 +140,7 @@ impl Storage for MemoryStorage {
         Ok(self.end())
     }
 
-    /// The last snapshot's metadata: the database itself is copied when the message is sent.
+    /// Returns only the last snapshot's metadata. The database is copied later, when the snapshot message is sent.
     fn snapshot(&self, request_index: u64, _to: u64) -> Result<Snapshot> {
         if self.meta.index == 0 || self.meta.index < request_index {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));

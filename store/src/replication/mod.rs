@@ -58,7 +58,7 @@ pub struct Options {
     pub peers: Vec<Peer>,
     /// Whether the member joins an existing cluster (`--initial-cluster-state=existing`).
     pub join: bool,
-    /// `--force-new-cluster`: every other member is removed.
+    /// `--force-new-cluster`: whether to remove all other members at startup.
     pub force_new_cluster: bool,
     pub listen: Vec<std::net::SocketAddr>,
     /// Certificates, if the peer URLs use https.
@@ -67,7 +67,8 @@ pub struct Options {
     pub election: Duration,
     /// `--snapshot-count`: applied entries between two raft snapshots.
     pub snapshot_count: u64,
-    /// `--experimental-snapshot-catchup-entries`: entries kept for followers behind a snapshot.
+    /// `--experimental-snapshot-catchup-entries`: the number of entries kept after a snapshot, so that slow followers
+    /// can catch up.
     pub catchup_entries: u64,
     pub pre_vote: bool,
     pub bugs: Bugs,
@@ -157,7 +158,7 @@ fn wal_dir(data_dir: &Path) -> PathBuf {
 
 struct ReplicationState {
     status: watch::Sender<Status>,
-    /// Bytes that are committed and wait to be applied.
+    /// The total size in bytes of the entries that are committed but not yet applied.
     backlog: AtomicU64,
     stop: AtomicBool,
 }

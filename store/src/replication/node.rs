@@ -24,7 +24,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
-    /// 5 s plus two election timeouts, as in etcd (ReqTimeout, server/config/config.go).
+    /// The request timeout: 5 s plus two election timeouts, as in etcd (ReqTimeout, server/config/config.go).
     pub(super) request: Duration,
     transfer: Duration,
 }

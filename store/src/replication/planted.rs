@@ -3,7 +3,8 @@
 use raft::eraftpb::{Entry, EntryType};
 use raft::{Raft, StateRole, Storage};
 
-/// Returns the entries before the first configuration change (#14370).
+/// Returns the entries before the first configuration change. Used by the planted bug #14370, which applies entries
+/// before they are committed.
 pub(super) fn before_conf_change(entries: &[Entry]) -> &[Entry] {
     let end = entries.iter().position(|entry| {
         entry.get_entry_type() != EntryType::EntryNormal || !entry.context.is_empty()
@@ -11,8 +12,8 @@ pub(super) fn before_conf_change(entries: &[Entry]) -> &[Entry] {
     &entries[..end.unwrap_or(entries.len())]
 }
 
-/// Planted #learner-votes: when advancing the commit index, the leader counts a learner's acknowledgement
-/// as that of the slowest voter. The correct code counts only voters.
+/// Implements the planted bug `learner-votes`: when advancing the commit index, the leader counts a learner's
+/// acknowledgement as that of the slowest voter. The correct code counts only voters.
 pub(super) fn count_learner<T: Storage>(raft: &mut Raft<T>, from: u64) {
     let conf = raft.prs().conf();
     if raft.state != StateRole::Leader || !conf.learners().contains(&from) {

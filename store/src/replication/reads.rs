@@ -41,7 +41,8 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// Creates the queue of linearizable reads. `reuse` enables the planted bug #20418.
+    /// Creates the queue of linearizable reads. `reuse` enables the planted bug #20418, in which a retried read index
+    /// request keeps its ID.
     pub(super) fn new(member: u64, timeout: Duration, reuse: bool) -> Self {
         Self {
             member,
@@ -123,7 +124,7 @@ impl Reads {
         }
     }
 
-    /// Fails the reads of the current round, because the leader changed.
+    /// Fails the reads that wait for the in-flight read index request, because the leader changed.
     pub(super) fn leader_changed(&mut self) {
         // Planted #20418: the round continues and accepts a response from the old leader. The correct
         // code fails the round.
@@ -173,8 +174,8 @@ mod tests {
         result
     }
 
-    /// Runs a read, a pause, a second read and a retry, then delivers the first attempt's response.
-    /// Returns the second read's result.
+    /// Simulates a paused member: queues a read, queues another 2 s later, retries the read index request, and then
+    /// delivers the first request's late response. Returns the second read's result and the retry's context.
     fn pause(reads: &mut Reads) -> (Option<Result<u64, Error>>, Vec<u8>) {
         let now = Instant::now();
         let mut first = enqueue(reads, now);

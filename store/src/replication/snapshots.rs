@@ -69,7 +69,7 @@ impl Snapshots {
         Ok(path)
     }
 
-    /// Removes the received databases up to an index, which are either applied or obsolete.
+    /// Removes the snapshot databases received from peers up to index `upto`, since they are applied or obsolete.
     pub(super) fn release(&self, upto: u64) -> std::io::Result<()> {
         self.remove(|name| {
             name.strip_suffix(".snap.db")

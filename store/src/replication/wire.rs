@@ -59,8 +59,8 @@ impl Change {
         }
     }
 
-    /// Returns `None` for an unknown kind. An initial member is converted to an ordinary addition, so that
-    /// a member that joins later learns of it by replaying the log.
+    /// Decodes the membership change; `None` if its kind is unknown. An initial member becomes an ordinary addition, so
+    /// that a member that joins later learns of it by replaying the raft log.
     pub(super) fn into_conf_change(self) -> Option<ConfChange> {
         let peer = self.peer();
         let (id, context) = (self.id, self.context);
@@ -72,7 +72,8 @@ impl Change {
         })
     }
 
-    /// Builds the entry to propose. Raft does not track URLs, so an update is a normal entry.
+    /// Builds the raft entry that proposes this membership change. An update of peer URLs is a normal entry, because
+    /// raft does not track URLs.
     pub(super) fn entry(&self) -> Entry {
         use prost::Message as _;
         use protobuf::Message as _;

@@ -367,14 +367,15 @@ impl Server {
         }
     }
 
-    /// Begins a write transaction and advances the consistent index to `at`.
+    /// Begins a write transaction, and advances the consistent index to the raft entry `at`.
     fn begin_write(&self, at: EntryId) -> WriteTxn<'_> {
         let txn = self.store.write();
         self.advance_index(at);
         txn
     }
 
-    /// Like [`Self::begin_write`], for data outside the key space.
+    /// Locks the backend's batch and advances the consistent index to the raft entry `at`. Used instead of
+    /// [`Self::begin_write`] for data outside the key space.
     pub(super) fn batch(&self, at: EntryId) -> Batch<'_> {
         let batch = self.backend.batch();
         self.advance_index(at);
@@ -408,7 +409,7 @@ fn rejection_key(index: u64) -> Vec<u8> {
     format!("refused/{index:016x}").into_bytes()
 }
 
-/// Whether a request is read-only, so that only the member with its waiter needs to apply it.
+/// Whether a request is read-only, so that only the member whose client waits for the response needs to apply it.
 fn has_no_effect(body: &Body) -> bool {
     match body {
         Body::UserGet(_) | Body::RoleGet(_) => true,

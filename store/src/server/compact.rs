@@ -10,10 +10,12 @@ use super::{Caller, Server};
 use crate::Error;
 use crate::request::Body;
 
-/// The maximum number of completion signals that are kept. Waiting for an older compaction returns immediately.
+/// The maximum number of compactions whose completion can be awaited. Waiting for an older compaction returns
+/// immediately.
 const MAX_AWAITED: usize = 16;
 
-/// Completion signals of scheduled compactions, by revision, kept until the caller takes them.
+/// The channels that signal when each scheduled compaction is complete, by revision. Each is kept until a `physical`
+/// compaction request takes it.
 #[derive(Debug, Default)]
 pub(crate) struct Compactions(Mutex<BTreeMap<i64, oneshot::Receiver<()>>>);
 

@@ -1,4 +1,4 @@
-//! Tracks leadership, and starts or stops the leader's duties.
+//! Tracks leadership, and starts or stops the work that only the leader does, such as expiring leases.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -44,7 +44,7 @@ impl Leadership {
     }
 }
 
-/// The number of consecutive election timeouts without a leader after which streams are cancelled
+/// The number of consecutive election timeouts without a leader after which streams that require a leader are cancelled
 /// (api/v3rpc/interceptor.go).
 const MAX_MISSES: u32 = 3;
 

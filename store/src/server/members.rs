@@ -37,7 +37,7 @@ impl Member {
         }
     }
 
-    /// Whether the member has ever published its name.
+    /// Whether the member has ever started, which shows in its having published a name.
     fn is_started(&self) -> bool {
         !self.name.is_empty()
     }
@@ -97,7 +97,7 @@ pub(crate) struct Members(RwLock<State>);
 struct State {
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
-    /// Whether the members came from flags or a peer, rather than from this member's database.
+    /// Whether the member list is provisional: it came from flags or from a peer, not from this member's database.
     assumed: bool,
 }
 

@@ -69,7 +69,8 @@ pub struct Server {
     leadership: Leadership,
     /// Set when the raft node has started, before any request is served.
     node: OnceLock<Node>,
-    /// The queue in which a request that exceeded the quota waits until the NOSPACE alarm is raised.
+    /// Requests that exceeded the quota, each as its ID and outcome. Their responses wait in this queue until the
+    /// NOSPACE alarm is raised.
     over_quota: tokio::sync::mpsc::Sender<(u64, Outcome)>,
     compactions: Compactions,
     /// The reason for the shutdown, once one has been requested.

@@ -41,7 +41,7 @@ impl ConsistentIndex {
         state.term = term;
     }
 
-    /// Stops saving the index until it is reloaded.
+    /// Stops commits from writing the consistent index, until `reload` is called.
     pub(crate) fn freeze(&self) {
         self.lock().frozen = true;
     }

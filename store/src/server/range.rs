@@ -38,10 +38,10 @@ impl Server {
         Ok(response)
     }
 
-    /// Planted old-reads: a view of the store that is only refreshed once it is 100 ms old. The correct code
-    /// serves serializable reads from the applied state.
+    /// Implements the planted bug `old-reads`: returns a view of the store that is only refreshed once it is 100 ms
+    /// old. The correct code serves serializable reads from the applied state.
     fn stale_view(&self) -> Snapshot<'_> {
-        /// A static is enough, because each member runs in its own process.
+        /// The time and revision of the stale view. A static is enough, because each member runs in its own process.
         static COPY: Mutex<Option<(Instant, i64)>> = Mutex::new(None);
         let mut copy = COPY.lock().unwrap_or_else(PoisonError::into_inner);
         let fresh = copy.filter(|(at, _)| at.elapsed() < Duration::from_millis(100));
@@ -72,7 +72,7 @@ impl Server {
         Ok(response)
     }
 
-    /// Checks permissions and reads. Fails if the auth revision changed during the read.
+    /// Checks the caller's permissions, then runs a read. Fails if the auth revision changed during the read.
     async fn read<R>(
         &self,
         caller: &Caller,

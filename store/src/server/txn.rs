@@ -45,7 +45,8 @@ fn ops(txn: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
     txn.success.iter().chain(&txn.failure)
 }
 
-/// Removes a transaction's range operations, as members other than the proposer do with #18667.
+/// Removes a transaction's range operations. With the planted bug #18667, every member but the proposer does this
+/// before it applies the transaction.
 pub fn strip_reads(txn: &mut pb::TxnRequest) {
     for ops in [&mut txn.success, &mut txn.failure] {
         ops.retain(|op| !matches!(op.request, Some(Request::RequestRange(_))));
@@ -239,7 +240,8 @@ fn holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
     holds_by(compare, ordering)
 }
 
-/// As in etcd, an unknown operator always holds, and an unknown target compares as equal.
+/// Whether `ordering` satisfies the comparison's operator. As in etcd, an unknown operator always holds, and an unknown
+/// target compares as equal.
 fn holds_by(compare: &pb::Compare, ordering: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering == Ordering::Equal,

@@ -26,8 +26,8 @@ pub(crate) struct Waiting<'a, T> {
 }
 
 impl<T> Waiters<T> {
-    /// IDs are generated as in etcd (pkg/idutil): two bytes of the member ID, five of the time in
-    /// milliseconds and a counter byte. They are unique across members and restarts.
+    /// Creates an empty table of waiters. Request IDs are generated as in etcd (pkg/idutil), from two bytes of the
+    /// member ID, five of the time in milliseconds and a counter byte, so they are unique across members and restarts.
     pub(crate) fn new(member: u64) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let millis = since.map_or(0, |since| since.as_millis() as u64);
@@ -69,7 +69,7 @@ impl<T> Waiters<T> {
         }
     }
 
-    /// Ends all waits: every receiver gets an error.
+    /// Fails all waiting requests: every waiter's receiver gets an error.
     pub(crate) fn clear(&self) {
         self.lock().clear();
     }

@@ -38,7 +38,7 @@ impl AuthService {
         }
     }
 
-    /// Returns the auth revision at which the password was checked.
+    /// Checks a login's password, and returns the auth revision at which it was checked.
     async fn check_password(&self, request: &pb::AuthenticateRequest) -> Result<u64, Status> {
         let auth = Arc::clone(self.0.auth());
         let pb::AuthenticateRequest { name, password } = request.clone();

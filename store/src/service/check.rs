@@ -13,7 +13,7 @@ pub(super) fn range(request: &pb::RangeRequest) -> Result<(), Error> {
     key(&request.key)
 }
 
-/// RangeStream supports neither custom sort orders nor revision filters.
+/// Rejects a RangeStream request with a custom sort order or a revision filter, which RangeStream does not support.
 pub(super) fn range_stream(request: &pb::RangeRequest) -> Result<(), Status> {
     range(request)?;
     let by_key = request.sort_target() == SortTarget::Key;
@@ -49,7 +49,7 @@ pub(super) fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), Error
     key(&request.key)
 }
 
-/// Rejects too many operations, empty keys, and keys that one branch changes twice.
+/// Rejects a transaction that has too many operations, an empty key, or a key that one branch changes twice.
 pub(super) fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
     shape(request, max_ops)?;
     for branch in [&request.success, &request.failure] {

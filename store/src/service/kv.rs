@@ -32,7 +32,7 @@ impl pb::kv_server::Kv for KvService {
 
     type RangeStreamStream = tokio_stream::Once<Result<pb::RangeStreamResponse, Status>>;
 
-    /// As in etcd 3.7 and later, but the response is always a single message.
+    /// Serves RangeStream, which etcd added in 3.7. Unlike etcd, always responds with a single message.
     async fn range_stream(
         &self,
         request: Request<pb::RangeRequest>,

@@ -19,7 +19,7 @@ use crate::{ETCD_VERSION, Error};
 
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// The cluster version, and the only valid downgrade target.
+/// The cluster version that the store reports. `DOWNGRADE_TO` is the only valid downgrade target.
 const CLUSTER_VERSION: &str = "3.5.0";
 const DOWNGRADE_TO: (u64, u64) = (3, 4);
 const BAD_DOWNGRADE_VERSION: &str = "etcdserver: wrong downgrade target version format";

@@ -29,7 +29,7 @@ const OVERHEAD: usize = 512 << 10;
 /// The watch ID in responses about a rejected watch, or about all watches of a stream.
 const NO_ID: i64 = -1;
 
-/// The member functionality that the Watch service depends on.
+/// The operations that the Watch service needs from the member that runs it.
 pub trait Host: Send + Sync + 'static {
     fn header(&self, rev: i64) -> ResponseHeader;
     /// Checks that the client that sent this metadata may read a range, given as in [`WatchSpec`].
@@ -276,7 +276,8 @@ impl<H: Host> Session<H> {
         Ok(())
     }
 
-    /// Adds `prev_kv` and fragments the response if the watch asked for it. Runs on a blocking thread.
+    /// Prepares events for the client: adds `prev_kv` and fragments the response, if the watch asked for that. Runs on
+    /// a blocking thread.
     async fn prepare(
         &self,
         mut response: WatchResponse,

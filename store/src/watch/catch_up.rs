@@ -15,7 +15,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const WINDOW_REVISIONS: i64 = 1000;
 /// A batch of history for unsynced watchers also ends once it has this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
-/// The number of revisions read from the store at a time.
+/// The number of revisions per read from the store while a batch of history is collected for unsynced watchers.
 const STEP: i64 = 50;
 
 pub(super) fn start(store: &Arc<Store>, group: &Arc<WatcherGroup>) -> Vec<JoinHandle<()>> {
@@ -31,7 +31,7 @@ pub(super) fn start(store: &Arc<Store>, group: &Arc<WatcherGroup>) -> Vec<JoinHa
         .unwrap_or_else(|error| crate::fatal!("cannot start a thread", "error": error.to_string()))
 }
 
-/// Blocks until there is work. Returns false once the group is stopped.
+/// Blocks a background thread until `has_work` is true. Returns false once the watcher group is stopped.
 fn wait_for(group: &WatcherGroup, has_work: fn(&State) -> bool) -> bool {
     let mut state = group.lock();
     while !state.stopped && !has_work(&state) {

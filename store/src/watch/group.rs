@@ -13,7 +13,7 @@ use super::{Delivery, WatchSpec};
 use crate::bugs::{Bug, Bugs};
 use crate::mvcc::Observer;
 
-/// The number of revisions after which the planted bug watch-silent takes effect.
+/// The number of revisions after which the planted bug `watch-silent` stops delivering events to a watch.
 const SILENT_AFTER: i64 = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,10 +50,10 @@ pub(super) struct WatcherGroup {
 }
 
 pub(super) struct State {
-    /// The last revision that the group was notified of.
+    /// The last revision whose events the store has passed to the watchers.
     notified: i64,
     watchers: BTreeMap<(u64, i64), Watcher>,
-    /// The id that each stream tries first for its next watch.
+    /// For each stream, the first watch ID to try when the client does not choose one.
     next_ids: BTreeMap<u64, i64>,
     pub(super) stopped: bool,
     bugs: Bugs,

@@ -64,7 +64,8 @@ pub enum Delivery {
         rev: i64,
         events: Vec<Event>,
     },
-    /// All events up to `rev` have been delivered to this watch or, if the ID is -1, to the whole stream.
+    /// All events up to `rev` have been delivered to this watch or, if the watch ID is -1, to every watch of the
+    /// stream.
     Progress {
         watch_id: i64,
         rev: i64,
@@ -93,7 +94,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// Watches the store, and starts the threads that let watchers catch up.
+    /// Subscribes to the store's changes, and starts the threads that let unsynced watchers catch up.
     pub fn new(store: Arc<Store>, progress_interval: Duration, bugs: Bugs) -> Arc<Self> {
         let group = Arc::new(WatcherGroup::new(store.rev(), bugs));
         store.observe(group.clone());

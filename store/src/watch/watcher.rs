@@ -9,11 +9,11 @@ use crate::mvcc::Keys;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum SyncState {
-    /// The watcher has all events up to the last notified revision.
+    /// The watcher has all events up to the last revision that the store has announced.
     Synced,
     /// The watcher must catch up from history.
     Unsynced,
-    /// The stream was full, so this delivery is still pending.
+    /// The watcher's stream was full, so this delivery waits to be retried (a "victim" in etcd).
     Victim(Delivery),
     /// The watcher was cancelled because it fell behind a compaction.
     Compacted,
@@ -23,7 +23,8 @@ pub(super) enum SyncState {
 pub(super) struct Watcher {
     pub(super) id: i64,
     pub(super) start_rev: i64,
-    /// The first revision not yet offered to the watcher. Only kept exact while it is not synced.
+    /// The first revision whose events the watcher has not been offered yet. Kept up to date only while the watcher is
+    /// not synced.
     pub(super) min_rev: i64,
     pub(super) sync_state: SyncState,
     key: Vec<u8>,
@@ -48,7 +49,7 @@ impl Watcher {
         }
     }
 
-    /// Selects the events that match this watch and have not been offered yet.
+    /// Selects the events that match this watch's range and filters, and are not older than its next revision.
     pub(super) fn pick(&self, events: &[Event]) -> Vec<Event> {
         let wanted = |event: &&Event| {
             let passes_filter = match event.r#type() {

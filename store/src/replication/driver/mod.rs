@@ -28,9 +28,10 @@ const BURST: usize = 4096;
 /// A member ignores appends while more than this many bytes are waiting to be applied.
 const BACKLOG_BYTES: u64 = 64 * 1024 * 1024;
 const MAX_QUEUED_PROPOSALS: usize = 4096;
-/// The maximum number of forwarded read index requests that wait for the leader's first commit.
+/// The maximum number of forwarded read index requests that wait until a new leader commits an entry in its term.
 const MAX_EARLY_READS: usize = 1024;
-/// How long the log is kept after sending a snapshot, since the follower needs the entries that follow it.
+/// How long compaction of the raft log is delayed after a snapshot is sent, since the follower needs the entries after
+/// the snapshot.
 const RELEASE_AFTER_SNAPSHOT: Duration = Duration::from_secs(5);
 
 pub(super) struct Driver {
@@ -59,7 +60,7 @@ pub(super) struct State {
     applied: u64,
     leader: u64,
     advanced: bool,
-    /// The commit index has changed since the last write.
+    /// Whether the commit index has changed since the last write to the WAL.
     unwritten_commit: bool,
     /// For the planted bug #14370: the index of the last entry that was applied before it was committed.
     applied_early: u64,

@@ -114,7 +114,8 @@ impl Dialler {
         }
     }
 
-    /// Sends until the stream breaks, and returns the reason. Returns `Err` if the stream never opened.
+    /// Opens a stream to the peer and sends raft messages until it breaks. Returns why it broke, or `Err` if it never
+    /// opened.
     async fn stream(
         &self,
         links: &Links,

@@ -1,4 +1,4 @@
-//! Frames and the records in them.
+//! Encodes and decodes WAL frames. A frame is one checksummed write that holds several records.
 
 use anyhow::{Context as _, bail};
 use protobuf::Message as _;

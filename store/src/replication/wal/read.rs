@@ -64,7 +64,7 @@ struct Replay {
 }
 
 impl Replay {
-    /// Replays a segment. Returns the length of its valid prefix.
+    /// Reads the records of one WAL segment. Returns the length in bytes of the segment's valid prefix.
     fn segment(&mut self, bytes: &[u8], last: bool) -> anyhow::Result<u64> {
         let mut rest = bytes;
         while !rest.is_empty() {
