@@ -1,16 +1,17 @@
-//! Embeds plan and verdict in the page, so that a run can be reproduced from its report.
+//! Embeds the run's plan and verdict in `report.html`, so that the run can be reproduced from its report alone.
 
 use checker::known::Failure;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use maud::{Markup, html};
 use scenarios::plan::Plan;
 
-/// Data from a run cannot contain this marker, because every `<` in text and attributes is escaped.
+/// The tag that precedes the plan in `report.html`. Data from a run cannot imitate it, because every `<` in text and
+/// attributes is escaped.
 const OPEN: &str = r#"<pre id="plan-toml">"#;
 const CLOSE: &str = "</pre>";
 
-/// HTML entities and their characters. The ampersand is last, so that `&amp;lt;` becomes `&lt;`.
-/// Browsers write `&nbsp;` when they save a page.
+/// The HTML entities to decode in an embedded plan, with their characters. The ampersand is last, so that `&amp;lt;`
+/// becomes `&lt;`. `&nbsp;` is included because browsers write it when they save a page.
 const ESCAPES: [(&str, &str); 5] = [
     ("&lt;", "<"),
     ("&gt;", ">"),

@@ -1,4 +1,4 @@
-//! Commands that a reader can paste.
+//! Builds the shell commands that reports show, ready to be pasted.
 
 use scenarios::plan::{Plan, StoreKind};
 
@@ -29,8 +29,8 @@ pub(crate) fn reproduce(report: &Report<'_>) -> String {
     )
 }
 
-/// The command that regenerates the plan from its seed. `None` if the plan needs the user's consent, since such a
-/// command should not be pasted unread.
+/// The command that regenerates the run's plan from its seed. `None` if running the plan needs the user's explicit
+/// consent, since nobody should paste such a command without reading it.
 pub(crate) fn run_again(report: &Report<'_>) -> Option<String> {
     if report.plan.is_hunt() {
         return Some(reproduce(report));

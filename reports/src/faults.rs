@@ -1,4 +1,4 @@
-//! Steps of the nemesis as spans of time.
+//! Converts the recorded nemesis steps to spans of time, and relates them to client requests.
 
 use std::collections::BTreeSet;
 
@@ -113,8 +113,8 @@ pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
     spans
 }
 
-/// The number of steps whose fault took effect. Armed faults and failpoints count once they are hit. An optional
-/// disk fault does not count, since it may never have acted.
+/// The number of nemesis steps whose fault took effect. A fault that waits at a breakpoint or failpoint counts once it
+/// triggers. An optional disk fault does not count, since it may never have affected an operation.
 pub(crate) fn count_effective(plan: &Plan, spans: &[FaultSpan<'_>]) -> u64 {
     let took_effect = |span: &&FaultSpan<'_>| match plan.steps.get(span.step).map(|s| &s.action) {
         _ if span.state != FaultState::Done => false,
@@ -156,11 +156,11 @@ fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
 /// during the outage sent nothing then, and notices it only when it reconnects.
 const AFTERMATH_NS: u64 = 1_000_000_000;
 
-/// The overlap of a run's faults and its clients' requests.
+/// Counts how many client requests were in flight during a run's faults.
 pub(crate) struct FaultExposure<'s, 'a> {
     /// The faults that took effect, each with the number of requests that were in flight during it.
     pub(crate) faults: Vec<(&'s FaultSpan<'a>, usize)>,
-    /// Requests that were in flight during a fault. An open watch is in flight.
+    /// The number of requests that were in flight during any fault. An open watch counts as in flight.
     pub(crate) requests: usize,
 }
 

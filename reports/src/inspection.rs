@@ -40,7 +40,7 @@ pub struct Inspection {
     /// The total number of differing keys, and the number of keys that the cluster should have.
     pub keys_differ: usize,
     pub keys_all: usize,
-    /// Questions that the files leave open, each with the missing input.
+    /// Questions that the inspected files cannot settle, each naming the additional input that would.
     pub missing: Vec<String>,
     /// The recommended actions, in order.
     pub advice: Vec<Advice>,
@@ -81,13 +81,13 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Member {
     pub name: String,
-    /// The cluster version in its database.
+    /// The cluster version stored in the member's database.
     pub release: String,
     pub revision: i64,
     /// The hash that `etcdctl endpoint hashkv` would return.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hash: Option<u32>,
-    /// The consistent index of its database.
+    /// The consistent index stored in the member's database.
     pub noted: u64,
     /// The index of the last WAL entry, or 0 if there is none.
     pub last_entry: u64,
@@ -134,8 +134,8 @@ pub enum Wrong {
         revision: i64,
         instead: i64,
     },
-    /// The member's revision is too low by `by`. The cause is at or before revision `compacted`, so it cannot be
-    /// located.
+    /// The member's revision is too low by `by`. The divergence began at or before revision `compacted`, so the entry
+    /// that caused it cannot be identified.
     Behind {
         by: i64,
         compacted: i64,
@@ -144,7 +144,7 @@ pub enum Wrong {
     Lost {
         entry: u64,
     },
-    /// The member's data differs from a replay of the WAL in some other way.
+    /// The member's data differs from a replay of the WAL, but not in a way that another variant describes.
     Otherwise {
         /// The revision that replaying the WAL yields, if known.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -164,7 +164,7 @@ pub struct Since {
     pub revision: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entry: Option<u64>,
-    /// The request committed in that entry, and its user.
+    /// The request in the WAL entry at which members diverge, and the user who sent it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
 }
@@ -178,7 +178,8 @@ pub struct Bug {
     pub state: String,
 }
 
-/// A key that differs. Each list has an element for each member, which is `None` if the key is absent there.
+/// A key that differs between members. Each list has one element per member, which is `None` if that member lacks the
+/// key.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Key {
     pub key: String,
@@ -197,8 +198,8 @@ pub struct Key {
 /// The optional details to show besides the summary.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct View {
-    /// Every differing key, kind and namespace.
+    /// Whether to list every differing key, Kubernetes kind and namespace, instead of only the first few.
     pub all_keys: bool,
-    /// Values, except Secrets.
+    /// Whether to show the values of keys. Kubernetes Secrets are never shown.
     pub values: bool,
 }

@@ -72,7 +72,8 @@ pub(crate) fn last<'a>(recorded: &Recorded<'a>, name: &str) -> FinalResponses<'a
     last
 }
 
-/// One row per member. Empty if the run ended before the final reads.
+/// One table row per member, with its final state. Empty if the run stopped before the harness read the members' final
+/// state.
 pub(crate) fn rows<'a>(recorded: &Recorded<'a>) -> Vec<MemberRow<'a>> {
     let mut rows: Vec<_> = recorded
         .members

@@ -1,4 +1,4 @@
-//! The queries on a run that all parts of the report share.
+//! Looks up members, requests and times in a recorded run, for all sections of the report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +91,8 @@ impl<'a> Recorded<'a> {
         names
     }
 
-    /// Whether a process with this name is a service of the store file, such as a database, rather than a member.
+    /// Whether the named process is a supporting service, such as a database, that the store's definition file
+    /// declares, rather than a member.
     pub(crate) fn is_service(&self, name: &str) -> bool {
         let number = name.strip_prefix('m').map(str::parse::<u32>);
         !self.report.plan.store.name.is_empty() && !matches!(number, Some(Ok(_)))
@@ -103,7 +104,8 @@ impl<'a> Recorded<'a> {
             .filter(|event| !event.is_planned() && event.event != ProcessEventKind::Started)
     }
 
-    /// The requests that a finding cites, and the number omitted because of the limit or because they were not recorded.
+    /// The requests that a finding cites, and the number of further ones that are omitted because there are too many or
+    /// they were not recorded.
     pub(crate) fn cited(&self, finding: &Finding) -> (Vec<&'a Op<'a>>, usize) {
         const MAX: usize = 24;
         let found: Vec<_> = finding

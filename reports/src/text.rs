@@ -39,7 +39,7 @@ impl<'s> Text<'s> {
         }
     }
 
-    /// Creates a text that highlights the story's faulty members and known bugs.
+    /// Creates an empty text that highlights the faulty members and known bugs named in the run summary `story`.
     pub(crate) fn of(story: &'s Story, width: usize) -> Self {
         Self {
             story: Some(story),

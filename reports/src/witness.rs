@@ -73,7 +73,7 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
     }
 }
 
-/// Renders the proof as a table of members by time, or as a list if the table is too wide.
+/// Renders the requests that prove a violation as a table of members by time, or as a list if the table is too wide.
 fn proof_table(text: &mut Text<'_>, proof: &Proof) {
     let members = proof.members();
     let names = members.iter().map(|name| name.chars().count());

@@ -21,7 +21,7 @@ pub struct Find {
     pub title: String,
     /// The known bug that this finding matches, if any.
     pub known: Option<String>,
-    /// The number of sessions that reproduced the finding.
+    /// The number of the hunt's test sessions that reproduced the finding.
     pub times: u64,
     /// The directory of a run that reproduces the finding, relative to the served directory.
     pub run: Option<String>,

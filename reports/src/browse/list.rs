@@ -10,7 +10,7 @@ use crate::document::url_encode;
 use crate::suite::Outcome;
 
 const RUNS_MAX: usize = 100;
-/// Labels that follow the count of runs, for each outcome other than a new violation.
+/// The label for each outcome other than a new violation. It follows the number of runs, as in "12 passed".
 const OTHERS: [(Outcome, &str); 6] = [
     (Outcome::Known, "with only known bugs"),
     (Outcome::Passed, "passed"),
@@ -21,8 +21,8 @@ const OTHERS: [(Outcome, &str); 6] = [
 ];
 const REFRESH_SECONDS: u32 = 5;
 
-/// Renders the list. `runs` are sorted newest first, `place` is their directory, and `older` is set if older runs
-/// were omitted.
+/// Renders the list of runs. `runs` are sorted newest first, `place` is their directory, and `older` is set if older
+/// runs were omitted.
 pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older: bool) -> String {
     let found: Vec<&Entry> = runs
         .iter()

@@ -103,7 +103,7 @@ fn guarantee_row(guarantee: Guarantee, sides: [Side<'_>; 2]) -> Markup {
     }
 }
 
-/// The settings that differ, by their name in the plan. Steps come last, since there are many.
+/// The plan settings that differ between the two runs, by name. Nemesis steps come last, since there are many.
 fn settings(sides: [Side<'_>; 2]) -> Vec<(String, [String; 2])> {
     let [Some(left), Some(right)] = sides.map(|side| side.plan) else {
         return Vec::new();

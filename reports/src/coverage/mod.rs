@@ -28,7 +28,7 @@ pub struct Coverage {
     pub store: String,
     pub began: String,
     pub took_ms: u64,
-    /// The scenarios, in the order they were named.
+    /// The scenarios, in the order in which the user named them.
     pub scenarios: Vec<Scenario>,
     /// The packages, sorted by uncovered statements, most first.
     pub packages: Vec<Package>,

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::us;
 use crate::recorded::Recorded;
 
-/// The maximum number of requests shown individually, with their descriptions.
+/// The maximum number of requests that the timeline shows as individual bars with descriptions. The rest are merged.
 const INDIVIDUAL_MAX: usize = 50_000;
 const MERGED_MAX: usize = 120_000;
 const TEXT_BYTES_MAX: usize = 6_000_000;
@@ -20,14 +20,14 @@ pub(super) struct Bars {
     #[serde(skip)]
     pub(super) whole: usize,
     lanes: Vec<usize>,
-    /// The time since the start of the previous bar in the lane.
+    /// For each bar, the time since the start of the previous bar in the same lane.
     gap: Vec<u64>,
-    /// The duration, or −1 if no end was recorded.
+    /// Each bar's duration, or −1 if no end was recorded.
     took: Vec<i64>,
     /// The number of requests in the bar, and how many of them succeeded.
     count: Vec<u32>,
     answered: Vec<u32>,
-    /// The revision of the last response, or 0.
+    /// For each bar, the revision in its last response, or 0 if there is none.
     revision: Vec<i64>,
     /// Indexes into `words` for the request and response; 0 if the bar has no description.
     asked: Vec<usize>,
@@ -37,9 +37,9 @@ pub(super) struct Bars {
     named: Vec<(usize, u64)>,
 }
 
-/// One request, or consecutive requests of one client.
+/// A bar in the timeline: one request, or several consecutive requests of one client.
 struct Bar {
-    /// The request's index in the traffic, if it is shown individually.
+    /// The request's index among the run's client requests; `None` if the bar merges requests.
     op: Option<usize>,
     from: u64,
     until: Option<u64>,
@@ -139,8 +139,8 @@ impl Bars {
     }
 }
 
-/// Selects and describes the requests to show individually: first the cited ones, then those nearest to a time in
-/// `interest`.
+/// Selects and describes the requests that get a bar of their own: first those that findings cite, then those nearest
+/// to a time in `interest`.
 fn select_individual(
     ops: &[Op<'_>],
     named: &HashSet<u64>,

@@ -5,9 +5,9 @@ use serde::Serialize;
 use super::us;
 use crate::recorded::Recorded;
 
-/// The number of points kept per member, in addition to all points near a finding or fault.
+/// The maximum number of points in a member's revision curve, not counting points near a finding or fault.
 const POINTS_MAX: usize = 3_000;
-/// All points within this many nanoseconds of a finding or fault are kept.
+/// A revision curve keeps all points within this many nanoseconds of a finding or fault.
 const NEAR: u64 = 500_000_000;
 
 /// The revisions of one process, from its start to its exit.
@@ -51,7 +51,8 @@ pub(super) fn of(recorded: &Recorded<'_>, interest: &[u64]) -> Vec<Curve> {
     curves
 }
 
-/// Computes the running maximum and drops redundant points. If there are too many, keeps one per time bucket.
+/// Converts observed revisions to curve points: computes their running maximum and drops redundant points. If too many
+/// remain, keeps one per time bucket.
 fn downsample(seen: &[(u64, i64)], interest: &[u64], end: u64) -> Vec<(u64, i64)> {
     let bucket = match seen.len() {
         ..=POINTS_MAX => 1,

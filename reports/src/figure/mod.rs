@@ -31,7 +31,7 @@ pub(crate) struct Figure {
     members: Vec<String>,
     odd: Vec<usize>,
     since: Option<u64>,
-    /// The initial time range, and the range around the violation.
+    /// The time range that the timeline shows initially. `near` is the range around the violation.
     view: [u64; 2],
     near: Option<[u64; 2]>,
     /// The client ID and member index of each lane.
@@ -44,7 +44,7 @@ pub(crate) struct Figure {
     compactions: Vec<(u64, i64)>,
 }
 
-/// When a member was down, paused or cut off.
+/// A period in which a member was down, paused or partitioned.
 #[derive(Debug, Serialize)]
 struct Outage {
     members: Vec<usize>,
@@ -59,7 +59,8 @@ struct Event {
     what: String,
 }
 
-/// The maximum number each of events, compactions and outages. A plan has dozens; this guards against a runaway loop.
+/// The maximum length of each of the timeline's lists of events, compactions and outages. A plan causes dozens; this
+/// guards against a runaway loop.
 const EVENTS_MAX: usize = 5_000;
 
 /// Builds the figure. `named` holds the IDs of the requests that findings cite.
@@ -125,7 +126,8 @@ fn interest(recorded: &Recorded<'_>, story: &Story, named: &[u64]) -> Vec<u64> {
     moments
 }
 
-/// The initial time range: from the first client request until shortly after the last one or the violation.
+/// The time range that the timeline shows initially: from the first client request until shortly after the last
+/// response or the violation.
 fn view(recorded: &Recorded<'_>, story: &Story) -> [u64; 2] {
     let traffic = recorded.run.traffic();
     let from = traffic.iter().map(|op| op.call).min().unwrap_or(0);

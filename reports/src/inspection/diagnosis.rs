@@ -25,7 +25,8 @@ pub enum Answer {
     Unknown,
 }
 
-/// The predicted behaviour of a member. For a backup, that of a member restored from it.
+/// Predicts whether a member starts, accepts writes and has the right data. For a backup, the predictions are for a
+/// member restored from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Answers {
     pub starts: Answer,
@@ -37,9 +38,10 @@ pub struct Answers {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub kind: FindingKind,
-    /// A clause to print after the member's name and a colon, without a final period. It contains no values.
+    /// Describes the problem as a clause to print after the member's name and a colon, without a final period. It never
+    /// contains the value of a key.
     pub text: String,
-    /// The error that etcd logs or returns because of it.
+    /// The error that etcd logs or returns because of this problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_error: Option<String>,
 }
@@ -70,7 +72,7 @@ pub enum FindingKind {
     NoSpaceAlarm,
     CorruptAlarm,
     V2Data,
-    /// The release cannot read these files.
+    /// The chosen etcd release cannot read the member's files.
     WrongRelease,
     /// Keys or revisions differ from the WAL or from other members.
     DataDiffers,
@@ -82,7 +84,7 @@ pub enum FindingKind {
     NoLeader,
 }
 
-/// One procedure. Several are followed in the order listed.
+/// One recovery procedure. If an inspection recommends several, they must be followed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Advice {
     pub kind: AdviceKind,
@@ -114,9 +116,9 @@ pub enum AdviceKind {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AdviceStep {
-    /// One or more sentences.
+    /// The instruction for this step, in one or more sentences.
     pub text: String,
-    /// A shell command with quoted arguments. It must not be wrapped.
+    /// The step's shell command, with quoted arguments. Renderers must not break it across lines.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
 }

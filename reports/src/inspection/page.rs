@@ -7,12 +7,12 @@ use super::usage::Table;
 use super::{Advice, Inspection, Verdict, View};
 use crate::document::{Document, command};
 
-/// The number of differing keys, and of kinds and namespaces, that are shown without `--keys`.
+/// The number of differing keys, and of Kubernetes kinds and namespaces, that the page shows without `--keys`.
 const KEYS: usize = 1_000;
 const USAGE_ROWS: usize = 15;
 
 impl Inspection {
-    /// Renders the result without values.
+    /// Renders the inspection as an HTML page, without the values of keys.
     pub fn html(&self) -> String {
         self.html_with(View::default())
     }

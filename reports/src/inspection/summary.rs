@@ -1,4 +1,4 @@
-//! The sentences and tables that the terminal and the page both show.
+//! The sentences and tables of an inspection that both the terminal output and the HTML page show.
 
 use checker::history::words::{and, count, verb};
 
@@ -197,7 +197,7 @@ impl Inspection {
         )
     }
 
-    /// Harmless anomalies, open questions and skipped files.
+    /// Sentences about harmless anomalies, questions that the files leave open, and skipped files.
     pub(super) fn notes(&self) -> Vec<String> {
         let of_members = self.members.iter().flat_map(|member| {
             let notes = member.notes.iter();
@@ -318,7 +318,8 @@ impl Inspection {
         Table { heads, rows }
     }
 
-    /// The three predictions for each member. `None` if there are none, or if intact backups would only repeat "yes".
+    /// A table of whether each member starts, accepts writes and has the right data. `None` if there are no
+    /// predictions, or if the inputs are intact backups, for which every cell would be "yes".
     pub(super) fn answer_table(&self) -> Option<Table> {
         let word = |answer| match answer {
             Answer::Yes => "yes",
@@ -346,7 +347,7 @@ impl Inspection {
     }
 }
 
-/// Describes a defect for which there is no finding with a text of its own.
+/// Describes a defect in a member's data. Used if none of the member's findings already describes it.
 fn describe_wrong(member: &Member, wrong: &Wrong) -> String {
     let (name, revision) = (&member.name, member.revision);
     match wrong {

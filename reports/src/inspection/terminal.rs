@@ -7,12 +7,12 @@ use super::{Advice, Inspection, Key, Verdict, View};
 use crate::text::Text;
 
 const WIDTH: usize = 80;
-/// The number of differing keys, and of kinds and namespaces, that are shown without `--keys`.
+/// The number of differing keys, and of Kubernetes kinds and namespaces, that the terminal shows without `--keys`.
 const KEYS: usize = 3;
 const USAGE_ROWS: usize = 5;
 
 impl Inspection {
-    /// Renders the result without values. `all_keys` lists every differing key.
+    /// Renders the inspection as text, without the values of keys. `all_keys` lists every differing key.
     pub fn text(&self, all_keys: bool) -> String {
         self.text_with(View {
             all_keys,

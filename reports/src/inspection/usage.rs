@@ -12,10 +12,10 @@ pub struct Usage {
     /// The number of current keys, and the bytes that their current revisions use.
     pub keys: u64,
     pub bytes: u64,
-    /// An estimate for a compaction at the current revision. `None` for a running member.
+    /// The estimated number of bytes that a compaction at the current revision would free. `None` for a running member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub freed_by_compaction: Option<u64>,
-    /// The free pages, which a defragmentation returns to the file system.
+    /// The size in bytes of the free pages, which a defragmentation returns to the file system.
     pub freed_by_defragmentation: u64,
     /// Space used per Kubernetes resource or, for other keys, per first path segment. Largest first.
     pub kinds: Vec<UsageRow>,
@@ -66,7 +66,8 @@ impl Usage {
         format!("{member} has {keys} {noun} with {size} of current data. {gain}")
     }
 
-    /// The tables of kinds and of namespaces, each with its largest `limit` rows and a sum of the rest.
+    /// The tables of space used by Kubernetes kind and by namespace. Each has its `limit` largest rows and a sum of the
+    /// rest.
     pub(super) fn tables(&self, limit: usize) -> Vec<Table> {
         let first = if self.is_kubernetes {
             ["Kind", "Objects"]

@@ -9,7 +9,7 @@ use super::mark;
 use crate::recorded::{Recorded, asked, who};
 use crate::{clip, clock};
 
-/// The maximum numbers of findings shown per check, and of lines per explanation.
+/// The maximum number of findings shown per check. `LINES_MAX` limits the lines of each finding's explanation.
 const FINDINGS_MAX: usize = 8;
 const LINES_MAX: usize = 12;
 

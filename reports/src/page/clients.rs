@@ -51,7 +51,8 @@ fn article(finding: &ClientFinding, heading: &Markup) -> Markup {
     }
 }
 
-/// A request links to its bar in the figure of the whole run.
+/// Renders one piece of evidence for a client finding. If it is a request, it links to the request's bar in the
+/// timeline.
 fn describe(evidence: &Evidence) -> Markup {
     html! {
         @match evidence.operation {

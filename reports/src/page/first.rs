@@ -113,7 +113,7 @@ fn new_issue(recorded: &Recorded<'_>, story: &Story) -> Option<String> {
     })
 }
 
-/// The maximum width, in characters, of a proof that is shown beside the summary.
+/// The maximum width, in characters, at which the table of requests that prove the violation fits beside the summary.
 const NARROW: usize = 46;
 
 fn is_narrow(proof: &Proof) -> bool {
@@ -150,7 +150,7 @@ fn proof_table(proof: &Proof, story: &Story) -> Markup {
     }
 }
 
-/// Formats the columns' times with enough digits to distinguish them.
+/// Formats the time of each column in the table of proving requests, with enough digits to distinguish the columns.
 fn times(columns: &[Vec<&Request>]) -> Vec<String> {
     let times: Vec<u64> = columns.iter().map(|column| column[0].from).collect();
     let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);

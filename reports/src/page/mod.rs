@@ -25,7 +25,7 @@ use crate::{Report, clock, figure as drawn, members};
 /// No report is larger than this, whatever the run.
 pub const PAGE_BYTES_MAX: usize = 10_000_000;
 
-/// The page: self-contained, at most [`PAGE_BYTES_MAX`] bytes.
+/// Renders `report.html` as a self-contained page of at most [`PAGE_BYTES_MAX`] bytes.
 pub fn html(report: &Report<'_>, story: &Story) -> String {
     let recorded = Recorded::new(report);
     let findings = report
@@ -99,7 +99,7 @@ fn frame(recorded: &Recorded<'_>, story: &Story, figure: &Figure) -> Markup {
     }
 }
 
-/// The figure's heading. It names a member only if that member is still diverged at the end.
+/// The timeline's heading. It names a member only if that member is still diverged at the end of the run.
 fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
     let differs = |name: &String| {
         let rows = members::rows(recorded);

@@ -14,24 +14,24 @@ use crate::{clip, clock};
 
 const BUCKETS_MAX: u64 = 200;
 
-/// With more faults than this, bands that nearly touch are merged.
+/// If a run has more faults than this, the plots merge the shaded bands of faults that nearly touch.
 const BANDS_MAX: usize = 200;
 
 /// The height of a plot's area and of the margin above and below it, in pixels.
 const HEIGHT: f64 = 150.0;
 const MARGIN: f64 = 22.0;
 
-/// The minimum distance between the labels of two bands, in percent of the width.
+/// The minimum distance between the labels of two fault bands, in percent of the plot's width.
 const LABEL_SPACING: f64 = 22.0;
 
-/// A period with a fault, in percent of the width.
+/// A shaded band that marks a fault in a plot. Positions are in percent of the plot's width.
 struct Band {
     from: f64,
     until: f64,
     label: String,
 }
 
-/// Maps values to heights.
+/// A plot's vertical axis, which maps values to heights.
 struct Axis {
     /// The labelled values, from the bottom to the top.
     ticks: Vec<f64>,
@@ -39,7 +39,7 @@ struct Axis {
     unit: Unit,
 }
 
-/// A line's CSS class, its name in the legend, and its value in a bucket.
+/// One line of a plot: its CSS class, its name in the legend, and a function that returns its value in a time bucket.
 type Series = (&'static str, &'static str, fn(&Bucket) -> Option<f64>);
 
 const LATENCY: [Series; 4] = [
@@ -195,7 +195,8 @@ impl Axis {
     }
 }
 
-/// The powers of ten that enclose all latencies. `None` if no write or linearizable read succeeded.
+/// A logarithmic axis between the powers of ten that enclose all latencies. `None` if no write or linearizable read
+/// succeeded.
 fn latency_axis(timeline: &Timeline) -> Option<Axis> {
     let buckets = timeline.buckets.iter();
     let latencies: Vec<Latency> = buckets
@@ -221,7 +222,7 @@ fn latency_axis(timeline: &Timeline) -> Option<Axis> {
     })
 }
 
-/// At most five round steps from 0 to the highest rate.
+/// A linear axis from 0 to the highest request rate, divided into at most five round intervals.
 fn rate_axis(timeline: &Timeline) -> Axis {
     let rates = timeline.buckets.iter();
     let highest = rates.fold(1.0, |highest: f64, bucket| {

@@ -121,7 +121,7 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
     ))
 }
 
-/// Describes a planned process exit that has no step of its own.
+/// Describes a process exit that a fault caused, but that is not a nemesis step itself: "panicked at a failpoint".
 fn ended(end: &ProcessEvent) -> &'static str {
     match end.excuse().map(|cause| cause.how) {
         Some(How::Failed) => "exited after injected system call failures",

@@ -64,7 +64,7 @@ pub struct Story {
     /// The findings from inspecting diverged members' files. Added by the harness.
     #[serde(default)]
     pub files: Vec<String>,
-    /// The command that reruns the scenario. `None` if the plan needs the user's consent.
+    /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default)]
     pub command: Option<String>,
     #[serde(default)]
@@ -73,7 +73,8 @@ pub struct Story {
     pub faults: u64,
     #[serde(default)]
     pub took: u64,
-    /// The result of the user's command, in a run of `gauntlet test`. It then provides the headline and the exit code.
+    /// The result of the user's command, if this is a run of `gauntlet test`. That result then provides the headline
+    /// and the exit code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test: Option<TestResult>,
 }
@@ -236,7 +237,8 @@ fn since(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<u
     answered.into_iter().chain(diverged_at).min()
 }
 
-/// The run's plan, keeping only the swaps to other stores that actually ran.
+/// A copy of the run's plan whose list of upgrade and downgrade targets keeps only the stores that a member was
+/// actually switched to.
 fn effective_plan(report: &Report<'_>) -> Plan {
     let ran = report.run.swaps();
     let mut plan = report.plan.clone();
@@ -252,7 +254,8 @@ fn effective_plan(report: &Report<'_>) -> Plan {
     plan
 }
 
-/// The store of a plan: `etcd 3.5.1`, `etcd 3.5.36 to 3.6.17`, `the embedded store`, or the command.
+/// Names the store that a plan tests: `etcd 3.5.1`, `etcd 3.5.36 to 3.6.17`, `the embedded store`, or the command that
+/// starts it.
 pub fn store_of(plan: &Plan) -> String {
     let pin = &plan.store;
     match pin.kind {

@@ -75,8 +75,8 @@ impl Proof {
     }
 }
 
-/// Whether two requests count as concurrent: they overlapped, or the harness sent them in one round over the
-/// members, which can be slow on a busy machine.
+/// Whether two requests count as concurrent: they overlapped, or the harness sent them to one member after another as
+/// part of the same check, which can be slow on a busy machine.
 fn are_concurrent(earlier: &Request, later: &Request) -> bool {
     const ROUND: u64 = 1_000_000_000;
     let round = earlier.operation.is_none() && later.operation.is_none();
@@ -404,7 +404,7 @@ fn of_op(op: &Op<'_>, focus: Focus<'_>) -> Request {
     }
 }
 
-/// The level of detail for keys and lists of keys.
+/// Limits that keep keys, values and lists short in the descriptions of proving requests.
 pub(super) const SHORT: Detail = Detail {
     value_chars: 40,
     items: 3,
@@ -417,13 +417,13 @@ const VALUE_CHARS: usize = 20;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Focus<'a> {
-    /// Show only this key if the request has several.
+    /// The only key to show if the request has several.
     pub(super) key: Option<&'a str>,
     pub(super) revision: bool,
     pub(super) lease: bool,
 }
 
-/// Describes a request and its response: `c12 sets k/1 to c12.84: done`.
+/// Describes a request and its response, for example `c12 sets k/1 to c12.84: done` for a put by client 12.
 pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
     let who = match op.client {
         Some(client) => format!("c{client} "),
@@ -528,7 +528,7 @@ fn list_members(members: &[Member]) -> String {
     names.join(", ")
 }
 
-/// Describes the result of a read, limited to the focused key if there is one.
+/// Describes the result of a read, limited to `focus.key` if that is set.
 fn describe_read(kvs: &[KeyValue], focus: Focus<'_>) -> String {
     let wanted = |kv: &&KeyValue| focus.key.is_some_and(|key| kv.key.to_string() == key);
     match (kvs.iter().find(wanted), focus.key, kvs) {
@@ -541,7 +541,7 @@ fn describe_read(kvs: &[KeyValue], focus: Focus<'_>) -> String {
     }
 }
 
-/// Describes a transaction and its result, limited to the focused key if there is one.
+/// Describes a transaction and its result, limited to `focus.key` if that is set.
 fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, String) {
     let (branch, other) = if answer.succeeded {
         (&txn.success, &txn.failure)
@@ -569,7 +569,7 @@ fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, 
     read.unwrap_or_else(|| (changes(branch, focus), "done".into()))
 }
 
-/// The operation on the focused key, preferring a write to a read.
+/// Finds a transaction's operation on `focus.key`, preferring a write to a read.
 fn about<'t>(ops: &'t [TxnOp], focus: Focus<'_>) -> Option<&'t TxnOp> {
     let key = focus.key?;
     let matches_key = |op: &&TxnOp| op.key().is_some_and(|other| other.to_string() == key);

@@ -57,7 +57,7 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
     Some((check, check.findings.first()?))
 }
 
-/// Describes a violation in one sentence. A kind without a sentence of its own uses the finding's title.
+/// Describes a violation in one sentence. Uses the finding's title if there is no specific wording for its kind.
 pub(super) fn broken(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> String {
     finding
         .finding_kind()

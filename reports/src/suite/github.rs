@@ -80,7 +80,7 @@ pub(super) fn code_block(command: &str) -> String {
     format!("{fence}sh\n{}\n{fence}\n", truncate(command))
 }
 
-/// Says whether the bug is known, when it began, and how it affects clients.
+/// Renders Markdown that says whether a run's violation is a known bug, when it began, and how it affects clients.
 fn more(run: &Run) -> String {
     let Some(story) = &run.story else {
         return String::new();

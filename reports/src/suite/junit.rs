@@ -123,7 +123,8 @@ fn hunt(suite: &Suite) -> Markup {
     }
 }
 
-/// A test that passes if the control bug was detected, and an error for each other problem.
+/// Renders the JUnit suite for gauntlet itself: a test that passes if the bug planted as a positive control was
+/// detected, and an error for each problem outside the runs.
 fn own_checks(suite: &Suite) -> Markup {
     let (control, missed) = (&suite.control, suite.missed_control());
     let skipped = !control.caught && !missed;

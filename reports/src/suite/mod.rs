@@ -40,11 +40,11 @@ pub struct Suite {
     pub control: Control,
     /// The stores, in command-line order.
     pub stores: Vec<Store>,
-    /// One cell per scenario and store.
+    /// The results, one for each combination of scenario and store.
     pub cells: Vec<Cell>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<String>,
-    /// The titles of the nightly hunt's new findings.
+    /// The titles of the new findings of the nightly hunt, which searches for unknown bugs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub finds: Vec<String>,
     /// The directory of each of `finds`, relative to `results.json`.
@@ -53,7 +53,7 @@ pub struct Suite {
     /// A summary of the nightly hunt's duration, requests and runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hunt: Option<String>,
-    /// Absent before version 1.1.
+    /// The shard, time limit and strictness with which the suite ran. Absent before version 1.1 of `results.json`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Scope>,
     /// Failures outside the runs, such as a failed upload.
@@ -64,11 +64,11 @@ pub struct Suite {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scope {
-    /// `--shard`, as `2/4`.
+    /// The shard selected with `--shard`, such as `2/4`.
     pub shard: Option<String>,
-    /// The number of cells in all shards together.
+    /// The number of combinations of scenario and store in all shards together.
     pub cells: usize,
-    /// `--for`.
+    /// The duration requested with `--for`, in milliseconds.
     pub time_ms: Option<u64>,
     pub strict: bool,
 }
@@ -77,7 +77,7 @@ pub struct Scope {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Problem {
     pub exit: u8,
-    /// A few words that name its kind, for test names and annotations.
+    /// A few words that name the kind of problem, for JUnit test names and GitHub annotations.
     pub title: String,
     pub message: String,
 }
@@ -94,11 +94,11 @@ impl Problem {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Store {
-    /// As passed on the command line: `etcd@3.5.36`.
+    /// The store as passed on the command line: `etcd@3.5.36`.
     pub spec: String,
-    /// For sentences: `etcd 3.5.36`.
+    /// The store's name for use in sentences: `etcd 3.5.36`.
     pub name: String,
-    /// For column headings: `3.5.36`.
+    /// The store's short name for column headings: `3.5.36`.
     pub short: String,
 }
 
@@ -107,7 +107,7 @@ pub struct Store {
 pub struct Control {
     /// The bug, as `etcd #14685`.
     pub bug: String,
-    /// The scenario that should reproduce it.
+    /// The scenario that should reproduce the planted bug.
     pub scenario: String,
     pub caught: bool,
     pub runs: u64,
@@ -138,11 +138,11 @@ pub struct Run {
     /// The guarantees that the run violated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken: Vec<String>,
-    /// The IDs of the expected known bugs that it did not reproduce.
+    /// The IDs of the known bugs that the run was expected to reproduce, but did not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
     pub time_to_verdict_ms: u64,
-    /// The command that reruns the scenario. `None` if the plan needs the user's consent.
+    /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// The run's summary, if its result is unexpected.
@@ -153,7 +153,7 @@ pub struct Run {
     pub dir: Option<String>,
 }
 
-/// The outcome of a run or a cell, the worst first.
+/// The outcome of one run, or of all runs of a scenario on a store. Variants are ordered worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -204,12 +204,13 @@ impl Outcome {
 
 const CONTROL_PROBLEM: &str = "control bug";
 
-/// A cell tolerates this many inconclusive runs, or one in ten if that is more.
+/// The number of inconclusive runs that are tolerated per scenario and store. One run in ten is tolerated if that is
+/// more.
 const INCONCLUSIVE_MAX: usize = 2;
 
 impl Cell {
-    /// Combines the outcomes of runs. A new violation always counts. A few inconclusive runs do not, and an expected
-    /// bug has to reproduce in one run only.
+    /// Combines the outcomes of a scenario's runs on one store. Any new violation decides the result. A few
+    /// inconclusive runs are ignored, and an expected bug needs to reproduce in only one run.
     pub fn outcome_of(runs: &[Run]) -> Outcome {
         let count = |wanted| runs.iter().filter(|run| run.outcome == wanted).count();
         let inconclusive = count(Outcome::Undecided);
@@ -248,7 +249,8 @@ impl Cell {
         runs.find(|run| run.outcome == self.outcome)
     }
 
-    /// How many runs had the cell's outcome, such as `3 of 10 runs`. `None` if there is only one run.
+    /// How many runs of this scenario and store had their overall outcome, such as `3 of 10 runs`. `None` if there is
+    /// only one run.
     pub fn often(&self) -> Option<String> {
         let alike = self.runs.iter().filter(|run| run.outcome == self.outcome);
         let all = self.runs.len();
@@ -275,8 +277,8 @@ impl Cell {
 }
 
 impl Suite {
-    /// The exit code: 0 only if the results match the known-bug list. Skipped scenarios count if `strict` is set, or if
-    /// nothing ran on a store.
+    /// The exit code: 0 only if the results match the known-bug list. Skipped scenarios fail the suite if `strict` is
+    /// set, or if nothing ran on a store.
     pub fn exit_code(&self, strict: bool) -> Exit {
         let problems = self
             .problems_with(strict)
@@ -287,7 +289,7 @@ impl Suite {
         exits.chain(problems).fold(Exit::Holds, Exit::merge)
     }
 
-    /// The problems that the exit code includes. Every report lists all of them.
+    /// All problems, other than the outcomes of runs, that affect the suite's exit code. Every report lists them.
     fn all_problems(&self) -> Vec<Problem> {
         self.problems_with(self.scope.as_ref().is_some_and(|scope| scope.strict))
     }
@@ -340,7 +342,8 @@ impl Suite {
         problems
     }
 
-    /// The stores on which every scenario was skipped. A shard can tell only if it has all of a store's cells.
+    /// The stores on which every scenario was skipped. A shard reports a store only if all of the store's scenarios
+    /// belong to that shard.
     fn untested_stores(&self) -> impl Iterator<Item = &Store> {
         let all_cells = self.scope.as_ref().map_or(0, |scope| scope.cells);
         self.stores
@@ -358,14 +361,14 @@ impl Suite {
         !self.control.caught && self.ended.is_none()
     }
 
-    /// The number of cells that were not skipped.
+    /// The number of combinations of scenario and store that were not skipped.
     pub fn cells_run(&self) -> usize {
         let cells = self.cells.iter();
         cells.filter(|cell| cell.outcome != Outcome::NotRun).count()
     }
 
-    /// What the summary calls the suite's cells: `scenario(s)` or `scenario-store pair(s)`, followed by the shard, if
-    /// any.
+    /// The noun by which the summary counts results: `scenario(s)` or `scenario-store pair(s)`, followed by the shard,
+    /// if any.
     pub fn cell_noun(&self) -> String {
         let noun = match self.stores.len() {
             1 => "scenario(s)",
@@ -388,7 +391,7 @@ impl Suite {
         titles.zip(dirs.chain(std::iter::repeat(None)))
     }
 
-    /// The cells with unexpected outcomes, worst first.
+    /// The combinations of scenario and store that had unexpected outcomes, worst first.
     pub fn surprises(&self) -> Vec<&Cell> {
         let cells = self.cells.iter();
         let mut found: Vec<_> = cells.filter(|cell| cell.outcome.is_surprise()).collect();

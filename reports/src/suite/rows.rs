@@ -9,7 +9,7 @@ use crate::{Bug, clock};
 pub(super) struct Row<'a> {
     pub(super) scenario: &'a str,
     pub(super) title: &'a str,
-    /// One cell per store; `None` if it belongs to another shard.
+    /// The scenario's result on each store; `None` if another shard runs that combination.
     pub(super) cells: Vec<Option<&'a Cell>>,
 }
 
@@ -32,7 +32,7 @@ impl<'a> Row<'a> {
         bugs
     }
 
-    /// The releases that fix the row's bugs, oldest branch first.
+    /// The releases that fix the known bugs that this scenario reproduced, oldest branch first.
     pub(super) fn holds_from(&self) -> Vec<&'a str> {
         let bugs = self.cells.iter().flatten().flat_map(|cell| &cell.bugs);
         let mut releases: Vec<_> = bugs.filter_map(|bug| bug.fixed_in.as_deref()).collect();
@@ -47,7 +47,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Builds the rows, worst outcome first. Ties are sorted by the number of stores with known bugs.
+/// Builds one table row per scenario, worst outcome first. Ties are sorted by the number of stores with known bugs.
 pub(super) fn rows(suite: &Suite) -> Vec<Row<'_>> {
     let mut rows: Vec<Row<'_>> = Vec::new();
     for cell in &suite.cells {
@@ -153,7 +153,8 @@ pub(super) fn about(suite: &Suite) -> String {
     format!("{} on {stores}, {day}", suite.suite)
 }
 
-/// The headline of a run with an unexpected result, and whether its bug is known.
+/// The headline of a run with an unexpected result and, if there is one, the sentence that says whether the bug is
+/// known.
 pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
     match &run.story {
         Some(story) => (

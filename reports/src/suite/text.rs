@@ -91,7 +91,7 @@ fn surprise(suite: &Suite, cell: &Cell, place: &str) -> String {
     text.text(false)
 }
 
-/// Renders the rows that neither passed nor were skipped, or nothing if the table is too wide.
+/// Renders a table of the scenarios that neither passed nor were skipped, or nothing if the table is too wide.
 fn table(suite: &Suite, rows: &[Row<'_>]) -> String {
     let shown = |row: &&Row<'_>| !matches!(row.outcome(), Outcome::Passed | Outcome::NotRun);
     let cells = rows.iter().filter(shown).map(|row| {

@@ -1,4 +1,4 @@
-//! Derives the result of a test from its record and its history.
+//! Derives the result of `gauntlet test` from a run's `test.json` and its history of requests.
 
 use checker::history::words::{Detail, answer, count, request};
 use checker::history::{Outcome, Phase, Request};
@@ -12,11 +12,12 @@ use super::{
 use crate::faults::{self, FaultSpan, FaultState, NO_EFFECT};
 use crate::{Report, clip, clock};
 
-/// The maximum number of requests in a list.
+/// The maximum number of in-flight or failed requests that a test's result lists.
 const REQUESTS_MAX: usize = 5;
 
 impl TestResult {
-    /// [`store`](Self::store) stays empty until [`Story::lead_with`](crate::Story::lead_with) sets it.
+    /// Derives a test's result from one run. [`store`](Self::store) stays empty until
+    /// [`Story::lead_with`](crate::Story::lead_with) sets it.
     pub fn of(record: &TestRecord, report: &Report<'_>) -> Self {
         let clients = harm::find(report.run, &record.baseline);
         let run = summarize_run(record, report, &clients);
@@ -132,7 +133,8 @@ fn summarize_run(
     }
 }
 
-/// Whether a fault starts in reaction to a write. That write meets the fault, although it is recorded as complete.
+/// Whether a fault is triggered by a write. The fault then counts as affecting that write, although the history records
+/// the write as complete.
 fn is_triggered_by_write(span: &FaultSpan<'_>, report: &Report<'_>) -> bool {
     let when = report
         .plan
@@ -143,7 +145,8 @@ fn is_triggered_by_write(span: &FaultSpan<'_>, report: &Report<'_>) -> bool {
         || when.is_some_and(|when| matches!(when.event, Event::Revision { .. }))
 }
 
-/// The exit code that the checks of the store give, ignoring the command's result that [`TestResult::amend`] adds.
+/// The exit code that follows from the store's checks alone, without the result of the user's command that
+/// [`TestResult::amend`] adds.
 fn store_exit(report: &Report<'_>) -> Exit {
     let judgement = report.judgement;
     let kept = judgement
@@ -224,7 +227,8 @@ fn describe_request(op: &Op<'_>) -> String {
     clip(&format!("{at}  {text} on {}", op.member))
 }
 
-/// Describes what a stopped command was waiting for: its requests in flight (or else its last one), and its processes.
+/// Describes what the user's command was waiting for when gauntlet stopped it: its in-flight requests (or else its last
+/// request), and its processes.
 fn waiting_for(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
     let stopped = record.ended_at;
     let ago = |at: u64| format!("{:.1} s", stopped.saturating_sub(at) as f64 / 1e9);
@@ -263,7 +267,7 @@ fn waiting_for(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
     lines
 }
 
-/// The last requests that failed while the command ran.
+/// Describes the last requests that failed while the user's command ran.
 fn failed_requests(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
     // A watch that is open when its process exits ends with an error, too.
     const EXIT_MARGIN_NS: u64 = 100_000_000;

@@ -7,7 +7,7 @@ use super::{TestOutcome, TestResult, is_store_fault};
 use crate::suite::junit::{sanitize, seconds};
 use crate::text::Text;
 
-/// The document has a failure or an error exactly if the exit code is not 0.
+/// Renders a test's result as JUnit XML. The document has a failure or an error if and only if the exit code is not 0.
 pub fn junit(test: &TestResult) -> String {
     let mut text = Text::new(100).whole();
     super::text::write_command(&mut text, test);

@@ -18,10 +18,11 @@ pub use self::junit::junit;
 pub use crate::suite::junit::FILE as JUNIT_FILE;
 use crate::{Story, clock};
 
-/// The key in a judgement's `options` that preserves the store's own exit code after the test's has replaced it.
+/// The key in a judgement's `options` that preserves the exit code of the store's checks, after the exit code of
+/// `gauntlet test` has replaced it.
 const STORE_EXIT: &str = "store_exit";
 
-/// Distinguishes the title of a note from that of a finding.
+/// The prefix that distinguishes the title of a note, which does not affect the outcome, from that of a finding.
 pub(crate) const NOTE_PREFIX: &str = "Note: ";
 
 /// What `gauntlet test` knows about a run besides its history: `test.json`.
@@ -30,32 +31,34 @@ pub(crate) const NOTE_PREFIX: &str = "Note: ";
 pub struct TestRecord {
     /// The command line, with passwords masked. Empty if the clients were not started by gauntlet.
     pub command: String,
-    /// The scenario, as it was passed. Empty if only the command requested faults.
+    /// The scenario as passed on the command line. Empty if the only faults were those that the user's command
+    /// requested.
     pub scenario: String,
     /// The command line that repeats the whole test.
     pub again: String,
     pub end: CommandEnd,
     /// When the command started, in nanoseconds since the start of the run.
     pub started_at: u64,
-    /// When it exited, or was told to stop.
+    /// When the user's command exited or was told to stop, in nanoseconds since the start of the run.
     pub ended_at: u64,
-    /// Whether this run has no faults on purpose, and a run with faults follows if it passes.
+    /// Whether this is the baseline run, which has no faults. If it passes, a run with faults follows.
     pub is_baseline: bool,
-    /// Whether a fixture started the cluster, in place of etcd.
+    /// Whether the user's tests started the cluster through a fixture that they run in place of etcd.
     pub is_fixture: bool,
-    /// Whether findings about clients fail the test.
+    /// Whether findings about the behaviour of the command's clients fail the test (`--strict`).
     pub strict: bool,
     /// The names of the command's processes when it was told to stop.
     pub processes: Vec<String>,
     /// Why faults of the scenario were omitted.
     pub omitted: Vec<String>,
-    /// What the command's run without faults shows about its intentions. Empty in that run itself.
+    /// The watches and leased keys that the user's command kept in its run without faults, and so presumably means to
+    /// keep. Empty in that run itself.
     pub baseline: Baseline,
     /// The other runs of the same test.
     pub other_runs: Vec<TestRun>,
 }
 
-/// How the command ended.
+/// How the user's command ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "how", rename_all = "snake_case")]
 pub enum CommandEnd {
@@ -65,15 +68,15 @@ pub enum CommandEnd {
     Signalled {
         signal: String,
     },
-    /// It was stopped at the time limit.
+    /// gauntlet stopped the command at the time limit.
     TimedOut {
         limit_ms: u64,
     },
-    /// It was stopped because gauntlet received a signal.
+    /// gauntlet received a signal and stopped the command.
     Interrupted {
         signal: String,
     },
-    /// gauntlet only served the clients.
+    /// gauntlet did not start a command; it only served clients that were started elsewhere.
     #[default]
     Unknown,
 }
@@ -107,7 +110,7 @@ pub enum TestOutcome {
 }
 
 impl TestOutcome {
-    /// The exit code, if the store is not at fault.
+    /// The exit code for this outcome, provided that the store did not violate a guarantee or fail to recover.
     fn exit(self) -> Exit {
         match self {
             Self::Passed => Exit::Holds,
@@ -130,18 +133,19 @@ impl TestOutcome {
     }
 }
 
-/// A fault during which a request was in flight or, if the command failed, any fault while it ran.
+/// A fault that may have affected the user's command: a request was in flight during the fault, or the fault began
+/// while a command that failed was running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetFault {
     pub action: String,
     pub members: Vec<String>,
-    /// Its start, in nanoseconds since the start of the run.
+    /// When the fault started, in nanoseconds since the start of the run.
     pub at: u64,
     /// The number of client requests that were in flight during the fault.
     pub requests: u64,
-    /// Whether the command requested it.
+    /// Whether the user's command requested this fault, rather than the scenario.
     pub requested: bool,
-    /// The verified effect of a fault for clients.
+    /// For a fault that targets clients, a description of the effect that it was verified to have. Otherwise empty.
     pub effect: String,
 }
 
@@ -164,7 +168,7 @@ impl fmt::Display for MetFault {
     }
 }
 
-/// One execution of the command, on a cluster of its own.
+/// One execution of the user's command, against a cluster of its own.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TestRun {
     /// The run directory.
@@ -176,10 +180,11 @@ pub struct TestRun {
     pub requests_in_faults: u64,
     pub faults: Vec<MetFault>,
     pub findings: Vec<ClientFinding>,
-    /// Harm that a correct program may accept. Notes do not affect the outcome.
+    /// Observations about the command's clients that a correct program may tolerate. Unlike findings, they do not
+    /// affect the outcome.
     #[serde(default)]
     pub notes: Vec<ClientFinding>,
-    /// Why faults had no effect.
+    /// An explanation for each fault that failed or had no effect.
     pub ineffective: Vec<String>,
     /// The exit code of the store's verdict alone.
     pub store_exit: u8,
@@ -198,14 +203,14 @@ impl fmt::Display for TestRun {
     }
 }
 
-/// The result of a test, as of one of its runs.
+/// The result of `gauntlet test`, based on one run and on the test's other runs so far.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TestResult {
     pub outcome: TestOutcome,
     /// The exit code of the test.
     pub exit: u8,
     pub headline: String,
-    /// What to do next, if the test could not decide anything.
+    /// What the user should do next if the test was inconclusive.
     pub hint: String,
     pub command: String,
     pub scenario: String,
@@ -214,7 +219,7 @@ pub struct TestResult {
     /// The run that decided the result.
     pub run: TestRun,
     pub other_runs: Vec<TestRun>,
-    /// What a command that had to be stopped was waiting for.
+    /// What the user's command was waiting for, if gauntlet had to stop it.
     pub waiting_for: Vec<String>,
     /// The last requests of a failed command that were rejected or got no response.
     pub failed_requests: Vec<String>,
@@ -285,7 +290,8 @@ fn is_store_fault(exit: u8) -> bool {
 }
 
 impl Story {
-    /// Puts the result of a test first. The store's headline moves to [`TestResult::store`].
+    /// Makes a test's result the headline and exit code of this run summary. The headline about the store moves to
+    /// [`TestResult::store`].
     pub fn lead_with(&mut self, mut test: TestResult) {
         let headline = std::mem::replace(&mut self.sentence, test.headline.clone());
         test.store = match Exit::of(test.run.store_exit) {

@@ -11,7 +11,7 @@ use crate::{Story, clock};
 const FINDINGS_MAX: usize = 3;
 const FAULTS_MAX: usize = 10;
 
-/// Writes the command's result, and then the store's.
+/// Writes the result of the user's command, and then the verdict on the store.
 pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult) {
     write_command(text, test);
     if test.is_store_at_fault() {
@@ -44,7 +44,8 @@ pub(super) fn write_command(text: &mut Text<'_>, test: &TestResult) {
     list(text, "Limits", &test.limits);
 }
 
-/// Writes the first findings or notes of all runs. `prefix` starts each title, and `noun` counts the rest.
+/// Writes the first few client findings or notes of all the test's runs. `prefix` starts each title, and `noun` names
+/// the omitted ones in the line that counts them.
 fn write_findings(
     text: &mut Text<'_>,
     test: &TestResult,

@@ -31,23 +31,23 @@ pub struct Results {
 pub struct Comparison {
     /// The highest probability that a whole comparison of two equal builds reports a regression.
     pub false_alarm_rate: f64,
-    /// Regressions first.
+    /// The differences between the two builds, with regressions first.
     pub differences: Vec<Difference>,
     pub functions: ChangedFunctions,
     pub coverage: Coverage,
 }
 
-/// Something that one build did and the other did not.
+/// A behaviour that one of the two compared builds showed and the other did not.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Difference {
-    /// The name by which a `--known` file accepts it, such as `endpoint:/readyz`.
+    /// The ID under which a `--known` file can accept this difference, such as `endpoint:/readyz`.
     pub id: String,
     pub kind: DifferenceKind,
     pub effect: Effect,
     pub status: Status,
-    /// One sentence.
+    /// A one-sentence description of the difference.
     pub summary: String,
-    /// The value in each build.
+    /// The value observed on the new build. `base` is the value on the base build.
     pub new: String,
     pub base: String,
     pub scenario: String,
@@ -57,7 +57,8 @@ pub struct Difference {
     pub pairs_differing: u32,
     /// The command that compares the builds on this scenario and seed again.
     pub command: String,
-    /// The directories of the first pair's runs, relative to `results.json`.
+    /// The run directories, on the new and the base build, of the first pair of runs that showed the difference.
+    /// Relative to `results.json`.
     pub new_dir: Option<String>,
     pub base_dir: Option<String>,
     /// The reason in the `--known` file, if the difference is accepted.
@@ -65,24 +66,25 @@ pub struct Difference {
     pub reason: Option<String>,
 }
 
-/// What differs, from the most to the least serious.
+/// The kind of difference between two builds, ordered from the most to the least serious.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
-    /// A violated guarantee.
+    /// A guarantee was violated on only one build.
     Violation,
-    /// The response to a generated request.
+    /// The builds responded differently to a generated request.
     Response,
-    /// An HTTP status, or the presence of a metric.
+    /// The builds differ in an HTTP status, or in whether they export a metric.
     Endpoint,
-    /// A run, step or check that could not be completed.
+    /// A run, nemesis step or check could not be completed on one of the builds.
     Failure,
     Measurement,
-    /// A logged error.
+    /// Only one build logged an error.
     Log,
 }
 
-/// How the new build compares. A change that is not evidently an improvement counts as worse.
+/// Whether a difference makes the new build better or worse than the base build. A change that is not evidently an
+/// improvement counts as worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
@@ -93,11 +95,11 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// It passed the statistical test.
+    /// The difference repeated often enough to pass the statistical test.
     Confirmed,
-    /// It matches the `--known` file, and was not tested.
+    /// The `--known` file accepts the difference, so it was not retested.
     Accepted,
-    /// The comparison ended before the test did, or a violation did not repeat.
+    /// The comparison ended before the statistical test could confirm the difference, or a violation did not repeat.
     Unconfirmed,
 }
 
@@ -111,7 +113,7 @@ pub struct ChangedFunctions {
     /// Modified or added functions that a member executed.
     pub reached: Vec<String>,
     pub not_reached: Vec<String>,
-    /// Modified or added functions that had no breakpoint.
+    /// Modified or added functions that had no breakpoint, so it is unknown whether a member executed them.
     pub not_watched: Vec<String>,
     pub removed: Vec<String>,
 }
@@ -131,7 +133,8 @@ pub struct Coverage {
     pub responses: u64,
     /// The number of run pairs in which a member was paused or killed inside a changed function.
     pub function_faults: u64,
-    /// The numbers of differences seen once that did not repeat, and that were not retested for lack of time.
+    /// The number of differences that were seen once and did not repeat. `not_retested` counts those that there was no
+    /// time to retest.
     pub dismissed: u64,
     pub not_retested: u64,
     /// Scenarios whose later expectations were skipped because both builds fail an earlier one, each with the failure.

@@ -8,7 +8,7 @@ use super::{Difference, Effect, Results, Status, short_name};
 use crate::suite::github::{ANNOTATIONS_MAX, LISTED_MAX, code_block, command, escape, truncate};
 use crate::suite::junit::{sanitize, seconds};
 
-/// A difference's values and command, one per line.
+/// Formats a difference's value on each build and the command that reproduces it, one per line.
 fn details(difference: &Difference) -> String {
     let mut text = format!("{}\n", difference.summary);
     for (name, value) in difference.facts() {
@@ -17,8 +17,8 @@ fn details(difference: &Difference) -> String {
     text + "Run again: " + &difference.command
 }
 
-/// Renders a test for each difference and for each other scenario that was compared or skipped. The document has a
-/// failure or an error exactly if the exit code is not 0.
+/// Renders JUnit XML with a test case for each difference, each scenario without a regression, and each skipped
+/// scenario. The document has a failure or an error if and only if the exit code is not 0.
 pub fn junit(results: &Results) -> String {
     let (suite, comparison) = (&results.suite, &results.comparison);
     let (differences, coverage) = (&comparison.differences, &comparison.coverage);

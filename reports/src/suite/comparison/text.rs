@@ -5,7 +5,8 @@ use crate::text::Text;
 
 const WIDTH: usize = 80;
 const LABEL_WIDTH: usize = 13;
-/// The numbers of differences that are shown in full and in one line. The HTML page lists all of them.
+/// The maximum number of differences that the terminal shows in full. Up to `LISTED_MAX` are shown as one line each.
+/// The HTML page lists all differences.
 const DETAILED_MAX: usize = 6;
 const LISTED_MAX: usize = 12;
 const NAMES_MAX: usize = 8;
