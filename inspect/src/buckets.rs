@@ -16,7 +16,7 @@ const BCRYPT_SALT_END: usize = 29;
 
 struct Bucket {
     name: &'static str,
-    /// What it holds, for messages.
+    /// A description of the bucket's content, for messages.
     content: &'static str,
     is_changed_by: fn(&InternalRequest) -> bool,
     are_equal: fn(&[u8], &[u8]) -> bool,
@@ -57,8 +57,8 @@ const BUCKETS: [Bucket; 5] = [
 
 #[derive(Default)]
 pub(crate) struct BucketComparison {
-    /// What the first differing bucket holds, such as leases. `skipped` lists the buckets whose difference lag may
-    /// explain.
+    /// The content of the first bucket that differs between the members, such as leases. `skipped` lists the buckets
+    /// that differ, but possibly only because one member lags.
     pub(crate) differing: Option<&'static str>,
     pub(crate) skipped: Vec<&'static str>,
 }
@@ -98,7 +98,8 @@ fn read(member: &Member, bucket: &Bucket) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, 
         .collect()
 }
 
-/// Whether an entry that only one of the members has applied may explain a difference.
+/// Whether lag may explain a difference in this bucket: an entry that only one of the two members has applied may have
+/// changed it.
 fn may_lag(
     bucket: &Bucket,
     left: &Participant<'_>,

@@ -27,7 +27,7 @@ impl Cluster {
         self.membership.voters().count() / 2 + 1
     }
 
-    /// The number of voters for which one of the inputs satisfies `test`.
+    /// Counts the voters for which at least one inspected data directory or file satisfies `test`.
     pub(crate) fn count_voters(
         &self,
         members: &[InspectedMember],
@@ -42,7 +42,8 @@ impl Cluster {
     }
 }
 
-/// Excludes the members of other clusters from the comparison. Returns a sentence if no cluster has a majority.
+/// Excludes members that belong to another cluster than the majority from the comparison. Returns an explanation if no
+/// cluster ID has a majority.
 pub(crate) fn separate_clusters(members: &mut [InspectedMember]) -> Option<String> {
     let cluster_id = |member: &InspectedMember| {
         member
@@ -124,7 +125,8 @@ fn separate_backups(members: &mut [InspectedMember]) -> Option<String> {
     })
 }
 
-/// Determines the member list and the alarms, and reports the members that they keep from working.
+/// Determines the cluster's member list and active alarms, and adds a finding to each member that cannot work because
+/// of them.
 pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluster, Error> {
     find_removed(members);
     let rank = |member: &&InspectedMember| (!member.has(FindingKind::Removed), member.progress());
@@ -395,8 +397,8 @@ fn report_alarms(member: &mut InspectedMember, alarms: &Alarms) {
     }
 }
 
-/// Downgrades members' predictions if the cluster lacks a quorum, notes lagging members, and returns which voters were
-/// read.
+/// Lowers the predictions that members accept writes if the cluster may lack a quorum, and notes lagging members.
+/// Returns which voters were inspected.
 pub(crate) fn check_quorum(
     members: &mut [InspectedMember],
     cluster: &Cluster,

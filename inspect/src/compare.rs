@@ -13,12 +13,13 @@ use crate::replay::{self, Operations, ReplaySource, Verification};
 use crate::values::describe_entry;
 use crate::{buckets, keys};
 
-/// The number of entries at the end of two WALs that show whether they diverge.
+/// The number of final committed entries that are compared to detect whether two WALs diverge. Only then are all
+/// entries compared.
 const SPLIT_PROBE_ENTRIES: u64 = 1000;
 
 /// A member whose database is intact, with the result of checking it against a WAL.
 pub(crate) struct Participant<'m> {
-    /// Its position in the report.
+    /// The member's index in the inspection's list of members.
     pub(crate) position: usize,
     pub(crate) member: &'m InspectedMember,
     pub(crate) store: &'m Member,
@@ -44,24 +45,24 @@ impl Participant<'_> {
 /// How two members differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Conflict {
-    /// They have different data at this revision.
+    /// The two members have different data at this revision.
     Rows(i64),
-    /// One lacks this revision, and its lag does not explain that.
+    /// One member lacks this revision, and lag does not explain the absence.
     Revision(i64),
     Bucket(&'static str),
 }
 
-/// The conflict of each ordered pair of participants that has one.
+/// How members differ, for each ordered pair of member indexes whose data differs.
 type Conflicts = BTreeMap<(usize, usize), Conflict>;
 
 /// The conclusion about one member's data.
 enum Judgement {
     Faulty(FindingKind, Wrong, String),
-    /// It differs from another member, and the files do not show which is right.
+    /// The member's data differs from another member's, and the files do not show which is right.
     Disputed,
     Doubtful(String),
     Unchecked(String),
-    /// There is neither a replay nor another member to compare it with.
+    /// The member's data could be compared with neither a WAL replay nor another member.
     Unverified,
 }
 
@@ -283,8 +284,8 @@ fn lacks_revisions(lower: &Participant<'_>, higher: &Participant<'_>) -> Result<
     Ok(gap > writes)
 }
 
-/// Blames members that differ from the WAL, and then those that the other members outvote. If the WALs are split,
-/// both sides have acknowledged writes, and a majority decides nothing.
+/// Decides which members are faulty: first those that differ from the WAL, then those that differ from the majority.
+/// The majority is ignored if the WALs disagree on committed entries, because both sides then have acknowledged writes.
 fn judge(
     participants: &[Participant<'_>],
     conflicts: &Conflicts,
@@ -437,7 +438,8 @@ fn find_start(
     Ok(Some(since))
 }
 
-/// Finds the entry that puts the keys and values that a member has at a revision. Repeated puts identify no entry.
+/// Finds the WAL entry that wrote the keys and values that a member has at a revision. `None` if no entry or several
+/// entries have these puts.
 fn find_entry(wal: &Wal, rows: &Difference) -> Result<Option<datadir::Entry>, Error> {
     // For each member: the last matching index, and the number of matches.
     let mut matches = vec![(0, 0); rows.written.len()];

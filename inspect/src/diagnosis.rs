@@ -1,4 +1,4 @@
-//! Runs the checks in order, and derives the verdict.
+//! Runs the checks of members' files in order, and derives the inspection's verdict.
 
 use std::path::{Path, PathBuf};
 

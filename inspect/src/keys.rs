@@ -17,7 +17,7 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 /// The point in the history at which members are compared, so that lag does not show as a difference.
 #[derive(Clone, Copy)]
 enum CommonPoint<'w> {
-    /// After each member has applied this WAL up to an index.
+    /// Compare the members as they would be after applying this WAL up to this index.
     Index(&'w Wal, u64),
     Revision(i64),
 }
@@ -153,7 +153,8 @@ fn load(participant: &Participant<'_>, point: CommonPoint<'_>) -> Result<Option<
     }
 }
 
-/// Maps the abbreviated values in `held` to the whole values.
+/// Loads the full values of the differing keys in `held`, which has only shortened values. Returns a map from shortened
+/// to full value.
 fn read_values(
     participants: &[Participant<'_>],
     point: CommonPoint<'_>,

@@ -10,7 +10,8 @@ use semver::Version;
 use crate::member::InspectedMember;
 use crate::replay::{self, Operations};
 
-/// Names the known bug with this symptom, or lists them if the release or its branch has several.
+/// Adds to `found` the known bug whose symptom matches the members' files. If several bugs of the release or its branch
+/// match, lists them all.
 pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release: Option<&Version>) {
     // Other findings are damage or an operator's action, and no bug is suggested for them.
     let is_suspect = |member: &&InspectedMember| {
@@ -80,7 +81,7 @@ fn is_of(range: &Range, branch: Option<(u64, u64)>) -> bool {
     })
 }
 
-/// Classifies the fault, for the lookup in the known-bug list.
+/// Classifies what is wrong with the members' data as a symptom that can be looked up in the known-bug list.
 fn symptom(
     found: &Inspection,
     wrong: Option<&Wrong>,
@@ -143,7 +144,8 @@ fn lease_of(request: &InternalRequest) -> i64 {
     revoked.into_iter().chain(bound).min().unwrap_or(0)
 }
 
-/// Lists the release's known bugs that can make members diverge. The symptom is too general to blame one of them.
+/// Lists all of the release's known bugs that can make members diverge. Used when the symptom is too general to
+/// identify one bug.
 fn list(found: &mut Inspection, release: Option<&Version>) {
     let Some(release) = release else {
         let hint = "--release VERSION lists the known bugs of that release that can do this.";

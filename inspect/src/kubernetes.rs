@@ -8,7 +8,7 @@ const PREFIXES: [&str; 3] = ["registry", "kubernetes.io", "openshift.io"];
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
 const ENCRYPTED_MAGIC: &[u8] = b"k8s:enc:";
 
-/// The kinds of the resources that are most often encrypted or stored under another name.
+/// Maps storage paths to Kubernetes kinds, for the resources that are often encrypted or are stored under another name.
 const KINDS: [(&str, &str); 7] = [
     ("secrets", "Secret"),
     ("configmaps", "ConfigMap"),
@@ -44,7 +44,8 @@ struct TypeMeta {
 }
 
 impl<'k> ObjectKey<'k> {
-    /// Under an unusual prefix, only the value shows that a key is Kubernetes's.
+    /// Parses a key that Kubernetes wrote; `None` for other keys. Under an unusual prefix, the key is recognised by the
+    /// format of its value.
     pub(crate) fn parse(key: &'k [u8], value: &[u8]) -> Option<Self> {
         let path = std::str::from_utf8(key).ok()?.strip_prefix('/')?;
         if path.contains(char::is_control) {
@@ -91,7 +92,7 @@ impl<'k> ObjectKey<'k> {
             .or_else(|| kind_of(value))
     }
 
-    /// For example `Pod shop/web-0`.
+    /// Names the Kubernetes object for display, for example `Pod shop/web-0`.
     pub(crate) fn describe(&self, value: &[u8]) -> String {
         let kind = self.kind(value).unwrap_or_else(|| self.resource.to_owned());
         match self.namespace {
@@ -111,7 +112,8 @@ fn kind_of(value: &[u8]) -> Option<String> {
     is_name.then_some(kind)
 }
 
-/// Whether a value must never be shown. Either the key or the value is enough, since the other may be damaged.
+/// Whether a value is a secret that must never be shown. It is enough that either the key or the value says so, since
+/// the other may be damaged.
 pub(crate) fn is_secret(key: &[u8], value: &[u8]) -> bool {
     // k3s keeps its certificates under `/bootstrap`, and OpenShift its tokens under `oauth`.
     let is_secret_part = |part: &[u8]| matches!(part, b"secrets" | b"oauth");

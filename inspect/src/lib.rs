@@ -43,7 +43,7 @@ pub use self::overview::{describe_wal_entry, inspect_files};
 pub use self::running::inspect as inspect_running;
 pub use self::salvage::{salvage_member, salvage_source};
 
-/// [`inspect_with`] for members that have no separate WAL directories.
+/// Inspects the files at `paths`, like [`inspect_with`], for members that have no separate WAL directories.
 pub fn inspect(
     paths: &[PathBuf],
     release: Option<&Version>,

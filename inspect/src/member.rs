@@ -13,16 +13,16 @@ pub(crate) struct InspectedMember {
     pub(crate) report: inspection::Member,
     /// The data directory or file as the user knows it, for commands.
     pub(crate) shown: PathBuf,
-    /// Whether its files came out of an archive, a compressed file or a pipe.
+    /// Whether the member's files came out of an archive, a compressed file or a pipe.
     pub(crate) is_unpacked: bool,
-    /// `None` if the directory is empty or cannot be read.
+    /// The locations of the member's files. `None` if the directory is empty or cannot be read.
     pub(crate) layout: Option<Layout>,
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) has_own_wal_dir: bool,
     pub(crate) wal: Option<Wal>,
     /// The database that etcd would use, if it is intact.
     pub(crate) store: Option<Member>,
-    /// Default values if the database cannot be read.
+    /// The metadata of the member's database, or default values if the database cannot be read.
     pub(crate) meta: Meta,
     pub(crate) branch: Option<Branch>,
     pub(crate) id: Option<u64>,
@@ -30,9 +30,10 @@ pub(crate) struct InspectedMember {
     pub(crate) membership: Membership,
     /// The member's last known record in a member list, even if it has been removed since.
     pub(crate) former_peer: Option<Peer>,
-    /// Whether it belongs to the cluster that is being compared.
+    /// Whether the member belongs to the cluster that is being compared.
     pub(crate) is_in_cluster: bool,
-    /// Why no verdict can be given, and what a pass does not cover. One sentence each.
+    /// Reasons why the member's files allow no verdict, one sentence each. `unchecked` lists the checks that were
+    /// skipped.
     pub(crate) doubts: Vec<String>,
     pub(crate) unchecked: Vec<String>,
 }
@@ -97,7 +98,8 @@ impl InspectedMember {
         &self.report.name
     }
 
-    /// The data directory for commands. An archive does not say where that is.
+    /// The data directory to use in suggested commands. For a member from an archive it is unknown, so this is the
+    /// placeholder `DATA_DIR`.
     pub(crate) fn data_dir(&self) -> &Path {
         if self.is_unpacked {
             Path::new("DATA_DIR")
@@ -117,12 +119,13 @@ impl InspectedMember {
             .any(|finding| finding.kind == kind)
     }
 
-    /// Whether it has a finding other than an alarm, which concerns the whole cluster.
+    /// Whether the member has a finding other than an alarm. Alarms do not count, because they concern the whole
+    /// cluster.
     pub(crate) fn is_faulty(&self) -> bool {
         self.report.wrong.is_some()
     }
 
-    /// The highest index that is known to be committed and is in its WAL.
+    /// The highest index in the member's WAL that is known to be committed.
     pub(crate) fn committed(&self) -> u64 {
         let known = |wal: &Wal| {
             let applied = Some(self.meta.consistent_index).filter(|index| *index <= wal.last());
@@ -131,7 +134,7 @@ impl InspectedMember {
         self.wal.as_ref().map_or(0, known)
     }
 
-    /// Orders members as a Raft election does, by the term and index of their last entries.
+    /// The term and index of the member's last entry, which order members as a Raft election does.
     pub(crate) fn progress(&self) -> (u64, u64) {
         let applied = (self.meta.term, self.meta.consistent_index);
         let logged = self.wal.as_ref().map(|wal| (wal.last_term(), wal.last()));
@@ -151,7 +154,7 @@ impl InspectedMember {
         self.unchecked.push(format!("{}: {text}.", self.name()));
     }
 
-    /// Records that its files could not be read, which says nothing about the member.
+    /// Records that the member's files could not be read. The predictions for the member become unknown, not negative.
     pub(crate) fn unreadable(&mut self, error: &Error) {
         self.doubt(format_args!("its files cannot be read ({error})"));
         self.starts(Answer::Unknown).right_data(Answer::Unknown);
@@ -181,7 +184,8 @@ impl InspectedMember {
         self
     }
 
-    /// Downgrades the prediction that the member starts, and with it that it accepts writes. Never upgrades either.
+    /// Lowers the predictions that the member starts and that it accepts writes to `answer`. A worse prediction is
+    /// kept.
     pub(crate) fn starts(&mut self, answer: Answer) -> &mut Self {
         lower(&mut self.report.answers.starts, answer);
         self.takes_writes(answer)

@@ -10,7 +10,7 @@ use crate::salvage::wal_dir_of;
 use crate::usage;
 use crate::values::describe_entry_with;
 
-/// Diagnoses the members, and adds what uses their space and which files were skipped.
+/// Diagnoses the members, and adds a breakdown of database space and the list of skipped files.
 pub fn inspect_files(files: &Files, options: &Options) -> Result<Inspection, Error> {
     let mut found = diagnose(&files.members, options)?;
     found.usage = measure(files, &found.members);
@@ -25,7 +25,7 @@ pub fn inspect_files(files: &Files, options: &Options) -> Result<Inspection, Err
     Ok(found)
 }
 
-/// Measures the newest readable member, preferring one with the right data.
+/// Measures the database space of the most up-to-date readable member, preferring one with the right data.
 fn measure(files: &Files, members: &[Member]) -> Option<Usage> {
     // The report has no row for a WAL directory.
     let databases = files
@@ -103,7 +103,8 @@ mod tests {
 
     use super::*;
 
-    /// The data directory of etcd 3.6.17 under kube-apiserver 1.34.3. Its Secrets have a made-up password.
+    /// The path of a test data directory that etcd 3.6.17 wrote under kube-apiserver 1.34.3. Its Secrets have a made-up
+    /// password.
     const STORE: &str = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/testdata/kube-apiserver.tar.gz"

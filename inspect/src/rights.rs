@@ -29,7 +29,7 @@ pub(crate) struct Rights {
 pub(crate) enum Applied {
     Yes,
     No,
-    /// The outcome depends on the release.
+    /// Whether members applied the request is unknown, for example because it depends on the etcd release.
     Unsure,
 }
 

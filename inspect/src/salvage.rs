@@ -81,13 +81,14 @@ impl<'m> Inputs<'m> {
         self.others.iter().filter(|other| other.is_in_cluster)
     }
 
-    /// The inputs of this cluster that have a WAL, starting with the source.
+    /// The inspected members of this cluster that have a WAL, starting with the member being salvaged.
     fn with_wal(&self) -> impl Iterator<Item = (&'m InspectedMember, &'m datadir::Wal)> + use<'m> {
         let members = std::iter::once(self.source).chain(self.related());
         members.filter_map(|member| Some((member, member.wal.as_ref()?)))
     }
 
-    /// The member lists under which the source's last entries may have been committed.
+    /// The two member lists under which the salvaged member's last entries may have been committed: without and with
+    /// the uncommitted membership changes in its WAL.
     fn member_lists(&self) -> [Membership; 2] {
         let mut latest = self.source.membership.clone();
         let changes = self.source.wal.iter().flat_map(|wal| &wal.changes);
@@ -116,7 +117,7 @@ impl<'m> Inputs<'m> {
         }
     }
 
-    /// The highest index of the source's WAL that the inputs prove to be committed.
+    /// The highest index in the salvaged member's WAL that the inspected files prove to be committed.
     fn proven_commit(&self) -> Option<u64> {
         let own = self.source.wal.as_ref()?;
         let last = own.entry(own.last()).ok()??;
@@ -146,7 +147,8 @@ impl<'m> Inputs<'m> {
         shared.max()
     }
 
-    /// Adds the findings that can affect the salvaged data. Damage is repeated only if the salvage noticed none.
+    /// Copies the member's findings that can affect the salvaged data into `report`. Findings about damaged files are
+    /// copied only if the salvage reported no problem itself.
     fn add_findings(&self, report: &mut SalvageReport) {
         let has_problems = !report.problems.is_empty();
         for finding in &self.source.report.findings {
@@ -180,7 +182,7 @@ impl<'m> Inputs<'m> {
         }));
     }
 
-    /// Reports the inputs that may have acknowledged writes that the snapshot lacks.
+    /// Reports the other members and backups that may have acknowledged writes that the salvaged snapshot lacks.
     fn check_later_writes(&self, report: &mut SalvageReport) {
         let source = self.source;
         let known = source.committed().max(source.meta.consistent_index);

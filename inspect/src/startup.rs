@@ -19,7 +19,8 @@ use crate::replay::may_change_state;
 
 const PAGE_BYTES: u64 = 4096;
 const SECTOR_BYTES: u64 = 512;
-/// Generous bounds on a copy of a running member: its duration, and the entries that the member applies per second.
+/// Generous limits for recognising files that were copied from a running member: how long the copy can take, and how
+/// many entries the member can apply per second.
 const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
 const ENTRIES_PER_SECOND_MAX: u64 = 100_000;
 
@@ -396,7 +397,8 @@ fn check_wal_end(member: &mut InspectedMember, wal: &Wal, database: &Path) -> bo
     true
 }
 
-/// Whether etcd itself truncated the last WAL file, which ends after a whole record. It keeps the original when it does.
+/// Whether etcd itself truncated the last WAL file at a record boundary, to repair it. etcd keeps a copy of the
+/// original file when it does.
 fn is_repaired(wal: &Wal, end: u64) -> bool {
     wal.files.last().is_some_and(|file| {
         let length = file.path.metadata().map(|metadata| metadata.len());
@@ -404,7 +406,8 @@ fn is_repaired(wal: &Wal, end: u64) -> bool {
     })
 }
 
-/// Whether the modification times fit a copy that took the WAL first, and the database at index `applied` soon after.
+/// Whether the files' modification times suggest a copy of a running member, in which the WAL was copied first and the
+/// database, at index `applied`, soon after.
 fn is_live_copy(database: &Path, wal: &Wal, applied: u64) -> bool {
     let modified = |path: &Path| path.metadata().ok()?.modified().ok();
     let interval = || {

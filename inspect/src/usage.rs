@@ -49,7 +49,7 @@ impl Groups {
     }
 }
 
-/// The groups of a key, and the size of its current value.
+/// The kind and namespace under which a key is counted, and the size of its current value.
 #[derive(Clone, Copy)]
 struct CurrentKey {
     kind: u32,
@@ -123,7 +123,8 @@ impl UsageCounter {
         }
     }
 
-    /// `has_history` is false if only current values were added, as from a running member.
+    /// Builds the breakdown of a member's database space. `has_history` is false if only current values were added, as
+    /// from a running member.
     pub(crate) fn finish(self, member: &Member, has_history: bool) -> Usage {
         let kinds = self.kinds.largest_first();
         let current: u64 = kinds.iter().map(|row| row.bytes).sum();

@@ -1,5 +1,5 @@
-//! Formats keys, values and WAL entries for the report. No other module puts a value into it, and this one never puts
-//! a Kubernetes Secret's value there.
+//! Formats keys, values and WAL entries for the inspection report. Only this module adds values to the report, and it
+//! never adds a Kubernetes Secret's value.
 
 use api::pb::etcdserverpb::compare::TargetUnion;
 use api::pb::etcdserverpb::request_op::Request;
@@ -16,11 +16,12 @@ use crate::replay::recorded_form_with_reads;
 pub(crate) const KEYS_MAX: usize = 100_000;
 /// Maximum number of characters of a value in JSON.
 const VALUE_MAX: usize = 200;
-/// The number of bytes shown before the first difference, and in all.
+/// The number of bytes that an excerpt of a value shows before the first difference. `EXCERPT_BYTES` is its total
+/// length.
 const EXCERPT_CONTEXT: usize = 20;
 const EXCERPT_BYTES: usize = 48;
 const REDACTED: &str = "<redacted>";
-/// Long enough for the key of a Kubernetes object.
+/// The length limits for describing a request, which are large enough for the key of a Kubernetes object.
 const REQUEST_DETAIL: Detail = Detail {
     value_chars: 120,
     items: 3,
@@ -185,7 +186,8 @@ mod tests {
     use super::*;
     use crate::kubernetes::tests::protobuf;
 
-    /// The terminal text and the page without and with values, and the JSON.
+    /// Renders a differing key in three ways: as text and HTML without values, as text and HTML with values, and as
+    /// JSON.
     fn outputs(key: &str, values: [Vec<u8>; 2]) -> [String; 3] {
         let key = Bytes::from(key.as_bytes().to_vec());
         let held = values.map(|value| {

@@ -22,7 +22,8 @@ const KUBEADM_STOP: &str = "stop etcd by moving /etc/kubernetes/manifests/etcd.y
 const KUBEADM_ETCDCTL: &str = "etcdctl needs --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key";
 const K3S_ETCDCTL: &str = "etcdctl is not included. It needs --cacert server-ca.crt --cert client.crt --key client.key from /var/lib/rancher/k3s/server/tls/etcd";
 
-/// Findings that a release, a restart or a command resolves, so that the member's data need not be discarded.
+/// The kinds of finding that another etcd release, a restart or a command resolves, so that the member's data need not
+/// be discarded.
 const REPAIRABLE: [FindingKind; 7] = [
     FindingKind::ProxyDir,
     FindingKind::WrongRelease,
@@ -128,7 +129,7 @@ impl Advisor<'_> {
         self.broken.iter().any(is_peer) && !self.sound.iter().any(is_peer)
     }
 
-    /// The voters that are sound or were not inspected.
+    /// The voters that are presumed to work: their data need not be replaced, or their files were not inspected.
     fn working_voters(&self) -> Vec<Peer> {
         self.cluster
             .membership
@@ -298,7 +299,7 @@ impl Advisor<'_> {
         command + " --salvage salvaged.db"
     }
 
-    /// Restores `target` from what can be salvaged of it, or from a backup if nothing can.
+    /// Builds the procedure that restores `target` from its salvaged data, or from a backup if nothing can be salvaged.
     fn restore(
         &self,
         target: &InspectedMember,

@@ -32,7 +32,7 @@ pub(super) fn advice(kind: AdviceKind, title: String, steps: Vec<AdviceStep>) ->
     }
 }
 
-/// Quotes a path, and keeps it from being read as a flag.
+/// Quotes a path for the shell, in a form that a program cannot mistake for a flag.
 pub(super) fn quoted_path(path: &Path) -> String {
     let text = path.display().to_string();
     quoted(&if text.starts_with('-') {
@@ -79,7 +79,8 @@ pub(super) fn etcdctl(peers: &[Peer]) -> String {
     }
 }
 
-/// The command that compacts up to the revision at the time when it is run, and so includes deletions until then.
+/// The command that compacts to the current revision. It looks the revision up when it runs, so it also covers keys
+/// deleted after the inspection.
 pub(crate) fn compact_command(etcdctl: &str) -> String {
     let revision = r#"awk '/"Revision"/ { print $3 }'"#;
     format!("{etcdctl} compact --physical $({etcdctl} get none --write-out fields | {revision})")

@@ -23,9 +23,9 @@ pub(super) const UNRECOGNISED: &str =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Bolt,
-    /// Named like a backup, and empty or with zeros at its start.
+    /// A file that is named like a backup, but is empty or starts with zeros.
     BlankBackup,
-    /// Named like a backup, with other content.
+    /// A file that is named like a backup, but whose content is in no known format.
     UnrecognisedBackup,
     Packed(Packing),
     Unsupported(&'static str),
@@ -117,7 +117,7 @@ pub(super) fn zstd(input: impl Read) -> impl Read {
     }
 }
 
-/// Unlike ruzstd's own reader, this reads all frames of a stream and verifies their checksums.
+/// Decompresses a zstd stream. Unlike ruzstd's own reader, it reads all frames and verifies their checksums.
 struct ZstdReader<R> {
     input: R,
     decoder: FrameDecoder,

@@ -20,7 +20,7 @@ use self::unpack::Unpacker;
 
 /// Maximum depth at which members are searched for below a directory.
 const MAX_DEPTH: usize = 8;
-/// The number of skipped files that are named.
+/// The maximum number of skipped files that a message lists by name.
 const NAMED_MAX: usize = 3;
 /// The default limit on the total size of unpacked files: enough for three members of the largest recommended size.
 const UNPACK_LIMIT: u64 = 32 << 30;
@@ -33,7 +33,7 @@ pub struct MemberPath {
     pub path: PathBuf,
 }
 
-/// The members' files. Files from archives exist until this is dropped.
+/// The members' files that were found. Files unpacked from archives are deleted when this is dropped.
 pub struct Files {
     pub members: Vec<MemberPath>,
     /// Files that may be a member's or a backup, but cannot be read. One sentence each.
@@ -61,8 +61,9 @@ impl Files {
         Self::find_within(paths, UNPACK_LIMIT)
     }
 
-    /// Fails if a path does not exist, is an archive that cannot be read, or unpacks to more than `limit` bytes.
-    /// `-` stands for standard input, and `ARCHIVE/DIR` for a directory in an archive.
+    /// Finds the members' files at `paths`. `-` stands for standard input, and `ARCHIVE/DIR` for a directory in an
+    /// archive. Fails if a path does not exist, is an archive that cannot be read, or unpacks to more than `limit`
+    /// bytes.
     pub fn find_within(paths: &[PathBuf], limit: u64) -> Result<Self, Error> {
         let mut files = Self {
             members: Vec::new(),
@@ -175,7 +176,8 @@ impl Files {
         }
     }
 
-    /// Handles an argument in which nothing was found.
+    /// Handles a path in which no member or backup was found. A directory is kept, since it may be an emptied data
+    /// directory; anything else is an error.
     fn add_without_members(&mut self, path: &Path) -> Result<(), Error> {
         if !self.unreadable.is_empty() {
             let why = format!("no readable etcd files. {}", self.unreadable.join(" "));
@@ -233,7 +235,7 @@ impl Files {
         }
     }
 
-    /// Returns whether this is the first visit to the file or directory.
+    /// Marks a file or directory as visited, and returns whether this is the first visit.
     fn visit(&mut self, path: &Path) -> bool {
         let canonical = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         self.visited.insert(canonical)
@@ -245,7 +247,7 @@ impl Files {
             .push(format!("{shown} was not read: {why}."));
     }
 
-    /// Adds what is found in a directory. Symbolic links are followed.
+    /// Searches a directory for members and backups, and adds them. Follows symbolic links.
     fn search(&mut self, place: MemberPath, depth: usize) -> Result<(), Error> {
         match fs::metadata(&place.path) {
             Ok(metadata) if metadata.is_dir() => return self.search_dir(place, depth),
@@ -323,7 +325,8 @@ impl Files {
         Ok(())
     }
 
-    /// Adds the empty directories whose paths differ from a member's only in digits, such as `m3` beside `m1`.
+    /// Adds empty directories that look like wiped members: their paths differ from a member's only in digits, such as
+    /// `m3` beside `m1`.
     fn add_emptied_members(&mut self, first: usize) {
         let pattern = |path: &Path| {
             path.to_string_lossy()

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const PREFIX: &str = "gauntlet-unpacked-";
-/// A file that the owning process keeps locked.
+/// The name of the file that a process keeps locked in its temporary directory, to show that the directory is in use.
 const LOCK: &str = "lock";
 
-/// The directories of this process. Holding the lock keeps other threads from creating files in them.
+/// The temporary directories of this process. Holding this mutex keeps other threads from creating files in them.
 static DIRECTORIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 fn directories() -> MutexGuard<'static, Vec<PathBuf>> {
@@ -75,7 +75,7 @@ pub(super) fn create_file(path: &Path) -> io::Result<File> {
     File::create(path)
 }
 
-/// Removes the directories of processes that were killed by SIGKILL.
+/// Removes the temporary directories left behind by processes that were killed by SIGKILL.
 fn remove_abandoned() {
     let entries = fs::read_dir(std::env::temp_dir()).into_iter().flatten();
     for entry in entries.flatten() {

@@ -12,15 +12,16 @@ use reports::inspection::bytes;
 use super::format::{self, Format, Packing, read_head};
 use super::scratch::{self, ScratchDir};
 
-/// The maximum number of archives and compressions inside each other.
+/// The maximum nesting depth of archives and compressed streams.
 const NESTING_MAX: usize = 5;
-/// The maximum number of files and directories to create.
+/// The maximum number of files and directories that unpacking may create.
 const FILES_MAX: usize = 20_000;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The names of a data directory's parts.
 const MEMBER_PARTS: [&str; 4] = ["member", "snap", "wal", "db"];
 
-/// Whether an error concerns the limit or the temporary directory, rather than one archive.
+/// Whether an error must abort the inspection because it concerns the size limit or the temporary directory, rather
+/// than one archive.
 pub(super) fn is_fatal(error: &io::Error) -> bool {
     error.kind() == ErrorKind::QuotaExceeded
 }
@@ -40,7 +41,8 @@ fn rejected(message: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::Unsupported, message.into())
 }
 
-/// Rewords a decoder's error. tar's errors are dropped, because they quote the bytes that it could not parse.
+/// Rewords a decoder's error as damage to the archive. Omits the text of tar's errors, which quotes the bytes that
+/// could not be parsed.
 fn damaged(error: io::Error) -> io::Error {
     if is_fatal(&error) || error.kind() == ErrorKind::Unsupported {
         return error;
@@ -50,10 +52,10 @@ fn damaged(error: io::Error) -> io::Error {
     )
 }
 
-/// A file of an archive.
+/// The destination of a file that is being unpacked.
 #[derive(Clone)]
 struct Target {
-    /// Where it is unpacked to, and the path shown to the user.
+    /// The temporary path that the file is unpacked to. `shown` is the path shown to the user.
     path: PathBuf,
     shown: PathBuf,
     modified: Option<SystemTime>,
@@ -61,7 +63,7 @@ struct Target {
 }
 
 impl Target {
-    /// The target of an archive's entry. `None` if its name leads outside the archive, or is macOS metadata.
+    /// The destination of the archive entry `name`. `None` if the name leads outside the archive, or is macOS metadata.
     fn entry(&self, name: &Path, modified: Option<SystemTime>) -> Option<Self> {
         let mut inner = PathBuf::new();
         for component in name.components() {
@@ -110,7 +112,7 @@ impl EmptyDirs {
 }
 
 pub(super) struct Unpacker {
-    /// Created for the first archive.
+    /// The temporary directory for unpacked files, created when the first archive is found.
     scratch: Option<ScratchDir>,
     archives: usize,
     limit: u64,
@@ -132,7 +134,8 @@ impl Unpacker {
         }
     }
 
-    /// Returns the path of the contents: a file, a directory, or nothing if none of them is etcd's.
+    /// Unpacks an archive or compressed file, and returns the path of the result. That path is a file or a directory,
+    /// or does not exist if nothing in the archive is etcd's.
     pub(super) fn unpack_file(&mut self, path: &Path, shown: &Path) -> io::Result<PathBuf> {
         let mut file = File::open(path)?;
         let format = Format::of(shown, &read_head(&mut file)?);
@@ -203,7 +206,7 @@ impl Unpacker {
         }
     }
 
-    /// Unpacks a file of an archive. A format that is not supported does not keep the other files from being read.
+    /// Unpacks one file of an archive. An unsupported format is not fatal: the other files are still read.
     fn entry(&mut self, input: &mut dyn Read, target: &Target) -> io::Result<()> {
         match self.unpack(input, target) {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
@@ -295,7 +298,7 @@ impl Unpacker {
             .map_or(Ok(()), |time| file.set_modified(time))
     }
 
-    /// Leaves holes for zeros, which make up most of a WAL's last file.
+    /// Copies a stream to a sparse file, leaving holes for zeros, which make up most of the last WAL file.
     fn copy(&mut self, input: &mut dyn Read, file: &File) -> io::Result<()> {
         let zeros = vec![0; CHUNK_BYTES];
         let (mut chunk, mut length) = (Vec::with_capacity(CHUNK_BYTES), 0);
@@ -320,7 +323,7 @@ impl Unpacker {
     }
 }
 
-/// Takes a zip entry's local time for UTC, which keeps the order of the entries' times.
+/// Converts a zip entry's local time as if it were UTC, which preserves the order of the entries' times.
 fn zip_time(time: zip::DateTime) -> Option<SystemTime> {
     let (year, month, day) = (time.year(), time.month(), time.day());
     let (hour, minute, second) = (time.hour(), time.minute(), time.second());

@@ -1,4 +1,4 @@
-//! Damages one member of a healthy state, as disks, bugs and operators do.
+//! Damages the files of one member of a healthy cluster, as disks, bugs and operators do.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -17,7 +17,7 @@ const PAGE: usize = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Damage {
     DatabaseBit,
-    /// A bit in the header or the element table of a page.
+    /// Flips a bit in the header or the element table of a bbolt page.
     PageHeaderBit,
     DatabaseSector,
     /// A page holds another page's content, as after a lost write to a reused page.
@@ -55,7 +55,8 @@ pub(super) enum Damage {
 use Damage::*;
 
 impl Damage {
-    /// Kinds with many possible positions occur more than once.
+    /// The kinds of damage that the tests cycle through. A kind that can hit many positions in a file is listed more
+    /// than once.
     pub(super) const ALL: [Self; 33] = [
         WritesLost,
         MisplacedPage,
@@ -242,7 +243,7 @@ pub(super) fn patch(path: &Path, offset: u64, bytes: &[u8]) {
     keeping_time(path, |file| file.write_all_at(bytes, offset).unwrap());
 }
 
-/// The offset of each record of a WAL file, and then of the end of the last.
+/// The offset of each record in a WAL file, followed by the offset at which the last record ends.
 pub(super) fn record_offsets(path: &Path) -> Vec<u64> {
     let file = File::open(path).unwrap();
     let next = |offset: &u64| {

@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// Only a failing test waits this long.
+/// The timeout for waiting on etcd. Only a failing test reaches it.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);
 const LONG_WAIT: Duration = Duration::from_secs(4);
 /// The key that tests whether a member takes writes. It is not part of the data.
@@ -50,7 +50,8 @@ pub(super) fn member_dir(dir: &Path, member: usize) -> PathBuf {
     dir.join(format!("m{}", member + 1))
 }
 
-/// A release, and the addresses of three members. Data directories store these, so only one cluster runs at a time.
+/// An etcd release to test against, and the addresses of three members. Data directories store these addresses, so only
+/// one cluster can run at a time.
 pub(super) struct Testbed {
     pub(super) release: Version,
     pub(super) binary: PathBuf,
@@ -263,8 +264,8 @@ impl Process {
         wait_for(|| self.has_exited().then_some(()));
     }
 
-    /// Shuts the members down in turn. The pause only saves time: a leader that has not yet noticed a peer's exit tries
-    /// for seconds to transfer its leadership to that peer.
+    /// Shuts the members down one by one, with a pause in between. The pause saves time: a leader that has not yet
+    /// noticed a peer's exit tries for seconds to transfer its leadership to that peer.
     pub(super) fn stop_all(processes: Vec<Self>) {
         for (position, process) in processes.into_iter().enumerate() {
             if position > 0 {
@@ -287,7 +288,6 @@ impl Process {
     }
 }
 
-/// Kills the member.
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.child.kill();

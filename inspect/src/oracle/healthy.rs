@@ -1,4 +1,4 @@
-//! Generates healthy states that look suspicious.
+//! Generates the files of healthy clusters that could be mistaken for damaged ones.
 
 use std::fs;
 use std::path::PathBuf;
@@ -44,7 +44,8 @@ impl Variation {
     ];
 }
 
-/// Runs a copy of `base` for a while. Returns the new state and the paths to inspect.
+/// Starts etcd on a copy of the cluster `base` and runs it for a while. Returns the resulting files and the paths to
+/// inspect.
 pub(super) fn generate(
     testbed: &Testbed,
     base: &State,
@@ -126,7 +127,7 @@ pub(super) fn generate(
     (state, paths)
 }
 
-/// Copies the two directories of each running member, with writes in between.
+/// Copies the `snap` and `wal` directories of each running member, and sends writes between the two copies.
 fn copy_running(
     testbed: &Testbed,
     state: &State,
@@ -183,7 +184,7 @@ fn tear_record(state: &State, member: usize, rng: &mut ChaCha8Rng) {
     patch(&file, end, &record);
 }
 
-/// Adds what interrupted operations, editors and macOS's tar leave behind.
+/// Adds the stray files that interrupted operations, editors and macOS's tar leave in a data directory.
 fn add_stray_files(state: &State, member: usize) {
     let dir = state.member(member).join("member");
     let wal = state.wal_files(member).pop().unwrap();

@@ -1,22 +1,23 @@
-//! Chooses the states of a run, and divides them among threads.
+//! Chooses the healthy and damaged clusters that the test against real etcd generates, and divides them among threads.
 
 use super::damage::Damage;
 use super::healthy::Variation;
 use super::recovery::{OUTAGES, Outage};
 
-/// The states that one thread generates with one release.
+/// The healthy and damaged clusters that one thread generates with one etcd release.
 pub(super) struct Job {
     pub(super) release: String,
     /// The cluster sizes.
     pub(super) sizes: Vec<usize>,
-    /// Whether to include the base that has a full WAL file, which is slow to read.
+    /// Whether to also start from the cluster that has a full WAL file, which is slow to read.
     pub(super) uses_large_wal: bool,
     pub(super) variations: Vec<Variation>,
     pub(super) damages: Vec<Damage>,
     pub(super) outages: Vec<&'static Outage>,
 }
 
-/// `states` damaged states and 30 % as many healthy ones, shared among the releases, and every outage on each release.
+/// Jobs for `states` damaged clusters and 30 % as many healthy ones, shared among the releases. Each release also runs
+/// every recovery test.
 pub(super) fn full(releases: &str, states: usize) -> Vec<Job> {
     let count = releases.split(',').count();
     let job = |(position, release): (usize, &str)| {
@@ -35,7 +36,7 @@ pub(super) fn full(releases: &str, states: usize) -> Vec<Job> {
     releases.split(',').enumerate().map(job).collect()
 }
 
-/// A small set for CI, on one release that starts from snapshot files and one that does not.
+/// A small set of jobs for CI, on one release that starts from snapshot files and one that does not.
 ///
 /// etcd's timing changes the layout of its files, so damage at a random offset would hit something else in every run.
 /// This set has only damage that does not depend on the layout.

@@ -19,14 +19,15 @@ use crate::{Files, Options, inspect, salvage_member};
 pub(super) const EXACT_SALVAGE: &str =
     "salvages that exit with 0, and restore to exactly the acknowledged data";
 
-/// The number of older current values that a purged WAL must have to prove that a write succeeded.
+/// A put in a purged WAL may have failed. It counts as proven successful if the WAL also has this many older values
+/// that are still current.
 const OLDER_VALUES: usize = 10;
 
 /// What etcd did with a member's files.
 #[derive(Debug)]
 pub(super) enum Behaviour {
     Exits(String),
-    /// It read its files. Writes were not tried, or did not succeed in time.
+    /// etcd started and read the member's files. Writes were not tried, or did not succeed in time.
     Runs,
     RejectsWrites,
     Serves(Vec<KeyValue>),
@@ -73,7 +74,8 @@ pub(super) fn summarize(found: &Inspection) -> String {
     )
 }
 
-/// Starts etcd on a damaged member, and checks every answer of `found` about it. Returns what etcd did.
+/// Starts etcd on a damaged member, and checks every prediction that the inspection `found` makes about it. Returns
+/// what etcd did.
 pub(super) fn check_damaged(
     testbed: &Testbed,
     state: &State,
@@ -148,7 +150,8 @@ pub(super) fn check_damaged(
     Err(error)
 }
 
-/// Finds an acknowledged value that `data` lacks. If a WAL is the only evidence, the value must be in it.
+/// Finds an acknowledged value that is missing from `data`. If `wal` is passed, considers only values that this WAL
+/// proves to have been written.
 fn find_lost_write<'s>(
     state: &'s State,
     data: &[KeyValue],
@@ -180,7 +183,7 @@ fn find_lost_write<'s>(
     acknowledged.find(|kv| !has_value(kv) && wal.is_none_or(|wal| is_proven(wal, kv)))
 }
 
-/// The start of the newest WAL file, which has all entries since the padding.
+/// Reads the first 4 MiB of the member's newest WAL file, which hold all entries written since the WAL was padded.
 fn read_wal(state: &State, member: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(file) = state.wal_files(member).last() {
@@ -193,7 +196,7 @@ fn read_wal(state: &State, member: usize) -> Vec<u8> {
     bytes
 }
 
-/// Runs the member until it confirms or contradicts the expected answers. Its peers are started only if needed.
+/// Runs the member until it confirms or contradicts the predictions. Its peers are started only if needed.
 fn observe(
     testbed: &Testbed,
     state: &State,
@@ -238,8 +241,9 @@ fn observe(
     behaviour.unwrap_or(Behaviour::Runs)
 }
 
-/// Salvages the first of `paths`. If that would exit with 0, restores the result and requires exactly the `acknowledged`
-/// data. Returns a description of the result. `verified` has the digests of the snapshots that were restored already.
+/// Salvages the first of `paths`. If the salvage claims to be complete, restores the resulting snapshot and requires
+/// exactly the `acknowledged` data. Returns a description of the result. `verified` has the digests of the snapshots
+/// that were restored already.
 pub(super) fn check_salvage(
     testbed: &Testbed,
     paths: &[PathBuf],

@@ -67,10 +67,11 @@ impl Tally {
     }
 }
 
-/// The states of one release.
+/// Generates and checks the healthy and damaged clusters for one etcd release.
 struct Generator<'t> {
     testbed: Testbed,
-    /// Healthy states. The first of each size are those of [`states::build`].
+    /// The healthy clusters from whose files further test cases are derived. The first of each size come from
+    /// [`states::build`].
     bases: Vec<State>,
     rng: ChaCha8Rng,
     verified_salvages: HashSet<u64>,
@@ -78,7 +79,7 @@ struct Generator<'t> {
 }
 
 impl Generator<'_> {
-    /// Picks a base, and prefers those with a purged WAL.
+    /// Picks a healthy cluster to derive a test case from, preferring those with a purged WAL.
     fn pick_base(&mut self, needs_peers: bool) -> usize {
         loop {
             let index = self.rng.random_range(0..self.bases.len());

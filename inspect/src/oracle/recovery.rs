@@ -15,7 +15,7 @@ use crate::inspect;
 
 pub(super) struct Outage {
     pub(super) size: usize,
-    /// Whether the WAL must start at the first entry.
+    /// Whether this test needs a cluster whose WAL has not been purged, and so starts at the first entry.
     pub(super) is_young: bool,
     damage: &'static [(usize, Damage)],
     has_backup: bool,
@@ -178,7 +178,8 @@ fn run_commands(
     Ok(processes)
 }
 
-/// Retries while the cluster is not ready, as the advice says.
+/// Runs an `etcdctl` or `etcdutl` command from the recovery advice. Retries while the cluster is not ready, as the
+/// advice tells the user to.
 fn run_etcdctl(testbed: &Testbed, state: &State, line: &str) -> Result<(), String> {
     let script = format!(r#"etcdctl() {{ "$TOOL" "$@"; }}; etcdutl() {{ etcdctl "$@"; }}; {line}"#);
     let added_peer = line.split_once(" --peer-urls ").map(|(_, url)| url);

@@ -13,16 +13,16 @@ use tempfile::TempDir;
 use super::etcd::{Process, Testbed, member_dir, wait_for};
 use super::workload::{compact, enable_auth, pad_wal, write};
 
-/// Raft snapshots are frequent, so that a short history has several.
+/// The flag that makes Raft snapshots frequent, so that a short history has several.
 pub(super) const SNAPSHOT_OFTEN: &str = "--snapshot-count=40";
 
 /// The files of a cluster that is not running.
 pub(super) struct State {
     pub(super) dir: TempDir,
     pub(super) size: usize,
-    /// How it came about, for failure messages.
+    /// A description of how these files were produced, for failure messages.
     pub(super) history: String,
-    /// The keys according to the cluster, after its last acknowledged write.
+    /// The key-values that the cluster returned after its last acknowledged write.
     pub(super) acknowledged: Vec<KeyValue>,
     pub(super) has_auth: bool,
 }
@@ -88,14 +88,15 @@ impl State {
         testbed.start_all(self.path(), self.size, flags)
     }
 
-    /// Reads the data, and waits until the first `running` members have recorded that all of it is committed.
+    /// Records the cluster's key-values as `acknowledged`, and waits until the first `running` members have recorded
+    /// that all of them are committed.
     pub(super) fn settle(&mut self, testbed: &Testbed, running: usize) {
         pad_wal(testbed, 0, 2, 600);
         self.acknowledged = wait_for(|| testbed.client(0).data().ok()).unwrap();
         (1..running).for_each(|member| drop(testbed.client(member)));
     }
 
-    /// Saves each database, makes a few more writes, and stops or kills the members.
+    /// Saves a copy of each member's database, makes a few more writes, and stops or kills the members.
     pub(super) fn finish(
         &mut self,
         testbed: &Testbed,

@@ -54,12 +54,13 @@ impl TrackedAdmission {
 pub(super) struct StoredAdmission {
     /// Permissions and alarms are known only for WAL entries after this index.
     known_after: u64,
-    /// The entries after the last alarm and before auth was enabled, which were all admitted.
+    /// The indexes of the entries after the last alarm and before auth was enabled. No alarm or permission check
+    /// rejected them.
     before_auth: Range<u64>,
-    /// `None` if auth is disabled.
+    /// Each user's permissions, by user name. `None` if auth is disabled.
     users: Option<BTreeMap<Vec<u8>, UserRights>>,
     auth_revision: u64,
-    /// Leases that may not have existed when a put named them.
+    /// Leases that may not have existed when a put referred to them, so that etcd may have rejected the put.
     pub(super) doubtful_leases: HashSet<i64>,
 }
 

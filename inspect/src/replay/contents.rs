@@ -1,4 +1,5 @@
-//! Loads a database into the checker's model. Long values are abbreviated, so memory depends on the number of keys.
+//! Loads a database into the checker's model of etcd. Long values are shortened to a prefix and a digest, so memory use
+//! depends only on the number of keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::iter::Peekable;
@@ -8,12 +9,12 @@ use checker::history::{Bytes, KeyValue};
 use checker::model::Store;
 use datadir::{Error, Member, Revision};
 
-/// Maximum number of keys in a model. Each takes about 250 bytes.
+/// The maximum number of keys to load into the in-memory model of etcd. Each takes about 250 bytes.
 pub(crate) const MODEL_KEYS_MAX: usize = 800_000;
-/// The number of bytes that an abbreviated value keeps.
+/// The number of leading bytes that are kept when a long value is shortened to a prefix and a digest.
 pub(super) const VALUE_PREFIX: usize = 24;
 
-/// Two CRCs with different polynomials. They detect accidental changes, at the speed of memory.
+/// A fast 64-bit digest, made of two CRCs with different polynomials. It detects accidental changes only.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     u64::from(crc32c::crc32c(bytes)) << 32 | u64::from(crc32fast::hash(bytes))
 }
@@ -26,12 +27,12 @@ pub(crate) fn abbreviate(value: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Identifies a put by its key and abbreviated value.
+/// A digest that identifies a put by its key and its shortened value.
 pub(super) fn put_digest(key: &[u8], value: &[u8]) -> u64 {
     digest(&[&key.len().to_be_bytes(), key, value].concat())
 }
 
-/// Identifies a key's whole state. `None` is a deletion.
+/// A digest of a key with its value and metadata. `kv` is `None` for a deleted key.
 pub(crate) fn key_digest(key: &[u8], kv: Option<&KeyValue>) -> u64 {
     let Some(kv) = kv else { return digest(key) };
     let put = put_digest(key, kv.value.as_slice()).cast_signed();
@@ -45,7 +46,7 @@ pub(crate) fn key_digest(key: &[u8], kv: Option<&KeyValue>) -> u64 {
     digest(fields.map(i64::to_be_bytes).as_flattened())
 }
 
-/// Identifies all keys of a model.
+/// A digest of all keys in the model of etcd, with their values and metadata.
 pub(super) fn store_digest(store: &Store) -> u64 {
     let digests = store
         .key_values()
@@ -78,7 +79,7 @@ impl StoredRevision {
     }
 }
 
-/// Streams a database's revisions, with abbreviated values.
+/// Streams a database's revisions, with long values shortened by `abbreviate`.
 pub(super) fn stored_revisions(
     member: &Member,
 ) -> Result<impl Iterator<Item = Result<StoredRevision, Error>>, Error> {

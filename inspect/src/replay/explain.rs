@@ -8,12 +8,13 @@ use super::{PutIndex, Replay, catch_up};
 
 /// Number of revisions that must match before a member is reported to have reapplied or skipped entries.
 const MIN_MATCHES: usize = 5;
-/// Maximum number of consecutive entries that may have written nothing or may be missing.
+/// When a member's revisions are matched with WAL entries, the maximum distance between two matching entries. The
+/// entries in between may have written nothing, or may be missing from the member.
 const MAX_GAP: u64 = 50;
 
 /// How a database differs from the WAL.
 pub(crate) struct Divergence {
-    /// The first entry at which it differs.
+    /// The index of the first WAL entry at which the database differs from the replay.
     pub(crate) entry: u64,
     pub(crate) wrong: Wrong,
     pub(crate) text: String,
@@ -32,7 +33,8 @@ impl Divergence {
     }
 }
 
-/// Returns `None` if there is no mismatch, or if it disappears when the member starts.
+/// Explains how a member's database differs from a replay of the WAL. Returns `None` if there is no mismatch, or if it
+/// disappears when the member starts.
 pub(super) fn explain(
     member: &Member,
     wal: &Wal,
@@ -101,7 +103,8 @@ pub(super) fn explain(
     Ok(Some(Divergence { entry, wrong, text }))
 }
 
-/// Returns `None` if the member neither skipped nor reapplied entries, or if the point of divergence is compacted.
+/// Detects whether the member skipped WAL entries or applied them twice. Returns `None` if it did neither, or if the
+/// point of divergence is compacted.
 fn find_skip_or_repeat(
     member: &Member,
     wal: &Wal,

@@ -28,19 +28,20 @@ pub(crate) use self::run::Replay;
 use self::run::{ReplayStart, run};
 use crate::rights::Applied;
 
-/// Maximum number of entries before the consistent index that a replay from an anchor covers.
+/// The maximum number of entries before the consistent index that are replayed from a purged WAL.
 const WINDOW_ENTRIES: u64 = 1_000_000;
 /// How many puts to try as the replay's starting point. A put that etcd rejected can match a database row by accident.
 const ANCHORS_MAX: usize = 3;
 /// How many revisions of a replay must match the database before its starting point is trusted.
 const ANCHOR_MATCHES: usize = 3;
 
-/// A WAL with what is known of its cluster.
+/// A WAL to replay, with the facts about its cluster that the replay needs.
 pub(crate) struct ReplaySource<'w> {
     pub(crate) wal: &'w Wal,
     /// Entries up to this index are committed.
     pub(crate) committed: u64,
-    /// Since 3.7, every member executes the reads of a transaction. Before, only the serving member does (etcd #18667).
+    /// Whether the cluster runs etcd 3.7 or later, in which every member executes a transaction's reads. In earlier
+    /// releases, only the member that serves the client does (etcd #18667).
     pub(crate) is_3_7: bool,
     pub(crate) has_one_voter: bool,
 }

@@ -17,7 +17,7 @@ use super::requests::{Operations, abbreviated_request};
 use super::{Divergence, PutIndex};
 use crate::rights::Applied;
 
-/// The last request that names a key, if it is a put whose outcome can be checked.
+/// A put that is the last request in the WAL to name its key, and whose outcome can be checked against the database.
 struct LastPut {
     index: u64,
     digest: u64,
@@ -155,7 +155,8 @@ pub(super) fn find_unindexed_write(
     Ok(None)
 }
 
-/// A put without a lease, either alone or conditional on its key's modification revision.
+/// Extracts the put from a request that is a single put without a lease, either plain or conditional on the key's mod
+/// revision. Also returns that revision.
 fn single_put(request: &InternalRequest) -> Option<(&PutRequest, Option<i64>)> {
     let is_plain = |put: &&PutRequest| put.lease == 0 && !put.ignore_lease && !put.ignore_value;
     let Some(txn) = &request.txn else {

@@ -52,7 +52,8 @@ impl<'r> Operations<'r> {
         self.ranges.iter().any(|range| range.revision != 0)
     }
 
-    /// Whether the outcome depends on the order of two long values with the same prefix, which abbreviation loses.
+    /// Whether the request's outcome depends on the order of two long values with the same prefix. The model stores
+    /// only a prefix and a digest, so it cannot decide that.
     pub(super) fn orders_similar_values(&self, store: &Store) -> bool {
         self.compares.iter().any(|compare| {
             let Some(TargetUnion::Value(operand)) = &compare.target_union else {
@@ -79,7 +80,7 @@ impl<'r> Operations<'r> {
     }
 }
 
-/// Decodes an entry's request and abbreviates its values.
+/// Decodes an entry's request, and shortens its long values to a prefix and a digest.
 pub(super) fn abbreviated_request(entry: &Entry) -> Option<InternalRequest> {
     fn abbreviate_txn(txn: &mut pb::TxnRequest) {
         for compare in &mut txn.compare {
@@ -103,7 +104,7 @@ pub(super) fn abbreviated_request(entry: &Entry) -> Option<InternalRequest> {
     Some(request)
 }
 
-/// Applies a request without its reads. A request that the model rejects changes nothing.
+/// Applies a request to the model of etcd, omitting its reads. A request that the model rejects changes nothing.
 pub(super) fn apply(store: &mut Store, mut request: InternalRequest) {
     request.txn.iter_mut().for_each(strip_reads);
     if let Some(request) = recorded_form_with_reads(request) {
@@ -111,7 +112,8 @@ pub(super) fn apply(store: &mut Store, mut request: InternalRequest) {
     }
 }
 
-/// Converts a request that can modify keys or leases.
+/// Converts a WAL request to the request type of gauntlet's histories, keeping its reads. `None` unless it can modify
+/// keys or leases.
 pub(crate) fn recorded_form_with_reads(request: InternalRequest) -> Option<Request> {
     if let Some(put) = request.put {
         return Some(Request::Put(recorded::put(put)));

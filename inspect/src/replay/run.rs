@@ -17,12 +17,13 @@ use crate::rights::Applied;
 
 /// The state from which a replay starts.
 pub(super) struct ReplayStart {
-    /// The index of the last entry whose effect `store` has.
+    /// The index of the last WAL entry that is already applied to `store`.
     pub(super) index: u64,
     pub(super) store: Store,
-    /// Leases that may or may not exist.
+    /// Leases for which it is unknown whether they exist at the start of the replay.
     pub(super) doubtful_leases: HashSet<i64>,
-    /// Whether a read at a bad revision rejects a transaction on every member.
+    /// Whether every member rejects a transaction that reads at a compacted or future revision, as in etcd 3.7 and
+    /// later.
     pub(super) checks_reads: bool,
 }
 
@@ -30,7 +31,7 @@ pub(super) struct ReplayStart {
 pub(crate) struct Replay {
     pub(super) start_index: u64,
     pub(crate) start_revision: i64,
-    /// The revision after each entry.
+    /// The model's revision after each replayed entry.
     pub(super) revisions: Vec<i64>,
     /// The number of revisions that matched before the first mismatch.
     pub(super) matched: usize,
@@ -69,9 +70,9 @@ impl Replay {
     }
 }
 
-/// Replays the WAL to its end. Entries up to index `trusted` are compared with the database. If `admit` cannot tell
-/// whether a request was executed, the database decides. Returns `None` if that revision is compacted, or if the
-/// model grows too large.
+/// Replays the WAL to its end, and compares the entries up to index `trusted` with the database. If `admit` cannot tell
+/// whether etcd executed a request, the database's rows at that revision decide. Returns `None` if those rows are
+/// compacted, or if the model grows too large.
 pub(super) fn run(
     member: &Member,
     wal: &Wal,
@@ -169,7 +170,8 @@ pub(super) fn run(
     Ok(Some(replay))
 }
 
-/// Whether the model can decide the outcome of a request that etcd admitted.
+/// Decides whether etcd applied a request that passed its permission and alarm checks. Returns `Unsure` if the model
+/// cannot tell.
 fn check_request(
     request: &InternalRequest,
     doubtful_leases: &HashSet<i64>,
@@ -196,7 +198,8 @@ fn check_request(
     }
 }
 
-/// Updates which leases are doubtful, and lets the model accept a put that names one.
+/// Updates the set of leases whose existence is uncertain. If a put refers to such a lease, grants the lease in the
+/// model so that the put can succeed.
 fn track_leases(
     request: &InternalRequest,
     applied: Applied,

@@ -19,11 +19,12 @@ use crate::values::{KEYS_MAX, describe_key};
 /// The target size of a page in bytes, and the limits on its number of keys.
 const PAGE_BYTES: usize = 1 << 20;
 const PAGE_KEYS: std::ops::RangeInclusive<usize> = 16..=10_000;
-/// Attempts to read a page whose revision keeps being compacted.
+/// The maximum number of attempts to read a page of keys, if its revision keeps being compacted.
 const TRIES: u32 = 5;
 
-/// Compares all keys, each page at a revision that every member has, and measures the first member's. Adds the
-/// positions of members that differ from a majority to `minority`. Fails with a sentence if a page cannot be read.
+/// Compares all keys of the running members page by page, each page at a revision that every member has, and measures
+/// the space that the first member's keys use. Adds the indexes of members that differ from a majority to `minority`.
+/// Fails with a message if a page cannot be read.
 pub(super) async fn compare(
     found: &mut Inspection,
     members: &mut [RunningMember],

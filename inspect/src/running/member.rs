@@ -12,7 +12,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 pub(super) struct RunningMember {
-    /// The member's position in the report.
+    /// The member's index in the inspection's list of members.
     pub(super) position: usize,
     pub(super) connection: MemberConnection,
     /// The newest revision seen in its responses.
@@ -26,7 +26,7 @@ impl RunningMember {
         Ok(status)
     }
 
-    /// The member's status, once it has a leader or an election would have ended.
+    /// The member's Status response, after waiting until it has a leader or an election should have finished.
     pub(super) async fn status_after_election(&mut self) -> Result<pb::StatusResponse, Status> {
         let deadline = Instant::now() + ELECTION_WAIT;
         loop {
@@ -49,7 +49,8 @@ impl RunningMember {
         Ok(response.into_inner().members)
     }
 
-    /// Reads up to `limit` keys from `from` on, then pauses for as long as that took.
+    /// Reads up to `limit` keys, starting at the key `from`. Then pauses for as long as the read took, to limit the
+    /// load on the member.
     pub(super) async fn page(
         &mut self,
         from: &[u8],

@@ -99,7 +99,8 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     Ok(found)
 }
 
-/// Logs in to all members at once, and adds a row for each. Returns those that respond, each once.
+/// Connects and logs in to all endpoints at once, and adds each to the inspection. Returns the members that respond,
+/// without duplicates.
 async fn connect(
     found: &mut Inspection,
     options: &ConnectOptions,
