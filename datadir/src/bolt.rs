@@ -34,7 +34,7 @@ struct Meta {
     page_size: u64,
     root: u64,
     freelist: u64,
-    /// Pages from here on are not in use.
+    /// bbolt's high-water mark: pages with this ID or higher are not in use.
     high_water: u64,
     txid: u64,
 }
@@ -46,7 +46,7 @@ pub struct Database {
     file: File,
     length: u64,
     meta: Meta,
-    /// One of the two meta pages is damaged, and the other is used.
+    /// Whether one of the two meta pages is damaged, so that the other is used.
     pub torn: bool,
     /// Whether the snapshot checksum is correct. `None` if the file has none.
     pub checksum: Option<bool>,
@@ -154,8 +154,8 @@ impl Database {
         Ok(database)
     }
 
-    /// Opens a file whose meta pages are both lost, for a salvage. The page size is the one at which the most pages
-    /// have their own ID in their header. `None` if no page has.
+    /// Opens a database whose meta pages are both lost, so that it can be salvaged. Guesses the page size by counting,
+    /// for each candidate, the pages whose header holds their own ID. `None` if there is no such page.
     pub(crate) fn open_without_meta(path: &Path) -> Option<Self> {
         const SAMPLED_PAGES: u64 = 1024;
         let file = open_regular(path).ok()?;
@@ -371,7 +371,7 @@ pub struct Rows<'d> {
     database: &'d Database,
     /// The path of pages from the root, each with the index of its next element.
     open: Vec<(Page, usize)>,
-    /// Detects cycles and pages that are referenced twice.
+    /// The IDs of the pages visited so far, to detect cycles and pages that are referenced twice.
     visited: HashSet<u64>,
 }
 

@@ -10,9 +10,9 @@ use crate::{Error, Member, Revision};
 pub struct Compared {
     /// The newest revision of each member.
     pub revisions: Vec<i64>,
-    /// The first revision in which they differ.
+    /// The first revision at which the members' databases differ.
     pub first: Option<Difference>,
-    /// For each pair of members that differ, lower index first: the first revision at which they do.
+    /// The first differing revision of each pair of members that differ, keyed by their indexes, lower index first.
     conflicts: BTreeMap<(usize, usize), i64>,
 }
 
@@ -96,14 +96,14 @@ struct PairTracker {
     revisions: Vec<i64>,
     compacted: Vec<i64>,
     conflicts: BTreeMap<(usize, usize), i64>,
-    /// For each pair of members: revisions that only the first has, by key hash. The second may have compacted them,
-    /// which is confirmed once a later revision of the same key appears.
+    /// For each pair of members, the revisions that only the first member has, by key hash. The second member may have
+    /// compacted such a revision, which is confirmed once a later revision of the same key appears.
     unmatched: BTreeMap<(usize, usize), HashMap<u64, i64>>,
     hasher: RandomState,
 }
 
 impl PairTracker {
-    /// Takes the row that each member has at one revision and sub revision.
+    /// Compares the rows that the members have at one main and sub revision. `rows` has one element per member.
     fn add(&mut self, rows: &[Option<Revision>]) {
         for (holder, row) in rows.iter().enumerate() {
             let Some(row) = row else { continue };

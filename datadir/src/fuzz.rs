@@ -1,4 +1,4 @@
-//! Drives the fuzzer's body with seeded random inputs. See `fuzz/README.md`.
+//! Runs the fuzz target's code on seeded random inputs. See `fuzz/README.md`.
 
 use std::time::Instant;
 

@@ -22,7 +22,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Accepts a database file, a data directory, or the latter's parent or subdirectories.
+    /// Locates a member's files from `path`, which may be a database file, a data directory, or the parent or a
+    /// subdirectory of a data directory.
     pub fn find(path: &Path) -> Result<Self, Error> {
         let not_etcd = |why: &str| Error::NotEtcd {
             path: path.to_owned(),

@@ -1,4 +1,4 @@
-//! WAL entries, and a WAL that is loaded into memory. [`Wal`] streams one instead.
+//! WAL entries, and a WAL that is loaded entirely into memory. [`Wal`] streams the entries from disk instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -43,7 +43,8 @@ struct TxnWrites<'t> {
 }
 
 impl<'t> TxnWrites<'t> {
-    /// `None` if the transaction may modify a key more than once, which etcd's API does not allow.
+    /// Collects the writes of both branches of a transaction. `None` if it may modify a key more than once, which
+    /// etcd's API does not allow.
     fn of(txn: &'t TxnRequest) -> Option<Self> {
         let mut both = Self::default();
         for branch in [&txn.success, &txn.failure] {

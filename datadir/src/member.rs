@@ -31,9 +31,9 @@ pub struct Meta {
     /// The revisions of the last compaction that was started, and of the last that finished.
     pub scheduled_compaction: i64,
     pub finished_compaction: i64,
-    /// Since 3.6.
+    /// The storage version. Only etcd 3.6 and later record it.
     pub storage_version: String,
-    /// The oldest release that its cluster's members ran.
+    /// The cluster version, which is that of the oldest release among the cluster's members.
     pub cluster_version: String,
     pub auth: bool,
 }
@@ -83,7 +83,7 @@ impl Member {
         })
     }
 
-    /// Reads a database's metadata, but no WAL. Use [`Wal`](crate::Wal) to stream that.
+    /// Reads a member's metadata from its database, without loading the WAL. Use [`Wal`](crate::Wal) to stream the WAL.
     pub fn from_database(database: Database) -> Result<Self, Error> {
         Ok(Self {
             name: database.path().display().to_string(),
@@ -93,7 +93,8 @@ impl Member {
         })
     }
 
-    /// The current revision. A compaction may have removed its row, if that was a tombstone.
+    /// The member's current revision. The database may have no row for it, if it was a deletion that has been
+    /// compacted.
     pub fn revision(&self) -> Result<i64, Error> {
         let last = self.database.last_row("key")?.and_then(Revision::of);
         Ok(last.map_or(1, |row| row.main).max(self.meta.compacted()))
@@ -112,8 +113,8 @@ impl Member {
         }))
     }
 
-    /// Computes the member's HashKV at its latest revision: the CRC-32C of the rows that its next compaction would keep,
-    /// and of all revisions since the last one. `None` during a compaction. Source: etcd's `mvcc/hash.go`.
+    /// Computes the member's HashKV at its latest revision: the CRC-32C of all rows after the compacted revision, and
+    /// of the older rows that are still current. `None` during a compaction. Source: etcd's `mvcc/hash.go`.
     pub fn hash(&self) -> Result<Option<u32>, Error> {
         let compacted = self.meta.finished_compaction;
         if self.meta.scheduled_compaction > compacted {
@@ -156,7 +157,7 @@ impl Member {
         Ok(Membership::read(&self.database)?.voters().count())
     }
 
-    /// The IDs of its leases.
+    /// The IDs of the leases in the member's database.
     pub fn leases(&self) -> Result<Vec<i64>, Error> {
         let rows = self.database.rows("lease")?;
         let leases = rows.map(|row| Ok(Lease::decode(row?.value()).map_or(0, |lease| lease.id)));

@@ -14,7 +14,7 @@ use crate::{Database, Entry, Error};
 #[serde(default)]
 pub struct Peer {
     pub id: u64,
-    /// Empty until the member has started.
+    /// The member's name. Empty until the member has started.
     pub name: String,
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
@@ -111,7 +111,7 @@ impl Membership {
     }
 }
 
-/// `etcdserverpb.Request`, the v2 API's.
+/// A request of etcd's v2 API (`etcdserverpb.Request`).
 #[derive(Message)]
 struct V2Request {
     #[prost(string, tag = "2")]
@@ -123,7 +123,8 @@ struct V2Request {
 }
 
 impl Entry {
-    /// The member that this entry removes, if `--force-new-cluster` wrote it. Other removals have a request ID.
+    /// The ID of the member that this entry removes, if `--force-new-cluster` wrote the entry. Such a removal is
+    /// recognised by having no request ID.
     pub fn forced_removal(&self) -> Option<u64> {
         let change = ConfChange::decode(self.data.as_slice()).ok()?;
         (self.is_change && change.kind == REMOVE_NODE && change.request_id == 0)

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::membership::parse_id;
 use crate::{Error, Membership, Peer, SnapshotRecord};
 
-/// Larger files are not loaded. Without v2 data, a snapshot file has a few kilobytes.
+/// The maximum size of a snapshot file that is loaded. Without v2 data, such a file has a few kilobytes.
 const SIZE_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]
@@ -19,13 +19,13 @@ pub struct SnapFile {
     pub path: PathBuf,
     pub record: SnapshotRecord,
     pub membership: Membership,
-    /// Empty if the cluster had not agreed on a version yet.
+    /// The cluster version. Empty if the cluster had not agreed on a version yet.
     pub cluster_version: String,
     /// Whether the v2 store has keys, users or roles.
     pub has_v2_data: bool,
 }
 
-/// `snappb.Snapshot`.
+/// etcd's `snappb.Snapshot`: the checksummed wrapper around a Raft snapshot in a `.snap` file.
 #[derive(Message)]
 struct Envelope {
     #[prost(uint32, tag = "1")]

@@ -9,7 +9,7 @@ use crate::schema::{BUCKETS, RowChecker};
 use crate::{Database, Error, Row, Rows};
 
 const FREELIST: u16 = 0x10;
-/// A freelist with this count stores its real length in its first element.
+/// The sentinel count in the page header of a long freelist, which stores its real length in its first element.
 const LONG_FREELIST: u16 = 0xFFFF;
 
 /// The first defect found in a database.

@@ -16,7 +16,7 @@ use crate::log::is_in_range;
 use crate::schema::BUCKETS;
 use crate::{Database, Writer};
 
-/// etcd raises a lease's TTL to 1.5 election timeouts. This is that minimum, in seconds, for the longest timeout.
+/// The largest TTL, in seconds, to which etcd can raise a short lease TTL: 1.5 times the longest election timeout.
 const RAISED_TTL_MAX: i64 = 75;
 
 pub(super) type Bucket = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -32,7 +32,7 @@ pub(super) struct RowLocation {
 
 struct StoredRow {
     location: RowLocation,
-    /// Whether the value is in the temporary file.
+    /// Whether the value is in the temporary file that holds rows from the WAL, rather than in the old database.
     is_new: bool,
     /// The revision of the key's next row. A compaction at or after it removes this row.
     superseded_at: i64,
@@ -44,7 +44,7 @@ pub(super) struct KeyState {
     row: usize,
     pub(super) create_revision: i64,
     pub(super) mod_revision: i64,
-    /// 0 if the key is deleted.
+    /// The key's version, or 0 if the key is deleted.
     pub(super) version: i64,
     pub(super) lease: i64,
 }
@@ -55,7 +55,7 @@ pub(super) struct Contents<'d> {
     new_values_length: u64,
     rows: Vec<StoredRow>,
     keys: BTreeMap<Vec<u8>, KeyState>,
-    /// All buckets except `key`. They are small.
+    /// The contents of all buckets except `key`, which are small enough to keep in memory.
     pub(super) buckets: BTreeMap<String, Bucket>,
     pub(super) revision: i64,
     pub(super) compacted: i64,
@@ -183,8 +183,8 @@ impl<'d> Contents<'d> {
             .filter(|(_, state)| state.version > 0)
     }
 
-    /// Whether this store has about 90 % or more of `other`'s keys. If a WAL replay lacks them, the database got its
-    /// data from somewhere else, such as a copied file.
+    /// Whether this store, built by a WAL replay, has about 90 % or more of the keys of the database `other`. If not,
+    /// the database got its data from outside the WAL, such as a copied file.
     pub(super) fn has_written_most_keys_of(&self, other: &Contents) -> bool {
         let unknown = other
             .keys
@@ -193,8 +193,8 @@ impl<'d> Contents<'d> {
         unknown.count() <= other.keys.len() / 10 + 1
     }
 
-    /// Names the first part of the data that differs. Compacted revisions, short or remaining TTLs and password hashes
-    /// are ignored, since members can differ in them.
+    /// Describes the first difference between this store's data and `other`'s. Ignores what healthy members can differ
+    /// in: compacted revisions, short or remaining lease TTLs, and password hashes.
     pub(super) fn first_difference(&self, other: &Contents) -> io::Result<Option<String>> {
         let compacted = self.compacted.max(other.compacted);
         let (mut ours, mut theirs) = (
@@ -275,7 +275,7 @@ impl<'d> Contents<'d> {
         })
     }
 
-    /// Copies the buckets that requests do not change.
+    /// Copies from `other` the buckets that client requests do not change, such as the member list.
     pub(super) fn take_cluster_buckets(&mut self, other: &Contents) {
         for name in ["cluster", "members", "members_removed"] {
             other.bucket(name).clone_into(self.bucket_mut(name));

@@ -34,7 +34,8 @@ pub(super) fn leaf_rows(page: &[u8], offset: u64) -> impl Iterator<Item = Option
     })
 }
 
-/// bbolt writes the first key right after the last element, so its position confirms the count in the page header.
+/// Whether the element count in a page's header is consistent with the position of the first key, which bbolt writes
+/// right after the last element.
 pub(super) fn has_consistent_count(page: &[u8]) -> bool {
     let position = if u16_at(page, 8) == LEAF { 4 } else { 0 };
     u32_at(page, HEADER + position) as usize == usize::from(u16_at(page, 10)) * ELEMENT
@@ -47,7 +48,7 @@ pub(super) enum TreePart {
         id: u64,
         depth: usize,
     },
-    /// A page that is unreadable or not the one that its parent lists, with everything below it.
+    /// A lost subtree: its root page is unreadable, or is not the page that its parent lists.
     Lost {
         depth: usize,
     },
@@ -76,7 +77,7 @@ impl<'d> TreeWalker<'d> {
         parts
     }
 
-    /// `parent_key` is the key under which the parent branch lists this page.
+    /// Walks a page and its subtree. `parent_key` is the key under which the parent branch lists this page.
     fn visit(
         &mut self,
         id: u64,

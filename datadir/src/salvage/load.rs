@@ -18,7 +18,7 @@ use crate::schema::BUCKETS;
 /// The TTL in seconds of a lease that is recreated because its row is lost.
 const RECREATED_LEASE_TTL: i64 = 3600;
 
-/// A bucket's value in the bucket list, and the position of that value in the file.
+/// A bucket's value in bbolt's root bucket, and the offset of that value in the file.
 type BucketHeader = (Vec<u8>, u64);
 
 /// Reads the usable rows of a database. If it must fall back to an older bbolt transaction and `has_wal` is set, the
@@ -114,7 +114,8 @@ fn compaction(meta: &Bucket, name: &str) -> i64 {
     revision.map_or(0, |(revision, _)| revision.main)
 }
 
-/// Searches the file for copies of the bucket list, and returns the page of the most advanced one.
+/// Searches the file for copies of bbolt's root bucket, and returns the page of the copy with the highest consistent
+/// index.
 fn newest_bucket_list(database: &Database) -> Option<u64> {
     let mut newest = None;
     for_each_leaf(database, &HashSet::new(), |id, page| {
@@ -165,7 +166,7 @@ impl<'d> Loader<'d> {
         parts
     }
 
-    /// Passes each row of a leaf to `take`, which returns why it rejects the row.
+    /// Passes each row of a leaf page to `take`, which accepts the row or returns a reason to reject it.
     fn read_leaf(
         &mut self,
         page: &[u8],
@@ -266,7 +267,8 @@ impl<'d> Loader<'d> {
         bucket
     }
 
-    /// The rows of the bucket `key` that its tree leads to, in order, and the ranges that it has lost.
+    /// Reads the bucket `key`. Returns the rows that are reachable in its B+tree, in order, and the ranges of revisions
+    /// that are lost.
     fn key_rows(&mut self, header: Option<&BucketHeader>) -> (Vec<RowLocation>, Vec<LostRange>) {
         fn collect(rows: &mut Vec<RowLocation>) -> impl FnMut(LeafRow) -> Result<(), String> {
             |row| parse_key_row(&row).map(|(location, _)| rows.push(location))

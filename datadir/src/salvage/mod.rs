@@ -39,7 +39,7 @@ const UNVERIFIED_DATA: &str = "Keys, values, leases, users and roles may have ch
 pub struct Salvaged {
     /// The number of key revisions copied.
     pub revisions: u64,
-    /// The first errors about lost or doubtful data, and their total count.
+    /// The first few errors about lost or doubtful data. `damages` counts all of them.
     pub damaged: Vec<Error>,
     pub damages: u64,
 }
@@ -64,13 +64,14 @@ impl Salvaged {
 /// The evidence, besides the structure of the files, that the salvaged values are the ones that were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Verification {
-    /// bbolt has no checksums for data, and the WAL does not reach back to the first entry.
+    /// The values are unverified: bbolt has no checksums for data, and the WAL does not reach back to the first entry.
     #[default]
     None,
     SnapshotChecksum,
     /// Applying the whole WAL gives the same data.
     WalReplay,
-    /// The member or backup with this name has the same data, once it has applied the same entries.
+    /// The member or backup with this name has the same data as the salvaged snapshot, after applying the same WAL
+    /// entries.
     Reference(String),
 }
 
@@ -89,7 +90,7 @@ pub struct SalvageReport {
     pub has_alarm: bool,
     /// What is lost or doubtful, one sentence each.
     pub problems: Vec<String>,
-    /// What the files neither prove nor disprove, and how to verify it.
+    /// What could not be verified from the files, and how the user can verify it.
     pub unverified: Vec<String>,
 }
 
@@ -193,8 +194,8 @@ fn cause(error: &Error) -> String {
     }
 }
 
-/// Opens the database that etcd would start from. That is the leader's snapshot if the member received one and crashed
-/// before it replaced its own database.
+/// Opens the database that etcd would start from. If the member received a snapshot from the leader and crashed before
+/// installing it, that snapshot is used instead of the member's own database.
 fn open_database(path: &Path, wal: Option<&Wal>) -> Result<Database, Error> {
     let own = Database::open(path).or_else(|error| Database::open_without_meta(path).ok_or(error));
     let received = || -> Option<PathBuf> {

@@ -27,7 +27,7 @@ pub(super) fn revision_key(revision: RevisionId, is_tombstone: bool) -> Vec<u8> 
     [&main[..], b"_", &sub, marker].concat()
 }
 
-/// Whether etcd can have written this row to a bucket other than `key`.
+/// Whether a row is one that etcd could have written to this bucket. Not for the bucket `key`.
 pub(super) fn is_valid(bucket: &str, row: &LeafRow) -> bool {
     let (key, value) = (row.key, row.value);
     match bucket {

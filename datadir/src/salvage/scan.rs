@@ -18,12 +18,12 @@ use super::rows::{RevisionId, parse_key_row};
 use crate::Database;
 use crate::bolt::{LEAF, u16_at, u32_at};
 
-/// A longer leaf is taken for garbage.
+/// The maximum plausible size of a leaf page, in bytes. The scan ignores pages that claim to be longer.
 const LEAF_BYTES_MAX: u64 = 256 << 20;
 
 /// A range of revisions that is unreachable in the bucket `key`, because B+tree pages are damaged.
 pub(super) struct LostRange {
-    /// From the last row before it to the first row after it.
+    /// The lost revisions, bounded by the last reachable row before the gap and the first reachable row after it.
     pub(super) revisions: Range<RevisionId>,
     /// Whether only branch pages are lost, so that the current leaves should all be in the file.
     pub(super) has_leaves: bool,
@@ -54,11 +54,11 @@ pub(super) fn for_each_leaf(
     }
 }
 
-/// A row of a scanned leaf, with a hash of its key.
+/// The location of a row that the scan of the file found, and a hash of its key.
 type HashedRow = (RowLocation, u64);
 
-/// Returns the rows in `lost`, in order. `tree` has the rows that are not lost, and `compacted` is the revision of the
-/// last finished compaction.
+/// Scans the file for the rows in the `lost` revision ranges, and returns them in order. `tree` has the rows that are
+/// not lost, and `compacted` is the revision of the last finished compaction.
 pub(super) fn find_rows(
     database: &Database,
     visited: &HashSet<u64>,

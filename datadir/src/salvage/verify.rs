@@ -20,11 +20,12 @@ pub struct Evidence<'e> {
 pub struct Reference<'r> {
     pub name: &'r str,
     pub database: &'r Database,
-    /// Its member's WAL, and the highest committed index in that WAL.
+    /// The WAL of the member that this database belongs to, and the highest committed index in that WAL.
     pub wal: Option<(&'r Wal, u64)>,
 }
 
-/// Brings each reference to the consistent index of `contents` and compares the two, until one matches.
+/// Compares the salvaged `contents` with other members' databases and backups until one matches. Each is first advanced
+/// to the same consistent index by applying WAL entries.
 pub(super) fn compare_with_references(
     contents: &Contents,
     wal: Option<&Wal>,
@@ -69,8 +70,8 @@ pub(super) fn compare_with_references(
     Ok(())
 }
 
-/// Applies the committed entries up to `target` from each WAL that has the next one. Returns whether all members apply
-/// these entries in the same way.
+/// Applies the committed entries up to index `target`, taking them from any WAL that has the next entry. Returns
+/// whether all members apply these entries in the same way.
 fn advance<'w>(
     contents: &mut Contents,
     wals: impl Iterator<Item = (&'w Wal, u64)>,

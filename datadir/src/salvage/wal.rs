@@ -48,11 +48,11 @@ pub(super) fn apply_tail(
     })
 }
 
-/// Applies all entries that `contents` has not applied yet.
+/// Applies all WAL entries that `contents` has not applied yet.
 ///
-/// The commit index is saved lazily, so the last acknowledged writes of a killed member are usually after it. Entries
-/// after it are therefore applied too. They are uncertain unless other evidence shows that they are committed,
-/// which it does up to `proven_commit`.
+/// etcd saves the commit index lazily, so the last acknowledged writes of a killed member usually come after the saved
+/// index. These entries are applied too, but are reported as uncertain if they come after `proven_commit`, the index
+/// that other evidence shows to be committed.
 pub(super) fn replay(
     contents: &mut Contents,
     wal: &Wal,

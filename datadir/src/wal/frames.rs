@@ -10,7 +10,8 @@ use prost::Message as _;
 
 use super::{CRC, STATE};
 
-/// A longer record must be corrupt: etcd limits requests to 1.5 MiB by default, though that can be raised.
+/// The maximum plausible size of a WAL record; a longer record counts as corrupt. etcd limits requests to 1.5 MiB by
+/// default, though that can be raised.
 const RECORD_MAX: u64 = 128 << 20;
 const LENGTH_MASK: u64 = (1 << 56) - 1;
 const SECTOR: u64 = 512;
@@ -151,7 +152,8 @@ impl FrameReader {
         }
     }
 
-    /// The highest commit index in the hard state records after the current record, which etcd cannot reach.
+    /// The highest commit index in the hard state records that follow the current, invalid record. etcd never reads
+    /// that far.
     pub(super) fn find_later_commit(&self) -> io::Result<u64> {
         // A hard state record is shorter than this.
         const OVERLAP: usize = 64;

@@ -55,7 +55,7 @@ pub fn wal_files(dir: &Path) -> Result<Vec<WalFile>, Error> {
     Ok(files)
 }
 
-/// The record of a Raft snapshot.
+/// A WAL record that notes the index and term of a Raft snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotRecord {
     pub index: u64,
@@ -82,7 +82,7 @@ pub enum WalEnd {
     Corrupt,
 }
 
-/// Entries with consecutive indexes and one term that follow each other in one file.
+/// A sequence of entries that have consecutive indexes and the same term, and are stored together in one WAL file.
 #[derive(Debug)]
 struct EntryRun {
     first: u64,
@@ -108,9 +108,10 @@ pub struct Wal {
     /// The size of the largest record in bytes.
     pub largest_record: u64,
     pub end: WalEnd,
-    /// The position of the end and what is wrong with it. `None` if it is [`WalEnd::Clean`].
+    /// Where the readable part of the WAL ends, and what is wrong there. `None` for [`WalEnd::Clean`].
     pub end_error: Option<Error>,
-    /// The highest commit index recorded after the end. If it exceeds [`Wal::last`], committed entries are unreadable.
+    /// The highest commit index recorded beyond the readable part of the WAL. If it exceeds [`Wal::last`], committed
+    /// entries are unreadable.
     pub commit_after_end: u64,
     runs: Vec<EntryRun>,
     /// Entries before this index were superseded by a snapshot from the leader.
@@ -149,8 +150,8 @@ impl Wal {
         Ok(wal)
     }
 
-    /// The index of the first entry after the last gap. A member that receives a snapshot from the leader skips
-    /// entries. Greater than [`Wal::last`] if there are no entries.
+    /// The index of the first entry after the last gap in the WAL. Gaps arise when a member receives a snapshot from
+    /// the leader. Greater than [`Wal::last`] if there are no entries.
     pub fn first(&self) -> u64 {
         let first = self.runs.first().map_or(0, |run| run.first);
         first.max(self.first_valid)
@@ -277,7 +278,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Returns `None` if the record cannot be decoded.
+    /// Updates the WAL's state with one record. Returns `None` if the record cannot be decoded.
     fn add_record(&mut self, record: &Record, file: usize, offset: u64) -> Option<()> {
         let data = record.data.as_slice();
         match record.r#type {

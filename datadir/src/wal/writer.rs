@@ -95,7 +95,7 @@ impl WalWriter {
         self.file.write_all(&frame)
     }
 
-    /// Adds some preallocated space. Returns the offset in the last file at which it starts.
+    /// Appends zeros to the last WAL file, like etcd's preallocated space. Returns the offset at which they start.
     pub fn finish(mut self) -> io::Result<u64> {
         self.file.write_all(&[0; 4096])?;
         self.file.flush()?;

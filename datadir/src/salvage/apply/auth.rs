@@ -132,7 +132,7 @@ impl Applier<'_, '_> {
         self.is_admin(sender) || keys.all(|key| self.may_access(sender, Type::Write, key, &[]))
     }
 
-    /// Checks every operation of both branches.
+    /// Whether the sender has the permissions for every operation in both branches of a transaction.
     pub(super) fn may_run(&self, sender: &RequestHeader, txn: &TxnRequest) -> bool {
         let may_read = |key: &[u8], end: &[u8]| self.may_access(sender, Type::Read, key, end);
         self.may_run_on_old_releases(sender, txn)
@@ -147,8 +147,8 @@ impl Applier<'_, '_> {
             })
     }
 
-    /// Checks a transaction's permissions as old releases do when they apply it, ignoring ranges and nested
-    /// transactions.
+    /// Checks a transaction's permissions as old etcd releases do when they apply it, ignoring its Range operations and
+    /// nested transactions.
     pub(super) fn may_run_on_old_releases(&self, sender: &RequestHeader, txn: &TxnRequest) -> bool {
         let may = |access, key: &[u8], end: &[u8]| self.may_access(sender, access, key, end);
         let mut compares = txn.compare.iter();
@@ -217,7 +217,7 @@ impl Applier<'_, '_> {
         Ok(Effect::changed_if(is_changed))
     }
 
-    /// The user that the request adds or changes, if it is valid.
+    /// The user record as it is after the request, if the request validly adds or changes a user.
     fn changed_user(&self, request: &InternalRequest) -> io::Result<Option<User>> {
         let with_password = |user: Option<User>, password: &str, hashed: &str| {
             let Some(user) = user else { return Ok(None) };
@@ -260,7 +260,7 @@ impl Applier<'_, '_> {
         (!is_protected).then_some(user)
     }
 
-    /// The role that the request adds or changes, if it is valid.
+    /// The role record as it is after the request, if the request validly adds or changes a role.
     fn changed_role(&self, request: &InternalRequest) -> Option<Role> {
         if let Some(add) = &request.auth_role_add {
             return (!add.name.is_empty() && self.role(&add.name).is_none()).then(|| Role {
@@ -287,7 +287,7 @@ impl Applier<'_, '_> {
         (role.key_permission.len() < count).then_some(role)
     }
 
-    /// Also revokes the role from all users. Returns whether it existed.
+    /// Deletes a role and revokes it from all users. Returns whether the role existed.
     fn delete_role(&mut self, name: &str) -> bool {
         if self
             .contents

@@ -1,4 +1,4 @@
-//! Puts, deletes and transactions.
+//! Applies puts, deletes and transactions from the WAL to the store that is being recovered.
 
 use std::io;
 
@@ -19,7 +19,7 @@ pub(super) fn operations(txn: &TxnRequest) -> impl Iterator<Item = &Request> {
 }
 
 impl Applier<'_, '_> {
-    /// `is_single` marks a plain put or delete that is wrapped in a transaction.
+    /// Applies a transaction. `is_single` is set for a plain put or delete that the caller wrapped in a transaction.
     pub(super) fn txn(
         &mut self,
         sender: &RequestHeader,
@@ -68,7 +68,8 @@ impl Applier<'_, '_> {
         Ok(Effect::changed_if(revision.sub > 0))
     }
 
-    /// Evaluates all comparisons, including nested ones, before any operation runs.
+    /// Collects the operations of the branches that a transaction takes. All comparisons, including nested ones, are
+    /// evaluated before any operation runs.
     fn choose_operations<'t>(
         &self,
         txn: &'t TxnRequest,

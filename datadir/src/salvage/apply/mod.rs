@@ -20,7 +20,7 @@ use super::contents::Contents;
 use crate::Entry;
 
 const LEASE_TTL_MAX: i64 = 9_000_000_000;
-/// The minimum TTL with etcd's default election timeout.
+/// The minimum lease TTL in seconds, with etcd's default election timeout.
 const LEASE_TTL_MIN: i64 = 2;
 
 /// The result of applying an entry.
@@ -29,7 +29,8 @@ pub(super) enum Effect {
     /// The request was rejected, or had nothing to change.
     Unchanged,
     Changed,
-    /// Members or releases differ in whether they apply it, or its effect is unknown. The text follows "WAL entry N".
+    /// Members or releases differ in whether they apply the entry, or its effect is unknown. The text explains why, and
+    /// completes a sentence that starts with "WAL entry N".
     Ambiguous(&'static str),
 }
 
@@ -47,11 +48,12 @@ pub(super) struct Applier<'c, 'd> {
     contents: &'c mut Contents<'d>,
     /// The keys attached to each lease.
     lease_keys: BTreeMap<i64, BTreeSet<Vec<u8>>>,
-    /// Set for a database of etcd 3.4, which saves the consistent index only when keys, users or roles change. It can
-    /// already have the effect of later lease and alarm requests.
+    /// Whether the database may already contain lease and alarm requests after its consistent index. That is possible
+    /// in etcd 3.4, which saves the index only when keys, users or roles change.
     may_be_ahead: bool,
     first_revision: i64,
-    /// The database's leases that no entry has granted yet, each with whether a put has used it.
+    /// The leases that were already in the database and whose grant has not been replayed, each with whether a replayed
+    /// put has used it.
     stored_leases: BTreeMap<i64, bool>,
 }
 
