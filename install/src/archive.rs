@@ -34,7 +34,7 @@ pub(crate) fn unreachable_reason(base_url: &str) -> Option<String> {
     unreachable_reason.get(base_url).cloned()
 }
 
-/// Checks that the server works by requesting a file that is known to exist.
+/// Checks that the release server works, by requesting a file that is known to exist.
 pub(crate) fn probe(base_url: &str) -> Result<String, String> {
     let url = format!("{}/v3.5.0/SHA256SUMS", base_url.trim_end_matches('/'));
     match first_request(&agent(), &url, base_url) {

@@ -250,7 +250,7 @@ impl<'a> Cache<'a> {
 }
 
 impl Staging {
-    /// The directory into which a source puts `etcd` and, if available, `etcdctl` and `etcdutl`.
+    /// The staging directory into which an installation source puts `etcd` and, if available, `etcdctl` and `etcdutl`.
     pub(crate) fn tree(&self) -> PathBuf {
         self.dir.path().join("tree")
     }
@@ -260,7 +260,7 @@ impl Staging {
         self.dir.path().join("scratch")
     }
 
-    /// Empties both directories, for the next source.
+    /// Empties the staging directories (`tree` and `scratch`) before the next installation source is tried.
     pub(crate) fn clear(&self) -> Result<(), InstallError> {
         for dir in [self.tree(), self.scratch()] {
             if dir.exists() {

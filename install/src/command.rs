@@ -45,8 +45,8 @@ pub(crate) enum CommandError {
     },
 }
 
-/// A shell script that execs its arguments and leaves a child behind. The child kills the process group when standard
-/// input closes, which happens when the parent process exits.
+/// A shell script that ties a command's life to this process. It starts a background watchdog and then execs its
+/// arguments. The watchdog kills the process group when standard input closes, which happens when this process exits.
 const KILL_WITH_PARENT: &str = r#"exec 3<&0 </dev/null
 { read -r _ <&3; kill -KILL 0; } >/dev/null 2>&1 &
 exec 3<&-

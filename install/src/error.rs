@@ -110,7 +110,7 @@ pub enum InstallError {
     },
     #[error("could not {action} {path}: {source}. Check its permissions and the free disk space")]
     Io {
-        /// The operation that failed, as a verb.
+        /// The file operation that failed, as a verb for the error message.
         action: &'static str,
         path: PathBuf,
         source: io::Error,

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 const LINE_CHARS_MAX: usize = 600;
 
-/// How Go's runtime, Rust's runtime and the dynamic loader start the report of a crash.
+/// The line prefixes with which Go's runtime, Rust's runtime and the dynamic loader start a crash report.
 const CRASH_PREFIXES: [&str; 7] = [
     "panic:",
     "fatal error:",
@@ -16,7 +16,7 @@ const CRASH_PREFIXES: [&str; 7] = [
     "SIGBUS",
 ];
 
-/// How Go's `flag` package and etcd reject a command line.
+/// The messages with which Go's `flag` package and etcd reject a command line.
 const FLAG_ERRORS: [&str; 7] = [
     "flag provided but not defined",
     "unknown flag",
@@ -27,7 +27,7 @@ const FLAG_ERRORS: [&str; 7] = [
     "error verifying flags",
 ];
 
-/// With assertions enabled, etcd logs this between the error that stopped it and the fatal line, which repeats it.
+/// The message that etcd, with assertions enabled, logs between the error that stopped it and its fatal line.
 const VERIFICATION_ERROR: &str = "verification of persisted state failed";
 
 /// Words that mark an unstructured line as an error message.

@@ -14,18 +14,20 @@ use semver::Version;
 use crate::failure_cause::is_flag_error;
 use crate::probe;
 
-/// The last argument of every probe. It is passed twice, because the preceding flag may consume the first as its
-/// value.
+/// A flag that no etcd accepts. It ends the command line of every probe, so that etcd exits before it starts serving.
+/// It is passed twice, because the preceding flag may consume the first copy as its value.
 const UNKNOWN_FLAG: &str = "--gauntlet-probe";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlagSet {
     release: Version,
-    /// gauntlet's own flags as the binary spells them, with placeholders.
+    /// The flags that gauntlet passes to every member, spelled as this binary expects them. Their values still have
+    /// placeholders.
     harness_flags: Vec<String>,
-    /// The names of gauntlet's own flags that the binary lacks.
+    /// The names of the flags that gauntlet normally passes to every member, but that this binary lacks.
     missing: Vec<&'static str>,
-    /// `None` if the binary cannot be probed, in which case the static table of releases is used.
+    /// Tests which flags the binary accepts. `None` if the binary cannot be probed, in which case a static table of
+    /// each release's flags is used.
     probe: Option<Arc<Probe>>,
     own_build: bool,
 }
@@ -35,7 +37,7 @@ pub struct FlagSet {
 pub enum Spelling {
     /// The store accepts the flag in this form.
     Accepted(String),
-    /// The release is older than the flag, and runs without it.
+    /// The release predates the flag, so the scenario runs without the flag.
     TooNew,
     /// The store rejects the flag with this error message.
     Rejected(String),
@@ -53,7 +55,8 @@ impl FlagSet {
         }
     }
 
-    /// Probes a binary that reports version `release`. `own_build` is true if the user named the binary by its path.
+    /// Finds the flags that a binary of version `release` accepts, by running it. `own_build` is true if the user named
+    /// the binary by its path.
     pub fn of_binary(binary: &Path, release: &Version, own_build: bool) -> Self {
         let mut set = Self {
             own_build,

@@ -164,7 +164,7 @@ impl fmt::Display for Source {
 pub struct Installed {
     pub version: Version,
     pub binary: PathBuf,
-    /// The `etcdctl` that was installed with it, if any.
+    /// The `etcdctl` that was installed with this release, if any.
     pub etcdctl: Option<PathBuf>,
     /// The SHA-256 that the binary had when it was installed, in lower-case hexadecimal.
     pub sha256: String,
@@ -191,9 +191,10 @@ pub struct Listing {
     /// Versions known to be installable without etcd's release archives, oldest first, including installed versions.
     /// The Go module's versions are queried; those of the other sources are hard-coded.
     pub installable: Vec<Installable>,
-    /// Sources whose versions are not listed, and why.
+    /// The installation sources whose versions could not be listed, each with the reason.
     pub unlisted: Vec<Attempt>,
-    /// The base URL from which all other releases can be installed, if it is reachable.
+    /// The base URL of etcd's release archives, from which any release that is not listed can be installed if the
+    /// server is reachable.
     pub base_url: String,
 }
 

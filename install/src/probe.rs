@@ -49,7 +49,8 @@ pub(crate) fn version_of(binary: &Path) -> Result<Version, InstallError> {
     )))
 }
 
-/// The release of the first of these files that is named `etcd` and is a binary of etcd. No other file is executed.
+/// The etcd version of the first file in `files` that is named `etcd` and is an etcd binary. Files with other names are
+/// never executed.
 pub fn release_among(files: impl IntoIterator<Item = PathBuf>) -> Option<Version> {
     let mut named = files.into_iter().filter(|file| file.ends_with("etcd"));
     named.find_map(|file| version_of(&file).ok())

@@ -198,7 +198,7 @@ fn codename_in(os_release: &str) -> Result<String, String> {
     }
 }
 
-/// Returns this release and, if known, the next.
+/// The codenames of the given Debian release and, if known, of the next release.
 fn suites(codename: &str) -> Vec<String> {
     let at = RELEASES.iter().position(|(name, _)| *name == codename);
     let next = at.and_then(|at| RELEASES.get(at + 1));

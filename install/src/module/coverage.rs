@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::{outside_workspace, toolchain};
 use crate::command;
 
-/// Writes both of the tool's documented formats: statement blocks and function names. `$1` lists the input
-/// directories.
+/// A shell script that runs `go tool covdata` for both of its documented output formats: statement blocks and function
+/// names. `$1` lists the input directories.
 const COVDATA_SCRIPT: &str =
     r#"go tool covdata textfmt -i="$1" -o=blocks && exec go tool covdata func -i="$1" >functions"#;
 /// The time limit for `go tool covdata`, which Go builds when it is first called.

@@ -21,12 +21,12 @@ use crate::error::{IoContext, SourceError};
 use crate::{InstallError, Installable, Source, command, names};
 
 const MODULE: &str = "go.etcd.io/etcd/server/v3";
-/// The first release that was published as this module.
+/// The first etcd release that can be built from the Go module.
 const FIRST: Version = Version::new(3, 5, 0);
 /// The `go` directive in the wrapper module's `go.mod`. From 1.17 on, Go prunes unneeded dependencies from the module
 /// graph. Go raises the version by itself to the one that etcd requires.
 const GO_LINE: &str = "go 1.17";
-/// The first Go with toolchain management, which downloads a newer Go if permitted.
+/// The oldest supported Go version: the first that can download a newer toolchain when etcd requires one.
 const OLDEST_GO: (u32, u32) = (1, 21);
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
