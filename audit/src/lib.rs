@@ -164,7 +164,8 @@ fn is_etcd(version: &Version) -> bool {
     )
 }
 
-/// The newest listed release of a version's branch, or of all branches if it has none.
+/// The newest release of the version's branch in the known-bug list, or the newest release overall if the list lacks
+/// that branch.
 fn newest_known(version: &Version) -> Version {
     let mut branches = NEWEST.iter();
     let newest = branches.find(|newest| same_branch(newest, version));

@@ -7,7 +7,8 @@ use semver::{Prerelease, Version};
 
 use crate::is_etcd;
 
-/// Labels of versions that are not a server's release, without their spaces and punctuation.
+/// Labels that mark a version in pasted text as something other than the server's release. They are written without
+/// spaces and punctuation.
 const OTHER_LABELS: [&str; 7] = [
     "etcdcluster",
     "clusterversion",
@@ -22,7 +23,7 @@ const CLIENT_LABELS: [&str; 2] = ["etcdctlversion", "etcdutlversion"];
 /// How likely a version in the text is to be etcd's, most likely first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Relevance {
-    /// It is labelled as etcd's, or is a version that etcd can have.
+    /// The version is labelled as etcd's, or is a number that an etcd release can have.
     Etcd,
     /// The version cannot be etcd's. The audit suggests which product it may belong to.
     OtherProduct,

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::AffectingBug;
 
-/// The time limit for all proofs together.
+/// The total time limit for reproducing all bugs.
 const LIMIT: Duration = Duration::from_secs(120);
 /// The assumed duration of a scenario that has not run yet.
 const DEFAULT_DURATION: Duration = Duration::from_secs(15);
@@ -76,7 +76,8 @@ struct Task {
     takes: Duration,
 }
 
-/// Runs the bugs' scenarios in parallel until each bug reproduces or a limit is reached, and sets each row's proof.
+/// Runs the bugs' scenarios in parallel until each bug reproduces or a limit is reached, and records the result in each
+/// element of `rows`.
 pub fn prove(
     subject: &Subject,
     rows: &mut [AffectingBug],

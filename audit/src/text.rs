@@ -8,7 +8,7 @@ use crate::upgrade::Upgrade;
 use crate::{AffectingBug, Audit, MemberVersion, branch_of, same_branch};
 
 const WIDTH: usize = 80;
-/// The height of the first screen. One more line states the coverage.
+/// The maximum number of lines in the short form of an audit, so that it fits on one terminal screen.
 const SCREEN_LINES: usize = 24;
 
 #[derive(Default)]

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::same_branch;
 
-/// Another branch is a clear gain only if it fixes this many bugs for each one that it introduces.
+/// An upgrade to another branch counts as a clear gain only if it fixes this many bugs for each bug that it introduces.
 const FIXES_PER_NEW_BUG: usize = 2;
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -22,12 +22,12 @@ pub(crate) struct Upgrade {
     pub(crate) leaves: Vec<String>,
     /// Bugs that the target has and the current release does not.
     pub(crate) brings: Vec<String>,
-    /// Whether it is a patch release, or a clear gain over the newest patch release.
+    /// Whether to recommend this upgrade: it is a patch release, or is clearly better than the newest patch release.
     pub(crate) recommended: bool,
     /// The number of bugs in `brings` that lose data.
     #[serde(skip)]
     pub(crate) brings_data_loss: usize,
-    /// The number of data-loss bugs that it fixes, less those that it introduces.
+    /// The number of data-loss bugs that the upgrade fixes, minus the number that it introduces.
     #[serde(skip)]
     data_loss_gain: isize,
 }
