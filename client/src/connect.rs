@@ -104,8 +104,9 @@ impl ConnectOptions {
             let url = format!("{}://{address}", if is_tls { "https" } else { "http" });
             let tls = is_tls.then(|| self.read_tls()).transpose()?;
             let endpoint = Endpoint::from_shared(url.clone())?.connect_timeout(RESPONSE_TIMEOUT);
-            let channel = open_channel(endpoint, tls.as_ref())
-                .context("--cacert, --cert and --key are not usable together")?;
+            let channel = open_channel(endpoint, tls.as_ref()).context(
+                "--cacert, --cert and --key cannot be used together to make a TLS connection",
+            )?;
             members.push(MemberConnection {
                 address,
                 session: Session::on(channel),

@@ -212,7 +212,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
         let plan = Folder::Files(&files).open("plan.toml").and_then(text_of);
         let plan = plan.map_err(|error| {
             usage(format!(
-                "{name} holds no plan.toml: {error}; pass an archive of a run directory"
+                "{name} contains no plan.toml: {error}; pass an archive of a run directory"
             ))
         })?;
         let plan = Plan::from_toml(&format!("{name}: plan.toml"), &plan)?;
@@ -229,7 +229,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     let plan = reports::plan_in(&text);
     if plan.is_none() && text.trim_start().starts_with('<') {
         return Err(usage(format!(
-            "{name} carries no plan: pass a report.html that gauntlet wrote, its run directory, or the plan.toml there"
+            "{name} contains no plan: pass a report.html that gauntlet wrote, its run directory, or the plan.toml there"
         )));
     }
     let plan = Plan::from_toml(&name, plan.as_deref().unwrap_or(&text))?;
@@ -329,7 +329,7 @@ mod tests {
             "more than one run",
         );
         refused(&tar_of(&[("a/log", "x")]), "no plan.toml");
-        refused(b"<!DOCTYPE html><p>hello", "carries no plan");
+        refused(b"<!DOCTYPE html><p>hello", "contains no plan");
         refused(b"PK\x03\x04 and no more", "given: ");
         let cut = tar_of(&[("a/plan.toml", &text)]);
         refused(&cut[..cut.len() / 2], "given: ");

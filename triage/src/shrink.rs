@@ -126,7 +126,9 @@ pub fn shrink(
             let why = early.map_or_else(up, signal)?;
             match &found {
                 Some(run) => {
-                    outln!("{why}: {verdict_text} reproduced, and nothing smaller was tried");
+                    outln!(
+                        "{why}: {verdict_text} reproduced, but shrinking stopped before it tried a smaller plan"
+                    );
                     keep(run, &plan, &out)?;
                 }
                 None => outln!(
@@ -168,7 +170,7 @@ pub fn shrink(
         }
         Ok(()) | Err(None) => {
             let sure = 100.0 * SURE;
-            outln!("each change was decided with {sure:.0} % confidence");
+            outln!("each change to the plan was accepted or rejected with {sure:.0} % confidence");
             Exit::Holds
         }
     };

@@ -147,7 +147,9 @@ impl Site {
             }
             // Members may be reconnecting after an earlier fault.
             if start.elapsed() > EFFECT_LIMIT {
-                bail!("the `reset` command had no effect: it printed no connection that it closed");
+                bail!(
+                    "the `reset` command had no effect: it must print each connection that it closes, and printed none"
+                );
             }
             tokio::time::sleep(POLL).await;
         }

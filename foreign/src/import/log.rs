@@ -137,7 +137,7 @@ fn reject_hidden_event(text: &str, place: Position) -> Result<(), ImportError> {
     let excerpt: String = text.trim().chars().take(120).collect();
     Err(place.error(format!(
         "{excerpt:?} looks like an event but cannot be read: put each event on its own line, as in \
-         `0 :ok :read 1`, after no other prefix than Jepsen's logger, or delete the line"
+         `0 :ok :read 1`, with at most Jepsen's log prefix before it, or delete the line"
     )))
 }
 

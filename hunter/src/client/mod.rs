@@ -266,7 +266,9 @@ impl Client {
 
     /// Sends a read-only request, and returns its response as JSON.
     pub(crate) async fn read(&mut self, line: &Line) -> anyhow::Result<Option<Value>> {
-        let call = line.call().context("a fault cannot be sent as a request")?;
+        let call = line
+            .call()
+            .context("internal error: a fault step was passed to the client as a request")?;
         let response = self.ask(line).await?;
         Ok(response.and_then(|messages| Some(call.decode(messages.first()?))))
     }
@@ -277,7 +279,9 @@ impl Client {
 
     /// Sends a request, and records it if the history can represent it. Returns `None` for a skipped request or a watch.
     async fn send(&mut self, line: &Line) -> anyhow::Result<Option<RawResponse>> {
-        let call = line.call().context("a fault cannot be sent as a request")?;
+        let call = line
+            .call()
+            .context("internal error: a fault step was passed to the client as a request")?;
         let Some(line) = &self.shared.support.fit(line) else {
             return Ok(None);
         };

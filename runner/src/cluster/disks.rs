@@ -84,7 +84,7 @@ impl Cluster {
         let stats = self.disks()?.of(name).await?.stats().await?;
         if stats.syncs == 0 && stats.written < USED_FROM_BYTES {
             bail!(
-                "{name} does not write to its simulated disk; have the store keep its data in {{data_dir}}"
+                "{name} does not write to its simulated disk; configure the store to keep its data in {{data_dir}}"
             );
         }
         Ok(())

@@ -152,7 +152,7 @@ impl Cluster {
             };
             if !ends().any(|end| has_traffic(end, false)) {
                 bail!(
-                    "no peer traffic of {member} has passed through the proxies; have the store reach its peers at \
+                    "no peer traffic of {member} has passed through the proxies; configure the store to reach its peers at \
                      the URLs in {{initial_cluster}} and {{advertised_peer_url}}"
                 );
             }
@@ -180,7 +180,9 @@ impl Cluster {
 
     fn broken_links(&self) -> anyhow::Result<std::sync::MutexGuard<'_, Vec<LinkFault>>> {
         let broken = self.inner.broken_links.lock();
-        broken.map_err(|_| anyhow!("the list of broken links is poisoned"))
+        broken.map_err(|_| {
+            anyhow!("internal error: a thread panicked while it updated the network faults")
+        })
     }
 
     /// The active faults on links that have no proxy, oldest first.

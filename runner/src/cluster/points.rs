@@ -211,7 +211,8 @@ impl Cluster {
         let (address, injected) = {
             let members = self.inner.members.lock().await;
             let member = find(&members, name)?;
-            let address = address(member).context("the plan's members do not serve failpoints")?;
+            let address =
+                address(member).context("the members were started without a failpoint endpoint")?;
             let running = member.running.as_ref();
             (address, running.map(|running| running.injected.clone()))
         };

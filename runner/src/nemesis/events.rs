@@ -58,7 +58,7 @@ impl Nemesis {
         match tokio::time::timeout(limit, self.happens(&when.event)).await {
             Ok(happened) => happened,
             Err(_) => bail!(
-                "the step's event did not occur within {} ms: {}",
+                "the event that the step waits for did not occur within {} ms: {}",
                 when.within_ms,
                 describe_event(&when.event)
             ),

@@ -122,7 +122,9 @@ impl Nemesis {
                 if outcome.response().is_none() && may_have_applied.load(Ordering::Relaxed) =>
             {
                 let name = rpc.name();
-                bail!("{name} returned {error} after an attempt with an unknown outcome");
+                bail!(
+                    "{name} returned {error} on a retry, so the first attempt may have taken effect"
+                );
             }
             _ => {}
         }

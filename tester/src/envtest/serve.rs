@@ -51,7 +51,7 @@ pub fn serve(
     if plan.auth.is_some() {
         let name = options.scenario_name();
         return Err(usage(format!(
-            "{name} enables auth, for which a fixture has no credentials"
+            "{name} enables auth, but a test fixture cannot log in: choose a scenario without auth"
         )));
     }
     let clients = async |cluster: &TestCluster| {

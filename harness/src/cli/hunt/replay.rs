@@ -30,7 +30,9 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     let reason = played.seen.first().and_then(|seen| seen.by_design);
     match (verdict, reason) {
         (Verdict::Violated, _) => out_painted(&reports::terminal_text(&story, &report, "")),
-        (Verdict::Holds, Some(reason)) => outln!("Only intended behaviour was seen: {reason}."),
+        (Verdict::Holds, Some(reason)) => {
+            outln!("These requests reproduced only intended behaviour: {reason}.")
+        }
         (Verdict::Holds, None) => {
             outln!("These requests reproduced no bug.\n\n  Report     {report}")
         }

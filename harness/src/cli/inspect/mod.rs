@@ -91,7 +91,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut outputs = args.salvage.iter().chain(&args.html);
     if let Some(path) = outputs.find(|path| args.is_among_members_files(path)) {
         return Err(usage(format!(
-            "{} would be among a member's files: choose another directory for the output",
+            "{} is inside a member's directory: choose another directory for the output",
             path.display()
         )));
     }

@@ -286,7 +286,9 @@ impl Admin {
         let response = self
             .insist_or_find_done(purpose, request, limit, None, |_, _| false)
             .await?;
-        response.ok_or_else(|| anyhow!("the request was unexpectedly reported as already applied"))
+        response.ok_or_else(|| {
+            anyhow!("the first attempt of a request was rejected as if it had already been applied")
+        })
     }
 
     /// Like [`Admin::insist`], for requests that are not idempotent. `done` recognises the error that means "already
