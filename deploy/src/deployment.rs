@@ -14,7 +14,7 @@ use crate::text::{Text, Variables};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// The placeholders that every command of a store file may use.
+/// The placeholders that may appear in any command of a store's TOML file.
 const GLOBAL: [&str; 2] = ["store_dir", "run_id"];
 
 /// The placeholders that a service's `setup` and `ready` commands may use.

@@ -158,7 +158,7 @@ pub enum Purpose {
     ConvergenceStatus,
     /// Convergence: HashKV at the same revision on every member.
     ConvergenceHash,
-    /// Convergence and durability: the whole key space, serializably, from each member.
+    /// A serializable read of all keys from each member, to check convergence and durability.
     ConvergenceContent,
 }
 

@@ -37,7 +37,7 @@ pub enum ReadError {
         "{what} has format version {found}.x, this build reads up to {SCHEMA_MAJOR}.x: use a newer build of gauntlet"
     )]
     FutureVersion { what: &'static str, found: u32 },
-    /// The first line is not a header of this stream.
+    /// The file does not start with the header that its kind of record file requires.
     #[error("{what} line 1: expected a {what} header, found {found}")]
     NoHeader { what: &'static str, found: String },
 }

@@ -38,7 +38,7 @@ impl Rerun<'_> {
         let (mut plan, outcome) = read(self.path)?;
         if plan.is_hunt() {
             return Err(usage(format!(
-                "{} is a session of a hunt, whose plan has no requests: pass its requests.jsonl to gauntlet hunt --replay",
+                "{} is a run of a hunt, so the requests are not in its plan: pass its requests.jsonl to gauntlet hunt --replay",
                 self.path.display()
             )));
         }
@@ -156,7 +156,7 @@ fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
         |pin: &StorePin| format!("{} ({}, sha256 {})", pin.spec, pin.version, pin.sha256);
     let Some(pinned) = pinned else {
         return Err(usage(format!(
-            "the plan is not pinned to a binary, and the store here is {}: pass --anyway to use it",
+            "the plan does not record which binary it ran on: pass --anyway to run it on {}",
             describe(found)
         )));
     };

@@ -12,8 +12,8 @@ use super::leases::lease_of;
 use super::operation::{CallResult, Operation, OperationId, Operations, Role};
 use crate::history::{ObservationRecord, Record, Request};
 
-/// Returns a copy of the records in which lease grants that got no response are given the IDs of leases that were used
-/// but never seen granted. `None` if there is nothing to assign.
+/// Some leases are used although no grant was seen to return their IDs. Returns a copy of the records that assigns
+/// those IDs to the grants that got no response, or `None` if there is nothing to assign.
 pub(super) fn named(
     history: &[Record],
     observations: &[ObservationRecord],

@@ -73,7 +73,8 @@ impl Site {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs the store file's `setup` command, and the setup commands of the first `members` remote members.
+    /// Runs the user's setup commands: the one for the whole deployment, and one for each of the first `members` remote
+    /// members.
     pub async fn open(&self, members: usize) -> anyhow::Result<()> {
         let remote = self.deployment.remote.iter();
         let hosts = Vec::from_iter(remote.flat_map(|remote| &remote.hosts).take(members));

@@ -116,7 +116,7 @@ pub struct Values {
 pub(super) const SMALLEST_INT: i64 = i64::MIN + (1 << 32);
 
 impl Values {
-    /// Maps a value to its number.
+    /// Returns the integer that stands for this value in the checker.
     pub(super) fn number(&mut self, form: &Form, place: Position) -> Result<i64, ImportError> {
         match Atom::of(form, place)? {
             Atom::Int(number) if number < SMALLEST_INT => {

@@ -1,4 +1,4 @@
-//! Builds healthy clusters as they are in production, and copies of them to work on.
+//! Builds healthy clusters with the history of a production cluster. Each test case changes a copy of one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -34,7 +34,7 @@ pub(super) struct Boundary {
     /// Of the two tested releases on either side of the change, the one with the failure. `not_shown_by` is the other.
     shown_by: Version,
     not_shown_by: Version,
-    /// The probability that `not_shown_by` has the bug although it did not reproduce.
+    /// The probability that the release `not_shown_by` has the bug, although no run reproduced the bug on that release.
     chance_of_error: f64,
     known: Vec<&'static str>,
     /// How often the failure reproduced on affected releases.
