@@ -157,7 +157,7 @@ enum Verb {
     Completions(shell::Completions),
     /// Write a manual page for each command.
     Man(shell::Man),
-    /// Check which faults this machine supports, or which parts of etcd's API a store supports.
+    /// Check what this machine or a store supports.
     #[command(after_help = doctor::EXAMPLES)]
     Doctor(doctor::Args),
     /// Run one member of the embedded store, with etcd's flags.
