@@ -275,6 +275,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         seen: Arc::default(),
         streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
         confirms_in_order: plan.store.is_started_directly(),
+        has_serializable: !lacks(plan, Feature::Serializable),
     };
     let clients = start_clients(plan, admin, &shared);
     let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);

@@ -82,9 +82,26 @@ pub struct Shared {
     pub streams: Arc<AtomicBool>,
     /// Whether the store is known to confirm a stream's watches in the order of the requests, as etcd does.
     pub confirms_in_order: bool,
+    /// Whether the store supports serializable reads.
+    pub has_serializable: bool,
 }
 
 impl Shared {
+    #[cfg(test)]
+    fn for_test() -> Self {
+        Self {
+            confirms_in_order: true,
+            has_serializable: true,
+            stop: watch::channel(false).1,
+            gate: Gate::default(),
+            counters: Arc::default(),
+            leases: Arc::default(),
+            revoked: watch::Sender::default(),
+            seen: Arc::default(),
+            streams: Arc::default(),
+        }
+    }
+
     /// Remembers a lease. Ignores ID 0, which asks the store to choose the ID.
     fn track_lease(&self, lease: i64) {
         if let Ok(mut leases) = self.leases.lock()

@@ -74,28 +74,16 @@ fn is_lease_free(profile: &Profile, key: &Bytes) -> bool {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::sync::Arc;
 
     use checker::history::Request;
     use scenarios::plan::Operation;
-    use tokio::sync::watch;
 
     use super::*;
-    use crate::workload::traffic::{Gate, Shared};
+    use crate::workload::traffic::Shared;
 
     /// Generates requests, and returns how many are keys-only reads and how many of those cover a key with a lease.
     fn keys_only_reads(profile: &Profile) -> (usize, usize) {
-        let shared = Shared {
-            confirms_in_order: true,
-            stop: watch::channel(false).1,
-            gate: Gate::default(),
-            counters: Arc::default(),
-            leases: Arc::default(),
-            revoked: watch::Sender::default(),
-            seen: Arc::default(),
-            streams: Arc::default(),
-        };
-        let mut draw = Draw::new((7, 1), profile, 0, &shared);
+        let mut draw = Draw::new((7, 1), profile, 0, &Shared::for_test());
         draw.held.push(1);
         let (mut leased, mut reads) = (BTreeSet::new(), Vec::new());
         for operation in [Operation::PutLease, Operation::Count].repeat(400) {

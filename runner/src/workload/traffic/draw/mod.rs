@@ -62,6 +62,7 @@ pub(super) struct Draw {
     api_server: ApiServer,
     revoked: watch::Sender<i64>,
     streams: Arc<AtomicBool>,
+    has_serializable: bool,
     requested_leases: Arc<Mutex<Vec<i64>>>,
 }
 
@@ -93,6 +94,7 @@ impl Draw {
             api_server: ApiServer::default(),
             revoked: shared.revoked.clone(),
             streams: Arc::clone(&shared.streams),
+            has_serializable: shared.has_serializable,
             requested_leases: Arc::clone(&shared.leases),
         }
     }

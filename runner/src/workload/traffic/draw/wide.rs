@@ -55,7 +55,7 @@ impl Draw {
             revision,
             sort_order,
             sort_target: TARGETS[self.rng.random_range(0..targets)],
-            serializable: self.rng.random_bool(0.2),
+            serializable: self.rng.random_bool(0.2) && self.has_serializable,
             min_mod_revision,
             max_mod_revision,
             min_create_revision,
@@ -200,5 +200,26 @@ impl Draw {
             success,
             ..Default::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use scenarios::plan::Profile;
+
+    use super::Draw;
+    use crate::workload::traffic::Shared;
+
+    #[test]
+    fn sorted_reads_are_serializable_only_if_the_store_supports_that() {
+        for has_serializable in [false, true] {
+            let shared = Shared {
+                has_serializable,
+                ..Shared::for_test()
+            };
+            let mut draw = Draw::new((7, 1), &Profile::default(), 0, &shared);
+            let is_sent = (0..200).any(|_| draw.ordered().serializable);
+            assert_eq!(is_sent, has_serializable);
+        }
     }
 }
