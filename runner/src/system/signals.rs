@@ -60,7 +60,7 @@ pub fn received() -> Option<&'static str> {
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Whether this process ignores SIGHUP, as under `nohup`. SIGHUP is the lowest bit of the mask of ignored signals.
-fn ignores_hangup() -> bool {
+pub fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())

@@ -195,7 +195,7 @@ fn clean_up_on_signal() -> anyhow::Result<()> {
         listen(SignalKind::terminate())?,
     );
     // Under nohup, SIGHUP must stay ignored.
-    let mut hangup = listen(if is_hangup_ignored() {
+    let mut hangup = listen(if runner::system::signals::ignores_hangup() {
         SignalKind::terminate()
     } else {
         SignalKind::hangup()
@@ -213,11 +213,4 @@ fn clean_up_on_signal() -> anyhow::Result<()> {
         std::process::exit(Exit::Inconclusive.code().into());
     });
     Ok(())
-}
-
-fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // Signal 1 has the lowest bit.
-    mask.is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
 }
