@@ -25,5 +25,6 @@ pub use attribution::{Frequency, KnownBug};
 pub use failure::Failure;
 pub(crate) use failure::note_roles;
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
+pub(crate) use signature::FAILURE_BRANCH;
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};
 pub use symptom::{DiskSymptom, Symptom};

@@ -13,6 +13,10 @@ use crate::verdict::{Finding, FindingKind, Guarantee, Kind};
 /// the same session.
 pub const AFTER_MEMBERSHIP_CHANGE: &str = "after_membership_change";
 
+/// A value in [`Kind::options`] of a `branch` finding. It says that the transaction wrongly took the failure branch,
+/// which does far less harm than a write whose comparison is false.
+pub(crate) const FAILURE_BRANCH: &str = "failure_branch";
+
 /// A description of the findings that one bug produces, and of the events that precede them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -83,6 +87,7 @@ impl Signature {
         "prev_kv",
         "ignore_value",
         "ignore_lease",
+        FAILURE_BRANCH,
         AFTER_MEMBERSHIP_CHANGE,
     ];
 
@@ -98,6 +103,7 @@ impl Signature {
         "ahead",
         "behind",
         "apart",
+        "progress",
     ];
 
     /// Whether the finding has the signature's kind, crash message and crash site. Preconditions are not evaluated.

@@ -107,6 +107,11 @@ fn wrong_transaction_branch_is_a_violation() {
     bad.op((11, 20), 2, swap("a", 7, "2"), swapped(3));
     let finding = bad.violated();
     assert!(finding.title.starts_with("wrong branch"), "{finding:?}");
+    assert_eq!(finding.kind.unwrap().options, [""; 0]);
+    let mut failed = ok.clone();
+    let current = kv("a", "1", 2, 2, 1);
+    failed.op((11, 20), 2, swap("a", 2, "2"), not_swapped(2, &[current]));
+    assert_eq!(failed.violated().kind.unwrap().options, ["failure_branch"]);
     ok.op((11, 20), 2, swap("a", 2, "2"), swapped(3));
     ok.op(
         (21, 30),

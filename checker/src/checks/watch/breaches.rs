@@ -27,7 +27,10 @@ pub(super) enum Property {
     IsCreate,
     /// Events arrive within a time limit. This is gauntlet's own guarantee: etcd's documentation sets no limit.
     Prompt,
+    /// A member ignores progress requests on a stream that is otherwise known to work.
     Progress,
+    /// A member ignores progress requests on a stream that may also be stalled.
+    PromptProgress,
     CanceledTwice,
     /// The watch was canceled twice, both times because of a compaction.
     CompactedTwice,
@@ -49,7 +52,7 @@ impl Property {
             Self::Reliable => FindingKind::Reliable,
             Self::PrevKv => FindingKind::PrevKv,
             Self::IsCreate => FindingKind::IsCreate,
-            Self::Prompt => FindingKind::Prompt,
+            Self::Prompt | Self::PromptProgress => FindingKind::Prompt,
             Self::Progress => FindingKind::ProgressIgnored,
             Self::CanceledTwice | Self::CompactedTwice => FindingKind::CanceledTwice,
             Self::AfterCancel => FindingKind::AfterCancel,
@@ -88,7 +91,7 @@ impl Property {
                 "An event's version is 1 if and only if it created the key, and then its create \
                  revision is its own."
             }
-            Self::Prompt => {
+            Self::Prompt | Self::PromptProgress => {
                 "A member delivers applied events and responds to watch requests within 5 \
                  seconds in which it serves other clients."
             }
@@ -136,6 +139,7 @@ impl Violations {
             }
             let field = match property {
                 Property::CompactedTwice => "compact_revision",
+                Property::PromptProgress => "progress",
                 _ => "",
             };
             findings.add_field_violation(property.kind(), field, finding);

@@ -254,12 +254,15 @@ pub(super) fn prompt<'a>(
             let mut found = Finding::new(title, vec![silent.into()]).seen(arrived);
             // The stream has delivered events, so it is not stalled: only progress requests are ignored.
             let is_working = delivered.highest.is_some() && delivered.bookmarks == 0;
-            if is_working && is_too_long(asked, known_events, reported) {
+            let property = if !is_too_long(asked, known_events, reported) {
+                Property::Prompt
+            } else if is_working {
                 found.facts.general_kind = Some(Kind::new(FindingKind::Prompt));
-                delivered.breaches.add(Property::Progress, found);
+                Property::Progress
             } else {
-                delivered.breaches.add(Property::Prompt, found);
-            }
+                Property::PromptProgress
+            };
+            delivered.breaches.add(property, found);
             return;
         }
         silent_since = Some(arrived);

@@ -8,6 +8,7 @@ use crate::history::{
     Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request, Response, SortOrder,
     SortTarget, TxnOp, TxnOpResponse,
 };
+use crate::known::FAILURE_BRANCH;
 use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, bounds};
 use crate::verdict::{FindingKind, Kind};
@@ -79,6 +80,9 @@ impl Explainer<'_, '_> {
             (Request::Range(range), _) => ("range", of_range(range)),
             (Request::Put(put), _) => ("put", of_put(put)),
             (Request::Delete(delete), _) => ("delete", of_delete(delete)),
+            (Request::Txn(_), Some(Response::Txn(answer))) if kind == FindingKind::Branch => {
+                ("txn", set([(FAILURE_BRANCH, !answer.succeeded)]))
+            }
             (Request::Txn(txn), Some(Response::Txn(answer))) => {
                 let mut inner = ("txn", Vec::new());
                 let mut best = None;

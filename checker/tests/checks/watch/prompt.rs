@@ -137,6 +137,7 @@ fn progress_and_cancel_requests_need_a_response_while_the_member_serves() {
     let report = alone(asked(1, 8)).broken(&["prompt"]);
     let title = &report.findings[0].title;
     assert!(title.contains("progress requests in 7 seconds"), "{title}");
+    assert_eq!(report.findings[0].kind.as_ref().unwrap().field, "progress");
     expect(&alone(asked(1, 5)).records(), Watch, Inconclusive);
     // etcd drops a progress request if any watch on the stream is unsynced or starts in the future.
     alone(asked(1, 1)).is_not_violated();
