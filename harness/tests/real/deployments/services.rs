@@ -5,8 +5,7 @@ use std::path::Path;
 use super::{etcd, example, results, verdict_on};
 use crate::support::{Gauntlet, dir_of, processes_naming, text};
 
-/// Runs the `ci` job of an example with its known-bug file, and with `programs` first in `PATH`. These stores have rare
-/// races that the file cannot all list, so a red job is tried again with another seed.
+/// Runs the `ci` job of an example with its known-bug file, and with `programs` first in `PATH`.
 fn assert_green(gauntlet: &Gauntlet, name: &str, programs: Option<&Path>) {
     let (store, known) = (
         example(gauntlet, name, &[]),
@@ -18,24 +17,12 @@ fn assert_green(gauntlet: &Gauntlet, name: &str, programs: Option<&Path>) {
         .into_iter()
         .chain(std::env::split_paths(&path));
     let path = std::env::join_paths(path).unwrap();
-    let is_green = ["1", "2", "3", "4"].into_iter().any(|seed| {
-        let args = [
-            "ci",
-            "kubernetes",
-            "--seed",
-            seed,
-            "--store",
-            &store,
-            "--known",
-            &known,
-        ];
-        let output = gauntlet.command(&args).env("PATH", &path).output().unwrap();
-        let [stdout, stderr] =
-            [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-        eprintln!("{stdout}{stderr}");
-        output.status.success()
-    });
-    assert!(is_green);
+    let mut command = gauntlet.command(&["ci", "kubernetes", "--seed", "1"]);
+    command.args(["--store", &store, "--known", &known]);
+    let output = command.env("PATH", &path).output().unwrap();
+    let [stdout, stderr] =
+        [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(output.status.success(), "{stdout}{stderr}");
 }
 
 #[test]
