@@ -329,6 +329,7 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
             .filter(|_| !order),
         revision: order,
         lease: field == "lease",
+        count: kind == Some(FindingKind::Count),
     };
     let mut requests: Vec<_> = ops.iter().map(|op| of_op(op, focus)).collect();
     if guarantee == Guarantee::Watch {
@@ -421,6 +422,8 @@ pub(super) struct Focus<'a> {
     pub(super) key: Option<&'a str>,
     pub(super) revision: bool,
     pub(super) lease: bool,
+    /// Whether to show a range's count in place of its keys.
+    pub(super) count: bool,
 }
 
 /// Describes a request and its response, for example `c12 sets k/1 to c12.84: done` for a put by client 12.
@@ -492,6 +495,7 @@ fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
 
 fn describe_response(response: &Response, focus: Focus<'_>) -> String {
     match response {
+        Response::Range(answer) if focus.count => format!("the count is {}", answer.count),
         Response::Range(answer) => describe_read(&answer.kvs, focus),
         Response::Put(PutResponse {
             prev_kv: Some(before),
