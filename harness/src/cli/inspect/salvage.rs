@@ -95,6 +95,9 @@ fn describe_result(report: &SalvageReport) -> Vec<String> {
         lines.push("It may be incomplete or wrong. Lost or doubtful:".into());
         lines.extend(report.problems.iter().map(indented));
     }
+    if report.is_complete() {
+        lines.push("No file can show: damage from before a backup was saved or a member received the leader's database, a WAL whose end was zeroed, or a changed lease TTL of up to 75 s.".into());
+    }
     if !report.unverified.is_empty() {
         lines.push("Not verified:".into());
         lines.extend(report.unverified.iter().map(indented));
