@@ -7,13 +7,13 @@ use hunter::sequence::{Sequence, Setup};
 use hunter::session::HuntRunner;
 use hunter::transcript::Transcript;
 use install::FlagSet;
+use runner::campaign::suite::no_scenario_for_bug;
 use runner::campaign::{Cell, PreparedRun, planting};
 use runner::cluster::Template;
 use runner::run::Interrupted;
 use runner::run::progress::Progress;
 use runner::subject::Subject;
 use runner::system::console::causes;
-use runner::system::usage::usage;
 use scenarios::Scenario;
 use scenarios::plan::StoreKind;
 use toml::{Table, Value};
@@ -77,11 +77,7 @@ impl Builds<'_> {
         if scenarios.iter().any(reproduces) {
             return Ok(());
         }
-        let example = scenarios::bugs::find(id).and_then(|bug| bug.shown_by());
-        let hint = String::from_iter(example.map(|name| format!("; try {name}")));
-        Err(usage(format!(
-            "--bug {id}: none of these scenarios reproduces it{hint}"
-        )))
+        Err(no_scenario_for_bug(id))
     }
 
     fn request_runner(&self, build: usize, sequence: &Sequence) -> anyhow::Result<HuntRunner> {

@@ -9,6 +9,35 @@ use rustls::pki_types::PrivateKeyDer;
 use crate::support::{Gauntlet, text};
 
 #[test]
+fn ci_rejects_a_bug_that_none_of_its_scenarios_reproduces() {
+    let output = Gauntlet::new().call(&["ci", "watch-progress", "--bug", "14685"]);
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(64), "{message}");
+    assert!(message.contains("try defrag-crash"), "{message}");
+}
+
+#[test]
+fn junit_says_what_a_pass_did_not_check() {
+    let gauntlet = Gauntlet::new();
+    let out = gauntlet.out.path();
+    let scenario = r#"
+        name = "other-release"
+        title = "A limit for etcd only"
+        cluster.members = 1
+        traffic.time = "1 s"
+        [[limit]]
+        measure = "elections"
+        max = 9
+        releases = "3.6"
+    "#;
+    std::fs::write(out.join("limit.toml"), scenario).unwrap();
+    let output = gauntlet.call(&["ci", "limit.toml"]);
+    assert!(output.status.success(), "{output:?}");
+    let junit = text(&out.join("runs/junit_gauntlet.xml"));
+    assert!(junit.contains("Not checked: 1 limit"), "{junit}");
+}
+
+#[test]
 fn ci_fails_on_a_new_violation_and_writes_every_report() {
     let gauntlet = Gauntlet::new();
     let out = gauntlet.out.path();

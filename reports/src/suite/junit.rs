@@ -96,6 +96,7 @@ fn case(cell: &Cell, class: &str) -> Markup {
                 system-out {
                     "seed: " (sanitize(&run.seed)) "\n"
                     @if let Some(command) = &run.command { "command: " (sanitize(command)) "\n" }
+                    @if cell.outcome == Outcome::Passed { "result: " (sanitize(&run.summary)) "\n" }
                     @if let Some(often) = cell.often() { "same outcome in: " (often) "\n" }
                 }
             }

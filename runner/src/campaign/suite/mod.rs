@@ -21,6 +21,7 @@ use crate::run::Interrupted;
 use crate::run::progress::{Progress, spinner};
 use crate::subject::{self, EMBEDDED, Subject};
 use crate::system::console::{causes, errln};
+use crate::system::usage::usage;
 
 /// The positive control: a bug that is planted to verify that gauntlet detects it, and the scenario to plant it in.
 const CONTROL: (&str, &str) = ("14685", "defrag-crash");
@@ -138,6 +139,7 @@ impl<'a> Work<'a> {
     fn planned(&self) -> anyhow::Result<Vec<Planned<'a>>> {
         let mut planned = Vec::new();
         let mut rejected = None;
+        let mut expects_bug = false;
         for (scenario, store) in split::order(self.scenarios, self.subjects.len())? {
             let mut cell = Cell::new(scenario, &self.subjects[store], self.first_seed, self.out);
             if self.options.bug.is_some() {
@@ -148,6 +150,9 @@ impl<'a> Work<'a> {
                 if !ready.as_ref().is_ok_and(reproduces) {
                     cell.bug = None;
                 }
+                expects_bug |= ready
+                    .as_ref()
+                    .is_ok_and(|ready| !ready.plan.expect.is_empty());
                 rejected = ready.err().or(rejected);
             }
             let long_ms = self.long(scenario)?;
@@ -161,6 +166,9 @@ impl<'a> Work<'a> {
             && planned.iter().all(|planned| planned.cell.bug.is_none())
         {
             return Err(error);
+        }
+        if let Some(id) = self.options.bug.filter(|_| !expects_bug) {
+            return Err(no_scenario_for_bug(id));
         }
         Ok(split::take(planned, self.options.shard))
     }
@@ -239,6 +247,15 @@ impl<'a> Work<'a> {
         self.board.show(&self.suite.cells, subject, index);
         Ok(())
     }
+}
+
+/// The error for a `--bug` that would have no effect, because none of the chosen scenarios reproduces the bug.
+pub fn no_scenario_for_bug(id: &str) -> anyhow::Error {
+    let example = bugs::find(id).and_then(|bug| bug.shown_by());
+    let hint = String::from_iter(example.map(|name| format!("; try {name}")));
+    usage(format!(
+        "--bug {id}: none of these scenarios reproduces it{hint}"
+    ))
 }
 
 fn is_skipped(run: &Run) -> bool {
@@ -338,7 +355,10 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
     } else {
         &[]
     };
-    let summary = if missing.is_empty() {
+    let omissions = outcome.story.as_ref().map_or("", |story| &story.about);
+    let summary = if result == Rating::Passed && !omissions.is_empty() {
+        format!("{} {omissions}", outcome.sentence)
+    } else if missing.is_empty() {
         outcome.why.clone().unwrap_or(outcome.sentence.clone())
     } else {
         let bugs = Vec::from_iter(missing.iter().map(|bug| format!("{bug}: {}", bug.title)));
