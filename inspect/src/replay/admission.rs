@@ -71,7 +71,7 @@ struct UserRights {
 
 impl StoredAdmission {
     pub(super) fn read(member: &Member, wal: &Wal, from: u64) -> Result<Self, Error> {
-        let (mut known_after, mut granted, mut named) = (0, HashSet::new(), HashSet::new());
+        let (mut known_after, mut changed, mut named) = (0, HashSet::new(), HashSet::new());
         let (mut before_auth, mut may_have_auth) = (0..0, false);
         // The database of 3.4 may have leases and alarms from entries after its consistent index.
         for entry in wal.entries(from..=wal.last()) {
@@ -92,19 +92,21 @@ impl StoredAdmission {
             if request.auth_enable.is_some() && !std::mem::replace(&mut may_have_auth, true) {
                 before_auth.end = entry.index;
             }
-            granted.extend(request.lease_grant.as_ref().map(|grant| grant.id));
+            changed.extend(request.lease_grant.as_ref().map(|grant| grant.id));
+            changed.extend(request.lease_revoke.as_ref().map(|revoke| revoke.id));
             named.extend(Operations::of(&request).puts.iter().map(|put| put.lease));
         }
         if !stored_alarms(member)?.is_empty() {
             (known_after, before_auth) = (u64::MAX, 0..0);
         }
         named.remove(&0);
-        for lease in member
-            .leases()?
-            .iter()
-            .filter(|lease| !granted.contains(*lease))
-        {
-            named.remove(lease);
+        // A stored lease existed throughout, unless an entry granted or revoked it. That entry may be missing from a
+        // WAL that ends before the database's index.
+        if wal.last() >= member.meta.consistent_index {
+            let stored = member.leases()?;
+            for lease in stored.iter().filter(|lease| !changed.contains(*lease)) {
+                named.remove(lease);
+            }
         }
         let mut auth_revision = 0;
         for row in member.database.rows("auth")? {

@@ -27,6 +27,8 @@ struct Files {
     uncommitted: u64,
     compacted: i64,
     changed_value: u64,
+    /// An entry that etcd rejected because its put names lease 7. The database has that lease from a later grant.
+    rejected: Option<u64>,
     user: &'static str,
     cluster_id: u64,
 }
@@ -38,6 +40,7 @@ const HEALTHY: Files = Files {
     uncommitted: 0,
     compacted: 0,
     changed_value: 0,
+    rejected: None,
     user: "alice",
     cluster_id: 0xc1,
 };
@@ -62,7 +65,10 @@ impl Files {
                 2,
                 index,
                 InternalRequest {
-                    put: Some(put(index)),
+                    put: Some(PutRequest {
+                        lease: if self.rejected == Some(index) { 7 } else { 0 },
+                        ..put(index)
+                    }),
                     ..Default::default()
                 },
             )?;
@@ -85,9 +91,9 @@ impl Files {
         writer.bucket("cluster")?;
         writer.add(b"clusterVersion", b"3.7.0")?;
         writer.bucket("key")?;
-        for index in 1..=self.writes {
-            let (PutRequest { key, mut value, .. }, revision) =
-                (put(index), index.cast_signed() + 1);
+        let applied = (1..=self.writes).filter(|index| self.rejected != Some(*index));
+        for (index, revision) in applied.zip(2..) {
+            let PutRequest { key, mut value, .. } = put(index);
             value.extend((index == self.changed_value).then_some(b'!'));
             let kv = KeyValue {
                 key,
@@ -98,6 +104,11 @@ impl Files {
                 lease: 0,
             };
             writer.add(&revision_key(revision), &kv.encode_to_vec())?;
+        }
+        if self.rejected.is_some() {
+            writer.bucket("lease")?;
+            // The protobuf encoding of ID 7 and a TTL of 60 s.
+            writer.add(&7_i64.to_be_bytes(), &[0x08, 7, 0x10, 60])?;
         }
         writer.bucket("members")?;
         for id in 0xa1..=0xa3 {
@@ -195,6 +206,20 @@ fn lag_and_a_live_copy_pass_and_absent_voters_are_named() {
     );
     assert_eq!(found.coverage.absent, ["m2 (a2)", "m3 (a3)"]);
     assert_eq!(found.members[0].answers.takes_writes, Answer::Unknown);
+}
+
+#[test]
+fn a_lease_granted_after_the_end_of_a_live_copys_wal_does_not_make_a_rejected_put_look_lost() {
+    let found = diagnose(&[Files {
+        logged: 27,
+        rejected: Some(20),
+        ..HEALTHY
+    }]);
+    assert_eq!(
+        (found.verdict, found.replayed),
+        (Verdict::Same, 1),
+        "{found:?}"
+    );
 }
 
 #[test]
