@@ -105,7 +105,7 @@ impl ConnectOptions {
             let tls = is_tls.then(|| self.read_tls()).transpose()?;
             let endpoint = Endpoint::from_shared(url.clone())?.connect_timeout(RESPONSE_TIMEOUT);
             let channel = open_channel(endpoint, tls.as_ref()).context(
-                "--cacert, --cert and --key cannot be used together to make a TLS connection",
+                "cannot set up TLS: check that --cacert, --cert and --key name valid PEM files, and that the key matches the certificate",
             )?;
             members.push(MemberConnection {
                 address,

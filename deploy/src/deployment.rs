@@ -227,7 +227,7 @@ impl Remote {
 
     pub fn host(&self, name: &str) -> anyhow::Result<&Host> {
         let host = self.hosts.iter().find(|host| host.name == name);
-        host.with_context(|| format!("the store file has no address for {name}"))
+        host.with_context(|| format!("the `cmd-file:` store file has no address for {name}"))
     }
 }
 

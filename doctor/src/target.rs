@@ -233,7 +233,7 @@ impl Target {
             has_hooks || has_relative_program || self.settings.to_string().contains("{store_dir}");
         if uses_dir && dir_of(source) != dir_of(path) {
             return Err(usage(format!(
-                "--write {}: the commands of {} depend on its directory; choose a file in the same directory",
+                "--write {}: the commands in {} depend on the directory that contains it; write the new file to that directory",
                 path.display(),
                 source.display()
             )));

@@ -104,7 +104,7 @@ fn exit_code_reflects_the_verdict_or_usage_error() {
             vec!["fresh.edn", "--format", "jepsen"],
             "expected one of history-jsonl",
         ),
-        (vec!["fresh.edn", "--write"], "run directories"),
+        (vec!["fresh.edn", "--write"], "needs a run directory"),
         (vec![".", "--threads", "2"], "--threads"),
         (vec!["lists.edn", "--model", "mutex"], "mutex"),
     ];

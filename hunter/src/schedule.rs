@@ -501,7 +501,7 @@ impl<'a> Hunt<'a> {
         self.empty_sessions += 1;
         if self.empty_sessions == EMPTY_BEFORE_PLAIN {
             errln!(
-                "gauntlet: {EMPTY_BEFORE_PLAIN} sessions in a row tested nothing; continuing with one member, without flags or faults"
+                "gauntlet: {EMPTY_BEFORE_PLAIN} test sessions in a row failed, or had nearly all their requests rejected; continuing with one member, without flags or faults"
             );
             self.plain = EMPTY_MAX;
         }

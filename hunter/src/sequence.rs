@@ -202,7 +202,7 @@ impl Line {
             request,
         } = serde_json::from_str(text)?;
         let action = LineAction::from_name(&action)
-            .with_context(|| format!("there is no call {action:?}"))?;
+            .with_context(|| format!("unknown call {action:?}: expected a gRPC method such as KV/Put, or a fault such as restart"))?;
         if let LineAction::Call(call) = action {
             call.encode(&Placeholders::any().fill(&request))
                 .map_err(anyhow::Error::msg)?;
@@ -445,7 +445,7 @@ mod tests {
             ("{\"members\":2,\"clients\":1}".into(), "x.jsonl:1: allowed"),
             (
                 format!("{setup}\n{{\"call\":\"KV/Pt\"}}"),
-                "x.jsonl:2: there is no call \"KV/Pt\"",
+                "x.jsonl:2: unknown call \"KV/Pt\"",
             ),
             (
                 format!("{setup}\n\n{{\"call\":\"restart\",\"member\":2}}"),

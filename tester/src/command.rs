@@ -76,7 +76,10 @@ impl RunningCommand {
             Some(Notice::NotStarted(why)) => {
                 Err(usage(format!("cannot start {}: {why}", self.program)))
             }
-            None => bail!("the supervisor of {} exited unexpectedly", self.program),
+            None => bail!(
+                "gauntlet's helper process that supervises {} exited unexpectedly",
+                self.program
+            ),
         }
     }
 

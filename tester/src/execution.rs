@@ -218,10 +218,12 @@ pub(crate) fn judge(
     put_away(dir, options, judgement.verdict)?;
     Ok(JudgedRun {
         dir: dir.to_owned(),
-        result: story
-            .test
-            .clone()
-            .with_context(|| format!("{} is not the run of a test", dir.display()))?,
+        result: story.test.clone().with_context(|| {
+            format!(
+                "{} is not a run directory of `gauntlet test`",
+                dir.display()
+            )
+        })?,
         story,
     })
 }

@@ -60,7 +60,7 @@ impl TestOptions {
         let plan = &mut prepared.plan;
         if plan.cluster.tls {
             return Err(usage(format!(
-                "{name} uses TLS, which cannot be recorded: choose another scenario"
+                "{name} uses TLS, and the test command's requests cannot be recorded over TLS: choose a scenario without it"
             )));
         }
         TEST_SCENARIO.clone_into(&mut plan.scenario);

@@ -38,7 +38,7 @@ impl Rerun<'_> {
         let (mut plan, outcome) = read(self.path)?;
         if plan.is_hunt() {
             return Err(usage(format!(
-                "{} is a run of a hunt, so the requests are not in its plan: pass its requests.jsonl to gauntlet hunt --replay",
+                "{} was written by gauntlet hunt, so its plan.toml does not contain the requests: pass its requests.jsonl to gauntlet hunt --replay",
                 self.path.display()
             )));
         }
@@ -166,7 +166,7 @@ fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
     let released = found.kind == StoreKind::Embedded || found.spec.starts_with("etcd@");
     if released && (&pinned.spec, &pinned.version) == (&found.spec, &found.version) {
         errln!(
-            "gauntlet: the local build of {} differs from the plan's",
+            "gauntlet: this binary of {} has a different sha256 from the original run's; continuing, because the version is the same",
             found.describe()
         );
         return Ok(());

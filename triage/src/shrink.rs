@@ -170,7 +170,9 @@ pub fn shrink(
         }
         Ok(()) | Err(None) => {
             let sure = 100.0 * SURE;
-            outln!("each change to the plan was accepted or rejected with {sure:.0} % confidence");
+            outln!(
+                "repeated runs decided, with {sure:.0} % confidence, whether each smaller plan reproduces the violation about as often as the original"
+            );
             Exit::Holds
         }
     };

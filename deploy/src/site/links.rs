@@ -186,7 +186,8 @@ impl Site {
         slow: Option<&Slow>,
     ) -> anyhow::Result<Finished> {
         let hook = hook.as_ref();
-        let hook = hook.with_context(|| format!("the store file has no `{key}` command"))?;
+        let hook =
+            hook.with_context(|| format!("the `cmd-file:` store file defines no `{key}` command"))?;
         let mut variables = self.variables(from);
         for (name, value) in &self.remote()?.host(to)?.variables {
             variables.insert(format!("to.{name}"), value.clone());

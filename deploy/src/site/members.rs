@@ -37,7 +37,7 @@ pub(super) struct MemberState {
 impl Site {
     pub(super) fn remote(&self) -> anyhow::Result<&Remote> {
         let remote = self.deployment.remote.as_ref();
-        remote.context("the store file has no remote members")
+        remote.context("the `cmd-file:` store file defines no remote members")
     }
 
     pub(super) fn update<T>(&self, name: &str, change: impl FnOnce(&mut MemberState) -> T) -> T {
@@ -52,7 +52,8 @@ impl Site {
         name: &str,
     ) -> anyhow::Result<Finished> {
         let hook = hook.as_ref();
-        let hook = hook.with_context(|| format!("the store file has no `{key}` command"))?;
+        let hook =
+            hook.with_context(|| format!("the `cmd-file:` store file defines no `{key}` command"))?;
         let command = hook.command(&self.variables(name));
         self.execute(format!("{key} {name}"), name, command)
             .await?

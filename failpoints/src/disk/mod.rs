@@ -100,13 +100,13 @@ impl Default for Options {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    #[error("cannot start the disk server: {0}")]
+    #[error("cannot start the FUSE server for simulated disks: {0}")]
     Start(String),
     #[error("disk `{disk}`: {reason}")]
     Refused { disk: String, reason: String },
     /// The server did not respond within 60 s.
-    #[error("the disk server did not respond in time")]
+    #[error("the FUSE server for simulated disks did not respond in time")]
     Late,
-    #[error("the disk server has exited")]
+    #[error("the FUSE server for simulated disks has exited")]
     Ended,
 }

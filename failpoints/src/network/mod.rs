@@ -145,7 +145,9 @@ pub enum NetworkError {
     #[error("there is no proxy for a member called {0}")]
     UnknownMember(String),
     /// The set of links is empty, or a link has an unknown endpoint.
-    #[error("cannot inject a fault into {0}")]
+    #[error(
+        "cannot inject a network fault into {0}: it needs a link with a known source and destination"
+    )]
     NoLink(String),
     /// The member already has a proxy.
     #[error("there is already a proxy in front of {0}")]

@@ -149,7 +149,7 @@ impl<R: BufRead> Reader<R> {
         };
         self.left = self.left.checked_sub(1).ok_or_else(|| {
             self.place
-                .error(format!("a form is longer than {FORM_MAX} bytes"))
+                .error(format!("an EDN value is longer than {FORM_MAX} bytes"))
         })?;
         self.input.consume(1);
         if byte == b'\n' {
@@ -202,7 +202,7 @@ impl<R: BufRead> Reader<R> {
         if depth == DEPTH_MAX {
             return Err(self
                 .place
-                .error(format!("forms are nested more than {DEPTH_MAX} deep")));
+                .error(format!("EDN values are nested more than {DEPTH_MAX} deep")));
         }
         let place = self.place;
         Ok(Some(match self.skip_blank()? {

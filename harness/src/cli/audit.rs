@@ -199,7 +199,8 @@ fn read_text(name: &str, input: impl Read) -> anyhow::Result<String> {
         .map_err(|error| usage(format!("{name}: {error}")))?;
     if bytes.len() as u64 > TEXT_BYTES_MAX || bytes.contains(&0) {
         return Err(usage(format!(
-            "{name} is neither an executable nor a short text: pass a version, or make an etcd binary executable"
+            "{name} is neither an executable nor a text file of up to {} MiB to search for etcd versions: pass a version, or run chmod +x if it is an etcd binary",
+            TEXT_BYTES_MAX >> 20
         )));
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())

@@ -88,7 +88,9 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         None => !is_of_another_tool(&args.path),
     };
     if args.write && (archive.is_some() || !is_run) {
-        return Err(usage("--write is for run directories"));
+        return Err(usage(
+            "--write needs a run directory, not an archive or another tool's history: omit it",
+        ));
     }
     if !is_run {
         return file::check(&args.path, archive.as_ref(), &args.file, args.json);

@@ -80,13 +80,15 @@ mod with_models {
             let missed = with_bugs.filter(holds).count();
             let fixed = check(protocol, None);
             let as_expected = holds(&fixed) && missed == 0;
-            let verb = if as_expected { "As" } else { "Not as" };
-            let should = if as_expected {
-                "breaks"
+            if as_expected {
+                outln!(
+                    "\nAs expected: every bug violates a property, and the fixed design violates none."
+                );
             } else {
-                "should break"
-            };
-            outln!("\n{verb} expected: every bug {should} a property, and the fixed design none.");
+                outln!(
+                    "\nNot as expected: every bug should violate a property, and the fixed design should violate none."
+                );
+            }
             (as_expected, fixed)
         };
         let exit = match (passed, checked.unreached.is_empty()) {

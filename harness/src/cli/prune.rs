@@ -82,7 +82,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         }
         if let Some(added) = run_dir::added_file(dir) {
             outln!(
-                "kept a run with a file that gauntlet did not write: {}",
+                "a run directory was not deleted, because it contains a file that gauntlet did not write: {}",
                 added.display()
             );
             continue;

@@ -213,7 +213,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         next.held.get_or_insert_with(signals::held);
         if let (true, Some(bug)) = (ready.already_present, &args.bug) {
             let version = &ready.plan.store.version;
-            errln!("gauntlet: {version} already has #{bug}: nothing is planted");
+            errln!(
+                "gauntlet: {version} already has #{bug}, so --bug does not need to reintroduce it"
+            );
         }
         ready.options.keep_data = args.keep_data;
         ready.options.first_port = args.first_port;

@@ -177,7 +177,12 @@ impl<'a> Cell<'a> {
 /// Finds or installs the release that an upgrade starts from, and disables the features that `tested` lacks.
 fn resolve_release(spec: &str, tested: &Subject) -> anyhow::Result<Subject> {
     let found = subject::resolve(spec, &tested.pin.without, &mut |line| errln!("{line}"));
-    found.with_context(|| format!("the upgrade to {} starts from {spec}", tested.pin.spec))
+    found.with_context(|| {
+        format!(
+            "cannot get {spec}, the release from which the scenario upgrades to {}",
+            tested.pin.spec
+        )
+    })
 }
 
 /// Finds, installs and pins the binaries that steps swap members to, and returns the features that any of them lacks.

@@ -174,7 +174,7 @@ impl Cluster {
 
     pub(super) fn proxies(&self) -> anyhow::Result<&PeerProxies> {
         self.inner.proxies.as_ref().ok_or_else(|| {
-            anyhow!("links cannot be broken: the plan has neither peer nor client proxies")
+            anyhow!("network faults need proxies: set peer_proxies = true or client_proxies = true in [cluster]")
         })
     }
 

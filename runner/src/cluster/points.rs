@@ -97,7 +97,7 @@ fn terms(arm: &Arm) -> anyhow::Result<Terms> {
         Act::Report => "off".into(),
         Act::Skip { .. } | Act::Fail { .. } | Act::Short { .. } => {
             bail!(
-                "{:?}: a failpoint supports only the acts kill, hold and report",
+                "fault {:?}: for a failpoint, `act` must be kill, hold or report",
                 arm.fault
             )
         }
@@ -306,6 +306,6 @@ mod tests {
             returns: scenarios::plan::Returns::Nothing,
         };
         let refusal = terms(&arm(skip, 1, 0)).unwrap_err().to_string();
-        assert!(refusal.contains("kill, hold and report"), "{refusal}");
+        assert!(refusal.contains("kill, hold or report"), "{refusal}");
     }
 }

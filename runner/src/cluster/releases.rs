@@ -16,8 +16,11 @@ impl Cluster {
 
     fn program(&self, store: &str) -> anyhow::Result<&Program> {
         let program = self.inner.options.swaps.get(store);
-        program
-            .with_context(|| format!("{store} is not one of the stores that the plan switches to"))
+        program.with_context(|| {
+            format!(
+                "cannot switch a member to {store}: that binary was not prepared before the run"
+            )
+        })
     }
 
     pub fn release_of(&self, store: &str) -> anyhow::Result<Version> {

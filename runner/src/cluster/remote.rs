@@ -103,7 +103,7 @@ impl Cluster {
         self.inner
             .environment
             .remote_site()
-            .context("the members are not remote")
+            .context("this operation needs remote members, which a `cmd-file:` store file defines")
     }
 
     async fn update<T>(
@@ -368,7 +368,7 @@ impl Cluster {
             {
                 if start.elapsed() > ISOLATION_LIMIT {
                     bail!(
-                        "{member} still serves linearizable reads: `partition` must also block established connections"
+                        "{member} still serves linearizable reads after it was isolated: the `partition` command must also block established connections"
                     );
                 }
                 tokio::time::sleep(POLL).await;

@@ -44,7 +44,9 @@ enum Word {
 pub enum TemplateError {
     #[error("unknown placeholder {{{name}}}; allowed: {}", allowed())]
     Unknown { name: String },
-    #[error("the command must contain {0}, because that value differs for each member")]
+    #[error(
+        "the store's start command must contain {0}, because that value differs for each member"
+    )]
     Missing(&'static str),
     #[error("{0}")]
     Syntax(String),

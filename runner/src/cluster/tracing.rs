@@ -293,7 +293,7 @@ fn can_skip(
     match returns {
         Returns::Nothing => match symbols.results_read(function)? {
             ResultUse::Used { at } => bail!(
-                "{} has results that its callers read (after the call at {:#x}): specify its result with returns = \"zero\" or \"one\"",
+                "cannot skip {} without a return value, because a caller reads it (after the call at {:#x}): set returns = \"zero\" or \"one\"",
                 function.name,
                 at.first().copied().unwrap_or_default()
             ),

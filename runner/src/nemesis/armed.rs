@@ -163,7 +163,9 @@ impl Nemesis {
                         .await
                         .is_err()
                     {
-                        bail!("the process survived the kill by {name:?}");
+                        bail!(
+                            "the fault {name:?} was triggered and should have killed a process, but the process is still running after {KILL_LIMIT:?}"
+                        );
                     }
                 }
                 return Ok(());

@@ -110,7 +110,7 @@ impl Nemesis {
         }
         let links = links(&names, subjects, to.as_deref(), shape, clients);
         if links.is_empty() {
-            bail!("there is no link to act on");
+            bail!("the step's `target` and `to` select no network link");
         }
         Ok(links)
     }

@@ -74,7 +74,9 @@ impl Nemesis {
                     break;
                 }
                 if start.elapsed() > VERSION_LIMIT {
-                    bail!("{member} has storage version {storage:?}, not {to}");
+                    bail!(
+                        "{member} still has storage version {storage:?}, {VERSION_LIMIT:?} after the downgrade to {to} was enabled"
+                    );
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

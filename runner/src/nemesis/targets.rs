@@ -20,7 +20,7 @@ impl Nemesis {
         if !undoes_a_fault && !targets.iter().any(|name| members.contains(name)) {
             match targets.first() {
                 Some(name) => bail!("{name} is not a member of the cluster at this step"),
-                None => bail!("the target selects no member"),
+                None => bail!("the step's `target` matches no member"),
             }
         }
         Ok(targets)
@@ -36,10 +36,11 @@ impl Nemesis {
         };
         let bound = async |name: &str| {
             let bound = self.bound.lock().await;
-            bound
-                .get(name)
-                .cloned()
-                .ok_or_else(|| anyhow!("no earlier step bound a member to the name {name:?}"))
+            bound.get(name).cloned().ok_or_else(|| {
+                anyhow!(
+                    "unknown target {name:?}: no earlier step named a member with `as = {name:?}`"
+                )
+            })
         };
         Ok(match target {
             Target::Member(name) | Target::Service(name) => vec![name.clone()],
@@ -81,6 +82,6 @@ impl Nemesis {
         found
             .into_iter()
             .next()
-            .ok_or_else(|| anyhow!("the target selects no member"))
+            .ok_or_else(|| anyhow!("the step's `target` matches no member"))
     }
 }

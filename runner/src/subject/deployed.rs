@@ -103,7 +103,7 @@ fn etcd_release(file: &StoreFile) -> anyhow::Result<Option<Version>> {
     }
     let release = file.version.trim_start_matches('v').parse().ok();
     let release =
-        release.context("version: must be a release, such as \"3.7.4\", if name is \"etcd\"")?;
+        release.context("version: must be an etcd release, such as \"3.7.4\", because the file sets name = \"etcd\"")?;
     Ok(Some(release))
 }
 

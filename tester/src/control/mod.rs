@@ -49,7 +49,7 @@ pub fn request_fault(
     let response = config.build().new_agent().post(url).send_empty();
     let mut response = response.map_err(|error| {
         usage(format!(
-            "the test in {VARIABLE} does not respond; has it ended? {error}"
+            "cannot reach `gauntlet test` at the URL in {VARIABLE}: {error}; faults can be requested only while it is running"
         ))
     })?;
     let body = response.body_mut().read_to_string()?;

@@ -45,7 +45,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         || !run.recorded.observations.is_whole() && contents.is_empty()
     {
         findings.inconclusive(Finding::new(
-            "the run's records are truncated: writes and deletes may be missing from them, and any of them could explain what the members hold",
+            "the run's records are truncated, so durability cannot be checked: an unrecorded write or delete could explain the members' final data",
             vec![],
         ));
         return findings.finish(String::new(), &figures);

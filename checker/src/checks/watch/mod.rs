@@ -87,7 +87,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     {
         let mut torn = Finding::new(
             format!(
-                "events of {} were not judged: responses contradict each other about them",
+                "the watch events of {} were not checked: the store's responses contradict each other about those events",
                 count(known_events.disputed.len(), "revision")
             ),
             vec![format!("They are between {first} and {last}.")],

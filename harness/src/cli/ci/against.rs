@@ -111,7 +111,7 @@ fn read_sequence(file: &str) -> anyhow::Result<Sequence> {
     let setup = &sequence.setup;
     if (setup.members, setup.clients) != (1, 1) || setup.other_store().is_some() {
         return Err(usage(format!(
-            "{file}:1: responses can be compared only with one member, one client and no second store"
+            "{file}:1: --against needs a request file whose first line specifies one member, one client and no second store"
         )));
     }
     Ok(sequence)

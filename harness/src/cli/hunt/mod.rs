@@ -210,7 +210,9 @@ pub(super) fn hunt(
     let mut conclusion = Conclusion::new(exit, tested).and(time);
     match result {
         Ok(()) if is_complete => {}
-        Ok(()) => outln!("Gave up: too many sessions in a row tested nothing."),
+        Ok(()) => outln!(
+            "Gave up: too many test sessions in a row failed, or had nearly all their requests rejected."
+        ),
         Err(error) => match error.downcast_ref() {
             Some(Interrupted { signal, .. }) => {
                 let stopped = hunt.progress.time_used();

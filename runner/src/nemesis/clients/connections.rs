@@ -105,7 +105,7 @@ impl Nemesis {
             .client_activity()
             .intercept_writes(Box::new(interceptor));
         let mut interception =
-            Some(interception.context("an earlier step is still waiting to drop a response")?);
+            Some(interception.context("cannot drop responses to writes: an earlier step is still waiting for a write whose response it can drop")?);
         faults.announce_effect(step, Vec::new());
         let mut lost = Vec::new();
         while lost.len() < wanted as usize {
