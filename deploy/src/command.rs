@@ -1,4 +1,4 @@
-//! Runs a store file's short-lived commands, such as `setup`, each with a time limit.
+//! Runs the short-lived commands in a `cmd-file:` store file, such as `setup`, each with a time limit.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -23,8 +23,8 @@ const OUTPUT_MAX: u64 = 1 << 30;
 /// How many bytes from the end of a command's output are logged, and quoted in an error.
 const TAIL_BYTES: u64 = 2_000;
 
-/// A short-lived command of a store file, such as `setup`. It is split using shell quoting rules, but runs without a
-/// shell.
+/// A short-lived command in a `cmd-file:` store file, such as `setup`. It is split using shell quoting rules, but runs
+/// without a shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
     program: PathBuf,

@@ -1,4 +1,4 @@
-//! Validates a store file that describes a deployment.
+//! Validates a store file (the TOML file of `--store cmd-file:FILE`) that describes a deployment.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -23,13 +23,13 @@ const OF_SERVICE: [&str; 4] = ["name", "data_dir", "client_host", "client_port"]
 /// The placeholders of the `slow` command, which slows a link down.
 const OF_SLOW_LINK: [&str; 3] = ["delay_us", "jitter_us", "bytes_per_second"];
 
-/// A validated store file.
+/// The validated content of the TOML file that describes how to deploy a store.
 #[derive(Debug)]
 pub struct Deployment {
     pub(crate) file: PathBuf,
-    /// The absolute path of the store file's directory.
+    /// The absolute path of the directory that contains the `cmd-file:` store file.
     pub dir: PathBuf,
-    /// The number of members, if the store file overrides the scenario's.
+    /// The number of members, if the `cmd-file:` store file overrides the scenario's.
     pub members: Option<u32>,
     pub timeout: Duration,
     pub services: Vec<Service>,
@@ -80,8 +80,8 @@ pub struct Host {
 }
 
 impl Deployment {
-    /// Validates the content of the store file at `path`. `of_member` lists the placeholders that a member's command
-    /// may use; the file's `env` values may use them too. Each error names the TOML key that is invalid.
+    /// Validates the TOML content of the store file at `path`. `of_member` lists the placeholders that a member's
+    /// command may use; the file's `env` values may use them too. Each error names the TOML key that is invalid.
     pub fn new(path: &Path, file: &StoreFile, of_member: &[String]) -> anyhow::Result<Self> {
         let path = std::path::absolute(path)?;
         let dir = path.parent().unwrap_or(&path).to_owned();

@@ -1,8 +1,8 @@
 //! Supports stores that are not simply one local process per member: those with services or remote members, and
 //! clusters that are already running. See docs/stores.md.
 //!
-//! * A [`Deployment`] is a validated store file. A [`Site`] runs its commands during one run, and undoes their effects
-//!   afterwards, however the run ends.
+//! * A [`Deployment`] is a validated `cmd-file:` store file. A [`Site`] runs its commands during one run, and undoes
+//!   their effects afterwards, however the run ends.
 //! * A [`RunningCluster`] belongs to someone else. A [`Gateway`] confines one run to a key prefix in it.
 #![forbid(unsafe_code)]
 

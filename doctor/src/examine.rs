@@ -19,7 +19,7 @@ use crate::probes::{PROBES, Probe};
 use crate::table::{Conformance, Row, Table};
 use crate::target::Target;
 
-/// The scenario that defines the cluster to probe. A store file's number of members takes precedence.
+/// The scenario that defines the cluster to probe. The member count in a `cmd-file:` store file takes precedence.
 const SCENARIO: &str = r#"
 name = "doctor"
 title = "Probes of the API"

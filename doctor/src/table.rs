@@ -152,8 +152,8 @@ fn serialize_names<S: Serializer>(
     serializer.collect_seq(features.iter().map(|feature| feature.name()))
 }
 
-/// Splits the features that the store lacks into those that its store file declares as missing, and those that it does
-/// not declare because that would hide a difference that matters to Kubernetes.
+/// Splits the features that the store lacks into those that its `cmd-file:` store file declares as missing, and those
+/// that it does not declare because that would hide a difference that matters to Kubernetes.
 fn declare(rows: &[Row], known: BTreeSet<Feature>) -> (BTreeSet<Feature>, BTreeSet<Feature>) {
     let mut missing = known;
     missing.extend(rows.iter().filter_map(Row::missing_feature));

@@ -1,4 +1,4 @@
-//! The store that is probed, and its store file.
+//! The store that is probed, and the TOML file that describes it (its store file).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use scenarios::stores::Feature;
 use crate::discover::{discover_arguments, module_version, stated_version};
 use crate::table::{Conformance, Row, Table};
 
-/// The first line of a store file. [`runner::system::output`] recognises the file by it.
+/// The first line of a generated `cmd-file:` store file. [`runner::system::output`] recognises the file by it.
 const HEADER: &str =
     "# Written by `gauntlet doctor`. Remove this line to keep it from replacing the file.";
 
@@ -34,11 +34,11 @@ const NEED_ETCD_FLAGS: [Feature; 6] = [
     Feature::AutoCompaction,
 ];
 
-/// A store, with the settings of the store file that starts it.
+/// A store, with the TOML settings that describe how to start it.
 pub struct Target {
     subject: Subject,
     settings: toml::Table,
-    /// The store file that `settings` were read from.
+    /// The TOML file that `settings` were read from.
     source: Option<PathBuf>,
     /// Whether the command was derived from the program's help.
     is_derived: bool,
@@ -61,7 +61,7 @@ impl Target {
         match subject::resolve(path, &[], &mut |_| {}) {
             Ok(subject) => Self::of_subject(spec, subject),
             Err(SubjectError::Install(InstallError::NotEtcd { .. }) | SubjectError::Named(_)) => {
-                // A name in PATH keeps the store file portable.
+                // A name in PATH keeps the generated TOML file portable.
                 Self::of_program(if spec.contains('/') { path } else { spec }, &binary)
             }
             Err(error) => Err(usage(format!("--store: {error}"))),
@@ -98,7 +98,7 @@ impl Target {
         })
     }
 
-    /// Derives the command from the help of `binary`. `program` is how the store file names it.
+    /// Derives the store's start command from the help of `binary`. `program` is its name in the generated TOML file.
     fn of_program(program: &str, binary: &Path) -> anyhow::Result<Self> {
         let run_error = RefCell::new(None);
         let help = |subcommand: &[&str]| {
@@ -163,8 +163,8 @@ impl Target {
         self.setting("command").filter(|_| self.is_derived)
     }
 
-    /// The features that are missing whatever the probes show. A store file's declarations are kept, because a probe
-    /// cannot refute a difference that appears only after a fault.
+    /// The features that are missing whatever the probes show. Those that a `cmd-file:` store file declares are kept,
+    /// because a probe cannot refute a difference that appears only after a fault.
     pub(crate) fn known_missing(&self) -> BTreeSet<Feature> {
         let declared = self.settings.get("without").and_then(toml::Value::as_array);
         let names = declared
@@ -206,7 +206,7 @@ impl Target {
         }
     }
 
-    /// Fails if the settings would not work in a store file at `path`, because they refer to the directory of the file
+    /// Fails if the settings would not work in a TOML file at `path`, because they refer to the directory of the file
     /// that they were read from.
     pub fn check_destination(&self, path: &Path) -> anyhow::Result<()> {
         let Some(source) = &self.source else {
@@ -241,7 +241,7 @@ impl Target {
         Ok(())
     }
 
-    /// The text of a store file that starts this store and declares the table's missing features.
+    /// The TOML text of a store file that starts this store and declares the table's missing features.
     pub fn store_file(&self, table: &Table) -> anyhow::Result<String> {
         let mut text = format!("{HEADER}\n");
         for line in table.summary() {

@@ -53,7 +53,8 @@ pub fn typed(plan: &Plan) -> String {
     if let Some(planted) = &plan.planted {
         words.extend(["--bug", &planted.issue]);
     }
-    // A store file may list unsupported features, but the plan keeps only its command, so pass them as a flag.
+    // A `cmd-file:` store file may list unsupported features, but the plan keeps only its command, so pass them as a
+    // flag.
     let lacks = match plan.store.kind {
         StoreKind::Command if plan.store.spec.starts_with("cmd:") => {
             format!("--without={}", plan.store.without.join(","))

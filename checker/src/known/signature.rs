@@ -243,7 +243,8 @@ pub fn fingerprint(site: &str) -> String {
     format!("{hash:016x}")
 }
 
-/// Describes the signature, for example `the finding "content" of a range (keys_only), field lease`.
+/// Formats a finding's kind, request type, request options and field for a message, for example
+/// `the finding "content" of a range (keys_only), field lease`.
 fn describe(kind: &Kind) -> String {
     let mut text = format!("the finding {:?}", kind.what);
     if !kind.request.is_empty() {

@@ -44,7 +44,7 @@ impl Site {
         change(self.state().members.entry(name.to_owned()).or_default())
     }
 
-    /// Runs one of a member's commands. Fails if the store file does not define the command, or if the command fails.
+    /// Runs one of a member's commands. Fails if the `cmd-file:` store file does not define it, or if it fails.
     pub(super) async fn run(
         &self,
         key: &str,
@@ -129,7 +129,7 @@ impl Site {
         self.take_down("stop", &self.remote()?.stop, name).await
     }
 
-    /// Whether the store file has a `kill` command. If not, it has a `stop` command.
+    /// Whether the `cmd-file:` store file defines a `kill` command. If not, it defines a `stop` command.
     pub fn can_kill(&self) -> bool {
         self.remote().is_ok_and(|remote| remote.kill.is_some())
     }
@@ -188,7 +188,7 @@ impl Site {
         Ok(())
     }
 
-    /// Appends a member's new log lines to `log`. Does nothing if the store file has no `log` command.
+    /// Appends a member's new log lines to `log`. Does nothing if the `cmd-file:` store file has no `log` command.
     pub async fn fetch_log(&self, name: &str, log: &Path) -> anyhow::Result<()> {
         let mut log = OpenOptions::new().create(true).append(true).open(log)?;
         if let Some(mut new) = self.read_new_log(name).await? {

@@ -37,7 +37,7 @@ pub struct Site {
 struct State {
     /// The values of the placeholders that every command may use.
     variables: Variables,
-    /// The store file, locked while the run uses its remote members.
+    /// The TOML file that describes the store. It is locked while the run uses the remote members that it lists.
     lock: Option<File>,
     needs_teardown: bool,
     /// The remote members that the run has begun to set up.
@@ -88,7 +88,7 @@ impl Site {
         join_all_ok(hosts.iter().map(|host| self.set_up_member(&host.name))).await
     }
 
-    /// Waits until no other run on this machine uses the store file.
+    /// Waits until no other run on this machine uses the same `cmd-file:` store file.
     async fn lock_file(&self) -> anyhow::Result<()> {
         let path = self.deployment.file.display();
         let file =
@@ -125,7 +125,7 @@ impl Site {
         failures
     }
 
-    /// The values of the store file's placeholders for a member or service.
+    /// A member's or service's values for the placeholders in the `cmd-file:` store file.
     pub fn variables(&self, name: &str) -> Variables {
         let mut variables = self.state().variables.clone();
         if let Some(Ok(host)) = self
@@ -139,7 +139,8 @@ impl Site {
         variables
     }
 
-    /// The environment variables that the store file sets for a member or service, before placeholders are filled in.
+    /// The environment variables that the `cmd-file:` store file sets for a member or service, before placeholders are
+    /// filled in.
     pub fn env(&self, name: &str) -> &[(String, Text)] {
         let service = self.deployment.service(name);
         service.map_or(&self.deployment.env, |service| &service.env)

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use self::Declaration::*;
 use crate::prober::{ProbeResult, Prober, Response};
 
-/// What the generated store file declares about the store if a probe fails.
+/// What the generated `cmd-file:` store file declares about the store if a probe fails.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Declaration {
     /// Nothing is declared, so runs report the difference from etcd as a violation if they encounter it.

@@ -35,7 +35,7 @@ pub(super) struct Args {
     /// whose --help shows how to start it.
     #[arg(long)]
     store: Option<String>,
-    /// Save the store's command and missing features as a store file.
+    /// Save the store's command and missing features as a TOML file, for --store cmd-file:FILE.
     #[arg(long, value_name = "FILE", requires = "store")]
     write: Option<PathBuf>,
     /// Print the comparison as JSON.

@@ -1,4 +1,5 @@
-//! Checks limits and the expectations of steps.
+//! Checks a run against its scenario's limits on measurements, such as the longest pause in writes, and reports whether
+//! the expectations that the scenario's steps state were met.
 
 use checker::history::words::count;
 use checker::history::{

@@ -1,4 +1,5 @@
-//! The infrastructure around a run's members: the commands of a store file, or a gateway to a running cluster.
+//! The infrastructure around a run's members: the commands in a `cmd-file:` store file, or a gateway to a running
+//! cluster.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -16,7 +17,7 @@ use super::{Cluster, Program};
 use crate::system::console::errln;
 use crate::system::usage::usage;
 
-/// The file in a run directory that lists the results of the store file's commands.
+/// The file in a run directory that lists the results of the commands in the `cmd-file:` store file.
 pub(crate) const COMMANDS_LOG: &str = "commands.log";
 
 pub(super) const POLL: Duration = Duration::from_millis(25);
@@ -24,7 +25,7 @@ pub(super) const POLL: Duration = Duration::from_millis(25);
 /// How a store is deployed, if it is not simply one local process per member.
 #[derive(Debug)]
 pub(crate) enum Topology {
-    /// A store file, and the program of each of its services.
+    /// A deployment that a `cmd-file:` store file describes, and the program of each of its services.
     Deployed(Arc<Deployment>, Vec<Program>),
     Running(Arc<RunningCluster>),
 }
@@ -144,7 +145,7 @@ impl Environment {
 }
 
 impl Cluster {
-    /// Whether the members are controlled through the commands of a store file.
+    /// Whether the members are controlled through the commands in a `cmd-file:` store file.
     pub(crate) fn is_remote(&self) -> bool {
         self.inner.environment.remote_site().is_some()
     }

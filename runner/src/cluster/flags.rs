@@ -30,8 +30,8 @@ pub struct Flags<'a> {
     pub(super) plan: &'a ClusterPlan,
     /// Flags in addition to the plan's: those that enable a planted bug, or that apply to this start only.
     pub(super) further: Vec<&'a str>,
-    /// The values of the store file's placeholders. They override the harness's values, since a remote member has its
-    /// own addresses.
+    /// The values of the placeholders in the `cmd-file:` store file. They override the harness's values, since a remote
+    /// member has its own addresses.
     pub(super) variables: deploy::Variables,
 }
 
@@ -109,7 +109,7 @@ impl Cluster {
         }
     }
 
-    /// The environment of a member or service: the store file's variables, then the plan's.
+    /// The environment of a member or service: the variables in the `cmd-file:` store file, then the plan's.
     pub(super) fn env(&self, flags: &Flags<'_>) -> Vec<(OsString, OsString)> {
         let sites = self.inner.environment.site.iter();
         let of_file = sites.flat_map(|site| site.env(flags.name));

@@ -29,9 +29,10 @@ pub enum Life {
 /// How a member's process is controlled.
 pub(super) enum Control {
     Local,
-    /// A child process that is a service of the store file, such as a database, rather than a member of the cluster.
+    /// Not a cluster member, but a local process that the store depends on, such as its SQL database. The `cmd-file:`
+    /// store file declares it as a service.
     Service(ServiceState),
-    /// The member is controlled through the commands of the store file.
+    /// The member is controlled through the commands in the `cmd-file:` store file.
     Remote(RemoteState),
     /// The member cannot be controlled: it belongs to a cluster that was already running.
     External,

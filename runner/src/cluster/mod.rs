@@ -4,7 +4,7 @@
 //! has a peer proxy, whose address it advertises. Ports are reserved outside the kernel's ephemeral range for the
 //! whole run, so that an outgoing connection cannot take the port of a member that is down.
 //!
-//! A store file can add [services] and move the members to [other machines](remote); see [`environment`].
+//! A `cmd-file:` store file can add [services] and move the members to [other machines](remote); see [`environment`].
 
 mod client_links;
 mod database;

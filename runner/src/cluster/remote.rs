@@ -1,5 +1,5 @@
-//! Members that are controlled through the commands of a store file. [`Site`] runs and verifies the commands; this
-//! module records their effects in the same form as for local processes.
+//! Members that are controlled through the commands in a `cmd-file:` store file. [`Site`] runs and verifies the
+//! commands; this module records their effects in the same form as for local processes.
 
 use std::collections::BTreeSet;
 use std::process::Command;

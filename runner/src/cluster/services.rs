@@ -1,4 +1,5 @@
-//! The services of a store file, such as a database. They are processes like members, but not part of the cluster.
+//! Services: processes that a store depends on, such as its SQL database. A `cmd-file:` store file declares them. They
+//! run like members, but are not part of the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -87,7 +88,7 @@ impl Member {
 }
 
 impl Cluster {
-    /// The names of the services, in the order of the store file.
+    /// The names of the services, in the order in which the `cmd-file:` store file lists them.
     pub(crate) fn services(&self) -> Vec<String> {
         let sites = self.inner.environment.site.iter();
         let services = sites.flat_map(|site| &site.deployment().services);

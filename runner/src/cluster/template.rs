@@ -141,7 +141,7 @@ impl Template {
         self.topology.as_deref()
     }
 
-    /// Whether the command, or the environment that the store file sets for it, has this placeholder.
+    /// Whether the start command, or the environment that the `cmd-file:` store file sets for it, has this placeholder.
     pub fn uses(&self, placeholder: &str) -> bool {
         let in_command = self.words.iter().any(|word| match word {
             Word::Own(text) | Word::Flag(text) => text.uses(placeholder),

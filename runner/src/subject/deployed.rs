@@ -1,4 +1,4 @@
-//! Resolves two kinds of store under test: a deployment that a store file describes, and an already running cluster.
+//! Resolves two kinds of store under test: a deployment that a TOML file describes, and an already running cluster.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ use crate::system::usage::usage;
 
 pub(super) const NO_COMMAND: &str = "set `command`, or describe the members under [remote]";
 
-/// Resolves a store file that describes a deployment. The plan names the file and pins its content, but holds none of
-/// its commands.
+/// Resolves a `cmd-file:` store file that describes a deployment. The plan names the file and pins its content, but
+/// holds none of its commands.
 pub(super) fn resolve(
     path: &str,
     file: &StoreFile,
@@ -107,7 +107,7 @@ fn etcd_release(file: &StoreFile) -> anyhow::Result<Option<Version>> {
     Ok(Some(release))
 }
 
-/// A hash that identifies a deployment: half of the store file's SHA-256, followed by half of its program's.
+/// A hash that identifies a deployment: half of its TOML file's SHA-256, followed by half of its program's.
 fn combined_hash(file: &Path, program: &Path) -> anyhow::Result<String> {
     let (of_file, of_program) = (sha256_of(file)?, sha256_of(program)?);
     Ok(format!("{of_file:.32}{of_program:.32}"))

@@ -2,7 +2,7 @@
 //!
 //! `embedded` is the store built into this executable. `etcd@3.5.1` is a release, and anything with a `/` is the path
 //! of an etcd binary ([`install`]). `cmd:` introduces the command of any other store, with placeholders for
-//! values that the harness chooses. `cmd-file:` names a store file, with such a command or a whole deployment.
+//! values that the harness chooses. `cmd-file:` names a TOML file with such a command or a whole deployment.
 
 mod commands;
 mod deployed;

@@ -20,7 +20,7 @@ pub enum Target {
     Bound(String),
     /// Every member except the one with this alias.
     AllButBound(String),
-    /// A service of the store file, such as a database.
+    /// A process that the store depends on, such as its SQL database, declared in the `cmd-file:` store file.
     Service(String),
 }
 

@@ -19,7 +19,7 @@ pub struct StorePin {
     /// The etcd features that the store lacks, named as in `--without`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,
-    /// The store's name, if `spec` is a store file.
+    /// The store's name, if `spec` names a `cmd-file:` store file.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// The release of the etcd binary that the store's command runs or wraps, if any. Its known bugs apply too.

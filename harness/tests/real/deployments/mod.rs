@@ -1,4 +1,4 @@
-//! The store files in `examples/`, and `run --endpoints`.
+//! The `cmd-file:` store files in `examples/`, and `run --endpoints`.
 
 mod endpoints;
 mod remote;
@@ -13,7 +13,7 @@ use crate::support::{Gauntlet, dir_of, text};
 
 const GAUNTLET: &str = env!("CARGO_BIN_EXE_gauntlet");
 
-/// Copies the examples into the test's directory, with these replacements in one store file. Returns its `--store`.
+/// Copies the examples into the test's directory, with these replacements in one TOML file. Returns its `--store`.
 fn example(gauntlet: &Gauntlet, name: &str, replacements: &[(&str, &str)]) -> String {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let mut copy = Command::new("cp");

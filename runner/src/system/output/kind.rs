@@ -20,7 +20,7 @@ pub enum OutputKind {
     /// `places.json`.
     HuntPlaces,
     ManPage,
-    /// A store file written by `doctor`.
+    /// A TOML file that describes a store, written by `doctor`.
     StoreFile,
     RunVerdict,
     RunStory,
