@@ -1,7 +1,7 @@
-//! The baseline: how the command under test uses watches and leased keys in a run without faults.
+//! The baseline: how the user's test command uses watches and leased keys in a run without faults.
 //!
 //! A watch or a lease that is dropped on purpose while its member is unreachable looks like one that was lost. The
-//! baseline shows which watches and leases the command means to keep.
+//! baseline shows which watches and leases the test command means to keep.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::{leases, watches};
 /// The maximum number of key ranges in a baseline table. Further ranges are treated as if the program never used them.
 const ENTRIES_MAX: usize = 1_000;
 
-/// The watches and leased keys that the command under test kept alive in a run without faults. Empty if there was no
+/// The watches and leased keys that the user's test command kept alive in a run without faults. Empty if there was no
 /// such run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

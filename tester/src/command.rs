@@ -1,4 +1,4 @@
-//! Starts, waits for and stops the user's command, through a [supervisor](crate::supervisor).
+//! Starts, waits for and stops the user's test command, through a [supervisor](crate::supervisor).
 
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
@@ -23,7 +23,7 @@ const KILL_LIMIT: Duration = Duration::from_secs(10);
 /// The maximum number of process names in a report.
 const PROCESSES_MAX: usize = 20;
 
-/// A running command. Dropping it kills all of its processes.
+/// The user's test command, while it runs. Dropping it kills all of its processes.
 pub(crate) struct RunningCommand {
     program: String,
     supervisor: Child,
@@ -32,8 +32,8 @@ pub(crate) struct RunningCommand {
 }
 
 impl RunningCommand {
-    /// Starts the user's command, with `env` added to gauntlet's environment. With `reserve_stdout`, all its output
-    /// goes to standard error.
+    /// Starts the user's test command, with `env` added to gauntlet's environment. With `reserve_stdout`, all its
+    /// output goes to standard error.
     pub(crate) fn start(
         words: &[String],
         env: Vec<(&str, OsString)>,
@@ -59,8 +59,8 @@ impl RunningCommand {
         })
     }
 
-    /// Waits until the command exits, the time limit is reached or gauntlet receives a signal. In the last two cases
-    /// the command is still running.
+    /// Waits until the test command exits, the time limit is reached or gauntlet receives a signal. In the last two
+    /// cases the command is still running.
     pub(crate) async fn wait(&mut self, limit: Duration) -> anyhow::Result<CommandEnd> {
         let line = tokio::select! {
             biased;
@@ -83,7 +83,7 @@ impl RunningCommand {
         }
     }
 
-    /// The names of the command's processes. Their arguments are omitted, because they may hold passwords.
+    /// The names of the test command's processes. Their arguments are omitted, because they may hold passwords.
     pub(crate) fn process_names(&self) -> Vec<String> {
         let processes = supervisor::descendants(self.supervisor.id().cast_signed(), |_| true);
         processes

@@ -1,4 +1,4 @@
-//! One execution of the user's command, on a cluster of its own.
+//! One execution of the user's test command, on a cluster of its own.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -20,13 +20,13 @@ use crate::control::{self, ControlServer};
 use crate::options::TestOptions;
 use crate::schedule::Progress;
 
-/// How long the command's processes may take to exit after SIGTERM.
+/// How long the processes of the user's test command may take to exit after SIGTERM.
 const TERMINATE_GRACE: Duration = Duration::from_secs(10);
 
-/// A fault that should hit the command's first request starts this long before that request is expected.
+/// A fault that should hit the test command's first request starts this long before that request is expected.
 const FAULT_LEAD: Duration = Duration::from_millis(150);
 
-/// How long the command must keep running after a fault for its reaction to count as tested.
+/// How long the user's test command must keep running after a fault for its reaction to count as tested.
 const REACTION_TIME: Duration = Duration::from_secs(2);
 
 const FIRST_REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -44,7 +44,7 @@ pub(crate) struct FinishedRun {
     pub(crate) usage: ClientUsage,
     pub(crate) has_requested_faults: bool,
     started: Instant,
-    /// The step indexes of the client-facing faults after which the command kept running for [`REACTION_TIME`].
+    /// The step indexes of the client-facing faults after which the test command kept running for [`REACTION_TIME`].
     tested_steps: Vec<usize>,
 }
 
@@ -71,7 +71,7 @@ impl FinishedRun {
 }
 
 impl Execution<'_> {
-    /// Runs the user's command once. The fault steps begin with the command's first request, or shortly before it if
+    /// Runs the user's test command once. The fault steps begin with its first request, or shortly before it if
     /// `first_request_after` says when to expect that request.
     pub(crate) fn run(
         &self,
@@ -207,7 +207,7 @@ pub(crate) async fn inject_faults(cluster: &TestCluster, plan: &Plan) -> anyhow:
     Ok(())
 }
 
-/// Stores the record of the command's execution in its run directory, checks the run and writes its reports.
+/// Stores the record of the test command's execution in its run directory, checks the run and writes its reports.
 pub(crate) fn judge(
     dir: &Path,
     record: &TestRecord,

@@ -1,8 +1,9 @@
 //! Runs the user's own tests against a cluster under faults: the engine of `gauntlet test`.
 //!
-//! [`run_command`] runs a command without faults, and then with them. Every execution gets a new cluster and a run
-//! directory of its own, so that it never sees the keys of an earlier one. A running command can request faults through
-//! [`control`]. For tests that start etcd themselves, [`envtest`] presents a cluster as one `etcd` process.
+//! [`run_command`] runs the user's test command without faults, and then with them. Every execution gets a new cluster
+//! and a run directory of its own, so that it never sees the keys of an earlier one. The test command can request
+//! faults through [`control`]. For tests that start etcd themselves, [`envtest`] presents a cluster as one `etcd`
+//! process.
 #![forbid(unsafe_code)]
 // These macros panic on a closed pipe: use `runner::system::console`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -28,15 +29,15 @@ pub use crate::options::{DEFAULT_SCENARIO, TestOptions};
 use crate::schedule::Schedule;
 pub use crate::supervisor::supervisor_main;
 
-/// The default time limit of a command whose duration is not known yet.
+/// The default time limit of a test command whose duration is not known yet.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// The default time limit of a command under faults is this multiple of its duration without faults, plus a margin.
+/// The default time limit of a test command under faults is this multiple of its fault-free duration, plus a margin.
 const TIMEOUT_FACTOR: u32 = 10;
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(180);
 
-/// Runs the command until the test has a result, and returns the last run, which holds that result. `on_run` is called
-/// after each run, with whether the scenario's faults were enabled in it.
+/// Runs the user's test command until the test has a result, and returns the last run, which holds that result.
+/// `on_run` is called after each run, with whether the scenario's faults were enabled in it.
 pub fn run_command(
     options: &TestOptions,
     mut on_run: impl FnMut(&TestRun, bool),

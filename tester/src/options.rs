@@ -16,22 +16,22 @@ pub const DEFAULT_SCENARIO: &str = "random-kills";
 
 #[derive(Clone, Debug)]
 pub struct TestOptions {
-    /// The scenario to run. `None` selects [`DEFAULT_SCENARIO`], unless the command requests faults itself.
+    /// The scenario to run. `None` selects [`DEFAULT_SCENARIO`], unless the test command requests faults itself.
     pub scenario: Option<String>,
     pub store: String,
     pub seed: u64,
     /// The time after which no round of faults starts.
     pub time: Duration,
-    /// The minimum time from the command's start to the first step.
+    /// The minimum time from the start of the user's test command to the scenario's first step.
     pub after: Duration,
-    /// The time limit of each execution of the command. `None` selects a default.
+    /// The time limit of each execution of the user's test command. `None` selects a default.
     pub timeout: Option<Duration>,
     /// Record values instead of their hashes.
     pub values: bool,
     /// Whether findings about the behaviour of the user's clients fail the test.
     pub strict: bool,
     pub out: PathBuf,
-    /// Send the command's standard output to standard error.
+    /// Send the test command's standard output to standard error.
     pub reserve_stdout: bool,
     /// The arguments of `gauntlet test` that reproduce these options, except for the seed.
     pub arguments: Vec<String>,
@@ -43,7 +43,7 @@ impl TestOptions {
         self.scenario.as_deref().unwrap_or(DEFAULT_SCENARIO)
     }
 
-    /// Generates the scenario's plan without gauntlet's own clients, since the user's command sends the traffic.
+    /// Generates the scenario's plan without gauntlet's own clients, since the user's test command sends the traffic.
     pub(crate) fn prepare(&self) -> anyhow::Result<PreparedRun> {
         let name = self.scenario_name();
         let scenario = scenarios::find(name)?;
@@ -64,15 +64,15 @@ impl TestOptions {
             )));
         }
         TEST_SCENARIO.clone_into(&mut plan.scenario);
-        // The plan is written before the command has revealed its passwords, so it does not name the command.
+        // The plan is written before the test command has revealed its passwords, so it omits the command line.
         plan.title = format!("External clients, with the faults of {}", scenario.name);
-        // One client stands for the command, so that a run without any response is inconclusive.
+        // One client stands for the test command, so that a run without any response is inconclusive.
         plan.traffic.clients.truncate(1);
         plan.traffic.watchers.clear();
         plan.traffic.preload_keys = 0;
         plan.tests.clear();
         plan.expect.clear();
-        // The command may request network faults. A store that a command starts may not support peer proxies.
+        // The test command may request network faults. A `cmd:` or `cmd-file:` store may not support peer proxies.
         plan.cluster.client_proxies = true;
         plan.cluster.peer_proxies |=
             plan.cluster.network == Network::Proxies && plan.store.kind != StoreKind::Command;

@@ -1,6 +1,6 @@
-//! Decides whether the user's command runs again, and with which faults.
+//! Decides whether the user's test command runs again, and with which faults.
 //!
-//! If the command finished before any fault affected it, it runs again with the first fault timed to hit its first
+//! If the test command finished before any fault affected it, it runs again with the first fault timed to hit its first
 //! request. If it exited before all client-facing faults were injected, it runs again with the remaining ones.
 
 use std::collections::BTreeSet;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use runner::nemesis::ClientUsage;
 use scenarios::plan::{Plan, Step};
 
-/// The maximum number of runs that try to make the same fault hit the command's first request.
+/// The maximum number of runs that try to make the same fault hit the test command's first request.
 const AIMED_RUNS_MAX: u32 = 2;
 
-/// Which faults one execution of the command has tested.
+/// Which faults one execution of the user's test command has tested.
 pub(crate) struct Progress {
     pub(crate) has_met_fault: bool,
     /// The client-facing faults that were tested in full, by their index in [`Schedule::plan`].
@@ -21,13 +21,13 @@ pub(crate) struct Progress {
 }
 
 pub(crate) struct Schedule {
-    /// The scenario's plan, without the faults that have been tested or cannot affect the command.
+    /// The scenario's plan, without the faults that have been tested or cannot affect the user's test command.
     remaining: Plan,
     omitted: Vec<String>,
     /// The scenario's delay before its first step.
     first_delay_us: u64,
-    /// How long after its start the command sends its first request. Set once a run has ended without being hit by a
-    /// fault.
+    /// The expected delay from the start of the user's test command to its first etcd request. Set if the command
+    /// finished before any fault affected it, so that the next run can time its first fault to hit that request.
     first_request_after: Option<Duration>,
     /// The number of runs in which the next fault was timed to hit the first request, but missed it.
     misses: u32,
@@ -69,7 +69,8 @@ impl Schedule {
         &self.omitted
     }
 
-    /// When to expect the first request of the next run, if its first fault is aimed at that request.
+    /// The expected delay from the start of the user's test command to its first etcd request. `None` unless the next
+    /// run should time its first fault to hit that request.
     pub(crate) fn first_request_after(&self) -> Option<Duration> {
         self.first_request_after
     }
@@ -95,7 +96,7 @@ impl Schedule {
         let untested = self.untested_steps();
         let is_aimed = self.first_request_after.is_some();
         if !progress.has_met_fault && progress.tested_steps.is_empty() {
-            // If the estimate has missed, the fault starts before the command does.
+            // If the estimate has missed, the fault starts before the test command does.
             self.first_request_after = Some(if is_aimed {
                 Duration::ZERO
             } else {

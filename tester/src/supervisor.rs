@@ -1,4 +1,4 @@
-//! The process between gauntlet and the user's command, which ensures that none of the command's processes survives.
+//! The process between gauntlet and the user's test command. It ensures that none of the command's processes survives.
 //!
 //! It is a subreaper (prctl(2), `PR_SET_CHILD_SUBREAPER`), so processes remain its descendants even if they start a
 //! session of their own. Its standard input is a socket to gauntlet. It writes one [`Notice`] to that socket. It sends
@@ -26,7 +26,7 @@ pub(crate) const SUBCOMMAND: &str = "__supervise";
 /// The interval between rounds of SIGKILL. A process may fork while a round is sent.
 const KILL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The supervisor's message to gauntlet about the outcome of the user's command.
+/// The supervisor's message to gauntlet about the outcome of the user's test command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     Exited(i32),
@@ -55,8 +55,8 @@ impl Notice {
     }
 }
 
-/// Supervises a command and exits if this process was started as a supervisor; otherwise returns. Call it in `main`
-/// before any thread is started.
+/// Supervises the test command and exits if this process was started as a supervisor; otherwise returns. Call it in
+/// `main` before any thread is started.
 pub fn supervisor_main() {
     let mut args = std::env::args_os().skip(1);
     if args.next().is_some_and(|first| first == SUBCOMMAND) {

@@ -1,4 +1,4 @@
-//! Lets a running command request faults over HTTP.
+//! Lets the user's test command request faults over HTTP while it runs.
 //!
 //! [`VARIABLE`] holds `http://127.0.0.1:PORT/SECRET`. A `POST` to `…/ACTION` or `…/ACTION/TARGET`, with the action's
 //! other fields in the query or as a form, responds with a [`FaultReceipt`] in JSON once the fault has taken effect.

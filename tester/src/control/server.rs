@@ -33,8 +33,9 @@ const REQUEST_BYTES_MAX: usize = 1 << 14;
 /// How long a client may take to send its request.
 const READ_LIMIT: Duration = Duration::from_secs(30);
 
-/// The actions that a running command cannot request. Some need preparation before the run, some must be in the plan
-/// for the checker to know about them, and some act on gauntlet's own clients.
+/// The actions that only a scenario file can use: the user's test command cannot request them with `gauntlet fault`.
+/// Some need preparation before the run, some must be in the plan for the checker to know about them, and some act on
+/// gauntlet's own clients.
 const SCENARIO_ONLY: [&str; 14] = [
     "arm",
     "clients_pause",
@@ -55,7 +56,7 @@ const SCENARIO_ONLY: [&str; 14] = [
 /// An HTTP status, and the reason for it.
 type Rejection = (StatusCode, String);
 
-/// The HTTP server through which a command requests faults. It serves until it is stopped or dropped.
+/// The HTTP server through which the user's test command requests faults. It serves until it is stopped or dropped.
 pub(crate) struct ControlServer {
     url: String,
     state: Arc<ControlState>,

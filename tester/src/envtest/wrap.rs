@@ -21,7 +21,7 @@ use crate::options::TestOptions;
 /// How long processes may take to exit after SIGTERM. A cluster that was left running reads its final state first.
 const TERMINATE_GRACE: Duration = Duration::from_secs(90);
 
-/// Set for the `etcd` program of a wrapped command.
+/// Set for the `etcd` program that the user's test command starts.
 const WRAPPED_VARIABLE: &str = "GAUNTLET_WRAPPED";
 
 /// Whether this process acts as etcd for [`wrap_command`], which reports its result.
@@ -32,11 +32,11 @@ pub fn is_wrapped() -> bool {
 pub enum WrappedCommand {
     /// The run that best explains the result. It lists the others.
     Judged(Box<JudgedRun>),
-    /// The command started no cluster through gauntlet.
+    /// The user's test command started no cluster through gauntlet.
     NoCluster(CommandEnd),
 }
 
-/// Runs the command once, with the `etcd` program first in `PATH` and in `TEST_ASSET_ETCD`.
+/// Runs the user's test command once, with the `etcd` program first in `PATH` and in `TEST_ASSET_ETCD`.
 pub fn wrap_command(options: &TestOptions) -> anyhow::Result<WrappedCommand> {
     signals::intercept();
     let _held = signals::held();
@@ -113,8 +113,8 @@ fn has_served(dir: &Path) -> bool {
     })
 }
 
-/// Checks the run of each cluster that the command started, and returns the one to report. It prefers runs with a store
-/// violation, then with findings or notes about clients, then with faults.
+/// Checks the run of each cluster that the test command started, and returns the one to report. It prefers runs with a
+/// store violation, then with findings or notes about clients, then with faults.
 fn combine(
     dirs: &[PathBuf],
     command: &TestRecord,
