@@ -129,6 +129,20 @@ impl Wal {
                 why: "there is no WAL file (*.wal)".into(),
             });
         }
+        Self::scan(files, false)
+    }
+
+    /// If the WAL has a gap and its first file is not purged, returns the WAL as it was before the first gap.
+    pub fn before_first_gap(&self) -> Result<Option<Self>, Error> {
+        let has_start = self.files.first().is_some_and(|file| file.index == 0);
+        if self.first() == 1 || !has_start {
+            return Ok(None);
+        }
+        let wal = Self::scan(self.files.clone(), true)?;
+        Ok((wal.first() == 1 && wal.last() > 0).then_some(wal))
+    }
+
+    fn scan(files: Vec<WalFile>, stops_at_gap: bool) -> Result<Self, Error> {
         let mut wal = Self {
             files,
             ..Self::default()
@@ -136,7 +150,8 @@ impl Wal {
         let mut crc = 0;
         for number in 0..wal.files.len() {
             let path = wal.files[number].path.clone();
-            wal.scan_file(number, &mut crc).map_err(Error::io(&path))?;
+            wal.scan_file(number, &mut crc, stops_at_gap)
+                .map_err(Error::io(&path))?;
             if wal.end != WalEnd::Clean {
                 break;
             }
@@ -218,13 +233,22 @@ impl Wal {
         })
     }
 
-    fn scan_file(&mut self, number: usize, crc: &mut u32) -> std::io::Result<()> {
+    fn scan_file(
+        &mut self,
+        number: usize,
+        crc: &mut u32,
+        stops_at_gap: bool,
+    ) -> std::io::Result<()> {
         let path = self.files[number].path.clone();
         let is_last = number + 1 == self.files.len();
         let mut reader = FrameReader::open(&path, 0)?;
         let error = loop {
             let offset = reader.offset;
             match reader.next(Some(crc)) {
+                Ok(Some(record)) if stops_at_gap && self.is_after_gap(&record) => {
+                    self.end = WalEnd::Truncated;
+                    return Ok(());
+                }
                 Ok(Some(record)) => {
                     self.largest_record = self.largest_record.max(reader.offset - offset - 8);
                     if self.add_record(&record, number, offset).is_none() {
@@ -276,6 +300,20 @@ impl Wal {
             why: why.into(),
         });
         Ok(())
+    }
+
+    /// Whether a record refers to entries that the records before it do not contain.
+    fn is_after_gap(&self, record: &Record) -> bool {
+        let data = record.data.as_slice();
+        match record.r#type {
+            ENTRY => decode_entry(data).is_some_and(|entry| entry.index > self.last() + 1),
+            STATE => {
+                storagepb::HardState::decode(data).is_ok_and(|state| state.commit > self.last())
+            }
+            SNAPSHOT => storagepb::SnapshotMark::decode(data)
+                .is_ok_and(|mark| mark.index > 0 && self.term_at(mark.index) != Some(mark.term)),
+            _ => false,
+        }
     }
 
     /// Updates the WAL's state with one record. Returns `None` if the record cannot be decoded.

@@ -3,6 +3,7 @@
 //! A WAL that starts at the first entry is replayed on an empty store. Most WALs have been purged, so their replay
 //! starts from an *anchor*: a put that occurs once in the WAL and once in the database, and so ties an index to a
 //! revision. The database provides the keys at that revision. Keys older than the anchor are checked one by one.
+//! If the first WAL file remains but the WAL has a gap, the entries before the gap are also replayed on an empty store.
 
 mod admission;
 mod contents;
@@ -15,6 +16,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use checker::model::Store;
 use datadir::{Error, Member, Wal};
+use reports::inspection::Wrong;
 
 use self::admission::{StoredAdmission, TrackedAdmission};
 pub(crate) use self::contents::{abbreviate, digest, key_digest, load_store};
@@ -46,6 +48,13 @@ pub(crate) struct ReplaySource<'w> {
     pub(crate) has_one_voter: bool,
 }
 
+impl ReplaySource<'_> {
+    /// Whether every member rejects a transaction that reads at a compacted or future revision.
+    fn checks_reads(&self) -> bool {
+        self.is_3_7 || self.has_one_voter
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Verification {
     pub(crate) replay: Option<Replay>,
@@ -54,21 +63,10 @@ pub(crate) struct Verification {
 
 pub(crate) fn verify(member: &Member, source: &ReplaySource<'_>) -> Result<Verification, Error> {
     let wal = source.wal;
-    let checks_reads = source.is_3_7 || source.has_one_voter;
-    if wal.first() == 1 && wal.last() > 0 && !wal.is_restored() {
-        let mut admission = TrackedAdmission::new(source.is_3_7);
-        let start = ReplayStart {
-            index: 0,
-            store: Store::new(),
-            doubtful_leases: HashSet::new(),
-            checks_reads,
-        };
-        let mut admit = |_, request: &_, store: &_| admission.admit(request, store);
-        if let Some(replay) = run(member, wal, source.committed, start, &mut admit)? {
-            let divergence = explain::explain(member, wal, &replay)?;
-            let replay = Some(replay);
-            return Ok(Verification { replay, divergence });
-        }
+    if let Some(replay) = replay_from_start(member, source)? {
+        let divergence = explain::explain(member, wal, &replay)?;
+        let replay = Some(replay);
+        return Ok(Verification { replay, divergence });
     }
     let applied = member.meta.consistent_index;
     let from = wal.first().max(applied.saturating_sub(WINDOW_ENTRIES));
@@ -83,7 +81,7 @@ pub(crate) fn verify(member: &Member, source: &ReplaySource<'_>) -> Result<Verif
             index: index - 1,
             store,
             doubtful_leases: admission.doubtful_leases.clone(),
-            checks_reads,
+            checks_reads: source.checks_reads(),
         };
         let mut admit = |index, request: &_, _: &_| admission.admit(index, request);
         let Some(replay) = run(member, wal, source.committed, start, &mut admit)? else {
@@ -107,7 +105,48 @@ pub(crate) fn verify(member: &Member, source: &ReplaySource<'_>) -> Result<Verif
     if verification.divergence.is_none() && source.committed >= applied {
         verification.divergence = old_keys::check(member, wal, from, &admission, &puts)?;
     }
+    if verification.divergence.is_none() {
+        verification.divergence = check_before_gap(member, source)?;
+    }
     Ok(verification)
+}
+
+/// Replays a WAL on an empty store. Returns `None` unless the WAL starts at the cluster's first entry.
+fn replay_from_start(member: &Member, source: &ReplaySource<'_>) -> Result<Option<Replay>, Error> {
+    let wal = source.wal;
+    if wal.first() != 1 || wal.last() == 0 || wal.is_restored() {
+        return Ok(None);
+    }
+    let mut admission = TrackedAdmission::new(source.is_3_7);
+    let start = ReplayStart {
+        index: 0,
+        store: Store::new(),
+        doubtful_leases: HashSet::new(),
+        checks_reads: source.checks_reads(),
+    };
+    let mut admit = |_, request: &_, store: &_| admission.admit(request, store);
+    run(member, wal, source.committed, start, &mut admit)
+}
+
+/// Checks a database against the entries that the WAL had before its member first received a snapshot from the leader.
+fn check_before_gap(
+    member: &Member,
+    source: &ReplaySource<'_>,
+) -> Result<Option<Divergence>, Error> {
+    let Some(wal) = source.wal.before_first_gap()? else {
+        return Ok(None);
+    };
+    let earlier = ReplaySource {
+        wal: &wal,
+        committed: wal.commit,
+        ..*source
+    };
+    let mismatch = replay_from_start(member, &earlier)?.and_then(|replay| replay.mismatch);
+    Ok(mismatch.map(|entry| Divergence {
+        entry,
+        wrong: Wrong::Otherwise { instead: None },
+        text: format!("its database differs from what WAL entries 1 to {entry} wrote"),
+    }))
 }
 
 /// Applies the entries after a database's consistent index, up to index `to`, as the member will when it starts.

@@ -3,14 +3,14 @@
 use std::collections::{BTreeSet, HashSet};
 
 use api::pb::storagepb::InternalRequest;
-use checker::history::Bytes;
+use checker::history::{Bytes, KeyValue};
 use checker::model::Store;
 use datadir::{Error, Member, Wal};
 use store::lease::MAX_TTL;
 
 use super::contents::{
-    MODEL_KEYS_MAX, StoredRevision, key_digest, put_digest, store_digest, stored_digest,
-    stored_revisions,
+    MODEL_KEYS_MAX, StoredRevision, key_digest, load_store, put_digest, store_digest,
+    stored_digest, stored_revisions,
 };
 use super::requests::{Operations, abbreviated_request, apply};
 use crate::rights::Applied;
@@ -243,8 +243,18 @@ fn has_state(member: &Member, store: &Store, index: u64) -> Result<bool, Error> 
         return Ok(false);
     }
     // Without a compaction, every revision has been compared already.
-    if compacted <= 0 || compacted > store.revision() {
+    if compacted <= 0 {
         return Ok(true);
+    }
+    if compacted > store.revision() {
+        // Of that state, the compaction kept only the keys that have not changed since.
+        let current = load_store(member, revision)?;
+        let mut keys = current.iter().flat_map(Store::key_values);
+        let digest = |kv: Option<&KeyValue>| key_digest(&[], kv);
+        return Ok(keys.all(|kv| {
+            let in_model = store.get(&kv.key).map(AsRef::as_ref);
+            kv.mod_revision > store.revision() || digest(Some(kv.as_ref())) == digest(in_model)
+        }));
     }
     Ok(stored_digest(member, store.revision())? == store_digest(store))
 }

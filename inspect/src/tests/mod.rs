@@ -29,6 +29,8 @@ struct Files {
     changed_value: u64,
     /// An entry that etcd rejected because its put names lease 7. The database has that lease from a later grant.
     rejected: Option<u64>,
+    /// The number of entries from the start of the log that the WAL has before a gap.
+    before_gap: u64,
     user: &'static str,
     cluster_id: u64,
 }
@@ -41,6 +43,7 @@ const HEALTHY: Files = Files {
     compacted: 0,
     changed_value: 0,
     rejected: None,
+    before_gap: 0,
     user: "alice",
     cluster_id: 0xc1,
 };
@@ -59,8 +62,9 @@ fn revision_key(revision: i64) -> Vec<u8> {
 
 impl Files {
     fn write(self, dir: &Path, id: u64) -> std::io::Result<()> {
-        let mut wal = WalWriter::create(&dir.join("member/wal"), id, self.cluster_id, 11)?;
-        for index in 11..=self.logged {
+        let first = if self.before_gap > 0 { 0 } else { 11 };
+        let mut wal = WalWriter::create(&dir.join("member/wal"), id, self.cluster_id, first)?;
+        for index in (1..=self.before_gap).chain(11..=self.logged) {
             wal.request(
                 2,
                 index,
@@ -72,6 +76,9 @@ impl Files {
                     ..Default::default()
                 },
             )?;
+            if index == self.before_gap {
+                wal.commit(2, index)?;
+            }
         }
         wal.snapshot(2, 15)?;
         wal.commit(2, self.logged - self.uncommitted)?;
@@ -220,6 +227,21 @@ fn a_lease_granted_after_the_end_of_a_live_copys_wal_does_not_make_a_rejected_pu
         (Verdict::Same, 1),
         "{found:?}"
     );
+}
+
+#[test]
+fn entries_before_a_gap_in_the_wal_prove_a_changed_value() {
+    for compacted in [0, 20] {
+        for (changed_value, right_data) in [(0, Answer::Yes), (3, Answer::No)] {
+            let found = diagnose(&[Files {
+                before_gap: 5,
+                changed_value,
+                compacted,
+                ..HEALTHY
+            }]);
+            assert_eq!(found.members[0].answers.right_data, right_data, "{found:?}");
+        }
+    }
 }
 
 #[test]
