@@ -206,4 +206,14 @@ impl<'a> Process<'a> {
             (connection.established && deadline <= connection.closed).then_some(deadline)
         })
     }
+
+    /// The time at which the process had been connected to `member` again for `duration`, after losing its connection
+    /// at `lost`.
+    pub(crate) fn reconnected_for(&self, member: &str, lost: u64, duration: u64) -> Option<u64> {
+        self.connections.iter().find_map(|connection| {
+            let at = connection.opened.saturating_add(duration);
+            let is_new = connection.member == member && connection.opened >= lost;
+            (is_new && connection.established && at <= connection.closed).then_some(at)
+        })
+    }
 }

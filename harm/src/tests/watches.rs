@@ -203,6 +203,22 @@ fn a_watch_is_abandoned_only_if_its_process_could_have_reopened_it() {
 }
 
 #[test]
+fn a_watch_that_is_not_reopened_on_a_new_connection_is_noted_during_a_possible_backoff() {
+    let titles = |connected_ms| {
+        let (mut script, writer) = broken();
+        script.baseline = baseline("job/", 9_000, |_, _| {});
+        script.fail_to_connect(WATCHER, "m1");
+        script.wait(4_000);
+        script.connect(WATCHER, "m1");
+        script.wait(connected_ms);
+        script.send(writer, put("job/z", "1"));
+        script.titles()
+    };
+    assert_eq!(titles(1_000), [format!("Note: {ABANDONED}")]);
+    assert_eq!(titles(100), NOTHING);
+}
+
+#[test]
 fn a_watch_is_abandoned_only_if_the_program_keeps_it_without_faults() {
     let cancels = |script: &mut Script, watcher| {
         script.disconnect(watcher, true);

@@ -19,6 +19,9 @@ const RETRY_TIME: u64 = 10_000 * MS;
 /// is longer than common retry delays.
 const FIRST_RETRY_TIME: u64 = 3_500 * MS;
 
+/// A client library that reopens watches by itself does so within this time of reconnecting.
+const RESUME_TIME: u64 = 500 * MS;
+
 /// Checks whether an interrupted watch was abandoned. `usage` is how the program uses that watch in a run without
 /// faults.
 ///
@@ -49,7 +52,15 @@ pub(super) fn check<'a>(
     // After a compaction error, reopening takes different code than after a lost connection.
     let may_retry = is_resumed && !matches!(watch.end, WatchEnd::Compacted { .. });
     let patience = if may_retry { RETRY_TIME } else { REACTION_TIME };
-    let deadline = process.reaction_deadline(last.request.member, last.ended_at, patience)?;
+    let (member, lost_at) = (last.request.member, last.ended_at);
+    let backoff_end = process.reaction_deadline(member, lost_at, patience);
+    // If the process exited during a possible backoff, its idle new connection still justifies a note.
+    let deadline = backoff_end
+        .filter(|end| *end <= process.alive_until)
+        .or_else(|| {
+            let idle_until = process.reconnected_for(member, lost_at, RESUME_TIME)?;
+            Some(idle_until.max(lost_at.saturating_add(patience)))
+        })?;
     if deadline > process.alive_until || has_other_source(process, watch, last, deadline) {
         return None;
     }
@@ -86,7 +97,8 @@ pub(super) fn check<'a>(
     });
     // The baseline must have lasted until the process could have reopened the watch: the watch may have a deadline.
     let is_wanted = usage.kept_for > (deadline - patience).saturating_sub(first_call);
-    let had_time = deadline + FIRST_RETRY_TIME.saturating_sub(patience) <= process.alive_until;
+    let extra = FIRST_RETRY_TIME.saturating_sub(patience);
+    let had_time = backoff_end.is_some_and(|end| end.saturating_add(extra) <= process.alive_until);
     let conclusion = match (is_wanted, had_time) {
         (true, true) => "Without faults, it keeps this watch until it exits.",
         (true, false) => "It may have been waiting to retry: let it run longer to find out.",
