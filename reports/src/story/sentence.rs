@@ -333,6 +333,9 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         FindingKind::Reliable if finding.facts.missing.is_none() => {
             "got events that never happened"
         }
+        FindingKind::Resumable if finding.facts.missing.is_none() => {
+            "were wrongly canceled as compacted"
+        }
         FindingKind::Reliable | FindingKind::Resumable => "silently missed events",
         _ => return None,
     };
