@@ -108,6 +108,10 @@ pub type Evidence = Vec<(Guarantee, Finding)>;
 
 pub const EVIDENCE: &str = "evidence.json";
 
+/// The budget of the linearizability search in a run of `gauntlet test`.
+const EXTERNAL_STEPS_BASE: u64 = 1_000_000;
+const EXTERNAL_STEPS_PER_RECORD: u64 = 50;
+
 fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
     match folder.open(EVIDENCE) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -122,15 +126,18 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     run.about.releases = known_bugs::member_releases(plan, run);
     let seen = expiry::without_expiry_effects(run, seen);
     let usual = linearizable::Options::default();
-    let linearizable = linearizable::Options {
+    let steps_max = if plan.is_hunt() {
         // Hunt sequences are short. A longer search means a store so broken that other checks report it too.
-        steps_max: if plan.is_hunt() {
-            HUNT_STEPS_MAX
-        } else {
-            usual.steps_max
-        },
-        ..usual
+        HUNT_STEPS_MAX
+    } else if test_record::is_test(plan, run.recorded) {
+        // External clients may write equal values, so that no search can tell which of their failed writes took effect.
+        // Their result must not wait minutes for it.
+        let records = run.recorded.history.list.len() as u64;
+        (EXTERNAL_STEPS_BASE + EXTERNAL_STEPS_PER_RECORD * records).min(usual.steps_max)
+    } else {
+        usual.steps_max
     };
+    let linearizable = linearizable::Options { steps_max, ..usual };
     let options = checker::judge::Options {
         linearizable,
         seen,

@@ -35,7 +35,7 @@ pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>
     }
 }
 
-fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
+pub(super) fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
     let is_values_note = |record: &ObservationRecord| matches!(record, ObservationRecord::Note { text, .. } if text.starts_with(VALUES_NOTE));
     plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(is_values_note)
 }
