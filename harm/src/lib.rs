@@ -24,6 +24,7 @@ pub use self::baseline::Baseline;
 use self::clients::Clients;
 pub use self::finding::{ClientFinding, ClientReport, Evidence, HarmKind};
 use self::finding::{Findings, Severity};
+pub use self::revisions::search_steps_max;
 use self::revisions::{Ordering, Revisions};
 
 /// Nanoseconds per millisecond, the unit of the run's clock.

@@ -183,6 +183,13 @@ fn is_unknown_write(op: &Op<'_>) -> bool {
         && (op.request.writes() || matches!(op.request, Request::LeaseRevoke { .. }))
 }
 
+/// The step limit of the linearizability search in a run of `gauntlet test`. External clients may write equal values,
+/// so that no search can tell which of their failed writes took effect. Their result must not wait minutes for it.
+pub fn search_steps_max(run: &Run<'_>) -> u64 {
+    let records = run.recorded.history.list.len() as u64;
+    (1_000_000 + 50 * records).min(linearizable::Options::default().steps_max)
+}
+
 fn find_order(run: &Run<'_>) -> Result<Vec<OrderStep>, Ordering> {
     let is_limited = |(_, affects)| Guarantee::Linearizable.is_limited_by(affects);
     if unmodelled(run).any(is_limited) || !run.recorded.is_whole() {
@@ -192,6 +199,7 @@ fn find_order(run: &Run<'_>) -> Result<Vec<OrderStep>, Ordering> {
         // Compactions change no key, so it does not matter who made them.
         foreign_compactions: true,
         partial: run.about.partial,
+        steps_max: search_steps_max(run),
         ..Default::default()
     };
     let recorded = run.recorded;

@@ -108,10 +108,6 @@ pub type Evidence = Vec<(Guarantee, Finding)>;
 
 pub const EVIDENCE: &str = "evidence.json";
 
-/// The budget of the linearizability search in a run of `gauntlet test`.
-const EXTERNAL_STEPS_BASE: u64 = 1_000_000;
-const EXTERNAL_STEPS_PER_RECORD: u64 = 50;
-
 fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
     match folder.open(EVIDENCE) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -130,10 +126,7 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
         // Hunt sequences are short. A longer search means a store so broken that other checks report it too.
         HUNT_STEPS_MAX
     } else if test_record::is_test(plan, run.recorded) {
-        // External clients may write equal values, so that no search can tell which of their failed writes took effect.
-        // Their result must not wait minutes for it.
-        let records = run.recorded.history.list.len() as u64;
-        (EXTERNAL_STEPS_BASE + EXTERNAL_STEPS_PER_RECORD * records).min(usual.steps_max)
+        harm::search_steps_max(run)
     } else {
         usual.steps_max
     };
