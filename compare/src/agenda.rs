@@ -13,6 +13,7 @@ use crate::changes::Changes;
 use crate::trial::{FunctionFault, REQUESTS, Trial, Workload};
 
 /// In each cycle of this many trials, one sends generated requests and one injects a fault into a changed function.
+/// The others run scenarios.
 const CYCLE: u64 = 6;
 /// The minimum number of generated request sequences: if the builds differ by a patch, and if they are different
 /// releases.

@@ -203,7 +203,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     let name = path.display().to_string();
     if is_sequence(&name) {
         return Err(usage(format!(
-            "{name} is not a plan: pass a finding's requests to gauntlet hunt --replay"
+            "{name} is a file of requests, not a plan; run it with gauntlet hunt --replay"
         )));
     }
     let archive = Archive::read(path, &["plan.toml", "verdict.json"])

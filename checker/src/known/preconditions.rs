@@ -110,7 +110,7 @@ impl Precondition {
         self.only_selects_response() || self == Self::Tls
     }
 
-    /// Whether the bug can affect a majority of the members after this precondition, so that the member that differs
+    /// Whether a bug with this precondition can affect a majority of the members. If so, the one member that differs
     /// from the rest may be the correct one.
     pub(super) fn involves_all_members(self) -> bool {
         self == Self::RejectedReadInTxn

@@ -68,7 +68,7 @@ pub(crate) struct SessionState {
     pub(crate) sent: Mutex<Vec<usize>>,
     /// The responses, if they are to be compared with those of a second run of the sequence.
     pub(crate) responses: Option<Mutex<Responses>>,
-    /// Each user's current password, stored as the credentials of the user to whom that password was first assigned.
+    /// Each user's current password. Passwords come from a fixed set of credentials, so the entry names one of those.
     pub(crate) passwords: Mutex<HashMap<String, Credentials>>,
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) watches: Mutex<JoinSet<()>>,
