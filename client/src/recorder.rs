@@ -34,7 +34,7 @@ const QUEUE_RECORDS_MAX: usize = 16_384;
 const MARK_EVERY_NS: u64 = 100_000_000;
 
 /// Interval at which the writer polls the queue. The queue is large enough for the records of one interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 enum QueueEntry {
     History(Record),

@@ -4,7 +4,7 @@
 //! proxies only forward its traffic. The groups take turns, so that other load on the machine affects both alike.
 //!
 //! `cargo bench -p gauntlet --bench recorder`; etcd is installed on first use. `GAUNTLET_BENCH_ROUNDS` sets the number
-//! of turns per group.
+//! of turns per group. Build without `CARGO_INCREMENTAL`, which prevents most inlining.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 
 const CLIENTS: usize = 16;
 const TURN: Duration = Duration::from_millis(500);
-const DEFAULT_ROUNDS: usize = 30;
+const DEFAULT_ROUNDS: usize = 60;
 const VALUE_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
@@ -90,8 +90,8 @@ async fn compare(
         .zip(forwarded)
     {
         let mut groups = [forwarded, connect(protocol).await?];
-        let (mut writes, before) = ([0; 2], admin.recorder().operations());
-        for round in 0..rounds {
+        let (mut writes, before) = (vec![[0; 2]; rounds], admin.recorder().operations());
+        for (round, writes) in writes.iter_mut().enumerate() {
             for group in [round % 2, 1 - round % 2] {
                 let turns = std::mem::take(&mut groups[group]).into_iter().enumerate();
                 for turn in Vec::from_iter(
@@ -103,15 +103,22 @@ async fn compare(
                 }
             }
         }
-        let [forwarded, recorded] = writes;
+        let [forwarded, recorded] =
+            [0, 1].map(|group| writes.iter().map(|round| round[group]).sum::<u64>());
         let operations = admin.recorder().operations() - before;
         ensure!(
             operations == recorded,
             "the history has {operations} of {recorded} writes"
         );
         let cost = 100.0 * (1.0 - recorded as f64 / forwarded as f64);
+        let squares = writes.iter().map(|&[without, with]| {
+            let loss = (without as f64 - with as f64) * rounds as f64 / forwarded as f64;
+            (100.0 * loss - cost).powi(2)
+        });
+        let standard_error = (squares.sum::<f64>() / (rounds * (rounds - 1)) as f64).sqrt();
         println!(
-            "{protocol:?}: {forwarded} writes forwarded, {recorded} recorded: recording costs {cost:.1} %"
+            "{protocol:?}: {forwarded} writes forwarded, {recorded} recorded: recording costs {cost:.1} % \
+             (standard error {standard_error:.1} %)"
         );
     }
     Ok(())

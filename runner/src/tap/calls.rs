@@ -152,7 +152,8 @@ impl CallStream {
         if let Some(message) = &payload {
             self.change = ClusterChange::of(self.call, message);
             if let Some(change) = &self.change {
-                tap.prepare_for(change).await;
+                // This future is large. Unless it is boxed, its space is allocated and copied for every request.
+                Box::pin(tap.prepare_for(change)).await;
             }
         }
         let request = payload.and_then(|message| self.decode_request(&message));
@@ -248,7 +249,7 @@ impl CallStream {
             tap.record_unmodelled(at, &what, affects).await;
         }
         if let Some(change) = self.change.take() {
-            tap.follow(change, end).await;
+            Box::pin(tap.follow(change, end)).await;
         }
         if self.responses.is_none() {
             let what = format!(

@@ -65,6 +65,8 @@ pub(super) struct Operation {
 pub(super) struct ConnectionRecorder {
     pub tap: Arc<Tap>,
     pub has_member_closed: bool,
+    /// Whether the bytes that are being read contained a request.
+    has_invoked: bool,
     id: u32,
     member: String,
     /// The client IDs under which this connection's requests are recorded. A client in a history has one request in
@@ -120,9 +122,16 @@ impl Conversation for Connection {
         bytes: &'a [u8],
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
         Box::pin(async move {
+            let mut has_invoked = false;
             if let Some(state) = &mut *self.state.lock().await {
                 state.recorder.has_member_closed = self.closed_by.get() == Some(&Side::Member);
                 state.read(from, bytes).await;
+                has_invoked = std::mem::take(&mut state.recorder.has_invoked);
+            }
+            // Record the other connections' requests first. Requests that arrive together are then forwarded together,
+            // and etcd can batch them as it would without recording.
+            if has_invoked {
+                tokio::task::yield_now().await;
             }
         })
     }
@@ -220,6 +229,7 @@ impl ConnectionRecorder {
         Self {
             tap,
             has_member_closed: false,
+            has_invoked: false,
             id,
             member: member.to_owned(),
             clients: Vec::new(),
@@ -266,6 +276,7 @@ impl ConnectionRecorder {
             .invoke(client, &self.member, user, request)
             .await
             .ok()?;
+        self.has_invoked = true;
         Some(Operation { id, client })
     }
 

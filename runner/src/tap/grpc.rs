@@ -7,7 +7,8 @@ use failpoints::network::Side;
 
 use super::calls::{CallEnd, CallMetadata, CallStream};
 use super::connection::{ConnectionRecorder, Unparsed};
-use super::http2::{Fields, FrameReader, MessageDecoder, StreamEvent};
+use super::hpack::Fields;
+use super::http2::{FrameReader, MessageDecoder, StreamEvent};
 
 pub(super) struct Grpc {
     client: FrameReader,

@@ -1,14 +1,14 @@
 //! Reads one direction of an HTTP/2 connection: frames and their headers, as far as gRPC needs them.
 //!
-//! Sources: RFC 9113 (frames), RFC 7541 (HPACK, decoded by a crate), gRPC's `doc/PROTOCOL-HTTP2.md` (messages).
+//! Sources: RFC 9113 (frames) and gRPC's `doc/PROTOCOL-HTTP2.md` (messages).
 
 use std::io::Read as _;
 
 use flate2::read::GzDecoder;
-use loona_hpack::Decoder;
 use prost::bytes::{Buf as _, Bytes, BytesMut};
 
 use super::calls::Payload;
+use super::hpack::{Fields, HeaderDecoder};
 
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
@@ -26,20 +26,6 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// The headers that identify a call, its user and its final status.
-const TRACKED_HEADERS: [&[u8]; 7] = [
-    b":path",
-    b"token",
-    b"authorization",
-    b"hasleader",
-    b"grpc-timeout",
-    b"grpc-status",
-    b"grpc-message",
-];
-
-/// The names and values of the headers in [`TRACKED_HEADERS`].
-pub(super) type Fields = Vec<(String, String)>;
-
 #[derive(Debug, PartialEq)]
 pub(super) enum StreamEvent {
     Headers { fields: Fields, ends: bool },
@@ -56,7 +42,7 @@ pub(super) enum ParseError {
 
 pub(super) struct FrameReader {
     buffer: BytesMut,
-    headers: Decoder<'static>,
+    headers: HeaderDecoder,
     /// The part of the client connection preface that is still expected.
     preface: &'static [u8],
     /// A header block awaiting a CONTINUATION frame: stream ID, END_STREAM flag and the bytes so far.
@@ -72,12 +58,9 @@ impl FrameReader {
     }
 
     pub(super) fn of_member() -> Self {
-        let mut headers = Decoder::new();
-        // The peer may allow any table size.
-        headers.set_max_allowed_table_size(1 << 20);
         Self {
             buffer: BytesMut::new(),
-            headers,
+            headers: HeaderDecoder::new(),
             preface: &[],
             block: None,
         }
@@ -153,14 +136,7 @@ impl FrameReader {
             self.block = Some((stream, ends, block));
             return Ok(None);
         }
-        let mut fields = Fields::new();
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let read = self.headers.decode_with_cb(&block, |name, value| {
-            if TRACKED_HEADERS.contains(&&*name) {
-                fields.push((text(&name), text(&value)));
-            }
-        });
-        read.map_err(|_| ParseError::Damaged)?;
+        let fields = self.headers.decode(block).ok_or(ParseError::Damaged)?;
         Ok(Some(StreamEvent::Headers { fields, ends }))
     }
 }
@@ -256,7 +232,7 @@ mod tests {
             (
                 3,
                 StreamEvent::Headers {
-                    fields: vec![(":path".into(), "/a".into())],
+                    fields: [(":path".into(), "/a".into())].into(),
                     ends: false,
                 },
             ),

@@ -14,6 +14,7 @@ mod connection;
 pub mod drive;
 mod gateway;
 mod grpc;
+mod hpack;
 mod http2;
 mod processes;
 #[cfg(test)]
