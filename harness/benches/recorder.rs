@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 
 const CLIENTS: usize = 16;
 const TURN: Duration = Duration::from_millis(500);
-const DEFAULT_ROUNDS: usize = 60;
+const DEFAULT_ROUNDS: usize = 180;
 const VALUE_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
