@@ -152,10 +152,7 @@ impl Story {
             }
             (_, Some((_, fault))) => format!("The harness failed: {fault}."),
             _ if !judgement.complete => "Inconclusive: the run was cut short.".into(),
-            (Some((_, finding)), _) => match finding.title.strip_prefix("inconclusive ") {
-                Some(rest) => format!("Inconclusive {rest}."),
-                None => format!("Inconclusive: {}.", finding.title),
-            },
+            (Some((_, finding)), _) => format!("Inconclusive: {}.", finding.title),
             (None, _) => "Nothing was checked.".into(),
         };
         story
