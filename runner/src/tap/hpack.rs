@@ -35,7 +35,8 @@ pub(super) type Fields = Arc<[(String, String)]>;
 /// The decoder for one direction of a connection.
 pub(super) struct HeaderDecoder {
     fields: Decoder<'static>,
-    huffman: HuffmanDecoder,
+    /// Built when the first Huffman-coded string arrives.
+    huffman: Option<HuffmanDecoder>,
     /// Blocks that were decoded since the dynamic table last changed. Most calls repeat one of them.
     cache: Vec<(Vec<u8>, Fields)>,
 }
@@ -46,7 +47,7 @@ impl HeaderDecoder {
         fields.set_max_allowed_table_size(TABLE_BYTES_MAX);
         Self {
             fields,
-            huffman: HuffmanDecoder::new(),
+            huffman: None,
             cache: Vec::new(),
         }
     }
@@ -108,7 +109,8 @@ impl HeaderDecoder {
         let (mut string, rest) = rest.split_at_checked(length)?;
         let decoded;
         if bytes[0] & IS_HUFFMAN != 0 {
-            decoded = self.huffman.decode(string).ok()?;
+            let huffman = self.huffman.get_or_insert_with(HuffmanDecoder::new);
+            decoded = huffman.decode(string).ok()?;
             string = &decoded;
         }
         encode_integer_into(string.len(), 7, 0, plain).ok()?;
