@@ -299,7 +299,13 @@ fn judge(
         let agrees = |other: usize| {
             let is_peer = participants[other].member.id != participants[index].member.id
                 && participants[other].member.is_data_dir();
-            is_peer && !differ(index, other) && participants[other].applied() >= entry
+            // A database that was never committed has index 0 and no data, so it conflicts with nothing.
+            let is_comparable = participants[other].applied() > 0
+                || participants[other].revision() >= participants[index].revision();
+            is_peer
+                && is_comparable
+                && !differ(index, other)
+                && participants[other].applied() >= entry
         };
         all().any(agrees) && !all().any(|other| differ(index, other) && divergence(other).is_none())
     };

@@ -286,6 +286,22 @@ fn a_purged_wal_proves_a_lost_or_changed_write_without_other_members() {
 }
 
 #[test]
+fn empty_databases_do_not_excuse_a_member_that_differs_from_the_wal() {
+    let empty = Files {
+        writes: 0,
+        applied: 0,
+        before_gap: 10,
+        ..HEALTHY
+    };
+    let ahead = Files {
+        writes: 35,
+        ..empty
+    };
+    let found = diagnose(&[ahead, empty, empty]);
+    assert_eq!(found.members[0].answers.right_data, Answer::No);
+}
+
+#[test]
 fn a_lag_of_one_entry_does_not_explain_many_missing_revisions() {
     // None of its rows is in the WAL, so there is no replay.
     let stuck = Files {
