@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use checker::history::{Bytes, Request, Response};
+use checker::history::{Bytes, KeyValue, Request, Response};
 use checker::run::Class;
 
 use super::{Expiry, Owners, lock_name, reports_lease_gone};
@@ -17,7 +17,7 @@ use crate::{EXIT_TIME, MS, REACTION_TIME};
 static NO_END: Bytes = Bytes::EMPTY;
 
 /// Checks whether the owner of an expired lease recreated the lease's keys. The finding is only a note, which fails no
-/// test, if the program may have let the keys expire on purpose.
+/// test, if the program may have let the keys expire on purpose, or had no time to restore them.
 pub(super) fn check<'a>(
     expiry: &Expiry<'_, 'a>,
     owners: &Owners<'_, 'a>,
@@ -26,9 +26,6 @@ pub(super) fn check<'a>(
 ) -> Option<(Severity, ClientFinding)> {
     let process = expiry.process;
     let (renewal, ttl) = expiry.last_renewal()?;
-    if !was_renewing(expiry, renewal) {
-        return None;
-    }
     // A client that is still requesting another lease, or has attached any key to one, is recovering.
     let later = process.requests_since(renewal.call + 1);
     let new_grant =
@@ -65,11 +62,22 @@ pub(super) fn check<'a>(
         .into_iter()
         .chain(served)
         .map(|at| at.saturating_add(REACTION_TIME));
-    let deadline = informed.chain(reconnected).min()?;
-    let deadline =
-        deadline.max(new_grant.map_or(0, |grant| grant.latest().saturating_add(REACTION_TIME)));
+    let granted = new_grant.map_or(0, |grant| grant.latest().saturating_add(REACTION_TIME));
+    let deadline = (informed.chain(reconnected).min())
+        .filter(|_| was_renewing(expiry, renewal))
+        .map(|deadline| deadline.max(granted));
+    // A program's last read, just before it exits, may be the only evidence of the expiry.
+    let responses = later.iter().filter(|request| request.class == Class::Ok);
+    let alive_until =
+        (responses.filter_map(|request| request.ret)).fold(process.alive_until, u64::max);
+    let is_owned_at =
+        |kv: &KeyValue, at: u64| at <= alive_until.min(expiry.released_at(&kv.key, renewal.call));
+    let current = Vec::from_iter(usages(process).into_iter().map(|(range, _)| range));
+    let usage_without_faults = |kv: &KeyValue| {
+        (baseline.leased_keys).usage(process, KeyRange::new(&kv.key, &NO_END), &current)
+    };
 
-    let lost = Vec::from_iter(expiry.keys().filter(|kv| {
+    let mut lost = Vec::from_iter(expiry.keys().filter(|kv| {
         let mut changes = revisions
             .since(expiry.revision.number + 1)
             .iter()
@@ -82,27 +90,25 @@ pub(super) fn check<'a>(
         };
         // Giving up a lock is a correct reaction to its expiry.
         lock_name(kv, revisions).is_none()
-            && deadline
-                <= process
-                    .alive_until
-                    .min(expiry.released_at(&kv.key, renewal.call))
             && !later.iter().any(puts_key)
             && !changes.any(|change| change.kv.key == kv.key)
     }));
+    let is_overdue = |kv: &KeyValue| deadline.is_some_and(|deadline| is_owned_at(kv, deadline));
+    let had_time = lost.iter().any(|kv| is_overdue(kv));
+    lost.retain(|kv| {
+        let is_usually_kept = || usage_without_faults(kv).is_some_and(|usage| usage.kept_for > 0);
+        is_overdue(kv) || !had_time && is_owned_at(kv, expiry.gone_at) && is_usually_kept()
+    });
     if lost.is_empty() {
         return None;
     }
     // A client that tries to renew a lease after its expiry still wanted it.
     let has_kept_trying = told.is_some() && new_grant.is_none();
-    let current = Vec::from_iter(usages(process).into_iter().map(|(range, _)| range));
     let is_wanted = lost.iter().any(|kv| {
         let mut requests = expiry.requests.iter();
         let put = requests.find(|request| request.request.puts().any(|put| put.key == kv.key));
         let age = renewal.call.saturating_sub(put.map_or(0, |put| put.call));
-        match baseline
-            .leased_keys
-            .usage(process, KeyRange::new(&kv.key, &NO_END), &current)
-        {
+        match usage_without_faults(kv) {
             Some(KeyUsage { kept_for: 0, .. }) => false,
             Some(usage) => has_kept_trying || usage.kept_for > age.saturating_add(half_ttl),
             None => has_kept_trying,
@@ -113,7 +119,9 @@ pub(super) fn check<'a>(
     } else {
         "without requesting a new lease"
     };
-    let doubt = if is_wanted {
+    let doubt = if !had_time {
+        " It may have been about to: let it run longer to find out."
+    } else if is_wanted {
         ""
     } else {
         " It may no longer have needed the keys."
@@ -121,7 +129,7 @@ pub(super) fn check<'a>(
     let keys = key_list(lost.iter().map(|kv| &kv.key));
     let mut evidence = expiry.evidence();
     evidence.push(Evidence::event(
-        process.alive_until,
+        alive_until,
         format!("the process is still running, without {keys}"),
     ));
     let finding = ClientFinding {
@@ -135,17 +143,17 @@ pub(super) fn check<'a>(
             expiry.lease,
             seconds(renewal.call),
             seconds(expiry.gone_at),
-            seconds(process.alive_until - expiry.gone_at)
+            seconds(alive_until - expiry.gone_at)
         ),
         advice:
             "When keep-alives end or return a TTL of 0, grant a new lease and put the keys again."
                 .to_owned(),
         from: expiry.gone_at,
-        until: process.alive_until,
+        until: alive_until,
         occurrences: 1,
         evidence,
     };
-    Some((Severity::mistake_if(is_wanted), finding))
+    Some((Severity::mistake_if(had_time && is_wanted), finding))
 }
 
 /// For each key that a process put with a lease, how long the process kept that lease alive.

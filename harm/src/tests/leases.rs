@@ -152,10 +152,27 @@ fn a_service_that_learns_of_an_expiry_must_register_again() {
 }
 
 #[test]
+fn an_expiry_just_before_the_exit_is_a_note() {
+    let (mut script, service) = registered();
+    script.baseline = service_baseline(0);
+    script.lose_request(service, Request::LeaseKeepAlive { id: 5 });
+    script.wait(2_500);
+    script.expire(5);
+    script.send(service, put("result", "done"));
+    script.wait(100);
+    assert_eq!(script.titles(), [format!("Note: {}", UNREGISTERED[0])]);
+}
+
+#[test]
 fn a_lease_may_expire_on_purpose_but_not_because_its_connection_broke() {
-    for (breaks, expected) in [(true, UNREGISTERED.to_vec()), (false, vec![])] {
+    let note = format!("Note: {}", UNREGISTERED[0]);
+    for (breaks, idle_ms, expected) in [
+        (true, 0, UNREGISTERED.to_vec()),
+        (false, 0, vec![&note]),
+        (false, 5_000, vec![]),
+    ] {
         let (mut script, service) = registered();
-        script.baseline = service_baseline(0);
+        script.baseline = service_baseline(idle_ms);
         if breaks {
             script.disconnect(service, false);
         }
