@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use checker::history::words::printable;
 use checker::history::{ClientEventKind, Phase};
-use checker::run::{Op, Run};
+use checker::run::{Class, Op, Run};
 
 use crate::CLOSE_SKEW;
 
@@ -22,6 +22,8 @@ pub(crate) struct Process<'a> {
     name: String,
     /// The last time at which the process is known to have been running.
     pub alive_until: u64,
+    /// The time of the last successful response to the process, which can be later than `alive_until`; 0 if none.
+    pub last_served_at: u64,
     /// The process's connections, in the order in which they were opened.
     pub connections: Vec<Connection<'a>>,
     /// The process's requests, in the order in which they were sent.
@@ -77,6 +79,7 @@ impl<'a> Clients<'a> {
                         program,
                         name: format!("{} (pid {pid})", printable(program)),
                         alive_until: end.unwrap_or(0),
+                        last_served_at: 0,
                         connections: Vec::new(),
                         requests: Vec::new(),
                     };
@@ -140,6 +143,9 @@ impl<'a> Clients<'a> {
             {
                 let connection = process.connections[*index];
                 process.requests.push(ClientRequest { op, connection });
+                if let (Class::Ok, Some(at)) = (op.class, op.ret) {
+                    process.last_served_at = process.last_served_at.max(at);
+                }
             } else {
                 unidentified += 1;
             }

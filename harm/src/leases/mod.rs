@@ -65,8 +65,12 @@ pub(crate) fn check<'a>(
         expired.filter_map(|revision| Expiry::of(run, &owners, revisions, revision)),
     );
     locks::check(&expiries, &owners, revisions, findings);
+    let mut leased_keys = HashMap::new();
     for expiry in &expiries {
-        if let Some(finding) = registrations::check(expiry, &owners, revisions, baseline) {
+        let keys = leased_keys
+            .entry(expiry.process.id)
+            .or_insert_with(|| registrations::leased_keys(expiry.process));
+        if let Some(finding) = registrations::check(expiry, &owners, revisions, baseline, keys) {
             findings.add(expiry.process.id, "registration".to_owned(), finding);
         }
     }

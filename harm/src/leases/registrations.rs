@@ -18,11 +18,14 @@ static NO_END: Bytes = Bytes::EMPTY;
 
 /// Checks whether the owner of an expired lease recreated the lease's keys. The finding is only a note, which fails no
 /// test, if the program may have let the keys expire on purpose, or had no time to restore them.
+///
+/// `leased_keys` is the result of [`leased_keys`] for the owner's process.
 pub(super) fn check<'a>(
     expiry: &Expiry<'_, 'a>,
     owners: &Owners<'_, 'a>,
     revisions: &Revisions<'a>,
     baseline: &Baseline,
+    leased_keys: &[KeyRange<'_>],
 ) -> Option<(Severity, ClientFinding)> {
     let process = expiry.process;
     let (renewal, ttl) = expiry.last_renewal()?;
@@ -63,18 +66,16 @@ pub(super) fn check<'a>(
         .chain(served)
         .map(|at| at.saturating_add(REACTION_TIME));
     let granted = new_grant.map_or(0, |grant| grant.latest().saturating_add(REACTION_TIME));
+    let was_renewing = was_renewing(expiry, renewal);
     let deadline = (informed.chain(reconnected).min())
-        .filter(|_| was_renewing(expiry, renewal))
+        .filter(|_| was_renewing)
         .map(|deadline| deadline.max(granted));
     // A program's last read, just before it exits, may be the only evidence of the expiry.
-    let responses = later.iter().filter(|request| request.class == Class::Ok);
-    let alive_until =
-        (responses.filter_map(|request| request.ret)).fold(process.alive_until, u64::max);
+    let alive_until = process.alive_until.max(process.last_served_at);
     let is_owned_at =
         |kv: &KeyValue, at: u64| at <= alive_until.min(expiry.released_at(&kv.key, renewal.call));
-    let current = Vec::from_iter(usages(process).into_iter().map(|(range, _)| range));
     let usage_without_faults = |kv: &KeyValue| {
-        (baseline.leased_keys).usage(process, KeyRange::new(&kv.key, &NO_END), &current)
+        (baseline.leased_keys).usage(process, KeyRange::new(&kv.key, &NO_END), leased_keys)
     };
 
     let mut lost = Vec::from_iter(expiry.keys().filter(|kv| {
@@ -119,8 +120,10 @@ pub(super) fn check<'a>(
     } else {
         "without requesting a new lease"
     };
-    let doubt = if !had_time {
-        " It may have been about to: let it run longer to find out."
+    let doubt = if !was_renewing {
+        " It may have stopped renewing the lease on purpose."
+    } else if !had_time {
+        " It may not have had time to restore the keys: let it run longer to find out."
     } else if is_wanted {
         ""
     } else {
@@ -154,6 +157,11 @@ pub(super) fn check<'a>(
         evidence,
     };
     Some((Severity::mistake_if(had_time && is_wanted), finding))
+}
+
+/// The keys that a process put with a lease.
+pub(super) fn leased_keys<'a>(process: &Process<'a>) -> Vec<KeyRange<'a>> {
+    Vec::from_iter(usages(process).into_iter().map(|(range, _)| range))
 }
 
 /// For each key that a process put with a lease, how long the process kept that lease alive.

@@ -164,6 +164,24 @@ fn an_expiry_just_before_the_exit_is_a_note() {
 }
 
 #[test]
+fn a_note_suggests_a_longer_run_only_if_the_client_was_still_renewing() {
+    for was_renewing in [true, false] {
+        let (mut script, service) = registered();
+        script.baseline = service_baseline(0);
+        if was_renewing {
+            script.lose_request(service, Request::LeaseKeepAlive { id: 5 });
+        }
+        script.wait(2_500);
+        script.expire(5);
+        script.send(service, put("result", "done"));
+        script.wait(100);
+        let detail = &script.report().notes[0].detail;
+        assert_eq!(detail.contains("run longer"), was_renewing, "{detail}");
+        assert_eq!(detail.contains("on purpose"), !was_renewing, "{detail}");
+    }
+}
+
+#[test]
 fn a_lease_may_expire_on_purpose_but_not_because_its_connection_broke() {
     let note = format!("Note: {}", UNREGISTERED[0]);
     for (breaks, idle_ms, expected) in [
