@@ -258,7 +258,7 @@ pub fn report(
         }
         Outcome::Inconclusive { reached, why } => {
             let finding = Finding {
-                title: format!("inconclusive from revision {reached} on: {why}"),
+                title: format!("no verdict from revision {reached} on: {why}"),
                 explanation: vec![
                     "Neither an order of all operations nor a contradiction was found.".to_owned(),
                 ],

@@ -394,7 +394,7 @@ fn search_stays_within_its_step_budget() {
             assert_ne!(report.verdict, Verdict::Violated, "{shape:?}");
             if report.verdict == Verdict::Inconclusive {
                 cut_short += 1;
-                assert!(report.summary.contains("inconclusive from revision"));
+                assert!(report.summary.contains("no verdict from revision"));
             }
         }
     }
