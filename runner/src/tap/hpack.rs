@@ -83,13 +83,13 @@ impl HeaderDecoder {
         let mut changes_table = false;
         while let Some(first) = block.first() {
             // Section 6: an indexed field, a literal that is added to the table, a table size, or another literal.
-            let (prefix_bits, is_literal) = match first.leading_zeros() {
-                0 => (7, false),
-                1 => (6, true),
-                2 => (5, false),
-                _ => (4, true),
+            let (prefix_bits, is_literal, is_table_change) = match first.leading_zeros() {
+                0 => (7, false, false),
+                1 => (6, true, true),
+                2 => (5, false, true),
+                _ => (4, true, false),
             };
-            changes_table |= matches!(first.leading_zeros(), 1 | 2);
+            changes_table |= is_table_change;
             let (index, rest) = split_integer(block, prefix_bits)?;
             plain.extend_from_slice(&block[..block.len() - rest.len()]);
             block = rest;
