@@ -6,6 +6,8 @@
 //! `cargo bench -p gauntlet --bench recorder`; etcd is installed on first use. `GAUNTLET_BENCH_ROUNDS` sets the number
 //! of turns per group. Build without `CARGO_INCREMENTAL`, which prevents most inlining.
 
+mod statistics;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -27,6 +29,7 @@ const CLIENTS: usize = 16;
 const TURN: Duration = Duration::from_millis(500);
 const DEFAULT_ROUNDS: usize = 180;
 const VALUE_BYTES: usize = 64;
+const COST_MAX: f64 = 0.1;
 
 #[derive(Clone, Copy, Debug)]
 enum Protocol {
@@ -48,6 +51,7 @@ fn main() -> anyhow::Result<()> {
         // `cargo test` also runs this program.
         Err(_) => return Ok(()),
     };
+    ensure!(rounds >= 2, "GAUNTLET_BENCH_ROUNDS must be at least 2");
     let out = tempfile::tempdir()?;
     let (scenario, subject) = (scenarios::find("steady")?, resolve("etcd@3.7.4", &[])?);
     let mut run = Cell::new(&scenario, &subject, 1, out.path()).prepare()?;
@@ -85,6 +89,7 @@ async fn compare(
     let tap = Tap::new(admin.recorder().clone(), false);
     let _attachment = tap.attach(admin).await;
 
+    let mut highest_cost = 0.0;
     for (protocol, forwarded) in [Protocol::Grpc, Protocol::Gateway]
         .into_iter()
         .zip(forwarded)
@@ -110,17 +115,17 @@ async fn compare(
             operations == recorded,
             "the history has {operations} of {recorded} writes"
         );
-        let cost = 100.0 * (1.0 - recorded as f64 / forwarded as f64);
-        let squares = writes.iter().map(|&[without, with]| {
-            let loss = (without as f64 - with as f64) * rounds as f64 / forwarded as f64;
-            (100.0 * loss - cost).powi(2)
-        });
-        let standard_error = (squares.sum::<f64>() / (rounds * (rounds - 1)) as f64).sqrt();
+        let pairs = Vec::from_iter(writes.iter().map(|pair| pair.map(|count| count as f64)));
+        let (cost, standard_error) = statistics::relative_cost(&pairs);
         println!(
-            "{protocol:?}: {forwarded} writes forwarded, {recorded} recorded: recording costs {cost:.1} % \
-             (standard error {standard_error:.1} %)"
+            "{protocol:?}: {forwarded} writes forwarded, {recorded} recorded: recording costs {:.1} % \
+             (standard error {:.1} %)",
+            100.0 * cost,
+            100.0 * standard_error
         );
+        highest_cost = cost.max(highest_cost);
     }
+    ensure!(highest_cost <= COST_MAX, "recording costs more than 10 %");
     Ok(())
 }
 

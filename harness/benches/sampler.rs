@@ -7,6 +7,8 @@
 //! `cargo bench -p gauntlet --bench sampler`. `BENCH_PAIRS` sets the number of compared pairs of seconds (60), and
 //! `BENCH_STORE` the store (`etcd@3.7.4`, installed on first use).
 
+mod statistics;
+
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
@@ -49,12 +51,9 @@ fn main() -> anyhow::Result<()> {
     });
     let rates = runtime()?.block_on(run)?.result;
 
-    let count = rates.len() as f64;
-    let usual = rates.iter().map(|[usual, _]| usual).sum::<f64>() / count;
-    let cost_of = |[without, with]: &[f64; 2]| (without - with) / usual / EXTRA_SAMPLERS as f64;
-    let cost = rates.iter().map(cost_of).sum::<f64>() / count;
-    let squares = rates.iter().map(|pair| (cost_of(pair) - cost).powi(2));
-    let standard_error = (squares.sum::<f64>() / (count - 1.0) / count).sqrt();
+    let usual = rates.iter().map(|[usual, _]| usual).sum::<f64>() / rates.len() as f64;
+    let (cost, standard_error) = statistics::relative_cost(&rates);
+    let [cost, standard_error] = [cost, standard_error].map(|all| all / EXTRA_SAMPLERS as f64);
     println!(
         "{store}: {usual:.0} requests/s; sampling costs {:.2} % of that (standard error {:.2} %, {pairs} pairs)",
         100.0 * cost,
