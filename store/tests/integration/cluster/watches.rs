@@ -70,9 +70,18 @@ async fn put(cluster: &Cluster, at: usize) -> i64 {
     }
 }
 
-/// Pauses a follower until it needs a snapshot, with two watches on it: one from the first revision, and one
-/// from a revision after the snapshot. Returns each watch's revisions, and its expected first and last.
-async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
+/// What the watches on a follower received while it recovered from a snapshot.
+struct Recovery {
+    /// The revisions, and the expected first and last, of two watches of all keys. One starts before the snapshot, and
+    /// one after it.
+    watches: [(Vec<i64>, i64, i64); 2],
+    /// Whether a watch of a key that was not written during the pause received an event again. Unlike the other
+    /// watches, it has no backlog, so it is synced when the snapshot is applied.
+    has_repeated: bool,
+}
+
+/// Pauses a follower until it needs a snapshot.
+async fn over_a_snapshot(flags: &[&str]) -> Recovery {
     let base = [
         "--snapshot-count=10",
         "--experimental-snapshot-catchup-entries=1",
@@ -82,7 +91,15 @@ async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
     let follower = (leader + 1) % 3;
     put(&cluster, leader).await;
     let (mut now, _) = watch(&cluster, follower, create_all(0), &[]).await;
+    let one_key = pb::WatchCreateRequest {
+        key: b"a".to_vec(),
+        ..Default::default()
+    };
+    let (mut quiet, _) = watch(&cluster, follower, one_key, &[]).await;
+    // A new watch may be unsynced until it has received its first event.
+    hear(&mut quiet, put(&cluster, leader).await).await;
     let before = put(&cluster, leader).await;
+    hear(&mut quiet, before).await;
     assert_eq!(hear(&mut now, before).await.last(), Some(&before));
     const MANY: i64 = 700;
     let start = before + MANY + 30;
@@ -128,7 +145,10 @@ async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
         received.extend(revisions_of(&now.next().await.events));
     }
     let late = hear(&mut later, last).await;
-    [(received, before, last), (late, start, last)]
+    Recovery {
+        watches: [(received, before, last), (late, start, last)],
+        has_repeated: hear(&mut quiet, last).await.contains(&before),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,12 +159,12 @@ async fn watches_survive_a_snapshot_unless_15271_or_20221_is_on() {
         over_a_snapshot(&["--bug=15271"]),
         over_a_snapshot(&["--bug=20221"])
     );
-    for (received, first, last) in sound {
+    for (received, first, last) in sound.watches {
         assert_eq!(received, (first..=last).collect::<Vec<_>>());
     }
-    let [(received, first, _), _] = repeated;
-    assert_eq!(received.iter().filter(|rev| **rev == first).count(), 2);
-    let [_, (late, start, _)] = early;
+    assert!(!sound.has_repeated);
+    assert!(repeated.has_repeated);
+    let [_, (late, start, _)] = early.watches;
     assert!(late[0] < start, "{late:?} from {start}");
 }
 
