@@ -104,6 +104,7 @@ impl Signature {
         "behind",
         "apart",
         "progress",
+        "created",
     ];
 
     /// Whether the finding has the signature's kind, crash message and crash site. Preconditions are not evaluated.

@@ -116,7 +116,7 @@ finding_kinds! {
     Atomic "atomic" "a watch split the events of one revision across responses";
     Bookmarkable "bookmarkable" "a progress notification came before an event that it covers";
     LateProgress "late-progress" "a progress notification named an older revision than an earlier event or notification";
-    WatchHeader "watch-header" "a watch response's header has a revision below its events' or above the member's";
+    WatchHeader "watch-header" "a watch response's header has a revision below its events' or above the member's (field `created` if the response only confirms the watch's creation)";
     Resumable "resumable" "a watch that starts in the past skipped its first events";
     Reliable "reliable" "a watch skipped an event, or delivered one that never happened";
     PrevKv "prev-kv" "an event has a wrong or missing previous key-value";

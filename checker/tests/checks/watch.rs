@@ -547,6 +547,32 @@ fn malformed_events_and_headers_are_violations() {
     script.broken(&["prev-kv"]);
 }
 
+#[test]
+fn wrong_header_of_a_created_response_has_its_own_signature() {
+    let created_only = checker::judge::Mark {
+        what: vec!["watch-header".into()],
+        field: "created".into(),
+        ..Default::default()
+    };
+    // The store is at revision 8, and a later read shows that.
+    let cases: [(i64, &[bool]); 2] = [(8, &[true]), (9, &[false, true])];
+    for (events_header, expected) in cases {
+        let mut script = Script::usual();
+        let events = WatchResponse {
+            header: header(events_header),
+            ..message(&script.events(2, 8))
+        };
+        script.watch(since(2), vec![created(9), events]);
+        script.read("k/1");
+        let report = script.broken(&vec!["watch-header"; expected.len()]);
+        let findings = report.findings.iter();
+        let matches: Vec<_> = findings
+            .map(|found| created_only.describes(found))
+            .collect();
+        assert_eq!(matches, expected);
+    }
+}
+
 /// Counts known bugs and new findings for a watch whose events are altered by `change` and followed
 /// by `end`, given one known `prev-kv` bug with the precondition `after`.
 fn known_and_new(after: &str, change: fn(&mut [Event]), end: &[WatchResponse]) -> (usize, u64) {

@@ -21,6 +21,8 @@ pub(super) enum Property {
     /// A progress notification has a lower revision than an earlier message of the watch, but no event was missed.
     LateProgress,
     Header,
+    /// The response that confirms the watch's creation has a revision that the member had not reached.
+    CreatedHeader,
     Resumable,
     Reliable,
     PrevKv,
@@ -47,7 +49,7 @@ impl Property {
             Self::Atomic => FindingKind::Atomic,
             Self::Bookmarkable => FindingKind::Bookmarkable,
             Self::LateProgress => FindingKind::LateProgress,
-            Self::Header => FindingKind::WatchHeader,
+            Self::Header | Self::CreatedHeader => FindingKind::WatchHeader,
             Self::Resumable => FindingKind::Resumable,
             Self::Reliable => FindingKind::Reliable,
             Self::PrevKv => FindingKind::PrevKv,
@@ -72,7 +74,7 @@ impl Property {
                 "A progress notification for a revision guarantees that every event up to it was delivered."
             }
             Self::LateProgress => "The revisions of a watch's messages never decrease.",
-            Self::Header => {
+            Self::Header | Self::CreatedHeader => {
                 "A watch response's header holds the store's revision when the response was created."
             }
             Self::Resumable => {
@@ -139,6 +141,7 @@ impl Violations {
             }
             let field = match property {
                 Property::CompactedTwice => "compact_revision",
+                Property::CreatedHeader => "created",
                 Property::PromptProgress => "progress",
                 _ => "",
             };

@@ -208,13 +208,16 @@ impl<'a> Deliveries<'a> {
                 .seen(message.at)
                 .citing([id])
                 .of_revisions(&[revision, later]);
-            // Progress beyond the member's revision also covers events that are still to come.
             let response = &message.response;
-            if response.events.is_empty() && !response.created && !response.canceled {
-                self.breaches.add(Property::Bookmarkable, found);
+            let property = if !response.events.is_empty() || response.canceled {
+                Property::Header
+            } else if response.created {
+                Property::CreatedHeader
             } else {
-                self.breaches.add(Property::Header, found);
-            }
+                // Progress beyond the member's revision also covers events that are still to come.
+                Property::Bookmarkable
+            };
+            self.breaches.add(property, found);
         }
     }
 
