@@ -162,7 +162,15 @@ async fn learner_joins_by_log_or_snapshot_and_is_promoted_and_removed() {
 async fn membership_changes_that_endanger_quorum_are_rejected() {
     let mut cluster = Cluster::start(3, &[]).await;
     settle().await;
+    let lost_peers = |cluster: &Cluster| cluster.log(0).matches("lost TCP streaming").count();
+    let lost_before = lost_peers(&cluster);
     cluster.kill(2);
+    // The member accepts the changes until it notices that its peer is gone.
+    let start = Instant::now();
+    while lost_peers(&cluster) == lost_before {
+        assert!(start.elapsed() < Duration::from_secs(10), "no peer is lost");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     let new = cluster.enlist();
     let error = add(&cluster, new, false).await.unwrap_err();
     assert_eq!(error.message(), "etcdserver: unhealthy cluster");
