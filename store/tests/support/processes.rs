@@ -14,6 +14,8 @@ use api::pb::etcdserverpb::kv_client::KvClient;
 use api::pb::etcdserverpb::lease_client::LeaseClient;
 use api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use failpoints::ports::{self, PortLease};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
@@ -303,8 +305,9 @@ impl Member {
         self.child.as_mut()?.try_wait().unwrap()
     }
 
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.as_ref().unwrap().id()
+    pub(crate) fn signal(&self, signal: Signal) {
+        let pid = self.child.as_ref().unwrap().id();
+        kill(Pid::from_raw(pid.try_into().unwrap()), signal).unwrap();
     }
 
     /// Waits until the member exits.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::processes::{Cluster, FEW_ENTRIES};
 use api::pb::etcdserverpb as pb;
+use nix::sys::signal::Signal;
 use tonic::Code;
 
 async fn add(cluster: &Cluster, new: usize, learner: bool) -> Result<u64, tonic::Status> {
@@ -240,10 +241,7 @@ async fn leadership_moves_on_request_and_on_sigterm() {
     assert_eq!(cluster.leader().await, to);
 
     cluster.put(to, "a", "1").await.unwrap();
-    let kill = std::process::Command::new("kill")
-        .arg(cluster.members[to].pid().to_string())
-        .status();
-    assert!(kill.unwrap().success());
+    cluster.members[to].signal(Signal::SIGTERM);
     assert_eq!(cluster.members[to].end().await.code(), Some(0));
     cluster.put(leader, "b", "1").await.unwrap();
     cluster.restart(to).await;

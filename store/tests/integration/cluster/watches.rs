@@ -1,6 +1,5 @@
 //! Watches against a cluster of member processes.
 
-use std::process::Command;
 use std::time::Duration;
 
 use crate::support::hub::revisions_of;
@@ -8,6 +7,7 @@ use crate::support::processes::Cluster;
 use crate::support::serving::{Client, create, create_all, revision};
 use api::pb::authpb::{Permission, permission::Type};
 use api::pb::etcdserverpb as pb;
+use nix::sys::signal::Signal;
 use tonic::Code;
 
 async fn watch(
@@ -105,12 +105,7 @@ async fn over_a_snapshot(flags: &[&str]) -> Recovery {
     let start = before + MANY + 30;
     let (mut later, _) = watch(&cluster, follower, create_all(start), &[]).await;
 
-    let signal = |name: &str| {
-        let pid = cluster.members[follower].pid().to_string();
-        let done = Command::new("kill").args([name, &pid]).status().unwrap();
-        assert!(done.success());
-    };
-    signal("-STOP");
+    cluster.members[follower].signal(Signal::SIGSTOP);
     let value = "v".repeat(16 << 10);
     let kv = cluster.members[leader].kv();
     let writers = (0..10).map(|writer| {
@@ -133,7 +128,7 @@ async fn over_a_snapshot(flags: &[&str]) -> Recovery {
     }
     // Wait until the peers drop the connection, along with any messages in flight.
     tokio::time::sleep(Duration::from_secs(4)).await;
-    signal("-CONT");
+    cluster.members[follower].signal(Signal::SIGCONT);
     let mut received = vec![before];
     received.extend(hear(&mut now, before + MANY).await);
     assert!(cluster.log(follower).contains("\"applied snapshot\""));
