@@ -30,7 +30,6 @@ fn asked(requests: &[(Request, End)]) -> Sim {
 
 /// Records a `LeaseTimeToLive` response with this TTL and these attached keys.
 fn left(sim: &mut Sim, ttl: i64, keys: &[&str]) {
-    let id = sim.invoke("m2", None, Request::LeaseTimeToLive { id: 7 });
     let response = Response::LeaseTimeToLive {
         header: sim.header("m2"),
         id: 7,
@@ -38,8 +37,7 @@ fn left(sim: &mut Sim, ttl: i64, keys: &[&str]) {
         granted_ttl: 60,
         keys: keys.iter().map(|key| (*key).into()).collect(),
     };
-    let (at, outcome) = (sim.tick(), Outcome::Ok { response });
-    sim.history.push(Record::Return(Return { id, at, outcome }));
+    respond(sim, Request::LeaseTimeToLive { id: 7 }, response);
 }
 
 #[test]
@@ -181,6 +179,46 @@ fn reported_ttl_must_not_exceed_the_granted_ttl() {
         let report = checker::checks::one(&Run::of(&records, about), Lease).unwrap();
         assert_eq!(report.verdict, verdict, "{report:#?}");
     }
+}
+
+/// Records a successful request with this response.
+fn respond(sim: &mut Sim, request: Request, response: Response) {
+    let id = sim.invoke("m2", None, request);
+    let (at, outcome) = (sim.tick(), Outcome::Ok { response });
+    sim.history.push(Record::Return(Return { id, at, outcome }));
+}
+
+#[test]
+fn renewal_must_not_return_more_than_the_granted_ttl() {
+    for (grant, ttl, verdict) in [
+        (End::Ok, 1, Holds),
+        (End::Ok, 60, Holds),
+        (End::Ok, 61, Violated),
+        // The store may have raised the TTL that was requested.
+        (End::Timeout, 61, Holds),
+    ] {
+        let mut sim = asked(&[(GRANT, grant)]);
+        let header = sim.header("m2");
+        respond(
+            &mut sim,
+            RENEW,
+            Response::LeaseKeepAlive { header, id: 7, ttl },
+        );
+        expect(&sim.finish(), Lease, verdict);
+    }
+}
+
+#[test]
+fn a_pass_says_that_clients_lease_lists_were_not_judged() {
+    let mut sim = asked(&[(GRANT, End::Ok), (RENEW, End::Ok)]);
+    let (header, leases) = (sim.header("m2"), Vec::new());
+    respond(
+        &mut sim,
+        Request::LeaseList,
+        Response::Leases { header, leases },
+    );
+    let report = expect(&sim.finish(), Lease, Holds);
+    assert!(report.summary.contains("1 lease list"), "{report:#?}");
 }
 
 /// As in etcd #22209, a range in the same transaction omits the lease of a key.

@@ -32,7 +32,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     if with_grants.count() == 0 {
         return CheckResult::NotRun("no lease was requested in this run");
     }
-    let spread = spread(leases.len());
+    let extra = spread(leases.len()) + run.about.election_seconds;
     let mut asked = 0;
     let mut alive = Vec::new();
     let mut early = Vec::new();
@@ -49,7 +49,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         }
         asked += lease.gone.len();
         early.extend(lease.ended_early());
-        invalid_ttl.extend(lease.invalid_ttl(spread + run.about.election_seconds));
+        invalid_ttl.extend(lease.invalid_ttl(extra));
+        invalid_ttl.extend(lease.overlong_renewal(extra));
     }
 
     let mut findings = Findings::default();
@@ -79,6 +80,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let observed = leases.values().filter(|lease| lease.was_observed()).count();
     findings.judged(observed, "lease");
     findings.judged(expired, "lease expiration");
+    let is_list = |op: &&Op<'_>| matches!(op.request, Request::LeaseList) && op.class == Class::Ok;
+    let lists = run.traffic().iter().filter(is_list).count();
+    findings.not_judged(lists, "lease list", "a member's list may be stale");
     let holds = format!(
         "none of {} ended early; {expired} expired, and none was seen overdue; {} for expired or revoked leases found them gone",
         count(observed, "lease"),
@@ -358,11 +362,7 @@ impl<'a> Lease<'a> {
     /// Finds an impossible TimeToLive response, with the reason. A new leader may have added `extra` seconds to the
     /// TTL.
     fn invalid_ttl(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
-        let granted: Vec<_> = self
-            .granted
-            .iter()
-            .filter_map(|op| granted_seconds(op))
-            .collect();
+        let granted = self.granted_ttls();
         let mut asked = self.asked.iter();
         asked.find_map(|op| {
             let Some(Response::LeaseTimeToLive {
@@ -378,9 +378,7 @@ impl<'a> Lease<'a> {
             let why = if *ttl > most && *ttl >= 0 {
                 format!("{ttl} of {granted_ttl} seconds are left")
             } else if *ttl >= 0
-                && granted.len() == self.granted.len()
                 && !granted.is_empty()
-                && self.doubtful(grants).next().is_none()
                 && !granted.contains(&granted_ttl.unsigned_abs())
             {
                 format!("it was granted for {granted_ttl} seconds")
@@ -390,6 +388,26 @@ impl<'a> Lease<'a> {
             };
             Some((*op, why))
         })
+    }
+
+    /// Finds a renewal that returned more than the granted TTL and `extra` seconds, with the reason. Less is harmless,
+    /// and etcd's gRPC proxy can return the remaining TTL.
+    fn overlong_renewal(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
+        let granted = self.granted_ttls().into_iter().max()?;
+        self.renewed.iter().find_map(|op| {
+            let ttl = granted_seconds(op).filter(|ttl| *ttl > granted.saturating_add(extra))?;
+            let why = format!("it was renewed for {ttl} seconds, but granted for {granted}");
+            Some((*op, why))
+        })
+    }
+
+    /// The TTLs that the lease's grants returned, or none if the result of any grant is unknown.
+    fn granted_ttls(&self) -> Vec<u64> {
+        if self.doubtful(grants).next().is_some() {
+            return Vec::new();
+        }
+        let ttls = self.granted.iter().map(|op| granted_seconds(op));
+        Option::from_iter(ttls).unwrap_or_default()
     }
 }
 
