@@ -23,6 +23,9 @@ struct Line<'a> {
     #[serde(borrow)]
     k: Scalar<'a>,
     v: Option<Scalar<'a>>,
+    /// A misnamed `v`, which the general reader reports.
+    #[serde(alias = "val", alias = "Value", alias = "V", skip_serializing)]
+    value: Option<de::IgnoredAny>,
     #[serde(rename = "mod")]
     mod_revision: Option<i64>,
     rev: Option<i64>,
@@ -116,9 +119,9 @@ pub fn bare(mut input: impl BufRead) -> io::Result<Option<Dense>> {
             (Kind::Get, None, ..) => {}
             (Kind::Get, Some(ret), value, Some(revision)) => {
                 let seen = match (value, read.mod_revision) {
-                    (None, _) => None,
+                    (None, None | Some(..=0)) if read.value.is_none() => None,
                     (Some(value), Some(modified)) => Some((value, modified)),
-                    (Some(_), None) => return Ok(None),
+                    _ => return Ok(None),
                 };
                 dense.get_of((read.call, ret), key, seen, revision);
             }

@@ -8,6 +8,7 @@
 
 use std::io::BufRead;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use super::etcd_report::{EtcdHistory, Lines};
@@ -31,6 +32,9 @@ struct Line {
     op: Kind,
     k: Scalar,
     v: Option<Scalar>,
+    /// Other fields are ignored, but ignoring these would turn a get's result into "not found".
+    #[serde(alias = "val", alias = "Value", alias = "V")]
+    value: Option<IgnoredAny>,
     #[serde(rename = "mod")]
     mod_revision: Option<i64>,
     rev: Option<i64>,
@@ -95,6 +99,11 @@ pub fn compact_jsonl(input: impl BufRead) -> Result<History, ImportError> {
             return Err(place.error("a put needs a value v"));
         }
         if line.ret().is_some() {
+            if line.v.is_none() && (line.value.is_some() || line.mod_revision > Some(0)) {
+                let what =
+                    "the get found a key but has no field \"v\": put the value in that field";
+                return Err(place.error(what));
+            }
             let has = line.rev.is_some();
             if *revisions.get_or_insert(has) != has {
                 let what =

@@ -359,6 +359,15 @@ fn other_formats_drop_no_operation() {
     assert!(refused(named).contains("must be a number"));
     let misspelt = r#"{"c":1,"call":6,"return":7,"op":"get","k":"a","v":2}"#;
     assert!(refused(misspelt).contains("no field \"ret\""));
+    for result in [
+        r#""value":2"#,
+        r#""val":2,"rev":2"#,
+        r#""x":2,"mod":2,"rev":2"#,
+    ] {
+        let get = format!(r#"{{"c":1,"call":6,"ret":7,"op":"get","k":"a",{result}}}"#);
+        assert!(refused(&get).contains("no field \"v\""), "{get}");
+        assert!(foreign::import::bare(get.as_bytes()).unwrap().is_none());
+    }
     let after_comment = edn(&register("7"))
         .replacen('\n', " ; note\n", 2)
         .replace('\n', "\r");
