@@ -34,7 +34,9 @@ fn junit_says_what_a_pass_did_not_check() {
     let output = gauntlet.call(&["ci", "limit.toml"]);
     assert!(output.status.success(), "{output:?}");
     let junit = text(&out.join("runs/junit_gauntlet.xml"));
-    assert!(junit.contains("Not checked: 1 limit"), "{junit}");
+    assert_eq!(junit.matches("Not checked: 1 limit").count(), 1, "{junit}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("were not checked in"), "{printed}");
 }
 
 #[test]

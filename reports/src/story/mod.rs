@@ -77,6 +77,9 @@ pub struct Story {
     /// and the exit code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test: Option<TestResult>,
+    /// Whether the run passed without checking some of its scenario's limits or expectations.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unchecked_limits: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +145,9 @@ impl Story {
                 StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
             };
             story.about = restrictions(plan, judgement);
+            story.unchecked_limits = judgement.checks.iter().any(|check| {
+                check.guarantee == Guarantee::Limits && !check.coverage.not_judged.is_empty()
+            });
             return story;
         }
         let mut options = judgement.options.iter();
@@ -191,7 +197,15 @@ fn restrictions(plan: &Plan, judgement: &Judgement) -> String {
         )
     });
     let not_checked = Vec::from_iter(not_checked);
+    let planted = plan
+        .planted
+        .as_ref()
+        .map(|bug| scenarios::bugs::named(&bug.issue));
     let lists = [
+        (
+            "Planted, but not reproduced",
+            Vec::from_iter(planted.as_deref()),
+        ),
         (
             "Not checked",
             not_checked.iter().map(String::as_str).collect(),

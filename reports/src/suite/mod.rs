@@ -141,6 +141,9 @@ pub struct Run {
     /// The IDs of the known bugs that the run was expected to reproduce, but did not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
+    /// Whether the run passed without checking some of its scenario's limits or expectations.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unchecked_limits: bool,
     pub time_to_verdict_ms: u64,
     /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default, skip_serializing_if = "Option::is_none")]

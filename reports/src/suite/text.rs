@@ -1,5 +1,6 @@
 //! Renders a suite for a terminal or log: unexpected results first, within [`LINES`] lines of [`WIDTH`] columns.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::rows::{self, Row};
@@ -127,6 +128,21 @@ fn not_run(suite: &Suite) -> String {
             text.end();
             text.paragraph("  ", &format!("{names} {}: {why}", outcome.words()));
         }
+    }
+    let partial = suite
+        .cells
+        .iter()
+        .filter(|cell| cell.runs.iter().any(|run| run.unchecked_limits));
+    let names = BTreeSet::from_iter(partial.map(|cell| cell.scenario.as_str()));
+    if !names.is_empty() {
+        let names = Vec::from_iter(names).join(", ");
+        text.end();
+        text.paragraph(
+            "  ",
+            &format!(
+                "Some limits or expectations were not checked in {names}; results.json says why."
+            ),
+        );
     }
     text.text(false)
 }

@@ -355,10 +355,7 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
     } else {
         &[]
     };
-    let omissions = outcome.story.as_ref().map_or("", |story| &story.about);
-    let summary = if result == Rating::Passed && !omissions.is_empty() {
-        format!("{} {omissions}", outcome.sentence)
-    } else if missing.is_empty() {
+    let summary = if missing.is_empty() {
         outcome.why.clone().unwrap_or(outcome.sentence.clone())
     } else {
         let bugs = Vec::from_iter(missing.iter().map(|bug| format!("{bug}: {}", bug.title)));
@@ -371,6 +368,10 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
         summary,
         broken: outcome.broken.iter().map(ToString::to_string).collect(),
         missing: missing.iter().map(|bug| bug.id.clone()).collect(),
+        unchecked_limits: outcome
+            .story
+            .as_ref()
+            .is_some_and(|story| story.unchecked_limits),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
         dir: None,
