@@ -14,6 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use tonic::Status;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity, Uri};
+use tracing::debug;
 use ureq::tls::{ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
 
 use crate::rpc::Session;
@@ -102,6 +103,7 @@ impl ConnectOptions {
                 continue;
             }
             let url = format!("{}://{address}", if is_tls { "https" } else { "http" });
+            debug!(url, cacert = ?self.cacert, identity = ?self.identity, "connecting to a member");
             let tls = is_tls.then(|| self.read_tls()).transpose()?;
             let endpoint = Endpoint::from_shared(url.clone())?.connect_timeout(RESPONSE_TIMEOUT);
             let channel = open_channel(endpoint, tls.as_ref()).context(
@@ -221,7 +223,10 @@ impl MemberConnection {
         let channel = self.session.channel().clone();
         let mut client = pb::maintenance_client::MaintenanceClient::new(channel);
         let response = client.status(self.session.with_token(pb::StatusRequest {}));
-        Ok(within(RESPONSE_TIMEOUT, response).await?.into_inner())
+        let response = within(RESPONSE_TIMEOUT, response).await;
+        let response = response.map(tonic::Response::into_inner);
+        debug!(url = self.url, ?response, "requested a member's status");
+        response
     }
 
     /// The member's etcd version, or why it is unknown.
@@ -231,8 +236,9 @@ impl MemberConnection {
     pub async fn version(&mut self) -> Result<String, String> {
         let (url, tls) = (format!("{}/version", self.url), self.tls.clone());
         let response = tokio::task::spawn_blocking(move || get_version(&url, tls.as_ref())).await;
-        if let Ok(Ok(version)) = response {
-            return Ok(version);
+        match response.unwrap_or_else(|error| Err(error.into())) {
+            Ok(version) => return Ok(version),
+            Err(error) => debug!(url = self.url, "GET /version failed: {error:#}"),
         }
         let status = async {
             self.log_in().await?;

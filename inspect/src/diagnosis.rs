@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use datadir::{Error, wal_files};
 use reports::inspection::{Answer, FindingKind, InputKind, Inspection, Verdict};
 use semver::Version;
+use tracing::debug;
 
 use crate::files::MemberPath;
 use crate::member::{InspectedMember, describe_error};
@@ -35,6 +36,7 @@ pub(crate) fn diagnose_members(
     let mut members = open_members(paths, options)?;
     let branch = members.iter().filter_map(|member| member.branch).max();
     for member in &mut members {
+        debug!(member = member.report.name, "checking a member's files");
         startup::check(member, release, branch)?;
         if let Some(store) = member.store.as_ref().filter(|_| options.hashes) {
             member.report.hash = store.hash()?;
@@ -43,6 +45,7 @@ pub(crate) fn diagnose_members(
     let mut found = Inspection::default();
     let mixed = cluster::separate_clusters(&mut members);
     let cluster = cluster::check_membership(&mut members)?;
+    debug!("replaying the WALs and comparing the members");
     let differs = compare::compare(&mut found, &mut members, &cluster)?;
     let unchecked = std::mem::take(&mut found.coverage.unchecked);
     found.coverage = cluster::check_quorum(&mut members, &cluster, &mut found.missing);

@@ -117,6 +117,7 @@ pub(super) fn check(
             }
             read => read?,
         };
+        tracing::debug!(?format, operations = history.len(), "checking a history");
         Read {
             format,
             operations: history.len(),

@@ -10,8 +10,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// The crates whose events are logged. Libraries are left out: `h2` logs headers, which hold tokens.
-const CRATES: [&str; 6] = [
-    "client", "compare", "harness", "hunter", "install", "runner",
+const CRATES: [&str; 7] = [
+    "client", "compare", "harness", "hunter", "inspect", "install", "runner",
 ];
 
 /// Turns the log on. `verbosity` is the number of `-v` flags.

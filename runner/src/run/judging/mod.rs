@@ -23,6 +23,7 @@ use reports::{Report, Story};
 use scenarios::bugs;
 use scenarios::plan::{Action, Plan};
 use scenarios::stores::{Feature, lacks};
+use tracing::debug;
 
 pub(crate) use self::test_record::VALUES_NOTE;
 pub use self::test_record::{TEST_RECORD, TEST_SCENARIO, read_test_record, write_test_record};
@@ -73,8 +74,13 @@ pub(super) fn with_run<T>(
     folder: Folder<'_>,
     evaluate: impl FnOnce(&Plan, &mut Run<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
+    debug!(dir = %dir.display(), "reading a run");
     let (plan, recorded) = read(dir, folder)?;
     recorded.judgeable()?;
+    debug!(
+        records = recorded.history.list.len(),
+        "checking the history"
+    );
     evaluate(&plan, &mut Run::of(&recorded, about(&plan, &recorded)))
 }
 
