@@ -2,6 +2,8 @@
 //!
 //! Sources: `NewServer` in `etcdserver/server.go` of 3.4 and 3.5, and `etcdserver/bootstrap.go` of 3.6 and 3.7.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,7 +26,8 @@ const SECTOR_BYTES: u64 = 512;
 const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
 const ENTRIES_PER_SECOND_MAX: u64 = 100_000;
 
-/// Reads the member's metadata and WAL. Fails only if the input is a single file that is not a database.
+/// Reads the member's metadata and WAL. Fails only if the input is a single file that is not a database, or belongs
+/// to the embedded store.
 pub(crate) fn open(member: &mut InspectedMember) -> Result<(), Error> {
     let Some(layout) = member.layout.clone() else {
         return Ok(());
@@ -45,10 +48,20 @@ pub(crate) fn open(member: &mut InspectedMember) -> Result<(), Error> {
             }
             read_meta(member, &database);
         }
+        Err(Error::NotEtcd { path, .. }) if is_redb(&path) => {
+            let why = "this is a redb database, as the embedded store writes; inspect reads only etcd's files".into();
+            return Err(Error::NotEtcd { path, why });
+        }
         Err(error) if !member.is_data_dir() => return Err(error),
         Err(_) => {}
     }
     Ok(())
+}
+
+fn is_redb(path: &Path) -> bool {
+    let mut magic = [0; 9];
+    let read = File::open(path).and_then(|mut file| file.read_exact(&mut magic));
+    read.is_ok() && magic == *b"redb\x1a\n\xa9\r\n"
 }
 
 fn read_meta(member: &mut InspectedMember, database: &Database) {
