@@ -13,6 +13,7 @@ use crate::bugs::{Bug, Bugs};
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "gauntlet store",
+    bin_name = "gauntlet store",
     about = "Run one member of the embedded etcd-compatible store, optionally with planted bugs",
     args_override_self = true
 )]

@@ -25,13 +25,14 @@ Examples:
   gauntlet audit REGISTRY/etcd:3.5.15-0 --fail-on fixable
   etcd --version | gauntlet audit -
   gauntlet audit /usr/bin/etcd --prove
-  gauntlet audit --endpoints https://127.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key
+  gauntlet audit --endpoints https://127.0.0.1:2379 \\
+    --cacert ca.crt --cert client.crt --key client.key
 
-Nothing is installed or run unless you pass --prove, which runs the bugs' scenarios against that
-release locally, for at most two minutes. A running cluster is only asked for its versions.
+Nothing is installed or run unless you pass --prove, which runs the bugs' scenarios against that release \
+locally, for at most two minutes. A running cluster is only asked for its versions.
 
-Exit codes: 0 no bug that --fail-on selects affects the release, 1 at least one does, 2 the
-known-bug list does not cover the version, or a member did not respond.";
+Exit codes: 0 no bug that --fail-on selects affects the release, 1 at least one does, 2 the known-bug list \
+does not cover the version, or some members did not respond, 64 none responded.";
 
 /// The maximum size of pasted text in a file or on standard input.
 const TEXT_BYTES_MAX: u64 = 4 << 20;

@@ -16,10 +16,10 @@ Examples:
   gauntlet bisect auth-txn-read --from 3.6 --to 3.7
   gauntlet bisect hunt/finds/NAME/requests.jsonl --from 3.6.0 --to 3.6
 
-Runs the scenario on the --from and --to releases. If only one of them violates a guarantee, bisect
-installs releases in between and reports the first that behaves like --to. One violation marks a
-release as affected. A release that passes is rerun, up to --runs times, until the chance of a missed
-violation is below 1 %. A release that cannot be installed is skipped and listed in the result.
+Runs the scenario on the --from and --to releases. If only one of them violates a guarantee, bisect installs \
+releases in between and reports the first that behaves like --to. One violation marks a release as affected. A \
+release that passes is rerun, up to --runs times, until the chance of a missed violation is below 1 %. A \
+release that cannot be installed is skipped and listed in the result.
 
 Releases are ordered by version. Branches get their fixes separately, so bisect each of them.
 

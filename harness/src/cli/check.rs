@@ -11,7 +11,7 @@ use reports::quoted;
 use runner::run::archive::{Archive, TruncatedArchive};
 use runner::run::judging;
 use runner::run::measurements;
-use runner::system::console::{out, out_painted, outln};
+use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::usage::usage;
 use triage::rerun::run_directory;
 
@@ -21,7 +21,7 @@ use crate::cli::conclusion::{Conclusion, Coverage};
 pub(super) const CHECK_EXAMPLES: &str = "\
 Examples:
   gauntlet check runs/latest
-  gauntlet check runs/latest --write     rewrite verdict, witness and report
+  gauntlet check runs/latest --write     rewrite the verdict, counterexample and report
   gauntlet check store/latest            a run directory of Jepsen
   gauntlet check run.tar.xz              an archive of a run: .zip, .tar, .tar.gz, .tar.xz
   gauntlet check jepsen.log --timeout 1m --json
@@ -34,7 +34,9 @@ Formats of files, detected by content:
   jepsen-json      the same in JSON
   porcupine-kv     Porcupine's key-value text
   compact-jsonl    {\"c\":0,\"call\":1,\"ret\":2,\"op\":\"put\",\"k\":\"a\",\"v\":1,\"rev\":2}
+                   {\"c\":0,\"call\":3,\"ret\":4,\"op\":\"get\",\"k\":\"a\",\"v\":1,\"mod\":2,\"rev\":2}
   etcd-robustness  client-N/operations.json and watch.json
+
 Each may be compressed by gzip or xz.";
 
 pub(super) const REPORT_EXAMPLES: &str = "\
@@ -45,10 +47,10 @@ Examples:
 pub(super) struct CheckArgs {
     /// A run directory, a history file, an archive of either, or an output directory of Jepsen or etcd's robustness test.
     path: PathBuf,
-    /// Write the verdict, the witness and the report into the run directory.
+    /// Write the verdict, the counterexample and the report into the run directory.
     #[arg(long)]
     write: bool,
-    /// Print the judgement as one JSON object.
+    /// Print the verdict as one JSON object.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -204,7 +206,18 @@ fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {
 pub(super) fn report(args: &ReportArgs) -> anyhow::Result<Conclusion> {
     let dir = run_directory(&args.dir)?;
     let judgement = match judging::read_verdict(&dir) {
-        Ok(judgement) => judgement,
+        Ok(stored) => {
+            if let Ok(current) = judging::judgement(&dir)
+                && current.verdict != stored.verdict
+            {
+                errln!(
+                    "gauntlet: warning: the report shows the stored verdict ({}), but the records now give another ({}); update both with gauntlet check --write",
+                    stored.verdict.name(),
+                    current.verdict.name()
+                );
+            }
+            stored
+        }
         Err(_) => judging::judge(&dir)?.0,
     };
     judging::write_report(&dir, &judgement)?;

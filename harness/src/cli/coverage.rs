@@ -24,12 +24,12 @@ Examples:
   gauntlet coverage --store etcd@3.7.4
   gauntlet coverage steady quota mine.toml --store etcd@3.6.17 --runs 3
 
-The release is built once from source with Go's coverage instrumentation, so Go is required.
-OUT/coverage.html and OUT/coverage.json combine all members of all runs. They list coverage by package
-and function, with the most uncovered statements first, and by scenario.
+The release is built once from source with Go's coverage instrumentation, so Go is required. OUT/coverage.html \
+and OUT/coverage.json combine all members of all runs. They list coverage by package and function, with the \
+most uncovered statements first, and by scenario.
 
-Exit codes: 0 coverage was measured, 1 it was measured and a run had a new violation (that run is
-kept), 4 nothing ran.
+Exit codes: 0 coverage was measured, 1 it was measured and a run had a new violation (that run is kept), 4 \
+nothing ran.
 
 Functions that the etcd server never calls are not counted.";
 

@@ -24,10 +24,14 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet doctor
   gauntlet doctor --store ./kine --write kine.toml
-  gauntlet doctor --store 'cmd:mystore --listen {client_host}:{client_port} --data {data_dir}' --write mystore.toml
+  gauntlet doctor --write mystore.toml \\
+    --store 'cmd:mystore --listen {client_host}:{client_port} --data {data_dir}'
 
-Exit codes with --store: 0 the store has all that Kubernetes needs, 1 it does not, or a probe crashed or hung it, 2 a
-probe was inconclusive. The store file is written in each case. Pass it to other commands as --store cmd-file:FILE.";
+Without --store, doctor uses the network to check the sources from which etcd releases are installed.
+
+Exit codes with --store: 0 the store has all that Kubernetes needs, 1 it does not, or a probe crashed or hung \
+it, 2 a probe was inconclusive. The store file is written in each case. Pass it to other commands as --store \
+cmd-file:FILE.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {

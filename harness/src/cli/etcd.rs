@@ -17,9 +17,9 @@ Examples:
   gauntlet etcd path 3.5.1
   GAUNTLET_ETCD_BASE_URL=http://127.0.0.1:8000 gauntlet etcd install 3.5.9
 
-3.6 means the newest patch of that branch. +race builds with Go's race detector; a data race violates
-process-stays-up. +cover writes coverage data to members/*/coverage in the run directory, for
-`go tool covdata`.";
+3.6 means the newest patch of that branch. +race builds with Go's race detector; a data race violates \
+process-stays-up. +cover writes coverage data to members/*/coverage in the run directory, for `go tool \
+covdata`.";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {

@@ -76,4 +76,19 @@ mod tests {
             assert!(command.find_subcommand(name).is_some(), "{name}");
         }
     }
+
+    /// clap wraps each line at 100 columns. That breaks a longer example, and wraps a paragraph of several lines twice.
+    #[test]
+    fn examples_fit_and_paragraphs_are_left_for_clap_to_wrap() {
+        let mut commands = vec![crate::cli::command()];
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands().cloned());
+            let help = command.get_after_help().cloned().unwrap_or_default();
+            for paragraph in help.to_string().split("\n\n") {
+                for line in paragraph.lines().skip(1) {
+                    assert!(line.starts_with("  ") && line.len() <= 100, "{line}");
+                }
+            }
+        }
+    }
 }

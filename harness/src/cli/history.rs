@@ -21,6 +21,7 @@ Examples:
   gauntlet history convert /tmp/TestRobustness history.jsonl --to history-jsonl
 
 --to jepsen-edn accepts every format except porcupine-kv; an etcd history becomes one register per key.
+
 --to history-jsonl accepts etcd-robustness, and compact-jsonl with revisions.";
 
 #[derive(Debug, Subcommand)]

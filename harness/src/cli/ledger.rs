@@ -15,12 +15,12 @@ Examples:
   gauntlet ledger --bug 14685 --runs 20
   gauntlet ledger --jobs 8 --page /tmp/ledger.md
 
-For each bug that has a scenario, runs that scenario on the last affected release, the first fixed
-release and the newest release of each branch, if they can be installed. Each finished run is appended
-to OUT/ledger.jsonl, so the same command resumes after an interruption.
+For each bug that has a scenario, runs that scenario on the last affected release, the first fixed release and \
+the newest release of each branch, if they can be installed. Each finished run is appended to \
+OUT/ledger.jsonl, so the same command resumes after an interruption.
 
-Exit codes: 0 every bug reproduced on exactly the releases that the known-bug list names, 1 a bug
-did not, 2 a row is inconclusive.";
+Exit codes: 0 every bug reproduced on exactly the releases that the known-bug list names, 1 a bug did not, 2 a \
+row is inconclusive.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

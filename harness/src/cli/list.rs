@@ -37,7 +37,7 @@ fn list_scenarios() {
         for bug in bugs::record() {
             let is = |name: &String| *name == scenario.name;
             if shown_in(bug).iter().any(is) {
-                outln!("    shows {bug}: {}", affected_releases(bug));
+                outln!("    reproduces {bug}: {}", affected_releases(bug));
             } else if bug.sometimes.iter().any(is) {
                 outln!("    can show {bug}: {}", affected_releases(bug));
             }
@@ -92,7 +92,7 @@ fn shown_by(bug: &Bug) -> String {
         [] => String::new(),
         _ => format!("; {words} {}", names.join(", ")),
     };
-    names("shown by", shown_in(bug)) + &names("sometimes by", &bug.sometimes)
+    names("reproduced by", shown_in(bug)) + &names("sometimes by", &bug.sometimes)
 }
 
 /// The scenarios that reproduce a bug: on etcd, or on the embedded store if no etcd release has it.

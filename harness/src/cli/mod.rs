@@ -76,7 +76,7 @@ Exit codes:
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
-    /// Log each step to standard error (-vv: each request too).
+    /// Write a debug log to standard error (-vv: with each recorded request).
     #[arg(short, long, global = true, action = clap::ArgAction::Count, display_order = 900)]
     verbose: u8,
 }

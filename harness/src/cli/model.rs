@@ -10,8 +10,8 @@ Examples:
   gauntlet model auth-member-add --fixed           visit every state of the fixed design
   gauntlet model auth-member-add --bug --explore   walk through the states in a browser
 
-Exit codes: 0 every property holds, 1 a property is violated. With neither --bug nor --fixed: 0 if
-every bug violates a property and the fixed design violates none, otherwise 1.";
+Exit codes: 0 every property holds, 1 a property is violated. With neither --bug nor --fixed: 0 if every bug \
+violates a property and the fixed design violates none, otherwise 1.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

@@ -17,9 +17,9 @@ Examples:
   gauntlet prune --max-size 2GiB
   gauntlet prune --max-size 0 --violated     delete everything
 
-Runs that violated a guarantee are kept unless --violated is passed, whatever their size. Runs that are
-still in progress, that you renamed, or to which you added files are always kept. Members' data and
-coverage directories belong to the store, and are not searched for added files.";
+Runs that violated a guarantee are kept unless --violated is passed, whatever their size. Runs that are still \
+in progress, that you renamed, or to which you added files are always kept. Members' data and coverage \
+directories belong to the store, and are not searched for added files.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {

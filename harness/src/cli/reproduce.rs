@@ -18,10 +18,10 @@ Examples:
   gauntlet reproduce runs/latest-violated --attempts 20 --all
   gauntlet reproduce ~/Downloads/report.html
 
-Exit codes: 0 an attempt reached the original verdict with one of the same findings, 1 no attempt
-did. If the original had a new violation, a known bug that violates the same guarantee does not
-count. A bare plan.toml has no verdict, so any violation counts. Real processes are not
-deterministic: the plan is the same, but the interleaving may differ.";
+Exit codes: 0 an attempt reached the original verdict with one of the same findings, 1 no attempt did. If the \
+original had a new violation, a known bug that violates the same guarantee does not count. A bare plan.toml \
+has no verdict, so any violation counts. Real processes are not deterministic: the plan is the same, but the \
+interleaving may differ.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
@@ -67,7 +67,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     })?;
     let (HitCount { shown, runs }, (low, high)) = (seen, seen.interval());
     outln!(
-        "{} reproduced in {shown} of {runs} attempts: the true rate is {low:.0} to {high:.0} %, with 95 % confidence",
+        "The verdict \"{}\" was reproduced in {shown} of {runs} attempts: the true rate is {low:.0} to {high:.0} %, with 95 % confidence",
         verdict_with_guarantees(&before)
     );
     let exit = match (shown, strongest) {

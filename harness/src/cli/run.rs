@@ -40,8 +40,8 @@ Examples:
   gauntlet run partitions --store cmd-file:examples/ssh/store.toml
   gauntlet run steady --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379 --cacert ca.crt
 
-The seed determines the plan: the same requests and faults at the same planned times. Real processes
-are not deterministic, so the interleaving may differ between runs of the same plan.";
+The seed determines the plan: the same requests and faults at the same planned times. Real processes are not \
+deterministic, so the interleaving may differ between runs of the same plan.";
 
 #[derive(Debug, ClapArgs)]
 #[command(mut_arg("endpoints", |arg| arg

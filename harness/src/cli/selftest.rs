@@ -26,12 +26,12 @@ Examples:
   gauntlet selftest --healthy-only --seeds 100
   gauntlet selftest --scenario steady --jobs 2
 
-Each bug of the embedded store is switched on in each scenario that the known-bug list names for it.
-19 of 20 runs (failing that, 54 of 60) must violate one of the bug's guarantees. Then every scenario
-must hold in all of 50 runs without any bug.
+Each bug of the embedded store is switched on in each scenario that the known-bug list names for it. 19 of 20 \
+runs (failing that, 54 of 60) must violate one of the bug's guarantees. Then every scenario must hold in all \
+of 50 runs without any bug.
 
-Exit codes: 0 all tests passed, 1 a bug was missed or a run without a bug violated a guarantee. Any
-other code is that of a run that reached no verdict.";
+Exit codes: 0 all tests passed, 1 a bug was missed or a run without a bug violated a guarantee. Any other code \
+is that of a run that reached no verdict.";
 
 /// The default number of runs per scenario: with each bug, and without bugs.
 const SEEDS: (u64, u64) = (20, 50);

@@ -17,8 +17,8 @@ Examples:
   gauntlet serve                       every run below runs/
   gauntlet serve nights --port 8080    results that were collected from pipelines
 
-The page lists and searches runs and suites, shows how often each scenario violated a guarantee, compares
-two runs side by side, and follows a run in progress. The server listens on loopback only.";
+The page lists and searches runs and suites, shows how often each scenario violated a guarantee, compares two \
+runs side by side, and follows a run in progress. The server listens on loopback only.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

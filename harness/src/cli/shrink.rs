@@ -17,12 +17,12 @@ Examples:
   gauntlet shrink runs/latest-violated
   gauntlet shrink report.html --for 30m --jobs 4
 
-Searches for the smallest plan that still violates the same guarantee: first fewer steps and clients,
-then fewer members, then less time. Runs are not deterministic, so each candidate is repeated until the
-result is statistically clear. Finally, each remaining fault is removed in turn to measure its effect.
+Searches for the smallest plan that still violates the same guarantee: first fewer steps and clients, then \
+fewer members, then less time. Runs are not deterministic, so each candidate is repeated until the result is \
+statistically clear. Finally, each remaining fault is removed in turn to measure its effect.
 
-Exit codes: 0 a plan was found and its run directory is printed, 1 the violation did not reproduce,
-2 stopped by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed).";
+Exit codes: 0 a plan was found and its run directory is printed, 1 the violation did not reproduce, 2 stopped \
+by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed).";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {

@@ -17,9 +17,9 @@ Examples:
   gauntlet symbols /usr/bin/etcd '(*authStore).*' --json
   gauntlet symbols etcd@3.5.1 '(*backend).defrag.func*'
 
-A pattern matches a function's full name, or a suffix that starts after a / in the package path or
-after the package's dot. * matches anything except /, but the star of a pointer receiver is literal.
-Closures and wrappers match only if the pattern names them.
+A pattern matches a function's full name, or a suffix that starts after a / in the package path or after the \
+package's dot. * matches anything except /, but the star of a pointer receiver is literal. Closures and \
+wrappers match only if the pattern names them.
 
 The skip column says whether a fault can skip the function:
   skippable        no caller uses a result, and all callers are known

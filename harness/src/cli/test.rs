@@ -22,13 +22,13 @@ Examples:
   gauntlet test partitions -- ./integration-tests --etcd {endpoints}
   gauntlet test --envtest -- go test -count=1 ./...
 
-Your command runs without faults first, and then with the scenario's faults, each time on a new
-cluster. It is repeated if it is too short to meet them. It finds the cluster through
-ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS or {endpoints}, and can request faults with `gauntlet fault`.
-Its requests are recorded and checked, but not modified.
+Your command runs without faults first, and then with the scenario's faults, each time on a new cluster. It is \
+repeated if it is too short to meet them. It finds the cluster through ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS or \
+{endpoints}, and can request faults with `gauntlet fault`. Its requests are recorded and checked, but not \
+modified.
 
-Exit codes: 0 your command passed under faults, 6 it failed or timed out, 1, 3 or 5 the store is at
-fault, 2 no request met a fault, 4 it sent no requests.";
+Exit codes: 0 your command passed under faults, 6 it failed or timed out, 1, 3 or 5 the store is at fault, 2 \
+no request met a fault, 4 it sent no requests.";
 
 const DEFAULT_TIME: &str = "30m";
 const DEFAULT_OUT: &str = "runs";

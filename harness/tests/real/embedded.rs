@@ -39,6 +39,35 @@ fn planted_bug_is_detected_named_and_reproduced() {
     assert_eq!(again.status.code(), Some(0), "{printed}");
 }
 
+#[test]
+fn other_commands_describe_a_pass_with_a_planted_bug_truthfully() {
+    let gauntlet = Gauntlet::new();
+    let (lines, code) = gauntlet.run(&["steady", "--bug", "14685", "--keep-data", "--seed", "1"]);
+    assert_eq!(code, 0, "{lines:?}");
+    let dir = dir_of(&lines[0]);
+    let call = |args: &[&str], code, expected| {
+        let output = gauntlet.call(args);
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {printed}");
+        assert!(printed.contains(expected), "{args:?}: {printed}");
+    };
+    let run = dir.to_str().unwrap();
+    call(
+        &["check", run],
+        0,
+        "Planted, but not reproduced: etcd #14685",
+    );
+    call(&["check", run, "-v"], 0, "checking the history");
+    let data = format!("{run}/members/m1/data");
+    call(&["inspect", &data], 64, "embedded store");
+
+    let path = dir.join("verdict.json");
+    let mut verdict: serde_json::Value = serde_json::from_str(&text(&path)).unwrap();
+    verdict["verdict"] = "inconclusive".into();
+    std::fs::write(path, verdict.to_string()).unwrap();
+    call(&["report", run], 0, "the records now give another (holds)");
+}
+
 /// A thread is held at a failpoint, and the member is killed meanwhile.
 #[test]
 #[ignore = "slow"]
@@ -122,7 +151,7 @@ fn unknown_bug_is_rejected_with_the_list_of_valid_bugs() {
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     for part in [
         "etcd #14685\n",
-        "shown by defrag-crash",
+        "reproduced by defrag-crash",
         "--bug 14685: in the embedded store, and in 3.5.6 until 3.6.0",
     ] {
         assert!(listed.contains(part), "{part}: {listed}");

@@ -33,14 +33,14 @@ Examples:
   gauntlet ci steady mine/*.toml --store bin/etcd --runs 5
   gauntlet ci --suite full --store cmd-file:mine.toml --known mine-known.toml --shard 2/4
 
-Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an
-expected bug that did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4
-nothing ran on a store (with --strict: a scenario was skipped), 70 gauntlet or an upload failed. A
-violation fails the suite even if later runs pass.
+Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an expected \
+bug that did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran on a \
+store (with --strict: a scenario was skipped), 70 gauntlet or an upload failed. A violation fails the suite \
+even if later runs pass.
 
-With --against: 0 no regression, 1 the build is worse than the base, 2 too little was
-compared, 4 nothing could be compared. Bugs that both builds have are not reported. The --known file
-can accept differences with [[accept]]. docs/comparing.md describes the comparison.
+With --against: 0 no regression, 1 the build is worse than the base, 2 too little was compared, 4 nothing \
+could be compared. Bugs that both builds have are not reported. The --known file can accept differences with \
+[[accept]]. docs/comparing.md describes the comparison.
 
 docs/ci.md has examples for GitHub, Prow, GitLab and Jenkins.";
 

@@ -37,11 +37,11 @@ Examples:
   gauntlet hunt --store bin/etcd --store etcd@3.7.4 --for 30m
   gauntlet hunt --replay hunt/finds/NAME/requests.jsonl --store etcd@3.6.17
 
-Each distinct finding gets a directory under hunt/finds, with a README.md that can be filed as an issue. Run the same
-command again to resume a stopped hunt.
+Each distinct finding gets a directory under hunt/finds, with a README.md that can be filed as an issue. Run \
+the same command again to resume a stopped hunt.
 
-Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 nothing was tested,
-5 only known bugs (0 with --allow-known).";
+Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 nothing was tested, 5 only \
+known bugs (0 with --allow-known).";
 
 pub(super) const STATE_FILES: [(&str, OutputKind); 2] = [
     (hunter::progress::FILE, OutputKind::HuntProgress),
@@ -54,7 +54,7 @@ const CLAIM_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// The store, as for `gauntlet run`. Pass two to also compare their responses and test mixed clusters.
+    /// The store, as for `gauntlet run`; required except with --list. Pass two to also compare their responses and test mixed clusters.
     #[arg(long, required_unless_present = "list")]
     store: Vec<String>,
     /// How long to hunt, for example 30m or 8h.

@@ -25,15 +25,15 @@ Examples:
   ssh node tar czf - /var/lib/etcd | gauntlet inspect -
   gauntlet inspect m1 m2 m3 --release 3.5.1 --html cluster.html
   gauntlet inspect m1 m2 m3 --salvage saved.db
-  gauntlet inspect --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
+  gauntlet inspect --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \\
     --cacert ca.crt --cert client.crt --key client.key
 
-Accepts data directories, database files and snapshots, also in .tar, .zip, .gz, .xz and .zst files, and never writes
-to them. Copy them first anyway: starting a member on its data destroys the evidence. Running members only receive
-read requests.
+Accepts data directories, database files and snapshots, also in .tar, .zip, .gz, .xz and .zst files, and never \
+writes to them. Copy them first anyway: starting a member on its data destroys the evidence. Running members \
+only receive read requests.
 
-Exit codes: 0 no problem found, 1 members differ, or one will not start or take writes, 2
-inconclusive, 64 not etcd's files.";
+Exit codes: 0 no problem found, 1 members differ, or one will not start or take writes, 2 inconclusive, 64 not \
+etcd's files.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
