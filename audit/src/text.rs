@@ -87,7 +87,7 @@ pub fn first_screen(audits: &[Audit], members: &[MemberVersion]) -> String {
     if !all.is_empty() {
         let unlisted = match data_loss.len() - listed {
             0 => String::new(),
-            unlisted => format!(" ({unlisted} of them about data)"),
+            unlisted => format!(" ({unlisted} of them affecting data)"),
         };
         let rest = count(all.len() - listed, "more bug");
         lines.blank();
@@ -154,7 +154,7 @@ fn introduces(upgrade: &Upgrade) -> String {
     match (upgrade.brings.len(), upgrade.brings_data_loss) {
         (0, _) => String::new(),
         (all, 0) => format!(", and introduces {all}"),
-        (all, data_loss) => format!(", and introduces {all} ({data_loss} about data)"),
+        (all, data_loss) => format!(", and introduces {all} ({data_loss} affecting data)"),
     }
 }
 

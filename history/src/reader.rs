@@ -284,7 +284,7 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
         }
         let since = self.header.mark.as_ref().map_or(1, |mark| mark.records + 2);
         let message = format!(
-            "this was line {written} when it was written: below line {since}, lines are missing or were added; judge an undamaged copy"
+            "lines are missing or were added between line {since} and this one, which was written as line {written}; check an undamaged copy"
         );
         Err(self.malformed(1, message))
     }

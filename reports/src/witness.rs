@@ -165,8 +165,14 @@ fn each_check(text: &mut Text<'_>, judgement: &Judgement, recorded: Option<&Reco
         text.paragraph(&format!("  {verdict:<13} {name:<22} "), &check.summary);
         let explains = matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive);
         if let (true, Some(finding)) = (explains, check.findings.first()) {
-            text.paragraph(&" ".repeat(16), &finding.title);
-            for line in &finding.explanation {
+            if finding.title != check.summary {
+                text.paragraph(&" ".repeat(16), &finding.title);
+            }
+            for line in finding
+                .explanation
+                .iter()
+                .filter(|line| **line != check.summary)
+            {
                 text.paragraph(&" ".repeat(18), line);
             }
             if let Some(recorded) = recorded {

@@ -130,7 +130,7 @@ fn read(old: &Value, text: &str) -> Result<Value, String> {
     }
     let wrong = || {
         format!(
-            "this must be of type {}, as it is now: {old}",
+            "expected a value of type {}; the current value is {old}",
             old.type_str()
         )
     };

@@ -126,7 +126,7 @@ fn invalid_overrides_are_rejected() {
     set_refused(
         "cluster.snapshot_count",
         "many",
-        "--set cluster.snapshot_count=many: this must be of type integer, as it is now: 100000",
+        "--set cluster.snapshot_count=many: expected a value of type integer; the current value is 100000",
     );
     set_refused(
         "steps.8.after_us",

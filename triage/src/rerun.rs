@@ -227,7 +227,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     }
     let text = read_text(path).map_err(|error| usage(format!("cannot read {name}: {error}")))?;
     let plan = reports::plan_in(&text);
-    if plan.is_none() && text.trim_start().starts_with('<') {
+    if plan.is_none() && (text.trim_start().starts_with('<') || !text.contains('=')) {
         return Err(usage(format!(
             "{name} contains no plan: pass a report.html that gauntlet wrote, its run directory, or the plan.toml there"
         )));

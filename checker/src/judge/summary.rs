@@ -51,6 +51,9 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     };
     if judgement.verdict != Verdict::Violated || judgement.known.is_empty() {
         return match judgement.guarantee {
+            Some(Guarantee::Live) if judgement.exit == Exit::Liveness.code() => {
+                format!("{verdict} (no safety violation, but live is violated){possible}")
+            }
             Some(guarantee) => {
                 format!("{verdict} ({guarantee}: {}){possible}", guarantee.promise())
             }

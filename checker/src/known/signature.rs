@@ -191,7 +191,13 @@ impl Signature {
             ("", "") if self.is_kind_only() => String::new(),
             ("", "") => describe(finding.kind.as_ref()?),
             ("", site) => format!("a crash in {site}"),
-            (says, _) => format!("a crash with {}", quote(says)),
+            (says, _) => match guarantee {
+                Guarantee::Limits => format!(
+                    "a missed limit or expectation that mentions {}",
+                    quote(says)
+                ),
+                _ => format!("a crash with {}", quote(says)),
+            },
         };
         let Some(last) = triggers.last() else {
             return Some(SignatureMatch {

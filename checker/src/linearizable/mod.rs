@@ -50,6 +50,7 @@ pub use verify::verify;
 
 use std::sync::atomic::AtomicBool;
 
+use crate::history::words::count;
 use crate::history::{ObservationRecord, Record};
 use crate::run::{ExcludedPart, InitialData, Paired, StoreDifferences, misreported_writes};
 use crate::verdict::{CheckReport, Finding, Guarantee, Verdict, sort_by_harm, truncate_findings};
@@ -142,11 +143,11 @@ impl Rest {
         let (answers, from) = (self.left_out.answers(), self.left_out.from());
         let without = match answers {
             0 => String::new(),
-            1 => " without 1 response".to_owned(),
-            answers => format!(" without {answers} responses"),
+            1 => " if 1 response is ignored".to_owned(),
+            answers => format!(" if {answers} responses are ignored"),
         };
         match (&self.order, from) {
-            (Ok(_), None) => format!("all else fits one order{without}"),
+            (Ok(_), None) => format!("the history fits one order{without}"),
             (Ok(_), Some(from)) => {
                 format!(
                     "the history before revision {from} fits one order{without}; the rest was not checked"
@@ -242,12 +243,15 @@ pub fn report(
     let (verdict, summary, mut findings) = match outcome {
         Outcome::Holds { .. } => {
             let origin = if options.differences.allows_skips() {
-                "have no acknowledged write"
+                "without an acknowledged write"
             } else {
-                "were made by requests without an acknowledged result"
+                "made by unacknowledged requests"
             };
             let summary = format!(
-                "{operations} operations over {revisions} revisions fit one order; {gaps} revisions {origin}"
+                "one order explains {} over {}; {} {origin}",
+                count(operations as usize, "operation"),
+                count(revisions as usize, "revision"),
+                count(gaps as usize, "revision")
             );
             (Verdict::Holds, summary, Vec::new())
         }

@@ -30,6 +30,16 @@ fn unknown_scenario_error_suggests_similar_names() {
 }
 
 #[test]
+fn a_file_of_the_wrong_kind_is_named_as_such() {
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("a.log"), "0 :invoke :read nil\n").unwrap();
+    let out = ["run", "steady", "--out", "a.log"];
+    refused(&gauntlet, &out, 64, &["--out a.log", "not a directory"]);
+    let plan = ["reproduce", "a.log"];
+    refused(&gauntlet, &plan, 64, &["a.log contains no plan"]);
+}
+
+#[test]
 fn a_malformed_scenario_names_file_line_and_field() {
     let gauntlet = Gauntlet::new();
     let path = gauntlet.out.path().join("mine.toml");

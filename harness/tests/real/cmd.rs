@@ -101,6 +101,7 @@ fn invalid_store_command_is_reported() {
     let unknown = gauntlet.call(&["run", "steady", "--without", "leases"]);
     let printed = String::from_utf8_lossy(&unknown.stderr).into_owned();
     assert_eq!(unknown.status.code(), Some(64));
+    assert!(printed.contains("--without: unknown"), "{printed}");
     assert!(printed.contains("lease, auth, watch"), "{printed}");
 }
 

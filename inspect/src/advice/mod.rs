@@ -386,7 +386,7 @@ impl Advisor<'_> {
         ));
         Advice {
             kubeadm: Some(format!(
-                "If writes were lost, restore with --bump-revision 1000000000 --mark-compacted, so that controllers drop their caches. To restart etcd, {KUBEADM_STOP}."
+                "If writes were lost, restore with --bump-revision 1000000000 --mark-compacted, so that controllers drop their caches. For the restore, {KUBEADM_STOP}."
             )),
             k3s: Some("Stop k3s on all servers, and run `k3s server --cluster-reset --cluster-reset-restore-path=FILE` in place of the last steps.".into()),
             ..advice(kind, title, steps)

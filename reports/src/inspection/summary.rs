@@ -35,6 +35,9 @@ impl Inspection {
             Verdict::Same => format!("{} hold the same data.", and(&all)),
             Verdict::Differ => self.describe_difference(),
             Verdict::Damaged => self.describe_damage(),
+            Verdict::Unknown if self.running && all.len() == 1 => {
+                format!("{} was not compared with any other member.", and(&all))
+            }
             Verdict::Unknown if self.running => "These members could not all be compared.".into(),
             Verdict::Unknown if all.len() == 1 => {
                 format!("The files do not show whether {} is sound.", and(&all))

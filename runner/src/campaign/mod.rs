@@ -551,6 +551,12 @@ pub fn run<T: Send, R: Send>(
 
 /// Creates the `--out` directory if needed, and returns its canonical path.
 pub fn create_output_dir(out: &Path) -> anyhow::Result<PathBuf> {
+    if out.exists() && !out.is_dir() {
+        let out = out.display();
+        return Err(usage(format!(
+            "--out {out}: this is not a directory; pass a directory or a new path"
+        )));
+    }
     std::fs::create_dir_all(out)
         .and_then(|()| std::fs::canonicalize(out))
         .map_err(|error| usage(format!("--out {}: {error}", out.display())))
@@ -576,6 +582,8 @@ pub fn random_seed() -> u64 {
 }
 
 pub fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
+    scenarios::stores::Without::of_names(without)
+        .map_err(|error| usage(format!("--without: {error}")))?;
     subject::resolve(spec, without, &mut |line| errln!("{line}")).map_err(|error| {
         if error.is_usage() {
             usage(format!("--store: {error}"))

@@ -4,6 +4,7 @@ use std::io::{self, BufRead};
 
 use super::{Judged, Options, report};
 use crate::import::bare;
+use checker::history::words::count;
 use checker::linearizable::{self, ENGINE};
 use checker::verdict::Verdict;
 use checker::zones;
@@ -34,9 +35,10 @@ pub fn judge_bare(
         return Ok(None);
     }
     let summary = format!(
-        "{operations} operations over {} revisions fit one order; {} revisions were made by \
-         requests without an acknowledged result",
-        ordered.revisions, ordered.gaps
+        "one order explains {} over {}; {} made by unacknowledged requests",
+        count(operations as usize, "operation"),
+        count(ordered.revisions as usize, "revision"),
+        count(ordered.gaps as usize, "revision")
     );
     let mut report = report(Verdict::Holds, ENGINE, summary);
     report.figures = vec![

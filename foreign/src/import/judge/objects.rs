@@ -142,10 +142,12 @@ fn without_violation<Op: Observation>(all: &Objects<Op>, parts: &[Vec<usize>]) -
         0 => String::new(),
         count => format!("; objects without {required}, and so not checked: {count}"),
     };
+    let ignored = match all.left_out {
+        0 => String::new(),
+        count => format!("; ignored {count} that failed or cannot affect the verdict"),
+    };
     let summary = format!(
-        "{count} operations{objects} fit one order, which was replayed; {} more failed \
-          or carry no information{unchecked}",
-        all.left_out
+        "{count} operations{objects} fit one order, which was replayed{ignored}{unchecked}"
     );
     report(Verdict::Holds, ENGINE, summary)
 }
@@ -216,7 +218,7 @@ fn violated<M: Describe>(
     }
     if !open.is_empty() {
         explanation.push(format!(
-            "This holds whether or not the operations with unknown results ({}) took effect:",
+            "The contradiction remains whether or not these other operations ({}) took effect:",
             open.len()
         ));
         for core in open.iter().take(LISTED_MAX) {
