@@ -448,6 +448,17 @@ mod tests {
     }
 
     #[test]
+    fn a_missed_limit_is_not_described_as_a_crash() {
+        let mut limit = finding("limit", &["m1"]);
+        limit.says = "watches end".into();
+        let signature: Signature = from_value(json!({"what": "limit", "says": "end"})).unwrap();
+        let recorded = run(Vec::new(), &[]);
+        let run = Run::of(&recorded, About::default());
+        let found = signature.match_finding(&run, Guarantee::Limits, &limit);
+        assert!(found.unwrap().evidence.starts_with("a missed limit"));
+    }
+
+    #[test]
     fn force_new_cluster_explains_the_loss_of_only_the_last_write() {
         let steps = [("force_new_cluster", "m1", 500)];
         let recorded = run(vec![put("a", 2), put("b", 3), put("c", 4)], &steps);
