@@ -15,6 +15,35 @@ fn one_and_five_members_and_tls_hold() {
     assert!(tls.join("tls/ca.pem").is_file());
 }
 
+#[test]
+#[ignore = "needs etcd releases"]
+fn the_inspect_step_reaches_pages_directly_or_fails() {
+    let gauntlet = Gauntlet::new();
+    let scenario = "name = 'pages'\ntitle = 't'\n[[step]]\ndo = 'inspect'\ntarget = 'm1'\n";
+    std::fs::write(gauntlet.out.path().join("pages.toml"), scenario).unwrap();
+    let [proxy, http] = [(); 2].map(|()| failpoints::ports::lease().unwrap());
+    let moved = format!(
+        "--etcd-arg=--listen-client-http-urls=http://127.0.0.1:{}",
+        http.port()
+    );
+    for (flag, code, expected) in [
+        ("--tls", 0, "pages: /metrics"),
+        (&moved, 2, "serves none of"),
+    ] {
+        let output = gauntlet
+            .command(&["run", "pages.toml", "--store=etcd@3.5.16", flag])
+            .args(["--members=1", "--time=200ms"])
+            .env("ALL_PROXY", format!("http://127.0.0.1:{}", proxy.port()))
+            .env_remove("NO_PROXY")
+            .env_remove("no_proxy")
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        let faults = text(&gauntlet.out.path().join("runs/latest/faults.jsonl"));
+        assert!(faults.contains(expected), "{faults}");
+    }
+}
+
 const MEMBERSHIP: &str = r#"
 name = "membership"
 title = "a learner joins, is promoted, and an old member leaves"

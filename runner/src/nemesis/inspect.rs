@@ -1,17 +1,16 @@
 //! Sends a member the requests of operational tools: Prometheus, `etcdctl` and Kubernetes probes.
 
-use std::time::Duration;
-
 use anyhow::bail;
 use checker::history::MaintenanceRequest::{Hash, HashKv};
 use checker::history::{ErrorOrigin, Outcome, Purpose, Request};
 use checker::run::error_text;
+use scenarios::plan::StoreKind;
 
 use super::Nemesis;
 use crate::cluster::ExitWatch;
+use crate::workload::http::HttpClient;
 
 const PAGES: [&str; 4] = ["/metrics", "/health", "/readyz", "/version"];
-const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Nemesis {
     pub async fn inspect(&self, member: &str) -> anyhow::Result<String> {
@@ -34,15 +33,25 @@ impl Nemesis {
                 lost => bail!("{member} was not inspected: {}", error_text(&lost)),
             };
         }
-        let endpoint = self.admin.cluster().endpoint(member).await?;
-        if endpoint.tls.is_some() {
+        // The embedded store serves only gRPC.
+        if self.store == StoreKind::Embedded {
             return Ok(hash);
         }
-        let served = tokio::task::spawn_blocking(move || {
-            let served = PAGES.iter().filter(|page| is_served(&endpoint.url(), page));
-            served.copied().collect::<Vec<_>>().join(" ")
-        });
-        Ok(format!("{hash}; pages: {}", served.await?))
+        let http = HttpClient::new(&self.admin.cluster().endpoint(member).await?)?;
+        let served = served_pages(&http).await;
+        if !served.is_empty() {
+            Ok(format!("{hash}; pages: {}", served.join(" ")))
+        } else if self.store == StoreKind::Command {
+            // The pages are not part of the v3 API, so another store need not have them.
+            Ok(format!("{hash}; it serves none of etcd's HTTP pages"))
+        } else if has_exited(process).await {
+            Ok(format!("{member} exited while it was inspected"))
+        } else {
+            bail!(
+                "{member} was not inspected: its client port serves none of {}",
+                PAGES.join(" ")
+            )
+        }
     }
 }
 
@@ -59,11 +68,17 @@ fn is_server_error(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Error { origin, .. } if *origin == server)
 }
 
-fn is_served(url: &str, page: &str) -> bool {
-    let asked = ureq::get(format!("{url}{page}"))
-        .config()
-        .timeout_global(Some(HTTP_TIMEOUT))
-        .build()
-        .call();
-    asked.is_ok_and(|mut response| response.body_mut().read_to_string().is_ok())
+async fn served_pages(http: &HttpClient) -> Vec<&'static str> {
+    let mut served = Vec::new();
+    for page in PAGES {
+        // The probes return 503 during an alarm.
+        if http
+            .get(page)
+            .await
+            .is_some_and(|response| matches!(response.status, 200 | 503))
+        {
+            served.push(page);
+        }
+    }
+    served
 }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use checker::history::FaultPhase;
 use client::recorder::RecorderGone;
-use scenarios::plan::{Act, Action, Plan, Step, StepPhase};
+use scenarios::plan::{Act, Action, Plan, Step, StepPhase, StoreKind};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 
@@ -49,6 +49,7 @@ const FAILED_STEPS_LIMIT: Duration = Duration::from_secs(19);
 pub struct Nemesis {
     admin: Admin,
     clients: Gate,
+    store: StoreKind,
     bound: Arc<Mutex<HashMap<String, String>>>,
     in_flight: events::InFlight,
     faults: armed::Faults,
@@ -99,6 +100,7 @@ impl Nemesis {
             disk_faults: disk::DiskFaults::default(),
             deferred: verify::Deferred::default(),
             last_join: last_join(plan),
+            store: plan.store.kind,
             one_round: plan.rounds.is_empty(),
             given_up: Arc::default(),
             stopped: watch::Sender::default(),
