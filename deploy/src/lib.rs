@@ -10,15 +10,14 @@ mod command;
 mod deployment;
 mod fit;
 mod probe;
-mod process_tree;
 mod running;
 mod site;
 mod text;
 
 pub use command::{Hook, find_program};
 pub use deployment::{Deployment, Host, Remote, Service};
+pub use failpoints::process::Descendants;
 pub use probe::{Reachability, accepts_connections, probe};
-pub use process_tree::Descendants;
 pub use running::{CLUSTER_WIDE, Gateway, RunningCluster, RunningMember};
 pub use site::{LinkFault, LinkFaults, Site};
 pub use text::{Text, TextError, Variables};

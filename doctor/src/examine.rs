@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use checker::history::{ErrorOrigin, Outcome, RangeRequest, Request};
 use client::rpc::Session;
+use failpoints::process::Temporary;
 use runner::campaign::{Cell, runtime};
 use runner::cluster::{Cluster, MemberEnded};
 use runner::run::progress::Progress;
@@ -45,7 +46,7 @@ const QUOTED_LINES: usize = 5;
 
 /// Probes a store. Fails if it cannot be started. After a signal, the remaining probes are reported as inconclusive.
 pub fn examine(target: &Target) -> anyhow::Result<Table> {
-    let out = tempfile::tempdir()?;
+    let out = Temporary::create(tempfile::tempdir)?;
     let scenario = Scenario::parse("doctor", SCENARIO)?;
     // The scenario's traffic is not sent, so it does not matter which features it would need.
     let mut run = Cell::new(&scenario, target.subject(), 1, out.path()).prepare()?;

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use failpoints::process::Temporary;
 use install::{InstallError, output_of};
 use runner::campaign::resolve;
 use runner::subject::{self, EMBEDDED, Subject, SubjectError};
@@ -130,8 +131,8 @@ impl Target {
         {
             settings.insert("version".to_owned(), version.to_string().into());
         }
-        let file = tempfile::NamedTempFile::new()?;
-        std::fs::write(&file, settings.to_string())?;
+        let file = Temporary::create(tempfile::NamedTempFile::new)?;
+        std::fs::write(file.path(), settings.to_string())?;
         Ok(Self {
             subject: resolve(&format!("cmd-file:{}", file.path().display()), &[])?,
             settings,

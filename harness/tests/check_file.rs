@@ -8,6 +8,7 @@ use std::process::{Command, Output};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
@@ -351,6 +352,10 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().expect("memory")
 }
 
+fn zstd(bytes: &[u8]) -> Vec<u8> {
+    compress_to_vec(bytes, CompressionLevel::Uncompressed)
+}
+
 fn tar_of(name: &str, content: &[u8]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
@@ -359,6 +364,22 @@ fn tar_of(name: &str, content: &[u8]) -> Vec<u8> {
         .append_data(&mut header, name, content)
         .expect("memory");
     archive.into_inner().expect("memory")
+}
+
+#[test]
+fn every_command_rejects_an_archive_with_a_huge_name() {
+    let dir = files(&[]);
+    let archive = gzip(&tar_of(&"n".repeat(9 << 20), b""));
+    std::fs::write(dir.path().join("huge.tgz"), archive).expect("a file");
+    for command in ["check", "inspect", "reproduce"] {
+        let output = gauntlet(&[command, "huge.tgz"], dir.path());
+        let error = stderr(&output);
+        assert_eq!(code(&output), 64, "{command}: {error}");
+        assert!(
+            error.contains("huge.tgz") && error.contains("exceed 4 MiB"),
+            "{command}: {error}"
+        );
+    }
 }
 
 /// A gzip stream that lacks only its last bytes still decompresses to the whole text.
@@ -391,6 +412,8 @@ fn a_truncated_stream_or_archive_is_inconclusive() {
         ("tar without its end", tar.clone(), 1024),
         ("tar within a file", tar.clone(), 1500),
         ("tar.gz", gzip(&tar), 2),
+        ("zst", zstd(FRESH_EDN.as_bytes()), 2),
+        ("tar.zst", zstd(&tar), 2),
         ("zip", zip.finish().expect("memory").into_inner(), 30),
     ] {
         assert_eq!(code(&check(&whole)), 0, "{name}");

@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -24,10 +26,9 @@ fn unread() -> Stdio {
 }
 
 fn wait_for_first_run(gauntlet: &mut Child, runs: &Path) {
-    while !runs.join("latest/history.jsonl.gz").is_file() {
-        assert_eq!(gauntlet.try_wait().unwrap(), None, "no run was started");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_for(gauntlet, || {
+        runs.join("latest/history.jsonl.gz").metadata().ok()
+    });
 }
 
 #[test]
@@ -125,6 +126,77 @@ fn suite_interrupted_before_its_control_run_is_inconclusive() {
     kill(pid, Signal::SIGINT).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(2));
     assert!(runs.path().join("results.json").is_file());
+}
+
+/// Polls until `read` returns a value. Fails if gauntlet exits first.
+fn wait_for<T>(gauntlet: &mut Child, mut read: impl FnMut() -> Option<T>) -> T {
+    loop {
+        if let Some(value) = read() {
+            return value;
+        }
+        assert_eq!(gauntlet.try_wait().unwrap(), None);
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+fn terminate(gauntlet: &mut Child) -> Option<i32> {
+    kill(Pid::from_raw(gauntlet.id().cast_signed()), Signal::SIGTERM).unwrap();
+    gauntlet.wait().unwrap().code()
+}
+
+#[test]
+fn a_signal_removes_temporary_files_and_kills_only_gauntlets_own_children() {
+    let (dir, temporary) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    // A store that hangs when it is asked for its version, with a child in another session.
+    let store = "#!/bin/sh\nsetsid sleep 600 &\necho $! > \"${0%/*}/own\"\nwait\n";
+    let script = r#"printf %s "$1" > etcd; chmod +x etcd; sleep 600 & echo $! > inherited
+        exec "$0" run steady --store ./etcd"#;
+    let mut child = Command::new("sh")
+        .args(["-c", script, env!("CARGO_BIN_EXE_gauntlet"), store])
+        .current_dir(dir.path())
+        .env("TMPDIR", temporary.path())
+        .spawn()
+        .unwrap();
+    let [own, inherited] = ["own", "inherited"].map(|name| {
+        let read = || {
+            std::fs::read_to_string(dir.path().join(name))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        };
+        Pid::from_raw(wait_for(&mut child, read))
+    });
+    let count_files = || std::fs::read_dir(temporary.path()).unwrap().count();
+    assert_eq!(count_files(), 1);
+    assert_eq!(terminate(&mut child), Some(2));
+    let survivors = [own, inherited].map(|pid| kill(pid, Signal::SIGKILL).is_ok());
+    assert_eq!((survivors, count_files()), ([false, true], 0));
+}
+
+/// The check blocks on its debug log, which nobody reads, so it would never finish.
+#[test]
+fn one_signal_stops_a_check_that_does_not_finish() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(
+        dir.path().join("log"),
+        "0 :invoke :read nil\n0 :ok :read nil\n",
+    )
+    .unwrap();
+    let (_reader, mut full) = std::io::pipe().unwrap();
+    let capacity = fcntl(&full, FcntlArg::F_GETPIPE_SZ).unwrap();
+    full.write_all(&vec![0; capacity as usize]).unwrap();
+    let mut child = gauntlet(&["check", "log", "-v"])
+        .current_dir(dir.path())
+        .stderr(full)
+        .spawn()
+        .unwrap();
+    // The check starts its threads after the signal listener's.
+    let threads = format!("/proc/{}/task", child.id());
+    wait_for(&mut child, || {
+        std::fs::read_dir(&threads).ok()?.nth(4)?.ok()
+    });
+    assert_eq!(terminate(&mut child), Some(2));
 }
 
 #[test]

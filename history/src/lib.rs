@@ -11,6 +11,7 @@
 //! legal history: a response can only be in it after its invocation.
 #![forbid(unsafe_code)]
 
+pub mod archive;
 mod bytes;
 mod clients;
 mod ended;
@@ -25,6 +26,7 @@ mod response;
 mod samples;
 pub mod words;
 
+pub use archive::is_tar;
 pub use bytes::Bytes;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
 pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind};
@@ -35,7 +37,7 @@ pub use observed::{
     Purpose,
 };
 pub use operation_id::OperationId;
-pub use plain::{is_tar, plain, truncated_at};
+pub use plain::{plain, truncated_at};
 pub use reader::{ReadError, Reader, StreamRecord, read_all};
 pub use request::{
     Access, AccountsRequest, AuthRequest, ClusterRequest, Compare, CompareResult, CompareTarget,

@@ -1,56 +1,31 @@
 //! Normalises text files: decompressed, in UTF-8, without a byte order mark.
 
-use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
-use std::rc::Rc;
 
-use flate2::bufread::MultiGzDecoder;
-use lzma_rust2::XzReader;
+use crate::archive::{Codec, FREE_BYTES, Packing, peek};
 
-/// Decompressed data up to this size is accepted at any compression ratio.
-const FREE_BYTES: u64 = 256 << 20;
-/// The maximum compression ratio for data larger than [`FREE_BYTES`]. Real records have a ratio of about 50.
-const RATIO_MAX: u64 = 400;
-/// The memory limit of the xz decoder, in KiB.
-const XZ_MEMORY_KIB: u32 = 256 << 10;
+/// The number of bytes that identify an encoding or a compression format.
+const MAGIC_BYTES: u64 = 6;
 
-/// The magic numbers of unsupported file formats.
-const UNSUPPORTED_FORMATS: [(&[u8], &str); 9] = [
-    (b"\x28\xb5\x2f\xfd", "compressed by zstd"),
-    (b"BZh", "compressed by bzip2"),
-    (b"\x04\x22\x4d\x18", "compressed by lz4"),
-    (b"\x1f\x9d", "compressed by compress"),
-    (b"LZIP", "compressed by lzip"),
-    (b"PK\x03\x04", "a zip archive"),
-    (b"7z\xbc\xaf\x27\x1c", "a 7z archive"),
-    (b"Rar!", "a rar archive"),
-    (b"%PDF-", "a PDF"),
-];
-
-/// Whether these first bytes of a file are a tar header.
-pub fn is_tar(start: &[u8]) -> bool {
-    start.get(257..262) == Some(b"ustar")
-}
-
-/// Returns an input as UTF-8 text, decompressing gzip and xz. A truncated stream is read as far as possible: see
+/// Returns an input as UTF-8 text, decompressing gzip, xz and zstd. A truncated stream is read as far as possible: see
 /// [`truncated_at`]. Fails if the input cannot be read or has an unsupported format, which the error names.
 pub fn plain<'a>(input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
-    let (start, input) = peek(input)?;
-    let Some(codec) = Codec::detect(&start) else {
+    let (start, input) = peek(input, MAGIC_BYTES)?;
+    let Some(Packing::Compressed(codec)) = Packing::detect(&start) else {
         return in_utf8(&start, input);
     };
-    let (start, input) = peek(BufReader::with_capacity(1 << 16, codec.decode(input)))?;
+    let (start, input) = peek(unpack(codec, input), MAGIC_BYTES)?;
     in_utf8(&start, input)
 }
 
-/// The line at which a gzip or xz stream ends prematurely. `None` if the stream is complete or the input is not
+/// The line at which a compressed stream ends prematurely. `None` if the stream is complete or the input is not
 /// compressed. Fails if the stream is damaged.
 pub fn truncated_at(input: impl BufRead) -> io::Result<Option<u64>> {
-    let (start, input) = peek(input)?;
-    let Some(codec) = Codec::detect(&start) else {
+    let (start, input) = peek(input, MAGIC_BYTES)?;
+    let Some(Packing::Compressed(codec)) = Packing::detect(&start) else {
         return Ok(None);
     };
-    let mut content = BufReader::with_capacity(1 << 16, codec.decode(input));
+    let mut content = unpack(codec, input);
     let mut line = 1;
     while let bytes @ [_, ..] = content.fill_buf()? {
         let length = bytes.len();
@@ -60,43 +35,26 @@ pub fn truncated_at(input: impl BufRead) -> io::Result<Option<u64>> {
     Ok(content.get_ref().is_truncated.then_some(line))
 }
 
-#[derive(Clone, Copy)]
-enum Codec {
-    Gzip,
-    Xz,
+fn unpack<'a>(codec: Codec, input: impl Read + 'a) -> BufReader<Unpacked<'a>> {
+    let content = Unpacked {
+        content: codec.decode(input, FREE_BYTES),
+        is_finished: false,
+        is_truncated: false,
+    };
+    BufReader::with_capacity(1 << 16, content)
 }
 
-impl Codec {
-    fn detect(start: &[u8]) -> Option<Self> {
-        match start {
-            [0x1f, 0x8b, ..] => Some(Self::Gzip),
-            [0xfd, b'7', b'z', b'X', b'Z', 0] => Some(Self::Xz),
-            _ => None,
-        }
-    }
-
-    fn decode<'a>(self, input: impl Read + 'a) -> Unpacked<Box<dyn Read + 'a>> {
-        let packed = Rc::new(Cell::new(0));
-        let input = BufReader::new(CountingReader(input, packed.clone()));
-        let content: Box<dyn Read + 'a> = match self {
-            Self::Gzip => Box::new(MultiGzDecoder::new(input)),
-            Self::Xz => Box::new(XzReader::new_mem_limit(input, true, XZ_MEMORY_KIB)),
-        };
-        Unpacked {
-            content,
-            packed,
-            bytes: 0,
-            is_finished: false,
-            is_truncated: false,
-        }
+/// Describes a file whose first bytes show that it is not text.
+fn binary_format(start: &[u8]) -> Option<String> {
+    match Packing::detect(start) {
+        Some(Packing::Unsupported(name)) => Some(format!("in {name} format")),
+        Some(Packing::Zip) => Some("a zip archive".into()),
+        _ => start.starts_with(b"%PDF-").then(|| "a PDF".into()),
     }
 }
 
 fn in_utf8<'a>(start: &[u8], mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
-    if let Some((_, kind)) = UNSUPPORTED_FORMATS
-        .iter()
-        .find(|(magic, _)| start.starts_with(magic))
-    {
+    if let Some(kind) = binary_format(start) {
         let what = format!("it is {kind}: unpack it first, or save it as text");
         return Err(io::Error::new(ErrorKind::InvalidData, what));
     }
@@ -118,61 +76,23 @@ fn in_utf8<'a>(start: &[u8], mut input: impl BufRead + 'a) -> io::Result<Box<dyn
     Ok(Box::new(BufReader::with_capacity(1 << 16, content)))
 }
 
-/// Returns the first six bytes of an input (fewer if it is shorter), and the whole input.
-fn peek<'a>(mut input: impl BufRead + 'a) -> io::Result<(Vec<u8>, impl BufRead + 'a)> {
-    let mut start = Vec::new();
-    input.by_ref().take(6).read_to_end(&mut start)?;
-    Ok((start.clone(), Cursor::new(start).chain(input)))
-}
-
-struct CountingReader<R>(R, Rc<Cell<u64>>);
-
-impl<R: Read> Read for CountingReader<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.0.read(into)?;
-        self.1.set(self.1.get() + read as u64);
-        Ok(read)
-    }
-}
-
-/// A decompressing reader that tolerates truncation, as after a crash of the writer.
-struct Unpacked<R> {
-    content: R,
-    packed: Rc<Cell<u64>>,
-    bytes: u64,
-    /// Set after an error, since another read from the decoder may hang.
+/// A decompressing reader that tolerates truncation, as after a crash of the writer. It ends after its first error.
+struct Unpacked<'a> {
+    content: Box<dyn Read + 'a>,
     is_finished: bool,
     is_truncated: bool,
 }
 
-impl<R: Read> Read for Unpacked<R> {
+impl Read for Unpacked<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.is_finished {
             return Ok(0);
         }
-        let read = match self.content.read(into) {
-            Ok(read) => read,
-            Err(error) if error.kind() == ErrorKind::Interrupted => return Err(error),
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                (self.is_finished, self.is_truncated) = (true, true);
-                0
-            }
-            Err(error) => {
-                self.is_finished = true;
-                let what =
-                    format!("it cannot be unpacked because it is damaged or truncated: {error}");
-                return Err(io::Error::new(error.kind(), what));
-            }
-        };
-        self.bytes += read as u64;
-        if self.bytes > FREE_BYTES && self.bytes / RATIO_MAX > self.packed.get() {
-            let what = format!(
-                "it unpacks to more than {} MiB and {RATIO_MAX} times its size, which no real record does",
-                FREE_BYTES >> 20
-            );
-            return Err(io::Error::new(ErrorKind::InvalidData, what));
-        }
-        Ok(read)
+        self.content.read(into).or_else(|error| {
+            self.is_finished = error.kind() != ErrorKind::Interrupted;
+            self.is_truncated = error.kind() == ErrorKind::UnexpectedEof;
+            if self.is_truncated { Ok(0) } else { Err(error) }
+        })
     }
 }
 
@@ -273,10 +193,7 @@ mod tests {
 
     #[test]
     fn unsupported_compression_formats_are_named() {
-        for (start, name) in [
-            (&b"\x28\xb5\x2f\xfd...."[..], "zstd"),
-            (b"BZh91AY", "bzip2"),
-        ] {
+        for (start, name) in [(&b"\x04\x22\x4d\x18...."[..], "lz4"), (b"BZh91AY", "bzip2")] {
             for bytes in [start, &gzip(start)] {
                 let error = read(bytes).unwrap_err().to_string();
                 assert!(error.contains(name) && error.contains("unpack"), "{error}");

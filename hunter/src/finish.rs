@@ -195,6 +195,8 @@ fn shrunk(runner: &HuntRunner, run: &Path, until: Instant) -> anyhow::Result<Str
         std::thread::sleep(POLL);
     }
     if shrinking.try_wait()?.is_none() {
+        // The child limits the time that it takes to stop.
+        let _deferred = signals::defer_exit(Duration::MAX);
         kill(Pid::from_raw(shrinking.id().cast_signed()), Signal::SIGTERM)?;
         shrinking.wait()?;
     }

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use checker::known::Symptom;
+use failpoints::process::Temporary;
 use runner::cluster::launcher::launcher;
 use runner::run::judging::{EVIDENCE, Evidence};
 use runner::run::progress::Progress;
@@ -132,7 +133,7 @@ impl HuntRunner {
         sign: &Symptom,
         quickly: bool,
     ) -> anyhow::Result<bool> {
-        let out = tempfile::tempdir_in(&self.out)?;
+        let out = Temporary::create(|| tempfile::tempdir_in(&self.out))?;
         let runner = Self {
             out: out.path().into(),
             ..self.clone()

@@ -7,6 +7,7 @@ use api::pb::etcdserverpb as pb;
 use api::pb::storagepb::InternalRequest;
 use checker::history::Bytes;
 use checker::model::Store;
+use failpoints::process::Temporary;
 use store::auth::{Asker, AuthInfo, AuthStore};
 use store::backend::{Backend, Options};
 use store::bugs::{Bug, Bugs};
@@ -21,7 +22,7 @@ pub(crate) struct Rights {
     backend: Backend,
     /// Whether all members check permissions for a transaction's reads. Before 3.7, only the serving member does.
     checks_reads: bool,
-    _dir: TempDir,
+    _dir: Temporary<TempDir>,
 }
 
 /// Whether members applied a request.
@@ -35,7 +36,7 @@ pub(crate) enum Applied {
 
 impl Rights {
     pub(crate) fn new(checks_reads: bool) -> Option<Self> {
-        let dir = tempfile::tempdir().ok()?;
+        let dir = Temporary::create(tempfile::tempdir).ok()?;
         let options = Options {
             batch_interval: Duration::from_secs(3600),
             batch_limit: usize::MAX,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use flate2::read::GzDecoder;
+use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
 use semver::Version;
 use sha2::{Digest, Sha256};
 use ureq::Agent;
@@ -214,19 +214,16 @@ fn unpack(archive: &Path, tree: &Path) -> Result<(), SourceError> {
         ))
     };
     let file = File::open(archive).io_context("open", archive)?;
-    let mut entries = tar::Archive::new(GzDecoder::new(BufReader::new(file)));
-    for entry in entries.entries().map_err(unreadable)? {
-        let mut entry = entry.map_err(unreadable)?;
-        let path = entry.path().map_err(unreadable)?.into_owned();
-        let Some(name @ ("etcd" | "etcdctl" | "etcdutl")) =
-            path.file_name().and_then(|name| name.to_str())
-        else {
-            continue;
-        };
-        if entry.header().entry_type().is_file() && path.components().count() == 2 {
-            copy(&mut entry, &tree.join(name), unreadable, |_| {})?;
+    let result = read_tar(&mut Codec::Gzip.decode(file, FREE_BYTES), &mut |entry| {
+        let is_top_file = entry.kind == EntryKind::File && entry.name.components().count() == 2;
+        match entry.name.file_name().and_then(|name| name.to_str()) {
+            Some(name @ ("etcd" | "etcdctl" | "etcdutl")) if is_top_file => {
+                copy(entry.content, &tree.join(name), unreadable, |_| {}).map_err(io::Error::other)
+            }
+            _ => Ok(()),
         }
-    }
+    });
+    result.map_err(|error| error.downcast().unwrap_or_else(unreadable))?;
     if fs::exists(tree.join("etcd")).unwrap_or(false) {
         Ok(())
     } else {

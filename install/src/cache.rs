@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{io, thread};
 
+use failpoints::process::Temporary;
 use semver::Version;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -49,7 +50,7 @@ pub(crate) struct InstallLock {
 }
 
 pub(crate) struct Staging {
-    dir: TempDir,
+    dir: Temporary<TempDir>,
 }
 
 impl<'a> Cache<'a> {
@@ -182,9 +183,8 @@ impl<'a> Cache<'a> {
         _: &InstallLock,
         version: &Version,
     ) -> Result<Staging, InstallError> {
-        let dir = tempfile::Builder::new()
-            .prefix(&format!("{STAGING}{version}-"))
-            .tempdir_in(self.root)
+        let prefix = format!("{STAGING}{version}-");
+        let dir = Temporary::create(|| TempDir::with_prefix_in(prefix, self.root))
             .io_context("create a directory in", self.root)?;
         Ok(Staging { dir })
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use failpoints::process::Temporary;
 use nix::unistd::{AccessFlags, eaccess};
 use semver::Version;
 use sha2::{Digest, Sha256};
@@ -67,7 +68,7 @@ pub(crate) fn run_isolated<'a>(
     binary: &Path,
     arguments: impl IntoIterator<Item = &'a str>,
 ) -> Result<CommandOutput, String> {
-    let dir = tempfile::tempdir().map_err(|error| {
+    let dir = Temporary::create(tempfile::tempdir).map_err(|error| {
         let parent = std::env::temp_dir();
         format!("cannot create a directory in {}: {error}", parent.display())
     })?;

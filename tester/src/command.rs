@@ -85,16 +85,18 @@ impl RunningCommand {
 
     /// The names of the test command's processes. Their arguments are omitted, because they may hold passwords.
     pub(crate) fn process_names(&self) -> Vec<String> {
-        let processes = supervisor::descendants(self.supervisor.id().cast_signed(), |_| true);
+        let processes =
+            failpoints::process::descendants(self.supervisor.id().cast_signed(), |_| true);
         processes
             .into_iter()
             .take(PROCESSES_MAX)
-            .map(|(_, name)| name)
+            .map(|process| process.name().to_owned())
             .collect()
     }
 
     /// Sends SIGTERM to the remaining processes, and SIGKILL to those that have not exited after `grace`.
     pub(crate) async fn stop(mut self, grace: Duration) {
+        let _deferred = signals::defer_exit(Duration::MAX);
         // The supervisor has already exited if no process remains.
         let _ = self.orders.write_all(b"T").await;
         let mut has_exited = self.wait_for_supervisor(grace).await;

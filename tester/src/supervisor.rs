@@ -5,7 +5,6 @@
 //! SIGTERM to all descendants when it reads a byte, and SIGKILL when the socket closes, as it does however gauntlet
 //! dies. It exits when it has no descendant left.
 
-use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::fs::File;
@@ -15,9 +14,10 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use failpoints::process::descendants;
 use nix::errno::Errno;
 use nix::sys::prctl::{set_child_subreaper, set_name};
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitStatus, wait};
 use nix::unistd::{Pid, getpid};
 
@@ -112,36 +112,7 @@ fn signal_descendants(signal: Signal) {
     let executable = |process: &str| std::fs::read_link(format!("/proc/{process}/exe")).ok();
     let includes_children =
         |pid: i32| signal == Signal::SIGKILL || executable(&pid.to_string()) != executable("self");
-    for (pid, _) in descendants(getpid().as_raw(), includes_children) {
-        // It may have exited meanwhile.
-        let _ = kill(Pid::from_raw(pid), signal);
+    for process in descendants(getpid().as_raw(), includes_children) {
+        process.signal(signal);
     }
-}
-
-/// The pid and name of each descendant of `root`, parents first. Skips the children of a descendant for which
-/// `includes_children` returns false.
-pub(crate) fn descendants(
-    root: i32,
-    includes_children: impl Fn(i32) -> bool,
-) -> Vec<(i32, String)> {
-    let mut children: HashMap<i32, Vec<(i32, String)>> = HashMap::new();
-    let processes = procfs::process::all_processes()
-        .into_iter()
-        .flatten()
-        .flatten();
-    for stat in processes.filter_map(|process| process.stat().ok()) {
-        children
-            .entry(stat.ppid)
-            .or_default()
-            .push((stat.pid, stat.comm));
-    }
-    let mut found = children.remove(&root).unwrap_or_default();
-    let mut next = 0;
-    while let Some(&(pid, _)) = found.get(next) {
-        if includes_children(pid) {
-            found.extend(children.remove(&pid).unwrap_or_default());
-        }
-        next += 1;
-    }
-    found
 }

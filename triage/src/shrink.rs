@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::verdict::{Exit, Verdict};
+use failpoints::process::Temporary;
 use runner::campaign::odds::{HitCount, Rate, SURE};
 use runner::campaign::{Jobs, Outcome, PreparedRun, run};
 use runner::run::progress::Progress;
@@ -103,9 +104,7 @@ pub fn shrink(
     plan.drawn = vec![("shrunk".to_owned(), format!("from {}", size(&plan)))];
     // Runs go to a scratch directory, since only one of them is kept.
     let out = ready.options.out.clone();
-    let scratch = tempfile::Builder::new()
-        .prefix(".shrink-")
-        .tempdir_in(&out)?;
+    let scratch = Temporary::create(|| tempfile::TempDir::with_prefix_in(".shrink-", &out))?;
     ready.options.out = scratch.path().to_owned();
     let tester = PlanTester {
         ready: &ready,

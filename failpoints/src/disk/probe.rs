@@ -9,6 +9,7 @@ use super::Options;
 use super::client::DiskServer;
 use super::loss::Survival;
 use super::report::PowerLoss;
+use crate::process::Temporary;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -26,6 +27,12 @@ impl Scratch {
     }
 }
 
+impl AsRef<Path> for Scratch {
+    fn as_ref(&self) -> &Path {
+        &self.0
+    }
+}
+
 impl Drop for Scratch {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
@@ -40,7 +47,8 @@ pub async fn probe(launcher: &Path) -> Result<(), String> {
             "/dev/fuse: {error} (load the kernel module `fuse`, and give the container the device)"
         ));
     }
-    let scratch = Scratch::new().map_err(|e| format!("the temporary directory: {e}"))?;
+    let scratch =
+        Temporary::create(Scratch::new).map_err(|e| format!("the temporary directory: {e}"))?;
     attempt(launcher, &scratch.0)
         .await
         .map_err(|error| error.to_string())

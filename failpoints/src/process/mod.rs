@@ -2,11 +2,14 @@
 //!
 //! A [`Spawner`] starts each through a launcher (see [`launcher_main`]), so that it leads its own process group and
 //! the kernel kills it however the harness dies. A [`Process`] owns the child and kills it on drop. A [`Handle`] stays
-//! safe to use after that.
+//! safe to use after that. [`descendants`] walks a process tree, and [`CleanExit`] exits without leaving one behind.
 
+mod exit;
 mod group;
 mod launch;
 mod spawn;
+mod temporary;
+mod tree;
 
 use std::fmt;
 use std::io;
@@ -23,9 +26,12 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use tokio::sync::watch;
 
+pub use exit::CleanExit;
 pub(crate) use group::group_holding;
 pub use launch::launcher_main;
 pub use spawn::{SpawnError, SpawnSpec, Spawner};
+pub use temporary::{Temporary, remove_temporary_files};
+pub use tree::{Descendant, Descendants, descendants};
 
 /// How long dropping a [`Process`] waits for it to die. Only a process stuck in an uninterruptible system call takes
 /// longer; it is reaped when it eventually exits.

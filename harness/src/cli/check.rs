@@ -23,7 +23,7 @@ Examples:
   gauntlet check runs/latest
   gauntlet check runs/latest --write     rewrite the verdict, counterexample and report
   gauntlet check store/latest            a run directory of Jepsen
-  gauntlet check run.tar.xz              an archive of a run: .zip, .tar, .tar.gz, .tar.xz
+  gauntlet check run.tar.xz              an archive of a run: .zip, .tar, .tar.gz, .tar.xz, .tar.zst
   gauntlet check jepsen.log --timeout 1m --json
   gauntlet check /tmp/TestRobustness     a report directory of etcd's robustness test
 
@@ -37,7 +37,7 @@ Formats of files, detected by content:
                    {\"c\":0,\"call\":3,\"ret\":4,\"op\":\"get\",\"k\":\"a\",\"v\":1,\"mod\":2,\"rev\":2}
   etcd-robustness  client-N/operations.json and watch.json
 
-Each may be compressed by gzip or xz.";
+Each may be compressed by gzip, xz or zstd.";
 
 pub(super) const REPORT_EXAMPLES: &str = "\
 Examples:

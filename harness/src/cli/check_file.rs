@@ -79,8 +79,14 @@ pub(super) fn check(
     let stop = Arc::new(AtomicBool::new(limit.is_zero()));
     let (runtime, is_over) = (runtime()?, stop.clone());
     std::thread::spawn(move || {
-        let _ = runtime.block_on(async { tokio::time::timeout(limit, signals::ended()).await });
+        let signal =
+            runtime.block_on(async { tokio::time::timeout(limit, signals::ended()).await });
         is_over.store(true, Ordering::Relaxed);
+        // The flag stops only the search, not the reading of a long file.
+        if let Ok(signal) = signal {
+            std::thread::sleep(signals::CHECK_GRACE);
+            signals::exit(signal);
+        }
     });
     let processors = || std::thread::available_parallelism().map_or(1, usize::from);
     let defaults = Options::default();

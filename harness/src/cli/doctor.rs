@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::{Args as ClapArgs, ValueEnum as _};
 use doctor::Target;
-use failpoints::process::{SpawnSpec, Spawner};
+use failpoints::process::{SpawnSpec, Spawner, Temporary};
 use install::{self, Source};
 use nix::sys::resource::{Resource, getrlimit};
 use runner::campaign::runtime;
@@ -61,7 +61,6 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 }
 
 fn check_store(spec: &str, args: &Args) -> anyhow::Result<Conclusion> {
-    signals::install_handlers();
     let target = Target::resolve(spec)?;
     if let Some(path) = &args.write {
         output::check(path, OutputKind::StoreFile)?;
@@ -207,7 +206,7 @@ fn ports() -> anyhow::Result<String> {
 }
 
 fn processes(launcher: &Path) -> anyhow::Result<String> {
-    let dir = tempfile::tempdir()?;
+    let dir = Temporary::create(tempfile::tempdir)?;
     let mut spec = SpawnSpec::new(launcher, "/bin/sleep", dir.path().join("log"));
     spec.args = vec!["60".into()];
     let process = Spawner::new()?.spawn_blocking(spec)?;

@@ -38,6 +38,7 @@ use checker::verdict::Exit;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use runner::campaign::exit_code::exit_of;
 use runner::system::console::{causes, errln};
+use runner::system::signals;
 use runner::system::usage::usage;
 use scenarios::Scenario;
 
@@ -235,6 +236,10 @@ pub fn main() -> ExitCode {
 }
 
 fn run_verb(verb: Verb) -> ExitCode {
+    // A member of the embedded store handles signals as etcd does.
+    if !matches!(verb, Verb::Store { .. }) {
+        signals::install_handlers();
+    }
     let result = match verb {
         Verb::Run(args) => run::main(&args),
         Verb::Ci(args) => ci::main(&args),

@@ -8,7 +8,7 @@ use triage::rerun::Rerun;
 /// The plan to rerun, and what it may execute.
 #[derive(Debug, Args)]
 pub(super) struct RerunArgs {
-    /// The run to repeat: a run directory, an archive of one (.zip, .tar, .tar.gz, .tar.xz), a plan.toml, or a report.html.
+    /// The run to repeat: a run directory, an archive of one (.zip, .tar, .tar.gz, .tar.xz, .tar.zst), a plan.toml, or a report.html.
     #[arg(value_name = "RUN")]
     path: PathBuf,
     /// Use this store instead of the one that the plan is pinned to.

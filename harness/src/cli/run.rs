@@ -187,7 +187,6 @@ struct Next {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let began = SystemTime::now();
-    signals::install_handlers();
     args.known.read()?;
     let scenarios = super::scenarios(&args.scenarios)?;
     let first = args.seed.unwrap_or_else(random_seed);

@@ -11,6 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
+use checker::history::archive::Packing;
 use checker::history::words::and;
 use datadir::{Database, Error};
 
@@ -164,7 +165,7 @@ impl Files {
         }
         let head = read_head(&mut file).map_err(|error| not_etcd(path, error))?;
         match Format::of(path, &head) {
-            Format::Packed(_) | Format::Unsupported(_) => {
+            Format::Packed(_) => {
                 let unpacked = self.unpacker.unpack_file(path, path);
                 self.add_unpacked(path, unpacked, None)
             }
@@ -308,6 +309,9 @@ impl Files {
         match Format::of(&file.shown, &head) {
             Format::Bolt if is_other_database(&file.path) => self.foreign.push(file.shown),
             Format::Bolt | Format::BlankBackup => self.add_member(file),
+            Format::Packed(Packing::Unsupported(name)) => {
+                self.cannot_read(&file, format::unsupported(name));
+            }
             Format::Packed(_) => match self.unpacker.unpack_file(&file.path, &file.shown) {
                 Err(error) if unpack::is_fatal(&error) => return Err(not_etcd(&file.shown, error)),
                 Err(error) => self.cannot_read(&file, error),
@@ -318,7 +322,6 @@ impl Files {
                         .extend((self.members.len() == first).then_some(file.shown));
                 }
             },
-            Format::Unsupported(name) => self.cannot_read(&file, format::unsupported(name)),
             Format::UnrecognisedBackup => self.cannot_read(&file, format::UNRECOGNISED),
             Format::Sqlite | Format::Other => self.foreign.push(file.shown),
         }

@@ -3,74 +3,62 @@
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use failpoints::process::{Temporary, remove_temporary_files};
+use tempfile::TempDir;
 
 const PREFIX: &str = "gauntlet-unpacked-";
 /// The name of the file that a process keeps locked in its temporary directory, to show that the directory is in use.
 const LOCK: &str = "lock";
 
-/// The temporary directories of this process. Holding this mutex keeps other threads from creating files in them.
-static DIRECTORIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
-
-fn directories() -> MutexGuard<'static, Vec<PathBuf>> {
-    DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner)
+/// Holding this mutex keeps other threads from creating unpacked files.
+fn lock_unpacking() -> MutexGuard<'static, ()> {
+    static UNPACKING: Mutex<()> = Mutex::new(());
+    UNPACKING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Removes all unpacked files, for a process that is about to exit on a signal. Other threads then block when they
 /// unpack or drop [`Files`](super::Files), so they cannot report the removed files as damage.
 pub fn remove_unpacked_files() {
-    let directories = directories();
-    for directory in directories.iter() {
-        let _ = fs::remove_dir_all(directory);
-    }
-    std::mem::forget(directories);
+    std::mem::forget(lock_unpacking());
+    remove_temporary_files();
 }
 
 pub(super) struct ScratchDir {
-    path: PathBuf,
+    dir: Temporary<TempDir>,
     _lock: File,
 }
 
 impl ScratchDir {
     pub(super) fn create() -> io::Result<Self> {
         remove_abandoned();
-        let mut directories = directories();
         let mut builder = tempfile::Builder::new();
-        let dir = builder
+        builder
             .prefix(PREFIX)
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir()?;
+            .permissions(Permissions::from_mode(0o700));
+        let dir = Temporary::create(|| builder.tempdir())?;
         let mut lock = File::create(dir.path().join(LOCK))?;
         // A lock file with content has been locked.
         if lock.lock().is_ok() {
             lock.write_all(b"locked")?;
         }
-        let path = dir.keep();
-        directories.push(path.clone());
-        Ok(Self { path, _lock: lock })
+        Ok(Self { dir, _lock: lock })
     }
 
     pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-}
-
-impl Drop for ScratchDir {
-    fn drop(&mut self) {
-        let mut directories = directories();
-        let _ = fs::remove_dir_all(&self.path);
-        directories.retain(|path| *path != self.path);
+        self.dir.path()
     }
 }
 
 pub(super) fn create_dir(path: &Path) -> io::Result<()> {
-    let _directories = directories();
+    let _unpacking = lock_unpacking();
     fs::create_dir_all(path)
 }
 
 pub(super) fn create_file(path: &Path) -> io::Result<File> {
-    let _directories = directories();
+    let _unpacking = lock_unpacking();
     fs::create_dir_all(path.parent().unwrap_or(path))?;
     File::create(path)
 }

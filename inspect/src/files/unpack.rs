@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Cursor, ErrorKind, Read, Seek as _};
+use std::io::{self, ErrorKind, Read, Seek as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
+use checker::history::archive::{
+    Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
+};
 use reports::inspection::bytes;
 
-use super::format::{self, Format, Packing, read_head};
+use super::format::{self, Format, read_head};
 use super::scratch::{self, ScratchDir};
 
 /// The maximum nesting depth of archives and compressed streams.
@@ -41,8 +44,7 @@ fn rejected(message: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::Unsupported, message.into())
 }
 
-/// Rewords a decoder's error as damage to the archive. Omits the text of tar's errors, which quotes the bytes that
-/// could not be parsed.
+/// Rewords a decoder's error as damage to the archive.
 fn damaged(error: io::Error) -> io::Error {
     if is_fatal(&error) || error.kind() == ErrorKind::Unsupported {
         return error;
@@ -144,7 +146,7 @@ impl Unpacker {
             return self.unpack_stream(&mut file, shown);
         }
         let target = self.next_target(shown)?;
-        self.zip(file, &target).map_err(damaged)?;
+        self.zip(&file, &target).map_err(damaged)?;
         Ok(target.path)
     }
 
@@ -179,36 +181,58 @@ impl Unpacker {
                 "it has too many archives inside each other; unpack it first",
             ));
         }
-        let head = read_head(input)?;
-        let format = Format::of(&target.shown, &head);
-        let input = &mut Cursor::new(head).chain(input);
+        let (head, input) = &mut peek(input, HEAD_BYTES)?;
+        let format = Format::of(&target.shown, head);
         let inner = Target {
             nesting: target.nesting + 1,
             ..target.clone()
         };
         match format {
-            Format::Packed(Packing::Gzip) => self.unpack(&mut format::gzip(input), &inner),
-            Format::Packed(Packing::Xz) => self.unpack(&mut format::xz(input), &inner),
-            Format::Packed(Packing::Zstd) => self.unpack(&mut format::zstd(input), &inner),
+            Format::Packed(Packing::Compressed(codec)) => {
+                // WAL files are mostly zeros, so any compression ratio is plausible within the limit.
+                let free_bytes = self.limit.saturating_add(FREE_BYTES);
+                self.unpack(&mut codec.decode(input, free_bytes), &inner)
+            }
             Format::Packed(Packing::Tar) => self.tar(input, target),
             Format::Packed(Packing::Zip) => {
                 // A zip archive has its index at the end, so it must be seekable.
                 let file = tempfile::tempfile().map_err(cannot_write)?;
                 self.copy(input, &file)?;
-                self.zip(file, target)
+                self.zip(&file, target)
             }
             Format::Bolt | Format::BlankBackup => self.write(input, target),
             _ if target.is_member_part() => self.write(input, target),
-            Format::Unsupported(name) => Err(rejected(format::unsupported(name))),
+            Format::Packed(Packing::Unsupported(name)) => Err(rejected(format::unsupported(name))),
             Format::UnrecognisedBackup => Err(rejected(format::UNRECOGNISED)),
             Format::Sqlite if target.shown.ends_with("state.db") => Err(rejected(format::SQLITE)),
             Format::Sqlite | Format::Other => Ok(()),
         }
     }
 
-    /// Unpacks one file of an archive. An unsupported format is not fatal: the other files are still read.
-    fn entry(&mut self, input: &mut dyn Read, target: &Target) -> io::Result<()> {
-        match self.unpack(input, target) {
+    /// Unpacks one entry of an archive. An unsupported format is not fatal: the other files are still read.
+    fn entry(
+        &mut self,
+        entry: Entry<'_>,
+        archive: &Target,
+        empty_dirs: &mut EmptyDirs,
+    ) -> io::Result<()> {
+        let Some(target) = &archive.entry(&entry.name, entry.modified) else {
+            return Ok(());
+        };
+        empty_dirs.note(target, entry.kind == EntryKind::Directory);
+        if target.is_member_part() && target.path.to_string_lossy().contains("/GNUSparseFile.") {
+            return Err(rejected(
+                "it has sparse files in pax format, which gauntlet does not read; unpack it first",
+            ));
+        }
+        let result = match entry.kind {
+            EntryKind::File => self.unpack(entry.content, target),
+            EntryKind::Link if target.is_member_part() => Err(rejected(
+                "it is a link; create the archive with `tar -h --hard-dereference`",
+            )),
+            EntryKind::Link | EntryKind::Directory => Ok(()),
+        };
+        match result {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 self.skip(target, &error.to_string());
                 Ok(())
@@ -226,61 +250,18 @@ impl Unpacker {
     }
 
     fn tar(&mut self, input: &mut dyn Read, target: &Target) -> io::Result<()> {
-        let mut archive = tar::Archive::new(input);
         let mut empty_dirs = EmptyDirs::default();
-        for entry in archive.entries()? {
-            let mut entry = entry?;
-            let (kind, seconds) = (entry.header().entry_type(), entry.header().mtime().ok());
-            let modified =
-                seconds.and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds)));
-            let Some(file) = target.entry(&entry.path()?, modified) else {
-                continue;
-            };
-            empty_dirs.note(&file, kind.is_dir());
-            if file.is_member_part() && file.path.to_string_lossy().contains("/GNUSparseFile.") {
-                return Err(rejected(
-                    "it has sparse files in pax format, which gauntlet does not read; unpack it first",
-                ));
-            } else if kind.is_file() || kind.is_gnu_sparse() {
-                self.entry(&mut entry, &file)?;
-            } else if !kind.is_dir() && file.is_member_part() {
-                self.skip(
-                    &file,
-                    "it is a link; create the archive with `tar -h --hard-dereference`",
-                );
-            }
-        }
-        // A tar archive ends with two blocks of zeros, and reading stops after the first. Reading the rest also
-        // verifies the checksum of a compressed stream.
-        if io::copy(&mut archive.into_inner().take(self.limit), &mut io::sink())? == 0 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
+        read_tar(input, &mut |entry| {
+            self.entry(entry, target, &mut empty_dirs)
+        })?;
         empty_dirs.create()
     }
 
-    fn zip(&mut self, file: File, target: &Target) -> io::Result<()> {
-        let convert = |error| match error {
-            zip::result::ZipError::UnsupportedArchive(why) => rejected(format!(
-                "gauntlet cannot read this zip archive ({why}); unpack it first"
-            )),
-            error => io::Error::other(error),
-        };
-        let mut archive = zip::ZipArchive::new(file).map_err(convert)?;
+    fn zip(&mut self, file: &File, target: &Target) -> io::Result<()> {
         let mut empty_dirs = EmptyDirs::default();
-        for index in 0..archive.len() {
-            let mut entry = archive.by_index(index).map_err(convert)?;
-            // Windows PowerShell writes backslashes.
-            let name = entry.name().map_err(convert)?.replace('\\', "/");
-            let Some(file) =
-                target.entry(Path::new(&name), entry.last_modified().and_then(zip_time))
-            else {
-                continue;
-            };
-            empty_dirs.note(&file, entry.is_dir());
-            if entry.is_file() {
-                self.entry(&mut entry, &file)?;
-            }
-        }
+        read_zip(file, &mut |entry| {
+            self.entry(entry, target, &mut empty_dirs)
+        })?;
         empty_dirs.create()
     }
 
@@ -321,14 +302,4 @@ impl Unpacker {
             length += read as u64;
         }
     }
-}
-
-/// Converts a zip entry's local time as if it were UTC, which preserves the order of the entries' times.
-fn zip_time(time: zip::DateTime) -> Option<SystemTime> {
-    let (year, month, day) = (time.year(), time.month(), time.day());
-    let (hour, minute, second) = (time.hour(), time.minute(), time.second());
-    humantime::parse_rfc3339(&format!(
-        "{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"
-    ))
-    .ok()
 }

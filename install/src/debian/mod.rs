@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use failpoints::process::Temporary;
 use semver::Version;
 
 use self::apt::Apt;
@@ -87,7 +88,7 @@ pub(crate) fn unavailable_reason(version: &Version) -> Option<String> {
 /// Queries apt for the etcd package of this machine's Debian release.
 pub(crate) fn probe() -> Result<String, String> {
     let codename = codename()?;
-    let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let dir = Temporary::create(tempfile::tempdir).map_err(|error| error.to_string())?;
     let apt = prepare(dir.path(), &codename, &codename).map_err(|failure| failure.to_string())?;
     let lists = apt.update();
     let offered = apt

@@ -6,6 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use failpoints::process::Temporary;
+
 use super::{outside_workspace, toolchain};
 use crate::command;
 
@@ -37,7 +39,7 @@ pub fn coverage_tool() -> Result<(), String> {
 /// Returns every block of the release, and whether it ran in any process that wrote counters to `dirs`. Fails with
 /// Go's error message, or with the output line that could not be parsed.
 pub fn reached(dirs: &[PathBuf]) -> Result<Vec<Block>, String> {
-    let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let scratch = Temporary::create(tempfile::tempdir).map_err(|error| error.to_string())?;
     let dir = scratch.path();
     // The tool takes a comma-separated list, and paths may contain commas.
     let names: Vec<_> = (0..dirs.len()).map(|number| number.to_string()).collect();

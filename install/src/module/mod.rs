@@ -12,6 +12,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use failpoints::process::Temporary;
 use semver::{BuildMetadata, Version};
 
 pub use self::coverage::{Block, coverage_tool, reached};
@@ -202,7 +203,7 @@ fn listed_sum<'a>(sums: &'a str, release: &str) -> Option<&'a str> {
 }
 
 fn listed() -> Result<Vec<Version>, String> {
-    let empty_dir = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let empty_dir = Temporary::create(tempfile::tempdir).map_err(|error| error.to_string())?;
     toolchain(empty_dir.path())?;
     let mut list = go(empty_dir.path());
     list.args(["list", "-m", "-versions", MODULE]);

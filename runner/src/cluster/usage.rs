@@ -5,6 +5,8 @@ use std::fs::{File, read_dir, read_to_string};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use failpoints::process::{Descendant, descendants};
+
 use super::{Cluster, find};
 
 /// At most this many processes, and this many files in the data directory, are read for one member.
@@ -77,15 +79,9 @@ impl Cluster {
 
 /// A process and its descendants, since a member's command may be a script that starts the store.
 fn process_tree(pid: i32) -> Vec<i32> {
-    let mut pids = vec![pid];
-    for index in 0..PROCESSES_MAX {
-        let Some(pid) = pids.get(index) else { break };
-        let children = read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-        let children = children.unwrap_or_default();
-        pids.extend(children.split_whitespace().flat_map(str::parse::<i32>));
-    }
-    pids.truncate(PROCESSES_MAX);
-    pids
+    let descendants = descendants(pid, |_| true);
+    let pids = std::iter::once(pid).chain(descendants.iter().map(Descendant::pid));
+    pids.take(PROCESSES_MAX).collect()
 }
 
 /// The threads of a process and its descendants.

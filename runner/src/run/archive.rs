@@ -1,19 +1,16 @@
-//! Reads archives in memory, without extracting anything to disk.
+//! Reads a run's files from an archive into memory, without extracting anything to disk.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Cursor, Read, Seek as _, SeekFrom};
+use std::io::{self, BufReader, ErrorKind, Read as _};
 use std::path::Path;
 
-use anyhow::Context as _;
-use checker::history::{is_tar, open, plain, truncated_at};
-use tar::EntryType;
-use zip::ZipArchive;
-use zip::result::ZipError;
+use checker::history::archive::{
+    Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
+};
+use checker::history::{is_tar, open, open_lines};
 
-/// Maximum bytes extracted from an archive, and maximum length of an entry's name.
+/// Maximum bytes extracted from an archive.
 const EXTRACTED_MAX: u64 = 1 << 30;
-const NAME_MAX: u64 = 1 << 16;
-const HEADER: u64 = 512;
 
 /// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
@@ -36,111 +33,64 @@ pub struct Archive {
 
 impl Archive {
     /// Reads the files with these names, with or without a `.gz` suffix, from a zip or tar archive. A tar archive may
-    /// be compressed with gzip or xz. Returns `None` if the file is not an archive. Fails with [`TruncatedArchive`]
+    /// be compressed with gzip, xz or zstd. Returns `None` if the file is not an archive. Fails with [`TruncatedArchive`]
     /// if its end is missing.
     pub fn read(path: &Path, names: &[&str]) -> anyhow::Result<Option<Self>> {
         let mut found = Self::default();
-        let mut file = open(path)?;
-        let mut start = Vec::new();
-        (&file).take(4).read_to_end(&mut start)?;
-        file.seek(SeekFrom::Start(0))?;
-        if start == b"PK\x03\x04" {
-            let mut archive = match ZipArchive::new(BufReader::new(file)) {
-                // The end of central directory record is the last part of the file.
-                Err(ZipError::InvalidArchive(why)) if why.contains("EOCD") => {
-                    return Err(TruncatedArchive.into());
-                }
-                archive => archive?,
-            };
-            // A single file may have any name.
-            let names = if archive.len() == 1 { &[] } else { names };
-            for index in 0..archive.len() {
-                let entry = archive.by_index(index)?;
-                let name = entry.name()?.into_owned();
-                let size = entry.size();
-                found.take(&name, size, entry, names)?;
+        let take = &mut |entry: Entry<'_>| found.take(entry, names);
+        // This rejects unsupported formats by name.
+        let contains_tar = || io::Result::Ok(is_tar(&peek(open_lines(path)?, HEAD_BYTES)?.0));
+        let file = open(path)?;
+        let (head, mut input) = peek(BufReader::new(&file), HEAD_BYTES)?;
+        let result = match Packing::detect(&head) {
+            Some(Packing::Zip) => read_zip(&file, take),
+            Some(Packing::Tar) => read_tar(&mut input, take),
+            _ if !contains_tar()? => return Ok(None),
+            Some(Packing::Compressed(codec)) => {
+                read_tar(&mut codec.decode(input, FREE_BYTES), take)
             }
-            return Ok(Some(found));
+            _ => return Ok(None),
+        };
+        match result {
+            Ok(()) => Ok(Some(found)),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(TruncatedArchive.into()),
+            Err(error) => Err(error.into()),
         }
-        let mut content = plain(BufReader::new(file))?;
-        let mut header = Vec::new();
-        content.by_ref().take(HEADER).read_to_end(&mut header)?;
-        if !is_tar(&header) {
-            return Ok(None);
-        }
-        let mut content = Cursor::new(header).chain(content);
-        let taken = found.take_tar(&mut content, names);
-        // A tar archive ends with two blocks of zeros, and reading stops after the first.
-        if content.fill_buf()?.is_empty() {
-            return Err(TruncatedArchive.into());
-        }
-        taken?;
-        if truncated_at(BufReader::new(open(path)?))?.is_some() {
-            return Err(TruncatedArchive.into());
-        }
-        Ok(Some(found))
     }
 
-    /// Reads entries in raw mode, because the tar crate would load a name of any length into memory.
-    fn take_tar(&mut self, content: impl BufRead, names: &[&str]) -> anyhow::Result<()> {
-        let mut archive = tar::Archive::new(content);
-        let mut long = None;
-        for entry in archive.entries()?.raw(true) {
-            let mut entry = entry.context("it is damaged or truncated")?;
-            let mut name = Vec::new();
-            match entry.header().entry_type() {
-                EntryType::GNULongName => {
-                    entry.take(NAME_MAX).read_to_end(&mut name)?;
-                    name.retain(|byte| *byte != 0);
-                    long = Some(name);
-                }
-                EntryType::XHeader => {
-                    entry.take(NAME_MAX).read_to_end(&mut name)?;
-                    let mut fields = tar::PaxExtensions::new(&name).flatten();
-                    let path = fields.find(|field| field.key_bytes() == b"path");
-                    long = path.map(|path| path.value_bytes().to_vec());
-                }
-                _ => {
-                    let name = long
-                        .take()
-                        .unwrap_or_else(|| entry.path_bytes().into_owned());
-                    let size = entry.size();
-                    self.take(&String::from_utf8_lossy(&name), size, &mut entry, names)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Keeps a file if `names` contains it or is empty. Fails if matching files are in more than one directory.
-    fn take(
-        &mut self,
-        name: &str,
-        size: u64,
-        content: impl Read,
-        names: &[&str],
-    ) -> anyhow::Result<()> {
-        let (dir, file) = name.rsplit_once('/').unwrap_or(("", name));
-        if !names.is_empty() && !names.contains(&file.strip_suffix(".gz").unwrap_or(file)) {
+    /// Keeps a file if `names` contains it or is empty. The only file of a zip archive may have any name. Fails if
+    /// matching files are in more than one directory.
+    fn take(&mut self, entry: Entry<'_>, names: &[&str]) -> io::Result<()> {
+        let reject = |reason: &str| Err(io::Error::other(reason));
+        let name = entry.name.to_string_lossy();
+        let (dir, file) = name.rsplit_once('/').unwrap_or(("", &name));
+        let is_named =
+            names.is_empty() || names.contains(&file.strip_suffix(".gz").unwrap_or(file));
+        if !(is_named || entry.is_only) || entry.kind == EntryKind::Directory {
             return Ok(());
         }
-        let known = self.dir.get_or_insert_with(|| dir.to_owned());
-        anyhow::ensure!(
-            known == dir,
-            "it contains more than one run: unpack it and pass the directory of one run"
-        );
-        anyhow::ensure!(
-            size <= EXTRACTED_MAX - self.bytes,
-            "its records exceed {} MiB: unpack it and pass the directory",
-            EXTRACTED_MAX >> 20
-        );
-        let mut bytes = Vec::with_capacity(usize::try_from(size)?);
-        content.take(size).read_to_end(&mut bytes)?;
-        anyhow::ensure!(
-            size == bytes.len() as u64,
-            "it is truncated: the end of {name} is missing"
-        );
-        self.bytes += size;
+        if self.dir.get_or_insert_with(|| dir.to_owned()) != dir {
+            return reject(
+                "it contains more than one run: unpack it and pass the directory of one run",
+            );
+        }
+        if entry.kind == EntryKind::Link {
+            return reject(&format!(
+                "{file} is a link: unpack it and pass the directory"
+            ));
+        }
+        if entry.size > EXTRACTED_MAX - self.bytes {
+            let limit = EXTRACTED_MAX >> 20;
+            return reject(&format!(
+                "its records exceed {limit} MiB: unpack it and pass the directory"
+            ));
+        }
+        let mut bytes = Vec::with_capacity(entry.size as usize);
+        // Only a read beyond the end verifies a zip entry's checksum.
+        if entry.content.take(entry.size + 1).read_to_end(&mut bytes)? as u64 != entry.size {
+            return reject(&format!("it is damaged: {name} has the wrong size"));
+        }
+        self.bytes += entry.size;
         self.files.insert(file.to_owned(), bytes);
         Ok(())
     }
@@ -148,7 +98,7 @@ impl Archive {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
+    use std::io::{Cursor, Write as _};
 
     use super::*;
 

@@ -94,8 +94,11 @@ pub async fn run(
 
     progress.now("judging");
     let (judged_dir, typed) = (dir.clone(), options.typed);
-    let (judgement, story) =
-        tokio::task::spawn_blocking(move || judging::judge_and_write(&judged_dir, typed)).await??;
+    let judged = signals::abandon_on_signal(move || judging::judge_and_write(&judged_dir, typed));
+    let (judgement, story) = match judged.await {
+        Ok(result) => result?,
+        Err(signal) => return Err(Interrupted { signal, dir }.into()),
+    };
     let time_to_verdict = start.elapsed();
     debug!(
         verdict = judgement.verdict.name(),
@@ -142,6 +145,8 @@ pub async fn record<T>(
     phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
 ) -> anyhow::Result<Driven<T>> {
     let _held = signals::held();
+    // Teardown has its own time limits.
+    let _deferred = signals::defer_exit(Duration::MAX);
     require_space(&options.out, plan.cluster.members)?;
     let seed = plan
         .seed

@@ -1,20 +1,36 @@
-//! Handles Ctrl-C, SIGTERM and SIGHUP. A signal stops active runs cleanly. If no run is active, or on a second signal, the
-//! process exits and its children are killed.
+//! The listener for Ctrl-C, SIGTERM and SIGHUP.
+//!
+//! A signal exits the process as inconclusive, kills its children and removes its temporary files. A command that has
+//! results to save gets five seconds first ([`held`], [`ended`]), and clean-up gets longer ([`defer_exit`]). A second
+//! signal exits at once.
 
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use checker::verdict::Exit;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use failpoints::process::CleanExit;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
 
 use crate::system::console::errln;
 
+/// How long a command may take to save its results, after a signal and any deferred work.
+const GRACE: Duration = Duration::from_secs(5);
+/// How long a check that is under way may take to finish after a signal.
+pub const CHECK_GRACE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+static CLEAN_EXIT: LazyLock<CleanExit> = LazyLock::new(CleanExit::prepare);
+
 /// Notifies active runs of a signal. The first use replaces the default signal handlers.
 static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
-    thread::spawn(listen);
+    LazyLock::force(&CLEAN_EXIT);
+    if let Err(error) = Listener::start() {
+        errln!("gauntlet: warning: cannot handle signals: {error}");
+    }
     watch::Sender::new("")
 });
 
@@ -45,8 +61,8 @@ pub fn install_handlers() {
     LazyLock::force(&SIGNALS);
 }
 
-/// While the returned guard exists, a signal does not exit the process. Its owner checks [`received`] and saves its
-/// results.
+/// While the returned guard exists, a signal does not exit the process at once. Its owner checks [`received`] and
+/// saves its results.
 pub fn held() -> watch::Receiver<&'static str> {
     SIGNALS.subscribe()
 }
@@ -54,6 +70,59 @@ pub fn held() -> watch::Receiver<&'static str> {
 /// The name of the signal that arrived while a [`held`] guard existed, if any.
 pub fn received() -> Option<&'static str> {
     Some(*SIGNALS.borrow()).filter(|name| !name.is_empty())
+}
+
+/// The limits of the existing [`DeferredExit`] guards.
+fn deferrals() -> MutexGuard<'static, Vec<Duration>> {
+    static DEFERRALS: Mutex<Vec<Duration>> = Mutex::new(Vec::new());
+    DEFERRALS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The guard that [`defer_exit`] returns.
+#[must_use]
+pub struct DeferredExit(Duration);
+
+/// Gives a command that [holds](held) signals up to `limit` longer after a signal, while the returned guard exists. This
+/// is for work whose omission would cost the user, such as removing keys from their cluster.
+pub fn defer_exit(limit: Duration) -> DeferredExit {
+    deferrals().push(limit);
+    DeferredExit(limit)
+}
+
+impl Drop for DeferredExit {
+    fn drop(&mut self) {
+        let mut limits = deferrals();
+        if let Some(index) = limits.iter().position(|limit| *limit == self.0) {
+            limits.swap_remove(index);
+        }
+    }
+}
+
+/// Runs a check that cannot be cancelled. After a signal, abandons it to its thread and returns the signal's name.
+pub(crate) async fn abandon_on_signal<T: Send + 'static>(
+    check: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> Result<anyhow::Result<T>, &'static str> {
+    let _held = held();
+    let (sender, mut receiver) = oneshot::channel();
+    // Not a blocking task, for which the runtime would wait when it is dropped.
+    thread::spawn(move || drop(sender.send(check())));
+    let result = tokio::select! {
+        result = &mut receiver => result,
+        name = ended() => timeout(CHECK_GRACE, receiver).await.map_err(|_| name)?,
+    };
+    Ok(result.unwrap_or_else(|_| Err(anyhow::anyhow!("the check panicked"))))
+}
+
+/// Exits as inconclusive because of this signal. Kills all children and removes temporary files.
+pub fn exit(signal: &'static str) -> ! {
+    // Standard error may be a pipe that nobody reads.
+    let (sender, printed) = mpsc::channel();
+    let _ = thread::Builder::new().spawn(move || {
+        errln!("gauntlet: ended by {signal}");
+        sender.send(())
+    });
+    let _ = printed.recv_timeout(Duration::from_secs(1));
+    CLEAN_EXIT.exit(Exit::Inconclusive.code())
 }
 
 /// Signals within this time count as one, because `timeout` signals both the process and its group.
@@ -67,32 +136,65 @@ pub fn ignores_hangup() -> bool {
         .is_some_and(|mask| mask & 1 == 1)
 }
 
-fn listen() {
-    let runtime = tokio::runtime::Builder::new_current_thread();
-    let Ok(runtime) = { runtime }.enable_all().build() else {
-        return;
-    };
-    runtime.block_on(async {
-        let (interrupt, terminate) = (SignalKind::interrupt(), SignalKind::terminate());
-        let (Ok(mut interrupt), Ok(mut terminate)) = (signal(interrupt), signal(terminate)) else {
-            return;
-        };
-        let mut hangup = (!ignores_hangup())
-            .then(|| signal(SignalKind::hangup()).ok())
-            .flatten();
-        let mut first: Option<Instant> = None;
-        loop {
-            let name = tokio::select! {
-                _ = interrupt.recv() => "Ctrl-C",
-                _ = terminate.recv() => "SIGTERM",
-                Some(()) = async { hangup.as_mut()?.recv().await } => "SIGHUP",
-            };
-            let again = first.is_some_and(|first| first.elapsed() > DEBOUNCE);
-            first.get_or_insert_with(Instant::now);
-            if again || SIGNALS.send(name).is_err() {
-                errln!("gauntlet: ended by {name}");
-                std::process::exit(i32::from(Exit::Inconclusive.code()));
+struct Listener {
+    interrupt: Signal,
+    terminate: Signal,
+    hangup: Option<Signal>,
+}
+
+impl Listener {
+    /// Installs the handlers before it returns, and listens on a new thread.
+    fn start() -> io::Result<()> {
+        let (sender, installed) = mpsc::channel();
+        let listener = thread::Builder::new().spawn(move || {
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            runtime.enable_all().build()?.block_on(async {
+                let mut listener = Self::new()?;
+                let _ = sender.send(());
+                exit(listener.wait_until_exit().await)
+            })
+        })?;
+        // Without a message, the thread has failed.
+        installed
+            .recv()
+            .or_else(|_| listener.join().unwrap_or(Ok(())))
+    }
+
+    fn new() -> io::Result<Self> {
+        let hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup()));
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup: hangup.transpose()?,
+        })
+    }
+
+    async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.interrupt.recv() => "Ctrl-C",
+            _ = self.terminate.recv() => "SIGTERM",
+            Some(()) = async { self.hangup.as_mut()?.recv().await } => "SIGHUP",
+        }
+    }
+
+    /// Waits for a signal, and then for as long as the command may take to stop. Returns the signal's name.
+    async fn wait_until_exit(&mut self) -> &'static str {
+        let name = self.next().await;
+        if SIGNALS.send(name).is_err() {
+            return name;
+        }
+        let first = Instant::now();
+        let mut grace_start = first;
+        while grace_start.elapsed() < GRACE {
+            if let Ok(second) = timeout(POLL_INTERVAL, self.next()).await
+                && first.elapsed() > DEBOUNCE
+            {
+                return second;
+            }
+            if deferrals().iter().any(|limit| first.elapsed() < *limit) {
+                grace_start = Instant::now();
             }
         }
-    });
+        name
+    }
 }

@@ -46,6 +46,8 @@ pub fn serve(
     let addresses = client_addresses(flags, |name| std::env::var(name).ok()).map_err(usage)?;
     signals::intercept();
     let _held = signals::held();
+    // SIGTERM is how a fixture stops etcd, so the run is still checked in full.
+    let _deferred = signals::defer_exit(std::time::Duration::MAX);
     let prepared = options.prepare()?;
     let plan = &prepared.plan;
     if plan.auth.is_some() {

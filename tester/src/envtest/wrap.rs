@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use checker::history::{Folder, Phase};
 use checker::run::{About, Recorded, Run};
 use checker::verdict::Exit;
+use failpoints::process::Temporary;
 use reports::quoted;
 use reports::test_result::{CommandEnd, TestRecord};
 use runner::run::judging::{TEST_SCENARIO, read_test_record};
@@ -41,7 +42,7 @@ pub fn wrap_command(options: &TestOptions) -> anyhow::Result<WrappedCommand> {
     signals::intercept();
     let _held = signals::held();
     let run_options = options.prepare()?.options;
-    let dir = tempfile::tempdir()?;
+    let dir = Temporary::create(tempfile::tempdir)?;
     // The name of a run directory ends in the pid that the script passes on to gauntlet.
     let pid_file = dir.path().join("pids");
     let pid_path = quoted(&pid_file.display().to_string());

@@ -94,7 +94,6 @@ pub(super) struct Args {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (began, start) = (SystemTime::now(), Instant::now());
-    signals::install_handlers();
     let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
     args.known.read()?;
     let out_dir = create_output_dir(&args.out)?;

@@ -143,7 +143,6 @@ pub(super) struct Summary {
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
-    signals::install_handlers();
     args.known.read_without(&args.forget)?;
     match &args.replay {
         Some(file) => replay::main(args, file),

@@ -8,11 +8,10 @@ use checker::verdict::Exit;
 use inspect::{Files, Options, describe_wal_entry, inspect_files, inspect_running};
 use reports::inspection::{InputKind, Inspection, Verdict, View};
 use runner::campaign::runtime;
-use runner::system::console::{errln, outln};
+use runner::system::console::outln;
 use runner::system::output::{Messages, Output, OutputKind};
 use runner::system::usage::usage;
 use semver::Version;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::conclusion::{Conclusion, Coverage};
 use crate::cli::connection::{self, ConnectionArgs};
@@ -170,7 +169,6 @@ impl Args {
     }
 
     fn find_files(&self) -> anyhow::Result<Files> {
-        clean_up_on_signal()?;
         Files::find_within(&self.files, self.unpack_limit).map_err(|error| usage(error.to_string()))
     }
 
@@ -182,35 +180,4 @@ impl Args {
         let files = self.find_files()?;
         read(&files).map_err(|error| usage(files.with_shown_paths(&error.to_string())))
     }
-}
-
-/// On Ctrl-C, SIGTERM or a lost terminal, removes unpacked files and exits as inconclusive.
-fn clean_up_on_signal() -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let listen = |kind| runtime.block_on(async { signal(kind) });
-    let (mut interrupt, mut terminate) = (
-        listen(SignalKind::interrupt())?,
-        listen(SignalKind::terminate())?,
-    );
-    // Under nohup, SIGHUP must stay ignored.
-    let mut hangup = listen(if runner::system::signals::ignores_hangup() {
-        SignalKind::terminate()
-    } else {
-        SignalKind::hangup()
-    })?;
-    std::thread::spawn(move || {
-        runtime.block_on(async {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-                _ = hangup.recv() => {}
-            }
-        });
-        inspect::remove_unpacked_files();
-        errln!("gauntlet: interrupted");
-        std::process::exit(Exit::Inconclusive.code().into());
-    });
-    Ok(())
 }

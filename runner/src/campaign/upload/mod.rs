@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
+use failpoints::process::Temporary;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
@@ -18,6 +19,7 @@ use self::http::Url;
 use super::random_seed;
 use super::shard::Shard;
 use crate::system::console::{causes, errln};
+use crate::system::signals;
 use crate::system::usage::usage;
 
 /// How many more times each archive is tried if its upload is still pending when the command ends.
@@ -25,6 +27,8 @@ const FINAL_ATTEMPTS: u32 = 4;
 /// The delay after a failed upload. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(600);
+/// How long uploads may continue after a signal, since a cancelled job loses the files on its machine.
+const TIME_AFTER_SIGNAL: Duration = Duration::from_secs(25);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The destination of uploads: a URL, a shell command or neither.
@@ -144,6 +148,7 @@ impl Uploader {
 
     /// Retries the pending uploads. Fails if an archive could not be stored.
     pub fn finish(&mut self) -> anyhow::Result<()> {
+        let _deferred = signals::defer_exit(TIME_AFTER_SIGNAL);
         let began = Instant::now();
         let limit = self.timeout.saturating_mul(FINAL_ATTEMPTS) + self.first_pause * 16;
         for round in 0..FINAL_ATTEMPTS {
@@ -175,6 +180,7 @@ impl Uploader {
         else {
             return true;
         };
+        let _deferred = signals::defer_exit(TIME_AFTER_SIGNAL);
         let Err(error) = self.upload(destination, &next) else {
             return true;
         };
@@ -196,7 +202,8 @@ impl Uploader {
         if dirs.is_empty() {
             return Ok(());
         }
-        let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
+        let scratch =
+            Temporary::create(tempfile::tempdir).context("cannot create a temporary directory")?;
         let archive = scratch.path().join(&pending.name);
         pack(&dirs, depth, &archive).context("cannot write the archive")?;
         match destination {

@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use failpoints::process::Temporary;
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
 use tempfile::{Builder, NamedTempFile, TempPath};
 
@@ -16,7 +17,7 @@ pub(super) struct StagedFile {
     pub(super) file: File,
     /// The temporary name. `None` if the file system supports unnamed files, which leave nothing behind even after
     /// SIGKILL.
-    name: Option<TempPath>,
+    name: Option<Temporary<NamedTempFile>>,
 }
 
 impl StagedFile {
@@ -30,11 +31,12 @@ impl StagedFile {
         {
             return Ok(Self { file, name: None });
         }
-        let (file, name) = Builder::new()
+        let mut builder = Builder::new();
+        builder
             .prefix(PREFIX)
-            .permissions(Permissions::from_mode(mode))
-            .tempfile_in(parent(path))?
-            .into_parts();
+            .permissions(Permissions::from_mode(mode));
+        let name = Temporary::create(|| builder.tempfile_in(parent(path)))?;
+        let file = name.as_file().try_clone()?;
         let name = Some(name);
         Ok(Self { file, name })
     }
@@ -42,7 +44,7 @@ impl StagedFile {
     /// Gives the file its name. Without `replace`, fails if the name is taken.
     pub(super) fn publish(self, path: &Path, replace: bool) -> io::Result<()> {
         let name = match self.name {
-            Some(name) => name,
+            Some(name) => name.into_inner().into_temp_path(),
             None => name_unnamed(&self.file, parent(path))?,
         };
         if replace {
