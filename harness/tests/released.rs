@@ -6,6 +6,8 @@
 mod output_files;
 #[path = "released/public_paths.rs"]
 mod public_paths;
+#[path = "released/release_214c2cc5.rs"]
+mod release_214c2cc5;
 #[path = "released/release_6a309f8.rs"]
 mod release_6a309f8;
 #[path = "serve/server.rs"]
@@ -21,7 +23,7 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 3] = ["3e0c0f3", "d33d18f", "6a309f8"];
+const MAINS: [&str; 4] = ["3e0c0f3", "d33d18f", "6a309f8", "214c2cc5"];
 
 fn released(path: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -60,6 +62,38 @@ fn reported(dir: &Path, args: &[&str], code: i32) -> String {
 fn has(object: &Value, fields: &[&str]) {
     for field in fields {
         assert!(object.get(field).is_some(), "{field} is gone: {object}");
+    }
+}
+
+fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}
+
+/// Asserts that `new` has every field of `old`, with the same type. Arrays are compared by their first elements.
+#[track_caller]
+fn assert_keeps_fields(old: &Value, new: &Value, path: &str) {
+    match (old, new) {
+        (Value::Object(old), Value::Object(new)) => {
+            for (name, old) in old {
+                let path = format!("{path}.{name}");
+                let Some(new) = new.get(name) else {
+                    panic!("{path} is gone")
+                };
+                assert_keeps_fields(old, new, &path);
+            }
+        }
+        (Value::Array(old), Value::Array(new)) => {
+            if let (Some(old), Some(new)) = (old.first(), new.first()) {
+                assert_keeps_fields(old, new, &format!("{path}[0]"));
+            }
+        }
+        // An optional field without a value has no type.
+        (Value::Null, _) | (_, Value::Null) => {}
+        _ => assert_eq!(
+            std::mem::discriminant(old),
+            std::mem::discriminant(new),
+            "{path}: {old} became {new}"
+        ),
     }
 }
 
@@ -116,6 +150,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
         "tiny/20261223T234158.409Z-1-20202",
         "nights/of/the/year/2026/12/24/copied from there",
         "short/20261226T190235.476Z-6-1",
+        "short/20261228T102411.909Z-6-1",
     ];
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));
@@ -140,7 +175,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     };
     let list = get("/");
     assert!(
-        list.contains("5 runs") && !list.contains("was interrupted"),
+        list.contains("6 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");

@@ -1,7 +1,8 @@
-//! Scenario files of earlier releases still load, as docs/compatibility.md guarantees.
+//! Scenario files and plans of earlier releases still load, as docs/compatibility.md guarantees.
 
 use std::path::Path;
 
+use scenarios::plan::Plan;
 use scenarios::{Overrides, Scenario, plan};
 
 /// The names and contents of a release's files. The directory is named after the release's commit.
@@ -28,5 +29,28 @@ fn scenarios_of_the_first_release_load_and_ignore_their_expect_tables() {
         let line = text.lines().nth(expect.line - 1).unwrap();
         assert_eq!(line, "[[expect]]", "{name}: {expect}");
         plan(&scenario, 7, &Overrides::default()).unwrap_or_else(|error| panic!("{name}: {error}"));
+    }
+}
+
+/// These built-in scenarios use the most keys and actions that the first release's do not.
+#[test]
+fn scenarios_of_214c2cc5_load_without_warnings() {
+    let files = files("214c2cc5", ".toml");
+    assert_eq!(files.len(), 12);
+    for (name, text) in files {
+        let scenario = Scenario::parse(&name, &text).unwrap_or_else(|error| panic!("{error}"));
+        assert!(scenario.passed_over.is_empty(), "{name}");
+        plan(&scenario, 7, &Overrides::default()).unwrap_or_else(|error| panic!("{name}: {error}"));
+    }
+}
+
+#[test]
+fn a_plan_of_214c2cc5_is_read_without_loss() {
+    let text = include_str!("released/214c2cc5/short.plan");
+    assert!(text.contains("major = 1\nminor = 7\n"));
+    let written = Plan::from_toml("plan.toml", text).unwrap().to_toml();
+    let mut written = written.lines();
+    for line in text.lines() {
+        assert!(written.any(|kept| kept == line), "{line}");
     }
 }

@@ -1,5 +1,5 @@
-//! Every public module and item of the library crates at `6a309f8`. If this does not compile, re-export the item under
-//! its old path. Never remove a name here.
+//! Every public module and item of the released library crates. If this does not compile, re-export the item under its
+//! old path. Never remove a name here.
 #![allow(unused_imports, deprecated)]
 
 /// Each module's items are imported in a scope of their own, so that names cannot clash.
@@ -9,6 +9,7 @@ macro_rules! still_public {
     };
 }
 
+// Since 6a309f8.
 still_public! {
     api::codec { Bytes }
     api::errors { ErrorClass RULES RequestKind Rule Stage Verdict classify code is_auth_changed_already
@@ -140,4 +141,141 @@ still_public! {
 #[cfg(feature = "models")]
 still_public! {
     scenarios::models { Bug Checked Counterexample Protocol Step }
+}
+
+// Since 214c2cc5.
+still_public! {
+    audit { AffectingBug Audit FailOn MemberVersion prove query_members versions_in }
+    audit::text { all_bugs first_screen }
+    checker { history model }
+    checker::judge { machine_problem }
+    checker::known { AFTER_MEMBERSHIP_CHANGE DiskSymptom Failure Frequency KnownBug MemberRelease PRECONDITIONS
+        Precondition Signature Symptom fingerprint writes_with_rejectable_read }
+    checker::run { LeftOut MemberRelease StoreDifferences }
+    checker::verdict { Cases Coverage FindingKind }
+    client::calls { names }
+    client::clock { RunClock }
+    client::connect { ConnectOptions Login MemberConnection RESPONSE_TIMEOUT explain within }
+    client::recorder { HistoryObserver Recorder RecorderGone Writer }
+    client::rpc { Credentials Endpoint Identities Session Tls Until error_outcome password_name_of watch_create
+        watch_response }
+    client::rpc::recorded { delete log_in put request response txn }
+    client::secrets { DependsOnOrder Secrets }
+    compare { AcceptedDifferences Options Progress compare }
+    datadir { Defect DefectKind Evidence Layout Membership Peer Reference SalvageReport SnapFile SnapshotRecord
+        Verification WAL_FILE_BYTES Wal WalEnd WalFile WalWriter salvage_files snap_files wal_files }
+    deploy { CLUSTER_WIDE Deployment Descendants Gateway Hook Host LinkFault LinkFaults Reachability Remote
+        RunningCluster RunningMember Service Site Text TextError Variables accepts_connections find_program probe }
+    dialect { differences normalise }
+    doctor { Conformance Request Row Table Target examine }
+    failpoints::sockets { RunningProcess connection_owner running_process }
+    failpoints::symbol { FunctionChanges References }
+    foreign::import { LogLines compression_cut file_compression_cut judge log_lines }
+    harm { Baseline ClientFinding ClientReport Evidence HarmKind find search_steps_max }
+    harness { admin capabilities clock cluster install judging nemesis progress recorder rpc run run_dir setup sparse
+        subject traffic wind_down }
+    history { Access AccountsRequest Asked AuthRequest Bytes Cause ClientEvent ClientEventKind ClockPair
+        ClusterRequest Compare CompareResult CompareTarget DeleteRequest DeleteResponse ErrorOrigin Event EventKind
+        Exhaustion ExitObstacle Expectation FaultPhase FaultRecord Folder Footer Hang HangStage HashKvResponse Header
+        HealthProbe How Invoke KeyValue LogLine LogMatches MachineProblem MaintenanceRequest Mark Meanwhile Member
+        MemberInfo NoExit ObservationRecord OperationId Outcome OwnRevisions Phase ProcessEvent ProcessEventKind
+        Purpose PutRequest PutResponse RangeRequest RangeResponse ReadError Reader Record Request ResourceSample
+        Response ResponseHeader Return SCHEMA_MAJOR SCHEMA_MINOR SchedulerSample Service SortOrder SortTarget
+        StatusResponse Stream StreamRecord TxnOp TxnOpResponse TxnRequest TxnResponse UnmodelledEffect WatchDelivery
+        WatchRequest WatchResponse in_either_form is_default is_tar open open_lines plain read_all read_text text_of
+        truncated_at }
+    history::words { Detail and answer count ms printable quote range request verb }
+    hunter::find { HuntFinding Reproducer ReproductionRate }
+    hunter::finds { FindingStore StoredFinding by_cause }
+    hunter::progress { FILE Progress }
+    hunter::schedule { By Done Hunt HuntOptions PLACES Work }
+    hunter::sequence { Fault Line LineAction Sequence Setup }
+    hunter::session { HuntRunner PlayResult }
+    hunter::shards { ShardRecord problems read_all }
+    hunter::transcript { ResponseDifference Transcript Violation generate }
+    hunter::worker { Avoided SessionResult runners }
+    inspect { Files MemberPath Options describe_wal_entry inspect inspect_files inspect_running inspect_with of_run
+        remove_unpacked_files salvage_member salvage_source }
+    install { Attempt BASE_URL_VARIABLE Block DEFAULT_BASE_URL FlagSet InstallError Installable Installed Listing
+        Options Resolved Source Spelling Store Wanted coverage_tool has_gofail install list output_of parse_version
+        path reached release_among releases sha256_of }
+    install::failure_cause { UsageText failure_cause }
+    install::flag_set { FlagSet Spelling }
+    measure { Bucket GROWTH HEALTH_PATHS HTTP_PATHS Latency Measurement Measurements Timeline Tolerance Unit Worse
+        describe is_settled is_wait measure names parse_metrics }
+    measure::limits { AFTER_FAILURE Bound Limit MemberSelector NOT_A_REGEX NOT_CHECKED Settings are_met_at_rest check
+        reason_not_checked }
+    model { Answer Checkpoint Difference DifferenceKind RangeAnswer Refusal Side Store bounds describe
+        is_serializable }
+    reports { NO_EFFECT grouped }
+    reports::inspection { Advice AdviceKind AdviceStep Answer Answers Coverage Finding FindingKind InputKind Usage
+        UsageRow View bytes }
+    reports::suite { MINOR Problem Scope }
+    reports::suite::comparison { ChangedFunctions Comparison Coverage Difference DifferenceKind Effect Results Status
+        github_annotations github_summary html junit short_name text }
+    reports::test_result { CommandEnd JUNIT_FILE MetFault TestOutcome TestRecord TestResult TestRun junit }
+    runner { BUILD VERSION }
+    runner::campaign { Cell Jobs Outcome PreparedRun create_output_dir median pin_swaps random_seed resolve run
+        runtime tidy typed_time }
+    runner::campaign::coverage { Tally }
+    runner::campaign::exit_code { exit_of }
+    runner::campaign::journal { Journal }
+    runner::campaign::odds { HitCount Rate SURE }
+    runner::campaign::planting { plant }
+    runner::campaign::selftest { Selection Test ThresholdStatus Thresholds tests }
+    runner::campaign::shard { Shard ShardResult gaps }
+    runner::campaign::suite { ProgressDisplay SuiteOptions Work no_scenario_for_bug store }
+    runner::campaign::upload { UploadOptions Uploader }
+    runner::cluster { Armed Cluster Happening Happenings Life LogTail MemberEnded Options Program ReachProbe Template
+        TemplateError Unfit check_faults tracer_killed }
+    runner::cluster::launcher { launcher }
+    runner::cluster::sparse { make_sparse }
+    runner::nemesis { ClientActivity ClientUsage FaultReceipt Nemesis Tally account }
+    runner::run { Driven Interrupted RunOptions RunSummary phases put_away record run runtime }
+    runner::run::archive { Archive TruncatedArchive }
+    runner::run::capabilities { Capability missing needed }
+    runner::run::judging { EVIDENCE Evidence TEST_RECORD TEST_SCENARIO judge judge_and_measure judge_and_write
+        judge_in judgement read_plan read_test_record read_verdict runs_second_store write_report write_test_record }
+    runner::run::judging::expiry { SHORT_TTL depends_on_keys }
+    runner::run::measurements { read to_json }
+    runner::run::progress { Progress spinner }
+    runner::run::run_dir { SUMMARY added_file claim create is_run named point remove_scratch summarize write_whole }
+    runner::subject { CLUSTER_WIDE EMBEDDED Subject SubjectError embedded_takes enable_assertions fit_flags resolve
+        running_cluster unknown_flags }
+    runner::system::console { causes err errln out out_painted outln }
+    runner::system::output { Messages Output OutputKind PARTIAL_PREFIX check check_in write }
+    runner::system::signals { ended held ignores_hangup install_handlers intercept received }
+    runner::system::usage { usage }
+    runner::tap { Attachment Tap }
+    runner::tap::drive { TestCluster drive }
+    runner::workload::admin { ASK_LIMIT Admin }
+    runner::workload::sampler { Sampler }
+    runner::workload::setup { account grant set_up }
+    runner::workload::traffic { Client ClientEnd Counters Gate Seen Shared Watcher }
+    runner::workload::wind_down { LIVENESS_LIMIT ask_auth ask_liveness enter heal read_final_state }
+    scenarios { Trigger client_scenarios parse_action plan }
+    scenarios::bugs { AvoidedRequests built_in_warnings by_design load of_store }
+    scenarios::plan { Condition ExpectStep FirstReleases Limit RequestStep Rpc }
+    scenarios::stores::file { RemoteMember RemoteTable ServiceTable StoreFile }
+    scenarios::stores::flags { is_for_tls name spellings toggle_experimental }
+    tester { DEFAULT_SCENARIO JudgedRun TestOptions run_command supervisor_main }
+    tester::control { FaultReceipt VARIABLE request_fault }
+    tester::envtest { WrappedCommand install_program is_wrapped serve wrap_command }
+    testkit { Rng cases is_thorough seeds }
+    testkit::builder { Builder Ends Error Unknown compact compacted delete deleted get get_at get_local got grant
+        granted header is_compacted is_future kv leased list not_swapped put put_at put_at_prev put_lease put_prev
+        revoke revoked swap swapped }
+    testkit::cluster { ALL BAD_TOKEN DENIED End MS NO_LEASE Sim Store delete everything get id put put_lease status }
+    testkit::cpu_time { CpuTime now }
+    testkit::lists { Shape simulate }
+    testkit::mutate { Mutation mutate }
+    testkit::simulate { Fault History MILLI Op Shape simulate }
+    testkit::traffic { Traffic one_stale_read records }
+    testkit::wgl { Model Timed is_linearizable }
+    testkit::wire { error response }
+    triage::bisect { BisectResult Bisection ReleaseRuns Test }
+    triage::ledger { Options Summary measure }
+    triage::replay { is_sequence read verdict }
+    triage::rerun { Rerun is_reproduced reproduce_command run_directory verdict_with_guarantees }
+    triage::shrink { shrink }
 }

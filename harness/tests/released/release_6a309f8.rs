@@ -14,7 +14,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{gauntlet, released, reported, unpack_archive};
+use super::{assert_keeps_fields, gauntlet, read_json, released, reported, unpack_archive};
 
 const HUNT: [&str; 9] = [
     "hunt",
@@ -34,38 +34,6 @@ fn unpack(name: &str, into: &Path) {
 
 fn copy(name: &str, into: &Path) {
     fs::copy(released("6a309f8").join(name), into.join(name)).unwrap();
-}
-
-fn read_json(path: &Path) -> Value {
-    serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
-}
-
-/// Asserts that `new` has every field of `old`, with the same type. Arrays are compared by their first elements.
-#[track_caller]
-fn assert_keeps_fields(old: &Value, new: &Value, path: &str) {
-    match (old, new) {
-        (Value::Object(old), Value::Object(new)) => {
-            for (name, old) in old {
-                let path = format!("{path}.{name}");
-                let Some(new) = new.get(name) else {
-                    panic!("{path} is gone")
-                };
-                assert_keeps_fields(old, new, &path);
-            }
-        }
-        (Value::Array(old), Value::Array(new)) => {
-            if let (Some(old), Some(new)) = (old.first(), new.first()) {
-                assert_keeps_fields(old, new, &format!("{path}[0]"));
-            }
-        }
-        // An optional field without a value has no type.
-        (Value::Null, _) | (_, Value::Null) => {}
-        _ => assert_eq!(
-            std::mem::discriminant(old),
-            std::mem::discriminant(new),
-            "{path}: {old} became {new}"
-        ),
-    }
 }
 
 #[test]
