@@ -100,6 +100,10 @@ impl Finished {
         anyhow!(message.trim_end().to_owned())
     }
 
+    pub(crate) fn has_error_output(&self) -> bool {
+        !self.stderr_tail.is_empty()
+    }
+
     pub(crate) fn has_output(&mut self) -> bool {
         !read_tail(&mut self.stdout).is_empty()
     }

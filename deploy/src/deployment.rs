@@ -54,6 +54,7 @@ pub struct Service {
 #[derive(Debug)]
 pub struct Remote {
     pub hosts: Vec<Host>,
+    pub(crate) private_peers: bool,
     pub(crate) setup: Option<Hook>,
     pub(crate) teardown: Option<Hook>,
     pub(crate) stop: Option<Hook>,
@@ -174,6 +175,13 @@ impl Service {
 
 impl Remote {
     fn new(table: &RemoteTable, dir: &Path) -> anyhow::Result<Self> {
+        ensure!(
+            table
+                .data_dir
+                .as_ref()
+                .is_none_or(|dir| !dir.trim().is_empty()),
+            "data_dir: must not be empty"
+        );
         let data_dir = table.data_dir.as_deref().unwrap_or_default();
         let data_dir = Text::parse(data_dir, &["name".into()]).context("data_dir")?;
         let mut hosts: Vec<Host> = Vec::new();
@@ -210,6 +218,7 @@ impl Remote {
         );
         Ok(Self {
             hosts,
+            private_peers: table.private_peers,
             setup: parse_hook("setup", &table.setup, &own, dir)?,
             teardown: parse_hook("teardown", &table.teardown, &own, dir)?,
             stop: parse_hook("stop", &table.stop, &own, dir)?,
@@ -384,6 +393,7 @@ pub(crate) mod tests {
                 format!("{REMOTE}setup = 'ls {{data_dir}}'"),
                 "placeholder {data_dir}",
             ),
+            (format!("{REMOTE}data_dir = ''"), "must not be empty"),
             (REMOTE.replace("kill", "log"), "set `kill` or `stop`"),
             (REMOTE.replace("[::1]:7", "http://b:7"), "member 2: client"),
             (REMOTE.replace("[::1]:7", "a.test:2379"), "two members"),

@@ -1,15 +1,18 @@
 //! Probes whether a store is listening at an address. These probes are not recorded in the run.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use checker::history::{ErrorOrigin, MaintenanceRequest, Outcome, Request};
 use client::rpc::{Endpoint, Session};
-use tokio::net::TcpStream;
+use futures_util::future::join_all;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tonic::Code;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const LOOKUP_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reachability {
@@ -38,6 +41,28 @@ pub(crate) async fn connect(address: &str) -> Reachability {
     }
 }
 
+/// Whether a process listens at `address`, whatever its protocol. The result is false only if every IP address of the
+/// host refuses the connection. Any other failure is an error, since it proves nothing.
+pub(crate) async fn is_in_use(address: &str) -> io::Result<bool> {
+    let mut targets = Vec::from_iter(timeout(LOOKUP_LIMIT, lookup_host(address)).await??);
+    // `localhost` may resolve to ::1 even if IPv6 is disabled.
+    if targets.len() > 1 && std::net::UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
+        targets.retain(|target| target.ip() != Ipv6Addr::LOCALHOST);
+    }
+    let results = join_all(targets.into_iter().map(accepts)).await;
+    let strongest = results
+        .into_iter()
+        .max_by_key(|result| (matches!(result, Ok(true)), result.is_err()));
+    strongest.unwrap_or_else(|| Err(ErrorKind::AddrNotAvailable.into()))
+}
+
+async fn accepts(target: SocketAddr) -> io::Result<bool> {
+    match timeout(CONNECT_LIMIT, TcpStream::connect(target)).await? {
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(false),
+        connected => connected.map(|_| true),
+    }
+}
+
 pub async fn accepts_connections(address: &str) -> bool {
     connect(address).await.is_listening()
 }
@@ -48,6 +73,14 @@ pub async fn probe(endpoint: &Endpoint, limit: Duration) -> anyhow::Result<Reach
     if !connected.is_listening() {
         return Ok(connected);
     }
+    request_status(endpoint, limit).await
+}
+
+/// The part of [`probe`] that follows a successful TCP connection.
+pub(crate) async fn request_status(
+    endpoint: &Endpoint,
+    limit: Duration,
+) -> anyhow::Result<Reachability> {
     let status = Request::Maintenance(MaintenanceRequest::Status);
     // A proxy in front of a dead store may return any of these.
     let from_proxy = [

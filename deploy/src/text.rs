@@ -64,6 +64,14 @@ impl Text {
         pieces.collect()
     }
 
+    /// Whether every placeholder has a value that is not empty.
+    pub(crate) fn can_fill_from(&self, variables: &Variables) -> bool {
+        self.0.iter().all(|piece| match piece {
+            Piece::Literal(_) => true,
+            Piece::Placeholder(name) => variables.get(name).is_some_and(|value| !value.is_empty()),
+        })
+    }
+
     pub(crate) fn fill_from(&self, variables: &Variables) -> String {
         self.fill(|name| variables.get(name).cloned().unwrap_or_default())
     }

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use super::members::EFFECT_LIMIT;
 use super::{POLL, Site, join_all_ok};
 use crate::command::{Finished, Hook};
+use crate::probe::{Reachability, connect};
 
 /// The names of a link's sender and receiver.
 type Link = (String, String);
@@ -28,6 +29,8 @@ pub(super) struct LinkState {
     active: LinkFaults,
     /// Whether the `probe` command has ever succeeded. Until then, its failure proves nothing.
     has_probe_succeeded: bool,
+    /// Whether `probe` has succeeded from a member to its own address.
+    can_probe_self: bool,
     has_reset_connections: bool,
 }
 
@@ -57,8 +60,9 @@ impl Site {
         if let Some(link) = cut.iter().find(|link| !is_partitioned(&before, link))
             && !state.has_probe_succeeded
         {
-            self.expect_probe(link, true, "before any partition")
+            self.expect_probe(link, true, "before any partition", false)
                 .await?;
+            state.can_probe_self = self.probe_self(&link.1).await?.status.success();
             state.has_probe_succeeded = true;
         }
 
@@ -81,7 +85,7 @@ impl Site {
         let expectations = Vec::from_iter(cut.chain(healed));
         let mut probes = Vec::new();
         for (link, expected, when) in expectations {
-            probes.push(self.expect_probe(link, expected, when));
+            probes.push(self.expect_probe(link, expected, when, state.can_probe_self));
         }
         join_all_ok(probes).await?;
         state.active.clone_from(wanted);
@@ -156,16 +160,24 @@ impl Site {
     }
 
     /// Probes a link until its sender can, or cannot, connect to its receiver.
-    async fn expect_probe(&self, link: &Link, expected: bool, when: &str) -> anyhow::Result<()> {
-        let (remote, start) = (self.remote()?, Instant::now());
+    async fn expect_probe(
+        &self,
+        link: &Link,
+        expected: bool,
+        when: &str,
+        can_probe_self: bool,
+    ) -> anyhow::Result<()> {
+        let start = Instant::now();
         loop {
             let is_last = start.elapsed() > EFFECT_LIMIT;
-            let finished = self.run_on_link("probe", &remote.probe, link, None).await?;
-            let can_connect = match finished.status.code() {
-                Some(0) => true,
-                Some(1) => false,
-                _ => return Err(finished.error()),
-            };
+            let mut finished = self.probe_link(link).await?;
+            if !expected && !finished.status.success() {
+                self.verify_probe_works(&link.0, &finished, can_probe_self)
+                    .await?;
+                // The first failure may have been a brief one of the command itself.
+                finished = self.probe_link(link).await?;
+            }
+            let can_connect = finished.status.success();
             // A receiver that has crashed is reported by the next step on it, or at the end of the run.
             if can_connect == expected || expected && self.has_exited(&link.1).await? {
                 return Ok(());
@@ -176,6 +188,44 @@ impl Site {
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    /// Runs the `probe` command. Fails unless it exits with 0 or 1.
+    async fn probe_link(&self, link: &Link) -> anyhow::Result<Finished> {
+        let finished = self
+            .run_on_link("probe", &self.remote()?.probe, link, None)
+            .await?;
+        match finished.status.code() {
+            Some(0 | 1) => Ok(finished),
+            _ => Err(finished.error()),
+        }
+    }
+
+    async fn probe_self(&self, member: &str) -> anyhow::Result<Finished> {
+        let link = (member.to_owned(), member.to_owned());
+        self.run_on_link("probe", &self.remote()?.probe, &link, None)
+            .await
+    }
+
+    /// Fails if a probe may have `failed` before it tried the link: `kubectl` and `docker` exit with 1 after their own
+    /// errors too. The sender must still reach itself or, if that cannot be tested, the probe must have printed no error.
+    async fn verify_probe_works(
+        &self,
+        sender: &str,
+        failed: &Finished,
+        can_probe_self: bool,
+    ) -> anyhow::Result<()> {
+        const UNPROVEN: &str =
+            "the partition is unproven, because the `probe` command itself may have failed";
+        if can_probe_self {
+            let control = self.probe_self(sender).await?.check();
+            let address = &self.remote()?.host(sender)?.client;
+            if control.is_ok() || connect(address).await != Reachability::Refused {
+                return control.map(drop).context(UNPROVEN);
+            }
+        }
+        ensure!(!failed.has_error_output(), "{UNPROVEN}: {}", failed.error());
+        Ok(())
     }
 
     async fn run_on_link(

@@ -13,7 +13,7 @@ use client::rpc::Endpoint;
 use super::{POLL, Site};
 use crate::command::{Finished, Hook};
 use crate::deployment::{Host, Remote};
-use crate::probe::{Reachability, connect, probe};
+use crate::probe::{Reachability, connect, is_in_use, request_status};
 
 /// How long a fault may take to become observable after the command that injects it has exited.
 pub(super) const EFFECT_LIMIT: Duration = Duration::from_secs(5);
@@ -60,9 +60,16 @@ impl Site {
             .check()
     }
 
+    /// Fails if the member's machine neither accepts nor refuses the connection, which says nothing about the member.
     async fn probe_member(&self, name: &str, limit: Duration) -> anyhow::Result<Reachability> {
         let address = self.remote()?.host(name)?.client.clone();
-        probe(&Endpoint { address, tls: None }, limit).await
+        match connect(&address).await {
+            Reachability::Unreachable => {
+                bail!("the state of {name} is unknown, because {address} is unreachable")
+            }
+            Reachability::Refused => Ok(Reachability::Refused),
+            _ => request_status(&Endpoint { address, tls: None }, limit).await,
+        }
     }
 
     /// Probes a member until `is_expected` holds. Returns false if it does not within `limit`.
@@ -75,21 +82,38 @@ impl Site {
         let start = Instant::now();
         loop {
             let is_last = start.elapsed() > limit;
-            let has_happened = is_expected(self.probe_member(name, response_limit).await?);
-            if has_happened || is_last {
-                return Ok(has_happened);
+            let has_happened = self
+                .probe_member(name, response_limit)
+                .await
+                .map(is_expected);
+            if matches!(has_happened, Ok(true)) || is_last {
+                return has_happened;
             }
             tokio::time::sleep(POLL).await;
         }
     }
 
+    /// Fails unless connections to a member's addresses are refused. A member may serve clients on another address,
+    /// so its peer address counts too.
     pub(super) async fn check_unused(&self, host: &Host) -> anyhow::Result<()> {
-        ensure!(
-            !self.probe_member(&host.name, SILENCE).await?.is_listening(),
-            "a process already listens on {}, the address of {}. Stop it, or test it with --endpoints",
-            host.client,
-            host.name
-        );
+        let name = &host.name;
+        let mut addresses = vec![("client", host.client.as_str(), "")];
+        if !self.remote()?.private_peers {
+            let hint = ". If only members can reach it, set `private_peers = true` under [remote]";
+            addresses.push(("peer", host.peer_url.trim_start_matches("http://"), hint));
+        }
+        for (kind, address, hint) in addresses {
+            match is_in_use(address).await {
+                Ok(is_used) => ensure!(
+                    !is_used,
+                    "a process already listens on {address}, the {kind} address of {name}. Stop it, or test it with --endpoints"
+                ),
+                Err(error) => bail!(
+                    "cannot tell whether a process listens on {address}, the {kind} address of {name}: {error}. No \
+                     command runs unless the connection is refused: check the address, the machine and its firewall{hint}"
+                ),
+            }
+        }
         Ok(())
     }
 

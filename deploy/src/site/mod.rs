@@ -77,12 +77,15 @@ impl Site {
     /// members.
     pub async fn open(&self, members: usize) -> anyhow::Result<()> {
         let remote = self.deployment.remote.iter();
-        let hosts = Vec::from_iter(remote.flat_map(|remote| &remote.hosts).take(members));
+        let all_hosts = Vec::from_iter(remote.flat_map(|remote| &remote.hosts));
+        let hosts = &all_hosts[..members.min(all_hosts.len())];
         if !hosts.is_empty() {
             self.lock_file().await?;
         }
-        // This precedes `setup`, which may delete data.
-        join_all_ok(hosts.iter().map(|host| self.check_unused(host))).await?;
+        // `setup` and `teardown` may delete data. Those of the whole deployment may do so on any host.
+        let is_global = self.deployment.setup.is_some() || self.deployment.teardown.is_some();
+        let affected = if is_global { &all_hosts[..] } else { hosts };
+        join_all_ok(affected.iter().map(|host| self.check_unused(host))).await?;
         self.state().needs_teardown = true;
         self.run_global("setup", &self.deployment.setup).await?;
         join_all_ok(hosts.iter().map(|host| self.set_up_member(&host.name))).await
@@ -190,8 +193,9 @@ impl Site {
             ("client_host".to_owned(), "127.0.0.1".to_owned()),
             ("client_port".to_owned(), port.to_string()),
         ]);
-        self.execute(format!("{key} {name}"), name, hook.command(&variables))
-            .await
+        let mut command = hook.command(&variables);
+        self.set_env(&mut command, name, &variables);
+        self.executor.run(format!("{key} {name}"), command).await
     }
 
     async fn run_global(&self, key: &str, hook: &Option<Hook>) -> anyhow::Result<()> {
@@ -209,11 +213,19 @@ impl Site {
         name: &str,
         mut command: Command,
     ) -> anyhow::Result<Finished> {
-        let variables = self.variables(name);
-        for (key, value) in self.env(name) {
-            command.env(key, value.fill_from(&variables));
-        }
+        self.set_env(&mut command, name, &self.variables(name));
         self.executor.run(label, command).await
+    }
+
+    /// Unsets a variable if one of its placeholders has no value, since `{data_dir}/db` would become `/db`.
+    fn set_env(&self, command: &mut Command, name: &str, variables: &Variables) {
+        for (key, value) in self.env(name) {
+            if value.can_fill_from(variables) {
+                command.env(key, value.fill_from(variables));
+            } else {
+                command.env_remove(key);
+            }
+        }
     }
 }
 
@@ -238,11 +250,16 @@ mod tests {
             text += &format!("{key} = \"{}\"\n", command(key));
         }
         text += &format!(
-            "teardown = '{teardown}'\nmembers = [{{ host = 'a', client = '127.0.0.1:{port}' }}]"
+            "teardown = '{teardown}'\nmembers = [{{ host = 'a', client = '127.0.0.1:{port}', peer = '127.0.0.1:{port}' }}]"
         );
+        parse_site(dir, &text)
+    }
+
+    fn parse_site(dir: &Path, text: &str) -> Site {
         let path = dir.join("store.toml");
-        std::fs::write(&path, &text).unwrap();
-        let deployment = Deployment::new(&path, &toml::from_str(&text).unwrap(), &[]).unwrap();
+        std::fs::write(&path, text).unwrap();
+        let deployment =
+            Deployment::new(&path, &toml::from_str(text).unwrap(), &["data_dir".into()]).unwrap();
         Site::new(Arc::new(deployment), &dir.join("log"))
     }
 
@@ -258,6 +275,95 @@ mod tests {
         let calls = std::fs::read_to_string(dir.path().join("calls")).unwrap();
         assert_eq!(calls, "setup\npause\nresume\nlast\n");
         assert!(failures[0].to_string().contains("`teardown m1` failed"));
+    }
+
+    /// A `[remote]` table of members with these client and peer ports.
+    fn remote_table(ports: &[(u16, u16)]) -> String {
+        let members = ports.iter().map(|(client, peer)| {
+            format!("{{ host = 'a', client = '127.0.0.1:{client}', peer = '127.0.0.1:{peer}' }},")
+        });
+        format!(
+            "[remote]\nstart = 'true'\nkill = 'true'\nmembers = [{}]\n",
+            String::from_iter(members)
+        )
+    }
+
+    #[tokio::test]
+    async fn setup_runs_only_if_every_connection_is_refused() {
+        let leases = [(); 2].map(|()| failpoints::ports::lease().unwrap());
+        let [free, other] = leases.each_ref().map(|lease| lease.port());
+        // This listener closes connections, as one that expects TLS does.
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let closing = listener.local_addr().unwrap().port();
+        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+        // A full backlog drops packets, as a firewall does.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let full = socket.listen(0).unwrap();
+        let _queued = std::net::TcpStream::connect(full.local_addr().unwrap()).unwrap();
+        let dropping = full.local_addr().unwrap().port();
+        for (table, expected) in [
+            (remote_table(&[(closing, free)]), "client address of m1"),
+            (remote_table(&[(free, closing)]), "peer address of m1"),
+            (remote_table(&[(free, other), (closing, other)]), "of m2"),
+            (remote_table(&[(free, dropping)]), "cannot tell"),
+            (
+                remote_table(&[(free, dropping)]) + "private_peers = true",
+                "opened",
+            ),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let site = parse_site(dir.path(), &format!("setup = 'touch ran'\n{table}"));
+            let result = site
+                .open(1)
+                .await
+                .map_or_else(|error| error.to_string(), |()| "opened".into());
+            assert!(result.contains(expected), "{table}: {result}");
+            assert_eq!(dir.path().join("ran").exists(), expected == "opened");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_probe_that_fails_itself_does_not_prove_a_partition() {
+        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let ports = listeners
+            .each_ref()
+            .map(|listener| listener.local_addr().unwrap().port());
+        let table = remote_table(&ports.map(|port| (port, port)));
+        let cases = [
+            ("test ! -e cut -o {name} = {to.name}", true),
+            ("test ! -e cut", false),
+            ("test ! -e cut -a {name} != {to.name}", true),
+            ("test ! -e cut -a {name} != {to.name} || cat missing", false),
+        ];
+        join_all(cases.map(async |(probe, is_proof)| {
+            let dir = tempfile::tempdir().unwrap();
+            let commands =
+                format!("partition = 'touch cut'\nheal = 'true'\nprobe = \"sh -c '{probe}'\"");
+            let site = parse_site(dir.path(), &format!("{table}{commands}"));
+            site.update("m2", |member| member.may_run = true);
+            let faults = [(("m1".into(), "m2".into()), LinkFault::Partition)];
+            let result = site.set_link_faults(|| Ok(faults.into())).await;
+            assert_eq!(result.is_ok(), is_proof, "{probe}: {result:?}");
+        }))
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_command_never_gets_a_path_without_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let keys = "env = { DB = '{data_dir}/db' }\nsetup = \"sh -c 'echo =$DB >> seen'\"\n";
+        let site = parse_site(
+            dir.path(),
+            &format!("{keys}[[service]]\nname = 's'\ncommand = 'true'\n{keys}"),
+        );
+        site.open(1).await.unwrap();
+        site.register_service("s", 1, Path::new("/data"));
+        site.set_up_service(&site.deployment.services[0], 1)
+            .await
+            .unwrap();
+        let seen = std::fs::read_to_string(dir.path().join("seen")).unwrap();
+        assert_eq!(seen, "=\n=/data/db\n");
     }
 
     #[tokio::test]

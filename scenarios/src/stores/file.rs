@@ -49,6 +49,9 @@ pub struct ServiceTable {
 #[serde(deny_unknown_fields)]
 pub struct RemoteTable {
     pub members: Vec<RemoteMember>,
+    /// Whether only members can reach the peer addresses, so that gauntlet cannot check that they are unused.
+    #[serde(default)]
+    pub private_peers: bool,
     /// The data directory on a member's machine.
     pub data_dir: Option<String>,
     pub setup: Option<String>,
