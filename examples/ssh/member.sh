@@ -8,7 +8,7 @@ qdisc=6a:
 # The pid file may be stale, so the process must also name the member's directory.
 is_running() { [ -s "$dir/pid" ] && grep -qsF "$dir/" "/proc/$(<"$dir/pid")/cmdline"; }
 wait_for_exit() { while is_running; do sleep 0.05; done; }
-resolve() { getent ahostsv4 "$1" | awk 'NR == 1 { print $1 }'; }
+resolve() { if [[ $1 =~ ^[0-9.]+$ ]]; then echo "$1"; else getent ahostsv4 "$1" | awk 'NR == 1 { print $1 }'; fi; }
 can_connect() { timeout 0.5 bash -c "exec 3<>/dev/tcp/$1/$2" 2>/dev/null; }
 
 signal() {
@@ -35,6 +35,7 @@ setup) teardown; mkdir -p "$dir" ;;
 teardown) teardown ;;
 start)
     wait_for_exit
+    [ "$(uname -m)" != aarch64 ] || export ETCD_UNSUPPORTED_ARCH=arm64 # for etcd 3.4
     setsid etcd "${@:3}" </dev/null >>"$dir/log" 2>&1 &
     echo $! >"$dir/pid"
     ;;
@@ -48,7 +49,10 @@ partition) # PEER_HOST PEER_PORT OWN_PORT: drops what this member sends to a pee
         add rule inet gauntlet output ip daddr $address tcp dport $4 drop
         add rule inet gauntlet output ip daddr $address tcp sport $5 drop"
     ;;
-probe) can_connect "$3" "$4" || exit 1 ;;
+probe) # PEER_HOST PEER_PORT: exits with 1 only if a connection was attempted, and failed or timed out.
+    address=$(resolve "$3") || { echo "cannot resolve $3" >&2; exit 2; }
+    can_connect "$address" "$4" || exit $(($? == 124 ? 1 : $?))
+    ;;
 slow) # PEER_HOST PEER_PORT PEER_NAME BYTES_PER_SECOND: limits the bandwidth, and prints the traffic under the limit.
     address=$(resolve "$3") class=$qdisc${5#m}
     device=$(ip route get "$address" | sed -n 's/.* dev \([^ ]*\).*/\1/p')

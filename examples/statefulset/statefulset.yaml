@@ -44,3 +44,32 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 2Gi}
+---
+# The pod in which gauntlet runs, and its permission to use `kubectl exec` on the members.
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: gauntlet, namespace: gauntlet}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: gauntlet, namespace: gauntlet}
+rules:
+  - {apiGroups: [""], resources: [pods], resourceNames: [etcd-0, etcd-1, etcd-2], verbs: [get]}
+  - {apiGroups: [""], resources: [pods/exec], resourceNames: [etcd-0, etcd-1, etcd-2], verbs: [get, create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: gauntlet, namespace: gauntlet}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: gauntlet}
+subjects:
+  - {kind: ServiceAccount, name: gauntlet, namespace: gauntlet}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: gauntlet, namespace: gauntlet}
+spec:
+  serviceAccountName: gauntlet
+  containers:
+    - name: gauntlet
+      image: gauntlet-etcd:3.7.4
+      command: [sleep, infinity]

@@ -137,3 +137,20 @@ fn the_statefulset_example_is_healed_after_a_signal() {
     assert_eq!(before.matches(":2379").count(), 3, "{before}");
     assert_eq!(text(&gauntlet.out.path().join("after")), "exit 2\n");
 }
+
+#[test]
+fn the_statefulset_example_tells_a_failure_of_kubectl_from_a_cut_link() {
+    let port = failpoints::ports::lease().unwrap();
+    let script = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../examples/statefulset/in-pod.sh"
+    );
+    for (kubectl, code) in [("return 1", 255), (r#""${@:7}""#, 1)] {
+        let probe = format!(
+            r#"kubectl() {{ {kubectl}; }}; . "$0" etcd-0 m1 probe 127.0.0.1 {}"#,
+            port.port()
+        );
+        let status = Command::new("bash").args(["-c", &probe, script]).status();
+        assert_eq!(status.unwrap().code(), Some(code));
+    }
+}
