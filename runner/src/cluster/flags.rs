@@ -43,7 +43,12 @@ macro_rules! places {
         /// The placeholders that are filled in for each member. See docs/stores.md.
         pub(super) const PLACEHOLDERS: &[&str] = &[$($name),*];
 
-        impl Flags<'_> {
+        /// The variable without which etcd 3.4 exits on this architecture.
+fn architecture_variable(architecture: &str) -> Option<(OsString, OsString)> {
+    (architecture == "aarch64").then(|| ("ETCD_UNSUPPORTED_ARCH".into(), "arm64".into()))
+}
+
+impl Flags<'_> {
             /// Returns a placeholder's value. Empty if it has none, like the TLS files when TLS is off.
             fn place(&$flags, name: &str) -> String {
                 match name {
@@ -120,7 +125,9 @@ impl Cluster {
             .env
             .iter()
             .filter_map(|variable| variable.split_once('='));
-        of_file
+        architecture_variable(std::env::consts::ARCH)
+            .into_iter()
+            .chain(of_file)
             .chain(of_plan.map(|(name, value)| (name.into(), value.into())))
             .collect()
     }
