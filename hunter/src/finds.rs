@@ -187,11 +187,20 @@ impl FindingStore {
         )
     }
 
+    /// Deletes a finding. Files that the user added to its directory stay.
     pub fn remove(&mut self, name: &str) -> std::io::Result<()> {
         self.entries.remove(name);
+        let dir = self.dir.join(name);
         // Removed first, so that no partial finding remains if the hunt is killed now.
-        fs::remove_file(self.dir.join(name).join(FIND))?;
-        fs::remove_dir_all(self.dir.join(name))
+        fs::remove_file(dir.join(FIND))?;
+        for file in [REQUESTS, SCENARIO, PROTOSET, "README.md"] {
+            let _ = fs::remove_file(dir.join(file));
+        }
+        if runner::run::run_dir::added_file(&dir.join("run")).is_none() {
+            let _ = fs::remove_dir_all(dir.join("run"));
+        }
+        let _ = fs::remove_dir(dir);
+        Ok(())
     }
 }
 
@@ -293,5 +302,29 @@ mod tests {
         let causes = by_cause(FindingStore::open(dir.path().into()).unwrap().all());
         let causes = Vec::from_iter(causes.iter().map(|f| (f.pending, f.times)));
         assert_eq!(causes, [(false, 2)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removing_a_finding_keeps_the_users_files() {
+        let root = tempfile::tempdir().unwrap();
+        let mut store = FindingStore::open(root.path().into()).unwrap();
+        for (name, file, is_kept) in [
+            ("a", "run/plan.toml", false),
+            ("b", "notes", true),
+            ("c", "run/notes", true),
+        ] {
+            let dir = root.path().join(name);
+            fs::create_dir_all(dir.join("run")).unwrap();
+            for file in [FIND, SCENARIO, file] {
+                fs::write(dir.join(file), "").unwrap();
+            }
+            store.remove(name).unwrap();
+            assert_eq!([dir.exists(), dir.join(file).exists()], [is_kept; 2]);
+        }
     }
 }

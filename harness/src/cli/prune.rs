@@ -17,7 +17,7 @@ Examples:
   gauntlet prune --max-size 2GiB
   gauntlet prune --max-size 0 --violated     delete everything
 
-Runs that violated a guarantee are kept unless --violated is passed, whatever their size. Runs that are still \
+Runs that violated a guarantee, or whose verdict cannot be read, are kept unless --violated is passed, whatever their size. Runs that are still \
 in progress, that you renamed, or to which you added files are always kept. Members' data and coverage \
 directories belong to the store, and are not searched for added files.";
 
@@ -73,11 +73,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut total: u64 = runs.iter().map(|(bytes, _)| bytes).sum();
     let (mut count, mut freed) = (0, 0);
     for (bytes, dir) in &runs {
-        let violated = || read_verdict(dir).is_ok_and(|it| it.verdict == Verdict::Violated);
         if total <= args.max_size {
             break;
         }
-        if !args.violated && violated() {
+        if !args.violated && may_be_violated(dir) {
             continue;
         }
         if let Some(added) = run_dir::added_file(dir) {
@@ -95,6 +94,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (all, freed, left) = (runs.len(), freed >> 20, total >> 20);
     outln!("deleted {count} of {all} runs, the oldest first: {freed} MiB freed, {left} MiB left");
     Ok(Conclusion::DONE)
+}
+
+/// Whether a run has a verdict that is a violation or that cannot be read, such as one of a newer release.
+fn may_be_violated(dir: &Path) -> bool {
+    match read_verdict(dir) {
+        Ok(judgement) => judgement.verdict == Verdict::Violated,
+        Err(_) => dir.join("verdict.json").try_exists().unwrap_or(true),
+    }
 }
 
 /// The subdirectories of `dir`, excluding symbolic links.
@@ -127,6 +134,14 @@ fn bytes(dir: &Path) -> anyhow::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_verdict_that_cannot_be_read_may_be_a_violation() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(!may_be_violated(dir.path()));
+        std::fs::write(dir.path().join("verdict.json"), r#"{"major":99}"#).unwrap();
+        assert!(may_be_violated(dir.path()));
+    }
 
     #[test]
     fn sizes_are_in_binary_units() {
