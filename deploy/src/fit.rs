@@ -183,7 +183,7 @@ impl RunningCluster {
         let reasons = parts
             .iter()
             .map(|part| format!("{part} needs members that gauntlet starts"));
-        let mut reasons = Vec::from_iter(reasons);
+        let mut reasons = Vec::from_iter(reasons.chain(self.shortage()));
         if plan.cluster.members as usize > self.members.len() {
             reasons.push(format!(
                 "the scenario needs {} endpoints",

@@ -18,7 +18,7 @@ pub use command::{Hook, find_program};
 pub use deployment::{Deployment, Host, Remote, Service};
 pub use failpoints::process::Descendants;
 pub use probe::{Reachability, accepts_connections, probe};
-pub use running::{CLUSTER_WIDE, Gateway, RunningCluster, RunningMember};
+pub use running::{Alarm, CLUSTER_WIDE, Gateway, RunningCluster, RunningMember};
 pub use site::{LinkFault, LinkFaults, Site};
 pub use text::{Text, TextError, Variables};
 

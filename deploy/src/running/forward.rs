@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::error::Error as _;
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use api::codec::Bytes;
@@ -122,7 +123,10 @@ impl ForwardedCall {
             self.send_with_login(&metadata, request).await
         };
         let (upstream, call) = (self.connection.upstream, self.call);
+        let responses = responses.inspect_err(|error| upstream.cluster.guard.observe_error(error));
         let responses = responses.map_err(relay_error)?.map(move |response| {
+            let response =
+                response.inspect_err(|error| upstream.cluster.guard.observe_error(error));
             upstream
                 .namespace
                 .unmap_response(call, response.map_err(relay_error)?)
@@ -140,10 +144,19 @@ impl ForwardedCall {
             Call::Snapshot => Some(Feature::Snapshot),
             _ => None,
         };
-        if feature.is_some_and(|feature| upstream.cluster.allowed.contains(&feature)) {
-            return Ok(bytes.to_vec());
-        }
-        upstream.namespace.map_request(self.call, bytes)
+        let request = if feature.is_some_and(|feature| upstream.cluster.allowed.contains(&feature))
+        {
+            upstream.namespace.check_open()?;
+            bytes.to_vec()
+        } else {
+            upstream.namespace.map_request(self.call, bytes)?
+        };
+        let may_use_reserve = upstream.has_traffic_ended.load(Ordering::SeqCst);
+        upstream
+            .cluster
+            .guard
+            .admit(self.call, &request, may_use_reserve)?;
+        Ok(request)
     }
 
     /// Sends a single request, and renews the token if the member rejects it.

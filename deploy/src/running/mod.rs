@@ -2,16 +2,22 @@
 //!
 //! The harness never talks to such a cluster directly. Each member gets a local gRPC [gateway](forward), which adds
 //! TLS and the login, moves keys and lease IDs into a [namespace], and rejects every call that is not known to be
-//! confined to it.
+//! confined to it. A [guard] keeps the run within the cluster's quota.
 
+mod alarm;
+mod budget;
 mod forward;
+mod guard;
 mod namespace;
 mod revisions;
+mod status;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use api::errors::{is_invalid_auth_token, is_lease_not_found, is_permission_denied, is_user_empty};
 use checker::history::{
     Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request,
@@ -26,6 +32,9 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::Status;
 
+pub use self::alarm::Alarm;
+use self::budget::Budget;
+use self::guard::Guard;
 use self::namespace::Namespace;
 use self::revisions::RevisionWatch;
 
@@ -53,6 +62,8 @@ pub struct RunningCluster {
     /// Each run creates its own prefix under this one.
     key_prefix: String,
     allowed: Vec<Feature>,
+    guard: Guard,
+    permits_status: bool,
     /// One member for each endpoint.
     pub members: Vec<RunningMember>,
 }
@@ -72,15 +83,24 @@ impl RunningCluster {
         key_prefix: String,
         allowed: Vec<Feature>,
     ) -> anyhow::Result<Self> {
+        Self::connect_with_budget(options, key_prefix, allowed, None).await
+    }
+
+    /// Like [`RunningCluster::connect`], with the user's limit on the bytes that all runs together may write.
+    pub async fn connect_with_budget(
+        options: ConnectOptions,
+        key_prefix: String,
+        allowed: Vec<Feature>,
+        write_budget: Option<u64>,
+    ) -> anyhow::Result<Self> {
+        let (mut statuses, mut permits_status) = (Vec::new(), true);
         let (mut members, mut first_cluster) = (Vec::new(), None);
         for mut connection in options.connect()? {
             let url = connection.url().to_owned();
-            let status = async {
-                connection.log_in().await?;
-                connection.status().await
-            };
-            let status = status.await;
-            let status = status.map_err(|status| anyhow!("{url}: {}", explain(&status)))?;
+            let status = status::read(&mut connection, &key_prefix).await;
+            let (status, is_permitted) =
+                status.map_err(|status| anyhow!("{url}: {}", explain(&status)))?;
+            permits_status &= is_permitted;
             let header = status.header.unwrap_or_default();
             ensure!(
                 !status.is_learner,
@@ -93,15 +113,63 @@ impl RunningCluster {
             members.push(RunningMember {
                 url,
                 id: header.member_id,
-                version: status.version,
+                version: status.version.clone(),
             });
+            statuses.push(status);
         }
-        Ok(Self {
+        let budget = Budget::new(&statuses, write_budget);
+        let has_room = budget.remaining() > 0;
+        let cluster = Self {
             options,
             key_prefix,
             allowed,
+            guard: Guard::new(budget),
+            permits_status,
             members,
-        })
+        };
+        for status in &statuses {
+            cluster.guard.observe_status(status);
+        }
+        if let Some(repair) = cluster.repair() {
+            bail!(repair);
+        }
+        ensure!(
+            has_room,
+            "there is no room for a run: the write budget is {}",
+            cluster.describe_budget()
+        );
+        Ok(cluster)
+    }
+
+    /// The size of the write budget, and how it was chosen.
+    pub fn describe_budget(&self) -> String {
+        self.guard.describe_budget()
+    }
+
+    /// Whether the user may request the Status of every member.
+    pub fn permits_status(&self) -> bool {
+        self.permits_status
+    }
+
+    /// Why there is no room for more traffic, if there is none.
+    pub fn shortage(&self) -> Option<String> {
+        self.guard.shortage.get()
+    }
+
+    /// Waits until there is no room for more traffic, and returns the reason.
+    pub async fn wait_for_shortage(&self) -> String {
+        self.guard.shortage.wait().await
+    }
+
+    /// Waits for an alarm that no scenario raised. From then on, gateways forward no requests.
+    pub async fn wait_for_alarm(&self) -> Alarm {
+        self.guard.alarm.wait().await
+    }
+
+    /// How to repair the cluster, if it has raised an alarm.
+    pub fn repair(&self) -> Option<String> {
+        let urls = Vec::from_iter(self.members.iter().map(|member| member.url.as_str()));
+        Some(self.guard.alarm.get()?.repair(&urls))
     }
 
     /// The features that a run must not use.
@@ -128,7 +196,7 @@ impl RunningCluster {
 /// One run's access to a running cluster. Call [`Gateway::close`] however the run ends.
 pub struct Gateway {
     upstream: Arc<Upstream>,
-    listeners: Mutex<JoinSet<()>>,
+    tasks: Mutex<JoinSet<()>>,
     revisions: Mutex<Option<RevisionWatch>>,
 }
 
@@ -136,6 +204,7 @@ pub struct Gateway {
 struct Upstream {
     cluster: Arc<RunningCluster>,
     namespace: Namespace,
+    has_traffic_ended: AtomicBool,
     /// The connections that hold each member's auth token.
     logins: Vec<tokio::sync::Mutex<MemberConnection>>,
 }
@@ -146,12 +215,13 @@ impl Gateway {
         let connections = cluster.options.connect()?.into_iter();
         let upstream = Upstream {
             namespace: Namespace::new(&cluster.key_prefix, crate::random_id()),
+            has_traffic_ended: AtomicBool::new(false),
             logins: connections.map(tokio::sync::Mutex::new).collect(),
             cluster,
         };
         Ok(Self {
             upstream: Arc::new(upstream),
-            listeners: Mutex::default(),
+            tasks: Mutex::default(),
             revisions: Mutex::default(),
         })
     }
@@ -166,6 +236,12 @@ impl Gateway {
         for login in &self.upstream.logins {
             // If this fails, the first request to the member tries again.
             let _ = login.lock().await.log_in().await;
+        }
+        if self.cluster().permits_status {
+            for member in 0..self.upstream.logins.len() {
+                self.tasks()
+                    .spawn(guard::poll_status(self.upstream.clone(), member));
+            }
         }
         let root = self.upstream.namespace.root();
         let note = format!(
@@ -182,22 +258,32 @@ impl Gateway {
 
     /// Forwards the connections of `listener` to the member with this index.
     pub fn serve(&self, member: usize, listener: TcpListener) {
-        let mut listeners = self
-            .listeners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        listeners.spawn(forward::serve(self.upstream.clone(), member, listener));
+        self.tasks()
+            .spawn(forward::serve(self.upstream.clone(), member, listener));
     }
 
-    /// Finishes recording the revisions at which the run's keys changed, and removes the run's keys and leases. Returns
-    /// the failures.
+    fn tasks(&self) -> MutexGuard<'_, JoinSet<()>> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Admits the few writes of the run's final probes even if the budget is spent. Their rejection would be blamed on
+    /// the store.
+    pub fn end_traffic(&self) {
+        self.upstream
+            .has_traffic_ended
+            .store(true, Ordering::SeqCst);
+    }
+
+    /// Finishes recording the revisions at which the run's keys changed, and removes the run's alarms, keys and leases.
+    /// Returns the failures.
     pub async fn close(&self) -> Vec<anyhow::Error> {
         let upstream = &self.upstream;
         let had_written = upstream.namespace.close();
-        self.listeners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .abort_all();
+        self.tasks().abort_all();
+        let guard = &upstream.cluster.guard;
+        let alarms = upstream.send_all(guard.disarm_requests()).await;
+        let alarms =
+            alarms.context("an alarm that the run raised may remain; see `etcdctl alarm list`");
         let watch = self
             .revisions
             .lock()
@@ -209,14 +295,23 @@ impl Gateway {
         if !had_written {
             return Vec::new();
         }
-        let prefix = upstream.namespace.root();
+        let prefix = quote(upstream.namespace.root());
         let (keys, leases) = tokio::join!(upstream.remove_keys(), upstream.revoke_leases());
         let keys = keys.with_context(|| {
             format!("the run's keys remain; remove them with `etcdctl del --prefix {prefix}`")
         });
         let leases = leases.context("some of the run's leases remain until they expire");
-        keys.err().into_iter().chain(leases.err()).collect()
+        guard.forget_own_alarms();
+        [alarms, keys, leases]
+            .into_iter()
+            .filter_map(Result::err)
+            .collect()
     }
+}
+
+/// Quotes an argument of a command that the user may paste into a shell.
+fn quote(argument: &str) -> Cow<'_, str> {
+    shlex::try_quote(argument).unwrap_or_else(|_| format!("{argument:?}").into())
 }
 
 /// Whether a request was rejected, before it had any effect, for lack of a valid token.
@@ -249,7 +344,9 @@ impl Upstream {
                 Err(status) => status,
             };
             let (code, message) = (status.code() as i32, status.message());
+            self.cluster.guard.observe_error(&status);
             let is_final = is_permission_denied(code, message)
+                || Alarm::of_error(&status).is_some() && self.cluster.guard.alarm.get().is_some()
                 || is_lease_not_found(code, message)
                 || is_user_empty(code, message) && self.cluster.options.login.is_none()
                 || status.code() == tonic::Code::Unimplemented;
@@ -299,9 +396,15 @@ impl Upstream {
         let Response::Range(listed) = listed else {
             return Err(anyhow!("unexpected response to a range request"));
         };
+        // Some stores return keys beyond the requested range.
         let deletes = listed
             .kvs
             .iter()
+            .filter(|kv| {
+                kv.key
+                    .as_slice()
+                    .starts_with(self.namespace.root().as_bytes())
+            })
             .map(|kv| guarded_delete(&kv.key, kv.mod_revision));
         self.send_all(deletes.collect()).await
     }

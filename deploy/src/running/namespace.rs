@@ -64,6 +64,13 @@ impl Namespace {
         self.is_open.swap(false, Ordering::SeqCst)
     }
 
+    pub(super) fn check_open(&self) -> Result<(), Status> {
+        if !self.is_open.load(Ordering::SeqCst) {
+            return Err(Status::unavailable("gauntlet: the run has ended"));
+        }
+        Ok(())
+    }
+
     pub(super) fn leases(&self) -> Vec<i64> {
         self.lock_leases().keys().copied().collect()
     }
@@ -75,9 +82,7 @@ impl Namespace {
     /// Rewrites a request's keys and lease IDs to those used in the shared cluster. Fails if the call could have
     /// effects outside the run's namespace.
     pub(super) fn map_request(&self, call: Call, bytes: &[u8]) -> Result<Vec<u8>, Status> {
-        if !self.is_open.load(Ordering::SeqCst) {
-            return Err(Status::unavailable("gauntlet: the run has ended"));
-        }
+        self.check_open()?;
         match call {
             Call::Range | Call::RangeStream => rewrite(bytes, |range| self.map_read(range)),
             Call::Put => rewrite(bytes, |put| self.map_put(put)),

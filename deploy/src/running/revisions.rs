@@ -62,7 +62,9 @@ impl RevisionWatch {
     /// Waits until the watch has delivered every change so far. On failure, the recorded list of revisions stays
     /// incomplete.
     pub(super) async fn finish(mut self, upstream: &Upstream) {
-        if let Ok(last) = upstream.put_marker().await {
+        if upstream.cluster.guard.alarm.get().is_none()
+            && let Ok(last) = upstream.put_marker().await
+        {
             self.last_revision.send_replace(Some(last));
             if tokio::time::timeout(RETRY_LIMIT, &mut self.task)
                 .await

@@ -13,7 +13,7 @@ use runner::run::measurements;
 use runner::run::progress::Progress;
 use runner::run::run_dir::{SUMMARY, summarize};
 use runner::run::{Interrupted, judging};
-use runner::subject::{CLUSTER_WIDE, EMBEDDED, Subject, running_cluster};
+use runner::subject::{CLUSTER_WIDE, EMBEDDED, Subject, running_cluster_with_budget};
 use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::output::OutputKind;
 use runner::system::{output, signals};
@@ -111,6 +111,10 @@ pub(super) struct Args {
     /// With --endpoints: allow requests that affect the whole cluster: compact, defragment, alarm, move-leader, snapshot.
     #[arg(long, value_name = "FEATURES", value_delimiter = ',', requires = "endpoints", value_parser = cluster_wide)]
     allow_cluster_wide: Vec<Feature>,
+    /// With --endpoints: the most that all runs together may write. It never exceeds a third of the room below a
+    /// reported quota [default: that third, or 16MiB if the quota is not reported].
+    #[arg(long, value_name = "SIZE", requires = "endpoints", value_parser = super::prune::size)]
+    write_budget: Option<u64>,
 }
 
 impl Args {
@@ -134,6 +138,10 @@ impl Args {
         );
         let allowed = Vec::from_iter(self.allow_cluster_wide.iter().map(Feature::to_string));
         words.extend(list("allow-cluster-wide", &allowed));
+        words.extend(
+            self.write_budget
+                .map(|bytes| format!("--write-budget={bytes}B")),
+        );
         words.extend(self.etcd_args.iter().map(|arg| format!("--etcd-arg={arg}")));
         let set = self.set.iter();
         words.extend(set.map(|(path, value)| format!("--set={path}={value}")));
@@ -286,7 +294,13 @@ impl Args {
             return resolve(&self.store, &self.without);
         };
         let key_prefix = self.key_prefix.as_deref().unwrap_or("/gauntlet/");
-        running_cluster(options, key_prefix, &self.allow_cluster_wide, &self.without)
+        running_cluster_with_budget(
+            options,
+            key_prefix,
+            &self.allow_cluster_wide,
+            &self.without,
+            self.write_budget,
+        )
     }
 
     fn all_runs(&self) -> u64 {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::recorder::Recorder;
-use deploy::{Deployment, Gateway, RunningCluster, Site, accepts_connections};
+use deploy::{Alarm, Deployment, Gateway, RunningCluster, Site, accepts_connections};
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
@@ -94,13 +94,28 @@ impl Environment {
         if is_interrupted && (self.site.is_some() || self.gateway.is_some()) {
             errln!("gauntlet: cleaning up; interrupt again to skip that");
         }
-        let failures = match (self.site, self.gateway) {
+        let failures = match (&self.site, &self.gateway) {
             (Some(site), _) => site.close().await,
             (None, Some(gateway)) => gateway.close().await,
             (None, None) => Vec::new(),
         };
         for failure in failures {
             errln!("gauntlet: warning: cleaning up failed: {failure:#}");
+        }
+        if let Some(repair) = self.running_cluster().and_then(RunningCluster::repair) {
+            errln!("gauntlet: {repair}");
+        }
+    }
+
+    fn running_cluster(&self) -> Option<&RunningCluster> {
+        self.gateway.as_deref().map(Gateway::cluster)
+    }
+
+    /// Waits until a running cluster raises an alarm. Never returns for other stores.
+    pub(crate) async fn wait_for_alarm(&self) -> Alarm {
+        match self.running_cluster() {
+            Some(cluster) => cluster.wait_for_alarm().await,
+            None => std::future::pending().await,
         }
     }
 
@@ -153,6 +168,32 @@ impl Cluster {
     /// Whether the cluster was already running, so that it may have other writers.
     pub(crate) fn is_shared(&self) -> bool {
         self.inner.environment.gateway.is_some()
+    }
+
+    /// Whether the harness may request the members' Status.
+    pub(crate) fn permits_status(&self) -> bool {
+        let cluster = self.inner.environment.running_cluster();
+        cluster.is_none_or(RunningCluster::permits_status)
+    }
+
+    /// Why a running cluster has no room for more traffic, if it has none.
+    pub(crate) fn shortage(&self) -> Option<String> {
+        self.inner.environment.running_cluster()?.shortage()
+    }
+
+    /// Waits until there is a [shortage](Self::shortage).
+    pub(crate) async fn wait_for_shortage(&self) -> String {
+        match self.inner.environment.running_cluster() {
+            Some(cluster) => cluster.wait_for_shortage().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Exempts the run's final probes from the write budget of a running cluster.
+    pub(crate) fn end_traffic(&self) {
+        if let Some(gateway) = &self.inner.environment.gateway {
+            gateway.end_traffic();
+        }
     }
 
     /// Starts the services, and then these members.

@@ -122,6 +122,10 @@ impl Nemesis {
         observed: String,
         met: bool,
     ) -> anyhow::Result<String> {
+        // The harness itself rejects writes from then on.
+        if !met && let Some(why) = self.admin.cluster().shortage() {
+            return Ok(format!("{NOT_CHECKED}{why}"));
+        }
         self.off_course.fetch_or(!met, Ordering::Relaxed);
         let detail = format!("{} on {}: {observed}", claim.subject, claim.member);
         let recorder = self.admin.recorder();

@@ -19,6 +19,7 @@ use checker::verdict::{Judgement, Verdict};
 use client::clock::RunClock;
 use client::recorder::Recorder;
 use client::rpc::Endpoint;
+use futures_util::future::try_join;
 use reports::Story;
 use scenarios::plan::{Action, Plan, StepPhase};
 use scenarios::stores::{Feature, lacks};
@@ -33,6 +34,7 @@ use crate::cluster::{self, Cluster, Program, SERVICES_DIR};
 use crate::nemesis::{Nemesis, Tally};
 use crate::run::progress::Progress;
 use crate::system::signals;
+use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;
 use crate::workload::traffic::{Client, Gate, Shared, Watcher};
@@ -69,7 +71,7 @@ pub struct RunSummary {
     pub time_to_verdict: Duration,
 }
 
-/// The run was interrupted by a signal. Its directory holds a prefix of the records.
+/// The run was interrupted by a signal, or by an alarm of a running cluster. Its directory holds a prefix of the records.
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted by {signal}; the partial records are in {}", dir.display())]
 pub struct Interrupted {
@@ -164,6 +166,7 @@ pub async fn record<T>(
     let driven = tokio::select! {
         driven = drive(plan, options, (&dir, &environment), recorder.clone(), progress, phases) => driven,
         reason = recorder.failed() => Err(anyhow::anyhow!(reason)),
+        alarm = environment.wait_for_alarm() => Err(Interrupted { signal: alarm.description(), dir: dir.clone() }.into()),
         signal = signals::ended() => Err(Interrupted { signal, dir: dir.clone() }.into()),
     };
     environment.close(signals::received().is_some()).await;
@@ -254,11 +257,13 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     let gate = Gate::default();
     let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());
     let waits = admin.cluster().waits().await;
-    let prepared = tokio::try_join!(
-        nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| progress
-            .now(step)),
-        setup::set_up(admin, plan)
-    );
+    let steps = nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| {
+        progress.now(step)
+    });
+    let prepared = tokio::select! {
+        prepared = try_join(steps, setup::set_up(admin, plan)) => prepared,
+        why = admin.cluster().wait_for_shortage() => return Err(usage(format!("the setup was stopped, since {why}"))),
+    };
     let mut faults = match prepared {
         Ok((faults, ())) => faults,
         Err(error) => {
@@ -288,17 +293,33 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     let traffic = async {
         let walked = walk.await;
         if !nemesis.has_given_up() {
-            tokio::time::sleep_until(end.into()).await;
+            let _ = tokio::time::timeout_at(end.into(), shared.wait_stopped()).await;
         }
         walked
     };
+    // A step that has begun is not dropped, since its requests must be recorded.
+    let stop_at_shortage = async {
+        admin.cluster().wait_for_shortage().await;
+        stop.send_replace(true);
+        nemesis.stop().await;
+        std::future::pending().await
+    };
     let walked = tokio::select! {
+        never = stop_at_shortage => never,
         walked = sampler.during(&shared.gate, traffic) => walked.and_then(|walked| walked),
         hung = hangs::wait_for_hang(admin, plan) => hung.map(|()| Tally::default()),
         never = status_poller::watch(admin, Duration::from_millis(plan.traffic.time_ms)) => match never {},
     };
     stop.send_replace(true);
     end_clients(clients, admin).await?;
+    admin.cluster().end_traffic();
+    if let Some(why) = admin.cluster().shortage() {
+        let why = format!("traffic was stopped early, since {why}");
+        admin
+            .recorder()
+            .fault(plan.steps.len(), "traffic", &[], FaultPhase::Skipped, why)
+            .await?;
+    }
     faults += walked?;
     nemesis.disarm_all().await?;
 

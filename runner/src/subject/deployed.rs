@@ -17,6 +17,7 @@ use super::commands::{lacks_by_command, wrapped_etcd};
 use super::{Subject, embedded_release};
 use crate::cluster::environment::Topology;
 use crate::cluster::{Program, Template, member_placeholders};
+use crate::system::console::errln;
 use crate::system::usage::usage;
 
 pub(super) const NO_COMMAND: &str = "set `command`, or describe the members under [remote]";
@@ -145,11 +146,31 @@ pub fn running_cluster(
     allowed: &[Feature],
     without: &[String],
 ) -> anyhow::Result<Subject> {
+    running_cluster_with_budget(options, key_prefix, allowed, without, None)
+}
+
+/// Like [`running_cluster`], with the user's limit on the bytes that all runs together may write.
+pub fn running_cluster_with_budget(
+    options: ConnectOptions,
+    key_prefix: &str,
+    allowed: &[Feature],
+    without: &[String],
+    write_budget: Option<u64>,
+) -> anyhow::Result<Subject> {
     let mut lacks =
         Without::of_names(without).map_err(|error| usage(format!("--without: {error}")))?;
-    let connecting = RunningCluster::connect(options, key_prefix.to_owned(), allowed.to_vec());
+    let connecting = RunningCluster::connect_with_budget(
+        options,
+        key_prefix.to_owned(),
+        allowed.to_vec(),
+        write_budget,
+    );
     let cluster = crate::run::runtime(1)?.block_on(connecting);
     let cluster = cluster.map_err(|error| usage(format!("{error:#}")))?;
+    errln!(
+        "gauntlet: the write budget is {}",
+        cluster.describe_budget()
+    );
     lacks.add(cluster.forbidden_features());
     let releases = cluster
         .members

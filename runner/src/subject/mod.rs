@@ -15,7 +15,7 @@ use scenarios::stores::{Feature, Without, flags};
 use semver::Version;
 
 pub(crate) use self::deployed::fit_topology;
-pub use self::deployed::running_cluster;
+pub use self::deployed::{running_cluster, running_cluster_with_budget};
 pub use self::fit::{enable_assertions, fit_flags};
 use crate::cluster::{Program, Template, TemplateError};
 

@@ -25,7 +25,7 @@ impl Drop for RunningStore {
 }
 
 impl RunningStore {
-    fn start(gauntlet: &Gauntlet) -> Self {
+    fn start(gauntlet: &Gauntlet, flags: &[&str]) -> Self {
         let ports = [lease().unwrap(), lease().unwrap()];
         let [client, peer] = ports.each_ref().map(PortLease::url);
         let mut command = Command::new(GAUNTLET);
@@ -39,7 +39,7 @@ impl RunningStore {
         command
             .args(["--listen-peer-urls", &peer, "--data-dir"])
             .arg(gauntlet.out.path().join("data"));
-        let process = command.stderr(Stdio::null()).spawn().unwrap();
+        let process = command.args(flags).stderr(Stdio::null()).spawn().unwrap();
         Self { process, ports }
     }
 
@@ -89,7 +89,7 @@ impl RunningStore {
 #[ignore = "slow"]
 fn runs_hold_beside_another_writer_and_leave_nothing_behind() {
     let gauntlet = Gauntlet::new();
-    let store = RunningStore::start(&gauntlet);
+    let store = RunningStore::start(&gauntlet, &[]);
     // The harness uses this key and this lease ID too.
     store.put("gauntlet/last", 0);
     store.send(&Request::LeaseGrant { id: 1, ttl: 3600 });
@@ -132,6 +132,41 @@ fn runs_hold_beside_another_writer_and_leave_nothing_behind() {
         matches!(&leases, Response::Leases { leases, .. } if leases == &["1"]),
         "{leases:?}"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_run_stops_within_its_budget_and_at_an_alarm() {
+    let gauntlet = Gauntlet::new();
+    // This store does not report its quota.
+    let store = RunningStore::start(&gauntlet, &["--quota-backend-bytes=6000000"]);
+    store.put("other", 0);
+    let endpoints = format!("--endpoints={}", store.ports[0].url());
+    let args = [
+        "run",
+        "steady",
+        "--runs=2",
+        "--time=10m",
+        "--set=traffic.value_bytes=30000",
+        &endpoints,
+    ];
+    let runs = results(
+        gauntlet
+            .command(&args)
+            .args(["--json", "--write-budget=500KiB"]),
+    );
+    let verdicts = Vec::from_iter(runs.iter().map(|run| &run["verdict"]));
+    assert_eq!(verdicts, ["inconclusive", "skipped"], "{runs:#?}");
+    store.put("other", 0);
+
+    // The first command causes the alarm, and the second finds it.
+    for code in [2, 64] {
+        let output = gauntlet.call(&[&args[..], &["--write-budget=1GiB"]].concat());
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{message}");
+        assert_eq!(message.matches("alarm disarm").count(), 1, "{message}");
+        assert_eq!(store.keys(0), [("other".to_owned(), 2)]);
+    }
 }
 
 #[test]

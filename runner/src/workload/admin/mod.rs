@@ -392,6 +392,9 @@ impl Admin {
         round: u32,
         member: &str,
     ) -> anyhow::Result<Option<StatusResponse>> {
+        if !self.cluster.permits_status() {
+            return Ok(None);
+        }
         let request = Request::Maintenance(MaintenanceRequest::Status);
         Ok(match self.ask(purpose, round, member, request).await? {
             Outcome::Ok {

@@ -37,9 +37,10 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let waits = admin.cluster().waits().await;
     let failed = probe_voters(admin, plan, start).await?;
     let members = admin.cluster().names().await;
-    let has_quorum = admin.cluster().has_quorum().await;
+    // Without Status, the probes above are the evidence that a member has caught up.
+    let can_wait = admin.cluster().has_quorum().await && admin.cluster().permits_status();
     let catch_up = members.iter().map(async |member| {
-        let limit = if has_quorum && admin.cluster().is_running(member).await {
+        let limit = if can_wait && admin.cluster().is_running(member).await {
             LIVENESS_LIMIT.saturating_sub(start.elapsed())
         } else {
             Duration::ZERO
@@ -84,7 +85,8 @@ async fn probe_voters(admin: &Admin, plan: &Plan, start: Instant) -> anyhow::Res
                 // An alarm request that timed out earlier may have taken effect by now.
                 admin.take_back_alarms().await?;
             }
-            if is_full && room_made.is_none() {
+            // Making room would discard other clients' history, and clear alarms that are not the run's.
+            if is_full && room_made.is_none() && !admin.cluster().is_shared() {
                 make_room(admin, &probe.voter).await?;
                 room_made = Some(Instant::now());
             }

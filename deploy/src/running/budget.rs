@@ -1,0 +1,181 @@
+//! Limits how much the runs of one command add to the database of a running cluster. A key prefix cannot do that: the
+//! quota is cluster-wide, and deleted keys use space until the cluster is compacted.
+
+use api::pb::etcdserverpb as pb;
+use client::calls::Call;
+use prost::Message as _;
+
+/// The budget if a member does not report its quota.
+const DEFAULT_BUDGET: u64 = 16 << 20;
+
+const ETCD_DEFAULT_QUOTA: i64 = 2 << 30;
+
+/// The room that is set aside for a run's final probes, and for the pages that a commit copies.
+const RESERVE: u64 = 64 << 10;
+
+/// The budget is the room divided by this, since pages may be only half full and other clients need room too.
+const ROOM_DIVISOR: u64 = 3;
+
+/// The bytes that a revision or a lease needs besides its key and value.
+const ROW_OVERHEAD: u64 = 64;
+
+/// The bytes that may be written, and those that have been.
+#[derive(Debug)]
+pub(super) struct Budget {
+    limit: u64,
+    /// How the limit was chosen, and how to raise it.
+    origin: &'static str,
+    /// Writes stop if a member has less room than this, whoever has used it.
+    room_min: u64,
+    used: u64,
+    /// The size of the largest value so far, which a put with `ignore_value` may copy.
+    largest_value: usize,
+}
+
+impl Budget {
+    /// Derives the budget from each member's Status, and from the limit that the user has `requested`.
+    pub(super) fn new(statuses: &[pb::StatusResponse], requested: Option<u64>) -> Self {
+        let share = |room: u64| room.saturating_sub(RESERVE) / ROOM_DIVISOR;
+        let of_user = requested.map(|limit| (limit, "set by --write-budget"));
+        let limits = statuses.iter().map(|status| match room(status) {
+            Some(room) => (
+                share(room),
+                "a third of the room below the quota; for more, compact and defragment the cluster",
+            ),
+            None => of_user.unwrap_or_else(|| {
+                let likely_room = u64::try_from(ETCD_DEFAULT_QUOTA.saturating_sub(status.db_size));
+                (
+                    likely_room
+                        .map_or(DEFAULT_BUDGET, share)
+                        .min(DEFAULT_BUDGET),
+                    "the default, since the quota is not reported; --write-budget changes it",
+                )
+            }),
+        });
+        let (limit, origin) = limits.chain(of_user).min().unwrap_or_default();
+        Self {
+            limit,
+            origin,
+            room_min: statuses.iter().filter_map(room).min().unwrap_or(0) / 2,
+            used: 0,
+            largest_value: 0,
+        }
+    }
+
+    pub(super) fn remaining(&self) -> u64 {
+        self.limit.saturating_sub(self.used)
+    }
+
+    pub(super) fn spend(&mut self, bytes: u64) {
+        self.used += bytes;
+    }
+
+    /// Whether a member has less than half of the room that the budget was derived from.
+    pub(super) fn is_room_low(&self, status: &pb::StatusResponse) -> bool {
+        room(status).is_some_and(|room| room < self.room_min)
+    }
+
+    /// The most that a request can add to the database. A put also pays for its tombstone, so deletes cost nothing.
+    pub(super) fn cost(&mut self, call: Call, request: &[u8]) -> u64 {
+        let cost = match call {
+            Call::Put => pb::PutRequest::decode(request).map(|put| self.put_cost(&put)),
+            Call::Txn => pb::TxnRequest::decode(request).map(|txn| self.txn_cost(&txn)),
+            Call::LeaseGrant => Ok(ROW_OVERHEAD),
+            _ => Ok(0),
+        };
+        cost.unwrap_or(request.len() as u64)
+    }
+
+    fn put_cost(&mut self, put: &pb::PutRequest) -> u64 {
+        self.largest_value = self.largest_value.max(put.value.len());
+        let value = if put.ignore_value {
+            self.largest_value
+        } else {
+            put.value.len()
+        };
+        2 * (ROW_OVERHEAD + put.key.len() as u64) + value as u64
+    }
+
+    fn txn_cost(&mut self, txn: &pb::TxnRequest) -> u64 {
+        use pb::request_op::Request;
+        let mut branch_cost = |ops: &[pb::RequestOp]| -> u64 {
+            let costs = ops.iter().map(|op| match &op.request {
+                Some(Request::RequestPut(put)) => self.put_cost(put),
+                Some(Request::RequestTxn(inner)) => self.txn_cost(inner),
+                _ => 0,
+            });
+            costs.sum()
+        };
+        branch_cost(&txn.success).max(branch_cost(&txn.failure))
+    }
+}
+
+impl std::fmt::Display for Budget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (amount, unit) = if self.limit < 10 << 20 {
+            (self.limit >> 10, "KiB")
+        } else {
+            (self.limit >> 20, "MiB")
+        };
+        write!(f, "{amount} {unit} ({})", self.origin)
+    }
+}
+
+/// The bytes by which a member's database can grow, if the member reports a quota.
+fn room(status: &pb::StatusResponse) -> Option<u64> {
+    let room = status.db_size_quota.saturating_sub(status.db_size);
+    (status.db_size_quota > 0).then(|| room.max(0).cast_unsigned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(db_size: i64, db_size_quota: i64) -> pb::StatusResponse {
+        pb::StatusResponse {
+            db_size,
+            db_size_quota,
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn the_fullest_member_sets_the_budget() {
+        let (roomy, tight) = (|| status(0, 8 << 30), || status(904_464, 1_000_000));
+        for (statuses, requested, expected) in [
+            (vec![roomy(), tight()], None, 10_000),
+            (vec![tight()], Some(1 << 30), 10_000),
+            (vec![roomy()], Some(5), 5),
+            (vec![status(9, 8)], None, 0),
+            (vec![roomy(), status(0, 0)], None, DEFAULT_BUDGET),
+            (vec![status(0, 0)], Some(1 << 30), 1 << 30),
+            (vec![status(ETCD_DEFAULT_QUOTA - 9, 0)], None, 0),
+            (vec![status(3 << 30, 0)], None, DEFAULT_BUDGET),
+        ] {
+            let budget = Budget::new(&statuses, requested);
+            assert_eq!(budget.remaining(), expected, "{statuses:?}");
+        }
+        let budget = Budget::new(&[tight()], None);
+        assert!(!budget.is_room_low(&tight()) && budget.is_room_low(&status(960_000, 1_000_000)));
+    }
+
+    #[test]
+    fn a_nested_put_that_keeps_its_value_pays_for_the_copy() {
+        use pb::request_op::Request::{RequestPut, RequestTxn};
+        let put = |bytes| pb::PutRequest {
+            value: vec![0; bytes],
+            ignore_value: bytes == 0,
+            ..Default::default()
+        };
+        let txn = |request| pb::TxnRequest {
+            failure: vec![pb::RequestOp {
+                request: Some(request),
+            }],
+            ..Default::default()
+        };
+        let mut budget = Budget::new(&[], None);
+        assert!(budget.cost(Call::Put, &put(9000).encode_to_vec()) > 9000);
+        let nested = txn(RequestTxn(txn(RequestPut(put(0)))));
+        assert!(budget.cost(Call::Txn, &nested.encode_to_vec()) > 9000);
+    }
+}
