@@ -57,6 +57,8 @@ pub(super) enum CallEnd {
     Canceled,
     /// The connection broke, or the member reset the stream.
     Broken,
+    /// The gateway could not decode the request. Its error message is not kept, since it may quote a value.
+    Undecodable,
 }
 
 impl CallEnd {
@@ -75,10 +77,11 @@ impl CallEnd {
             FailedPrecondition, InvalidArgument, NotFound, PermissionDenied, Unauthenticated,
             Unimplemented,
         };
-        matches!(self, Self::Status { code, .. } if matches!(
-            Code::from(*code),
-            InvalidArgument | NotFound | PermissionDenied | FailedPrecondition | Unimplemented | Unauthenticated
-        ))
+        matches!(self, Self::Undecodable)
+            || matches!(self, Self::Status { code, .. } if matches!(
+                Code::from(*code),
+                InvalidArgument | NotFound | PermissionDenied | FailedPrecondition | Unimplemented | Unauthenticated
+            ))
     }
 
     pub(super) fn error(&self) -> Outcome {
@@ -92,6 +95,11 @@ impl CallEnd {
                 Code::Cancelled,
                 "the client canceled the request",
                 ErrorOrigin::Client,
+            ),
+            Self::Undecodable => error(
+                Code::InvalidArgument,
+                "the gateway could not decode the JSON",
+                ErrorOrigin::NotSent,
             ),
             Self::Broken => error(
                 Code::Unavailable,

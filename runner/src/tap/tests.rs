@@ -157,6 +157,40 @@ async fn gateway_calls_and_streams_are_recorded_however_they_are_split() {
 }
 
 #[tokio::test]
+async fn json_that_only_some_releases_accept_is_recorded_as_they_read_it() {
+    for (form, plain) in [
+        (json!({"key": [107, 49]}), json!({"key": "azE="})),
+        (
+            json!({"key": "aw==", "sort_order": "descend"}),
+            json!({"key": "aw=="}),
+        ),
+        (
+            json!({"key": "aw==", "sort_order": "2"}),
+            json!({"key": "aw=="}),
+        ),
+        (
+            json!({"key": "aw==", "rangeEnd": "bA==", "range_end": "eg=="}),
+            json!({"key": "aw==", "range_end": "bA=="}),
+        ),
+    ] {
+        let exchanges = [form, plain].map(|request| call("kv/range", request, 1, json!({})));
+        let recorded = record_http(&exchanges, 4096).await;
+        let run = Run::of(&recorded, About::default());
+        assert_eq!(run.traffic()[0].request, run.traffic()[1].request);
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_the_gateway_cannot_decode_has_no_effect() {
+    let error =
+        json!({"code": 3, "message": "proto: (line 1:8): invalid value for bytes field key: ["});
+    let exchange = (post("kv/put", &json!({"key": [107]})), respond(400, &error));
+    let recorded = record_http(&[exchange], 4096).await;
+    let run = Run::of(&recorded, About::default());
+    assert_eq!(run.traffic()[0].class, Class::Definite);
+}
+
+#[tokio::test]
 async fn a_range_sorted_by_value_is_judged_although_values_are_hashed() {
     let values = ["5", "3", "6", "1", "4", "2"];
     let keys = ["a", "b", "c", "d", "e", "f"];

@@ -1,4 +1,8 @@
 //! Converts the gateway's JSON to protobuf, following the proto3 JSON mapping as etcd applies it.
+//!
+//! etcd 3.4 and 3.5 decode with `jsonpb`, and later releases with `protojson`. Each accepts forms that the other rejects.
+//! A form is read here as the releases that accept it read it; the others respond with a [decoding
+//! error](is_decoding_error). The member's release, which can change during a run, therefore need not be known.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -76,13 +80,37 @@ impl JsonSplitter {
     }
 }
 
-/// Encodes a JSON object as a message. Unknown fields are ignored. Returns `None` if a value has the wrong type.
+/// Whether an error message comes from the gateway's decoder, so that the request never reached etcd's server.
+pub(super) fn is_decoding_error(message: &str) -> bool {
+    let prefixes = [
+        "proto:",
+        "json:",
+        "unknown value ",
+        "illegal base64 ",
+        "invalid character ",
+    ];
+    prefixes.iter().any(|prefix| message.starts_with(prefix))
+}
+
+/// Encodes a JSON object as a message. Unknown fields are ignored. Returns `None` if a value has the wrong type, or if
+/// several fields of a `oneof` are set, among which etcd 3.4 chooses at random.
 pub(super) fn to_protobuf(object: &Value, descriptor: &MessageDescriptor) -> Option<Bytes> {
     let mut encoded = Vec::new();
+    let mut oneofs = Vec::new();
     for (name, value) in object.as_object()? {
         let Some(field) = find_field(descriptor, name).filter(|_| !value.is_null()) else {
             continue;
         };
+        // Up to 3.5, a field may have both spellings, and the one in camel case counts.
+        if name != field.json_name() && object.get(field.json_name()).is_some() {
+            continue;
+        }
+        if let Some(oneof) = field.containing_oneof() {
+            if oneofs.contains(&oneof) {
+                return None;
+            }
+            oneofs.push(oneof);
+        }
         let values = if field.is_list() {
             value.as_array()?.as_slice()
         } else {
@@ -116,16 +144,17 @@ fn encode_field(field: &FieldDescriptor, value: &Value, encoded: &mut Vec<u8>) -
     let number = match field.kind() {
         Kind::Message(descriptor) => return delimited(&to_protobuf(value, &descriptor)?),
         Kind::String => return delimited(value.as_str()?.as_bytes()),
-        Kind::Bytes => return delimited(&decode_base64(value.as_str()?)?),
+        Kind::Bytes => return delimited(&decode_bytes(value)?),
         Kind::Bool => i128::from(value.as_bool()?),
-        Kind::Enum(descriptor) => {
-            let named = value
-                .as_str()
-                .and_then(|name| descriptor.get_value_by_name(name));
-            named
-                .map(|named| named.number().into())
-                .or_else(|| integer(value))?
-        }
+        Kind::Enum(descriptor) => match value
+            .as_str()
+            .map(|name| descriptor.get_value_by_name(name))
+        {
+            Some(Some(named)) => named.number().into(),
+            // Since 3.6, an unknown name is ignored, even if it is a number in quotes.
+            Some(None) => return Some(()),
+            None => integer(value)?,
+        },
         Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 => integer(value)?,
         _ => return None,
     };
@@ -142,8 +171,23 @@ fn integer(value: &Value) -> Option<i128> {
     let whole = |float: f64| (float.fract() == 0.0).then_some(float as i128);
     match value {
         Value::Number(number) => number.as_i128().or_else(|| whole(number.as_f64()?)),
-        Value::String(text) => text.parse().ok().or_else(|| whole(text.parse().ok()?)),
+        Value::String(text) => text
+            .trim()
+            .parse()
+            .ok()
+            .or_else(|| whole(text.parse().ok()?)),
         _ => None,
+    }
+}
+
+/// Decodes base64 or, as etcd does up to 3.5, an array of numbers.
+fn decode_bytes(value: &Value) -> Option<Vec<u8>> {
+    match value {
+        Value::Array(bytes) => bytes
+            .iter()
+            .map(|byte| u8::try_from(byte.as_u64()?).ok())
+            .collect(),
+        _ => decode_base64(value.as_str()?),
     }
 }
 

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tonic::Code;
 
 use self::http1::{HttpEvent, HttpReader, RequestHead};
-use self::json::{JsonSplitter, to_protobuf};
+use self::json::{JsonSplitter, is_decoding_error, to_protobuf};
 use super::calls::{CallEnd, CallMetadata, CallStream, possible_effect};
 use super::connection::{ConnectionRecorder, Unparsed};
 
@@ -279,9 +279,13 @@ fn error_status(message: &Value) -> CallEnd {
     let code = code
         .and_then(|code| i32::try_from(code).ok())
         .filter(|code| *code != 0);
+    let message = status["message"].as_str().unwrap_or_default();
+    if code == Some(Code::InvalidArgument.into()) && is_decoding_error(message) {
+        return CallEnd::Undecodable;
+    }
     CallEnd::Status {
         code: code.unwrap_or(Code::Unknown.into()),
-        message: status["message"].as_str().unwrap_or_default().to_owned(),
+        message: message.to_owned(),
     }
 }
 
