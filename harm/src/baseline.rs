@@ -39,12 +39,17 @@ struct UsageEntry {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct KeyUsage {
     /// For how many nanoseconds the watch was open, or the lease was renewed. 0 unless it lasted until the process
     /// exited.
     pub kept_for: u64,
     /// Whether a process canceled a watch, and later started another from the current revision.
     pub skips_events: bool,
+    /// The most nanoseconds that a process waited with an open watch before it listed the keys, if it ever did.
+    pub list_delay: Option<u64>,
+    /// Whether a process listed the watched keys just before it exited.
+    pub lists_at_exit: bool,
 }
 
 impl KeyUsage {
@@ -53,6 +58,8 @@ impl KeyUsage {
         Self {
             kept_for: self.kept_for.min(other.kept_for),
             skips_events: self.skips_events || other.skips_events,
+            list_delay: self.list_delay.max(other.list_delay),
+            lists_at_exit: self.lists_at_exit || other.lists_at_exit,
         }
     }
 }

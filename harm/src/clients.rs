@@ -1,19 +1,19 @@
 //! Attributes each request to a process and a connection.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Deref;
 
 use checker::history::words::printable;
 use checker::history::{ClientEventKind, Phase};
-use checker::run::{Class, Op, Run};
+use checker::run::{Class, Op, OperationId, Run};
 
 use crate::CLOSE_SKEW;
 
 /// The client processes of a run.
 pub(crate) struct Clients<'a> {
     processes: BTreeMap<u32, Process<'a>>,
-    /// The number of requests whose process is unknown.
-    pub unidentified: usize,
+    /// The requests whose process is unknown.
+    pub unidentified: HashSet<OperationId>,
 }
 
 pub(crate) struct Process<'a> {
@@ -136,7 +136,7 @@ impl<'a> Clients<'a> {
             let later = assigned.partition_point(|(at, _)| *at <= op.call);
             places.get(&assigned[later.checked_sub(1)?].1)
         };
-        let mut unidentified = 0;
+        let mut unidentified = HashSet::new();
         for op in run.traffic() {
             if let Some((process, index)) = place_of(op)
                 && let Some(process) = processes.get_mut(process)
@@ -147,7 +147,7 @@ impl<'a> Clients<'a> {
                     process.last_served_at = process.last_served_at.max(at);
                 }
             } else {
-                unidentified += 1;
+                unidentified.insert(op.id);
             }
         }
         Self {

@@ -27,7 +27,7 @@ pub struct ClientReport {
 pub enum HarmKind {
     /// A watch was reopened at a later revision, and its client never received the events in between.
     MissedEvents,
-    /// A watch broke and was never reopened.
+    /// A watch broke and was never reopened, or etcd rejected every attempt to reopen it.
     AbandonedWatch,
     /// A watch stayed open on a member that was cut off, and fell far behind. Always a note.
     StalledWatch,

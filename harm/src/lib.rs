@@ -13,6 +13,7 @@ mod finding;
 mod keys;
 mod leases;
 mod limits;
+mod retries;
 mod revisions;
 #[cfg(test)]
 mod tests;
@@ -40,10 +41,24 @@ const CLOSE_SKEW: u64 = 100 * MS;
 /// that exit.
 const EXIT_TIME: u64 = 500 * MS;
 
+/// The result of checking a run's clients.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ClientCheck {
+    pub report: ClientReport,
+    /// Those of the report's limits that can have hidden a mistake.
+    pub skipped: Vec<String>,
+}
+
 /// Finds the harm that external clients suffered in a run. The report of a run without external clients is empty.
 pub fn find(run: &Run<'_>, baseline: &Baseline) -> ClientReport {
+    check(run, baseline).report
+}
+
+/// Like [`find`], but also says which checks were skipped.
+pub fn check(run: &Run<'_>, baseline: &Baseline) -> ClientCheck {
     if !run.has_external_clients() {
-        return ClientReport::default();
+        return ClientCheck::default();
     }
     let clients = Clients::of(run);
     let revisions = Revisions::of(run);
@@ -56,9 +71,13 @@ pub fn find(run: &Run<'_>, baseline: &Baseline) -> ClientReport {
         }
         leases::check(run, &clients, &revisions, baseline, &mut findings);
     }
-    ClientReport {
-        findings: findings.sorted(Severity::Mistake),
-        notes: findings.sorted(Severity::Note),
-        limits: limits::describe(run, &clients, revisions.ordering),
+    let limits = limits::describe(run, &clients, revisions.ordering);
+    ClientCheck {
+        report: ClientReport {
+            findings: findings.sorted(Severity::Mistake),
+            notes: findings.sorted(Severity::Note),
+            limits: limits.all,
+        },
+        skipped: limits.skipped,
     }
 }

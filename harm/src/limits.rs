@@ -2,7 +2,7 @@
 
 use checker::history::words::{and, count, printable};
 use checker::history::{ClientEventKind, UnmodelledEffect};
-use checker::run::Run;
+use checker::run::{Class, Run};
 use checker::verdict::Guarantee;
 
 use crate::clients::Clients;
@@ -19,8 +19,26 @@ pub(crate) fn unmodelled<'a>(
     })
 }
 
-pub(crate) fn describe(run: &Run<'_>, clients: &Clients<'_>, ordering: Ordering) -> Vec<String> {
-    let mut limits = Vec::from_iter(unmodelled(run).map(|(what, affects)| {
+/// One sentence for each reason that a check was limited.
+#[derive(Default)]
+pub(crate) struct Limits {
+    pub all: Vec<String>,
+    /// The limits that can have hidden a client's mistake.
+    pub skipped: Vec<String>,
+}
+
+impl Limits {
+    fn add(&mut self, text: &str, hides_mistakes: bool) {
+        self.all.push(text.to_owned());
+        if hides_mistakes {
+            self.skipped.push(text.to_owned());
+        }
+    }
+}
+
+pub(crate) fn describe(run: &Run<'_>, clients: &Clients<'_>, ordering: Ordering) -> Limits {
+    let mut limits = Limits::default();
+    for (what, affects) in unmodelled(run) {
         let guarantees = Guarantee::ALL.into_iter();
         let limited = guarantees.filter(|guarantee| guarantee.is_limited_by(affects));
         let names = Vec::from_iter(limited.map(Guarantee::name));
@@ -29,32 +47,44 @@ pub(crate) fn describe(run: &Run<'_>, clients: &Clients<'_>, ordering: Ordering)
         } else {
             format!("This limits the checks of {}", and(names))
         };
+        // A watch that is not recorded affects no guarantee, but its client cannot be checked.
+        let hides_mistakes =
+            Guarantee::Lease.is_limited_by(affects) || what.to_lowercase().contains("watch");
         let what = printable(what);
-        format!("A client used {what}, which gauntlet does not model. {consequence}.")
-    }));
+        let text = format!("A client used {what}, which gauntlet does not model. {consequence}.");
+        limits.add(&text, hides_mistakes);
+    }
     let mut events = run.client_events();
     if events.any(|record| record.event == ClientEventKind::ValueOrderHidden) {
-        limits.push(
+        limits.add(
             "Values are recorded as hashes, so comparisons of values with < or >, and the keys of a limited range \
-             sorted by value, were not checked. Pass --values to check them."
-                .to_owned(),
+             sorted by value, were not checked. Pass --values to check them.",
+            false,
         );
     }
     match ordering {
         Ordering::Found => {}
-        Ordering::Unknown => limits.push(
-            "The history has no complete order, so expired leases and repeated writes were not looked for."
-                .to_owned(),
+        Ordering::Unknown => limits.add(
+            "The history has no complete order, so expired leases and repeated writes were not looked for.",
+            true,
         ),
-        Ordering::Violated => {
-            limits.push("The store violated linearizability, so clients were not checked.".to_owned());
-        }
+        Ordering::Violated => limits.add("The store violated linearizability, so clients were not checked.", true),
     }
-    if clients.unidentified > 0 {
-        limits.push(format!(
+    if !clients.unidentified.is_empty() {
+        let text = format!(
             "The process that sent {} could not be identified, so its behaviour was not checked.",
-            count(clients.unidentified, "request")
-        ));
+            count(clients.unidentified.len(), "request")
+        );
+        // A process that exits while it connects cannot be identified either, but it receives nothing to react to.
+        let completed = run.traffic().iter().filter(|op| op.class != Class::Unknown);
+        let watches = run
+            .watches
+            .iter()
+            .filter(|watch| !watch.messages.is_empty());
+        let mut served = completed
+            .map(|op| op.id)
+            .chain(watches.map(|watch| watch.op.id));
+        limits.add(&text, served.any(|id| clients.unidentified.contains(&id)));
     }
     limits
 }

@@ -1,10 +1,13 @@
 //! Harm to the owners of leases that expired.
 //!
 //! An expiry is not harm in itself: a correct client notices it, and stops or starts again. It is harm if the owner
-//! kept writing as the holder of a lock ([`locks`]), or never restored the keys it had announced ([`registrations`]).
+//! kept writing as the holder of a lock ([`locks`]), never restored the keys it had announced ([`registrations`]), or
+//! kept putting keys with the dead lease ([`reuse`]).
 
 mod locks;
 mod registrations;
+mod renewals;
+mod reuse;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -53,11 +56,14 @@ pub(crate) fn check<'a>(
     baseline: &Baseline,
     findings: &mut Findings,
 ) {
+    if unmodelled(run).any(|(_, affects)| Guarantee::Lease.is_limited_by(affects)) {
+        return;
+    }
+    let processes = clients.processes();
+    let reused = BTreeSet::from_iter(processes.flat_map(|process| reuse::check(process, findings)));
     let is_expiry = |revision: &&Revision<'_>| matches!(revision.cause, Cause::Expiry { .. });
     let mut expired = revisions.since(0).iter().filter(is_expiry).peekable();
-    if expired.peek().is_none()
-        || unmodelled(run).any(|(_, affects)| Guarantee::Lease.is_limited_by(affects))
-    {
+    if expired.peek().is_none() {
         return;
     }
     let owners = Owners::of(clients);
@@ -66,11 +72,15 @@ pub(crate) fn check<'a>(
     );
     locks::check(&expiries, &owners, revisions, findings);
     let mut leased_keys = HashMap::new();
-    for expiry in &expiries {
+    for expiry in expiries
+        .iter()
+        .filter(|expiry| !reused.contains(&expiry.lease))
+    {
         let keys = leased_keys
             .entry(expiry.process.id)
             .or_insert_with(|| registrations::leased_keys(expiry.process));
-        if let Some(finding) = registrations::check(expiry, &owners, revisions, baseline, keys) {
+        if let Some(finding) = registrations::check(run, expiry, &owners, revisions, baseline, keys)
+        {
             findings.add(expiry.process.id, "registration".to_owned(), finding);
         }
     }
@@ -139,6 +149,14 @@ fn root(parents: &BTreeMap<u32, u32>, mut series: u32) -> u32 {
     series
 }
 
+fn is_grant(op: &Op<'_>) -> bool {
+    matches!(op.request, Request::LeaseGrant { .. })
+}
+
+fn may_have_succeeded(op: &Op<'_>) -> bool {
+    matches!(op.class, Class::Ok | Class::Unknown) && !reports_lease_gone(op)
+}
+
 /// Whether a response says that the lease of its request does not exist.
 fn reports_lease_gone(op: &Op<'_>) -> bool {
     match op.outcome {
@@ -203,6 +221,15 @@ impl<'c, 'a> Expiry<'c, 'a> {
 
     fn keys(&self) -> impl Iterator<Item = &KeyValue> {
         self.revision.changes.iter().map(|change| &change.kv)
+    }
+
+    /// When a response first told the owner that the lease was gone.
+    fn told_at(&self) -> Option<u64> {
+        let told = self
+            .requests
+            .iter()
+            .filter(|request| reports_lease_gone(request));
+        told.filter_map(|request| request.ret).min()
     }
 
     /// The last request that certainly extended the lease, with the TTL that it returned.

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use checker::history::{Bytes, KeyValue, Request, Response};
-use checker::run::Class;
+use checker::history::{Bytes, FaultPhase, FaultRecord, KeyValue, Request, Response};
+use checker::run::{Class, Run};
 
-use super::{Expiry, Owners, lock_name, reports_lease_gone};
+use super::renewals::{was_disrupted, was_renewing};
+use super::{Expiry, Owners, is_grant, lock_name, may_have_succeeded};
 use crate::baseline::{Baseline, KeyUsage};
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, HarmKind, Severity, key_list, seconds};
-use crate::keys::{KeyRange, reads};
+use crate::keys::KeyRange;
+use crate::retries::is_still_trying;
 use crate::revisions::Revisions;
 use crate::{EXIT_TIME, MS, REACTION_TIME};
 
@@ -21,6 +23,7 @@ static NO_END: Bytes = Bytes::EMPTY;
 ///
 /// `leased_keys` is the result of [`leased_keys`] for the owner's process.
 pub(super) fn check<'a>(
+    run: &Run<'_>,
     expiry: &Expiry<'_, 'a>,
     owners: &Owners<'_, 'a>,
     revisions: &Revisions<'a>,
@@ -29,54 +32,34 @@ pub(super) fn check<'a>(
 ) -> Option<(Severity, ClientFinding)> {
     let process = expiry.process;
     let (renewal, ttl) = expiry.last_renewal()?;
-    // A client that is still requesting another lease, or has attached any key to one, is recovering.
+    let half_ttl = ttl.unsigned_abs().saturating_mul(500 * MS);
     let later = process.requests_since(renewal.call + 1);
-    let new_grant =
-        (later.iter()).rfind(|request| matches!(request.request, Request::LeaseGrant { .. }));
-    let uses_new_lease = |request: &ClientRequest<'_>| {
-        (request.request.puts()).any(|put| ![0, expiry.lease].contains(&put.lease))
-    };
-    if new_grant.is_some_and(|grant| grant.class != Class::Ok || later.iter().any(uses_new_lease)) {
+    if is_recovering(expiry, later) {
         return None;
     }
-
-    // The client knows of the expiry from a response, or would if it renewed the lease on a working connection.
-    let told = expiry
-        .requests
+    let new_grant = later
         .iter()
-        .filter(|request| reports_lease_gone(request))
-        .filter_map(|request| request.ret)
-        .min();
-    let is_served = |request: &&ClientRequest<'_>| {
-        request.class == Class::Ok && owners.of_request(request) == Some(expiry.owner)
+        .rfind(|request| is_grant(request) && request.class == Class::Ok);
+    let usage_without_faults = |kv: &KeyValue| {
+        (baseline.leased_keys).usage(process, KeyRange::new(&kv.key, &NO_END), leased_keys)
     };
-    let served = process
-        .requests_since(expiry.gone_at)
-        .iter()
-        .find(is_served);
-    let half_ttl = ttl.unsigned_abs().saturating_mul(500 * MS);
-    let served = served.map(|request| request.latest().saturating_add(half_ttl));
-    let last = expiry.requests.last()?.connection;
-    let reconnected = (last.closed < process.alive_until && !last.closed_by_client)
-        .then(|| process.reaction_deadline(last.member, last.closed, REACTION_TIME))
-        .flatten()
-        .map(|deadline| deadline.max(expiry.gone_at.saturating_add(REACTION_TIME)));
-    let informed = told
-        .into_iter()
-        .chain(served)
-        .map(|at| at.saturating_add(REACTION_TIME));
+    let is_usually_kept_longer = |kv: &KeyValue| {
+        let mut requests = expiry.requests.iter();
+        let put = requests.find(|request| request.request.puts().any(|put| put.key == kv.key));
+        let age = renewal.call.saturating_sub(put.map_or(0, |put| put.call));
+        usage_without_faults(kv).is_some_and(|usage| usage.kept_for > age.saturating_add(half_ttl))
+    };
+    // A fault may come before the first renewals. The run without faults then shows that they would have followed.
+    let was_renewing = was_renewing(expiry, renewal, half_ttl)
+        || expiry.keys().any(is_usually_kept_longer) && was_disrupted(run, expiry, renewal);
     let granted = new_grant.map_or(0, |grant| grant.latest().saturating_add(REACTION_TIME));
-    let was_renewing = was_renewing(expiry, renewal);
-    let deadline = (informed.chain(reconnected).min())
+    let deadline = restore_deadline(run, expiry, owners, half_ttl)
         .filter(|_| was_renewing)
         .map(|deadline| deadline.max(granted));
     // A program's last read, just before it exits, may be the only evidence of the expiry.
     let alive_until = process.alive_until.max(process.last_served_at);
     let is_owned_at =
         |kv: &KeyValue, at: u64| at <= alive_until.min(expiry.released_at(&kv.key, renewal.call));
-    let usage_without_faults = |kv: &KeyValue| {
-        (baseline.leased_keys).usage(process, KeyRange::new(&kv.key, &NO_END), leased_keys)
-    };
 
     let mut lost = Vec::from_iter(expiry.keys().filter(|kv| {
         let mut changes = revisions
@@ -84,10 +67,11 @@ pub(super) fn check<'a>(
             .iter()
             .flat_map(|revision| &revision.changes);
         let puts_key = |request: &ClientRequest<'_>| {
-            request
-                .request
-                .puts()
-                .any(|put| put.key == kv.key && put.lease != expiry.lease)
+            may_have_succeeded(request)
+                && request
+                    .request
+                    .puts()
+                    .any(|put| put.key == kv.key && put.lease != expiry.lease)
         };
         // Giving up a lock is a correct reaction to its expiry.
         lock_name(kv, revisions).is_none()
@@ -104,19 +88,15 @@ pub(super) fn check<'a>(
         return None;
     }
     // A client that tries to renew a lease after its expiry still wanted it.
-    let has_kept_trying = told.is_some() && new_grant.is_none();
+    let has_kept_trying = expiry.told_at().is_some() && new_grant.is_none();
     let is_wanted = lost.iter().any(|kv| {
-        let mut requests = expiry.requests.iter();
-        let put = requests.find(|request| request.request.puts().any(|put| put.key == kv.key));
-        let age = renewal.call.saturating_sub(put.map_or(0, |put| put.call));
-        match usage_without_faults(kv) {
-            Some(KeyUsage { kept_for: 0, .. }) => false,
-            Some(usage) => has_kept_trying || usage.kept_for > age.saturating_add(half_ttl),
-            None => has_kept_trying,
-        }
+        is_usually_kept_longer(kv)
+            || has_kept_trying && usage_without_faults(kv).is_none_or(|usage| usage.kept_for > 0)
     });
     let reaction = if new_grant.is_some() {
         "with a new lease, but attached no key to it"
+    } else if later.iter().any(|request| is_grant(request)) {
+        "without obtaining a new lease"
     } else {
         "without requesting a new lease"
     };
@@ -157,6 +137,103 @@ pub(super) fn check<'a>(
         evidence,
     };
     Some((Severity::mistake_if(had_time && is_wanted), finding))
+}
+
+/// Whether the `later` requests of a lease's owner attached any key to a new lease, or were still trying to.
+fn is_recovering(expiry: &Expiry<'_, '_>, later: &[ClientRequest<'_>]) -> bool {
+    let uses_other_lease = |request: &ClientRequest<'_>| {
+        (request.request.puts()).any(|put| ![0, expiry.lease].contains(&put.lease))
+    };
+    let attempts = Vec::from_iter(
+        later
+            .iter()
+            .filter(|request| is_grant(request) || uses_other_lease(request)),
+    );
+    let has_attached = attempts
+        .iter()
+        .any(|request| !is_grant(request) && may_have_succeeded(request));
+    attempts.iter().any(|request| is_grant(request))
+        && (has_attached || is_still_trying(expiry.process, &attempts))
+}
+
+/// The time by which the owner should have restored its keys. `None` if it may never have learned of the expiry.
+fn restore_deadline(
+    run: &Run<'_>,
+    expiry: &Expiry<'_, '_>,
+    owners: &Owners<'_, '_>,
+    half_ttl: u64,
+) -> Option<u64> {
+    let process = expiry.process;
+    let patience = REACTION_TIME.saturating_add(earlier_lapse(expiry));
+    // The client knows of the expiry from a response, or would if it renewed the lease on a working connection.
+    let requests = process.requests.iter();
+    let mut later = requests.filter(|request| request.ret >= Some(expiry.gone_at));
+    let served = later.find(|request| {
+        request.class == Class::Ok && owners.of_request(request) == Some(expiry.owner)
+    });
+    let served = served.map(|request| request.latest().saturating_add(half_ttl));
+    let informed = expiry
+        .told_at()
+        .into_iter()
+        .chain(served)
+        .map(|at| at.saturating_add(patience));
+    let last = expiry.requests.last()?.connection;
+    let reconnected = (last.closed < process.alive_until && !last.closed_by_client)
+        .then(|| process.reaction_deadline(last.member, last.closed, patience))
+        .flatten()
+        .map(|deadline| deadline.max(expiry.gone_at.saturating_add(patience)));
+    let mut deadline = informed.chain(reconnected).min()?;
+    // No request arrives during an outage, so the client's time starts again after it.
+    let mut is_interrupted = false;
+    for fault in &run.recorded.faults.list {
+        if let FaultRecord::Fault {
+            at,
+            action,
+            targets,
+            phase,
+            ..
+        } = fault
+            && action == "expire_leases"
+        {
+            if *phase == FaultPhase::Begin {
+                is_interrupted = !targets.is_empty() && *at < deadline;
+            } else if std::mem::take(&mut is_interrupted) {
+                deadline = deadline.max(at.saturating_add(patience));
+            }
+        }
+    }
+    (!is_interrupted).then_some(deadline)
+}
+
+/// How long the owner took to put the keys with this lease after their previous lease had expired; 0 if they had none.
+fn earlier_lapse(expiry: &Expiry<'_, '_>) -> u64 {
+    let mut lease_ends = HashMap::new();
+    let mut previous = 0;
+    for request in &expiry.process.requests {
+        if let Some(
+            Response::LeaseGrant {
+                id, ttl: ttl @ 1.., ..
+            }
+            | Response::LeaseKeepAlive {
+                id, ttl: ttl @ 1.., ..
+            },
+        ) = request.response()
+        {
+            let ttl = ttl.unsigned_abs().saturating_mul(1_000 * MS);
+            lease_ends.insert(*id, request.call.saturating_add(ttl));
+        }
+        for put in request.request.puts() {
+            if put.lease == expiry.lease {
+                return lease_ends
+                    .get(&previous)
+                    .map_or(0, |end| request.call.saturating_sub(*end));
+            }
+            if put.lease != 0 && expiry.keys().any(|kv| kv.key == put.key) {
+                previous = put.lease;
+            }
+        }
+    }
+    0
 }
 
 /// The keys that a process put with a lease.
@@ -204,46 +281,4 @@ pub(crate) fn usages<'a>(process: &Process<'a>) -> Vec<(KeyRange<'a>, KeyUsage)>
         };
         (KeyRange::new(key, &NO_END), usage)
     }))
-}
-
-/// Whether the client meant to keep the lease, as opposed to letting it expire.
-fn was_renewing(expiry: &Expiry<'_, '_>, last_success: &ClientRequest<'_>) -> bool {
-    let requests = expiry.requests.iter();
-    let renewals =
-        requests.filter(|request| matches!(request.request, Request::LeaseKeepAlive { .. }));
-    let (succeeded, failed): (Vec<&ClientRequest<'_>>, Vec<_>) =
-        renewals.partition(|request| request.call <= last_success.call);
-    // One renewal that is sent after the expiry may be a test of that error.
-    if failed.iter().any(|request| request.call < expiry.gone_at) {
-        return true;
-    }
-    let [.., previous, last] = succeeded[..] else {
-        return false;
-    };
-    // Otherwise the renewals must have stopped when their connection broke, which they had never survived.
-    let connection = last.connection;
-    let next_due = last.call + (last.call - previous.call) * 3 / 2;
-    let is_cut_short = !connection.closed_by_client && connection.closed <= next_due;
-    if !failed.is_empty() {
-        return is_cut_short;
-    }
-    // A client that looks for the deletion expected it.
-    let mut later = expiry.process.requests_since(last.call).iter();
-    let expects_expiry = later.any(|request| {
-        let is_about_keys = |range: KeyRange<'_>| expiry.keys().any(|kv| range.contains(&kv.key));
-        match request.request {
-            Request::LeaseTimeToLive { id } => *id == expiry.lease,
-            Request::Watch(watch) => is_about_keys(KeyRange::new(&watch.key, &watch.range_end)),
-            other => {
-                request.call < expiry.gone_at.saturating_add(REACTION_TIME)
-                    && reads(other)
-                        .any(|read| is_about_keys(KeyRange::new(&read.key, &read.range_end)))
-            }
-        }
-    });
-    is_cut_short
-        && !expects_expiry
-        && succeeded
-            .iter()
-            .all(|request| request.connection.id == connection.id)
 }

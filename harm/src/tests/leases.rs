@@ -1,7 +1,7 @@
-use checker::history::Request;
+use checker::history::{FaultPhase, Request};
 
 use super::NOTHING;
-use super::script::{Connection, Script, if_created_at, leased_put, put};
+use super::script::{Connection, INVALID_TOKEN, NO_LEADER, Script, if_created_at, leased_put, put};
 
 fn lock(script: &mut Script, client: Connection, lease: i64) -> i64 {
     let key = format!("mutex/{lease:x}");
@@ -201,4 +201,105 @@ fn a_lease_may_expire_on_purpose_but_not_because_its_connection_broke() {
         script.wait(5_000);
         assert_eq!(script.titles(), expected);
     }
+}
+
+/// Cuts clients off silently until a lease has expired.
+fn outage(script: &mut Script, lease: i64) {
+    script.fault("expire_leases", "m1", FaultPhase::Begin);
+    script.wait(2_500);
+    script.expire(lease);
+    script.fault("expire_leases", "m1", FaultPhase::End);
+}
+
+#[test]
+fn the_number_of_renewals_before_an_outage_does_not_decide_the_finding() {
+    for renewals in 0..4 {
+        let mut script = Script::default();
+        script.baseline = service_baseline(0);
+        let service = script.connect(1, "m1");
+        script.grant(service, 5);
+        script.send(service, leased_put("nodes/east", 5));
+        for _ in 0..renewals {
+            script.wait(600);
+            script.send(service, Request::LeaseKeepAlive { id: 5 });
+        }
+        outage(&mut script, 5);
+        script.send(service, put("log", "1"));
+        script.wait(5_000);
+        assert_eq!(script.titles(), UNREGISTERED, "{renewals}");
+    }
+}
+
+/// A service that usually stays registered has just learned that its lease expired.
+fn unregistered() -> (Script, Connection) {
+    let (mut script, service) = registered();
+    script.baseline = service_baseline(0);
+    outage(&mut script, 5);
+    script.send(service, Request::LeaseKeepAlive { id: 5 });
+    (script, service)
+}
+
+#[test]
+fn a_service_gets_the_time_that_it_needed_before_and_that_of_a_further_outage() {
+    let note = [format!("Note: {}", UNREGISTERED[0])];
+    let (mut script, service) = unregistered();
+    script.wait(4_000);
+    script.grant(service, 6);
+    script.send(service, leased_put("nodes/east", 6));
+    outage(&mut script, 6);
+    script.send(service, Request::LeaseKeepAlive { id: 6 });
+    script.wait(3_000);
+    assert_eq!(script.titles(), note);
+
+    let (mut script, _) = unregistered();
+    let other = script.connect(2, "m2");
+    script.grant(other, 9);
+    outage(&mut script, 9);
+    script.wait(1_000);
+    assert_eq!(script.titles(), note);
+}
+
+#[test]
+fn a_failed_grant_is_not_a_recovery() {
+    let titles = |error, attempts, run_ms| {
+        let (mut script, service) = unregistered();
+        for _ in 0..attempts {
+            script.reject(service, Request::LeaseGrant { id: 0, ttl: 2 }, error);
+            script.wait(1_000);
+        }
+        script.wait(run_ms);
+        script.titles()
+    };
+    assert_eq!(titles(NO_LEADER, 1, 6_000), UNREGISTERED);
+    assert_eq!(titles(INVALID_TOKEN, 7, 0), UNREGISTERED);
+    assert_eq!(titles(NO_LEADER, 7, 0), NOTHING);
+}
+
+#[test]
+fn a_client_must_not_keep_putting_with_a_dead_lease() {
+    const REUSED: [&str; 1] = ["A client kept putting leader with a lease that no longer existed"];
+    let titles = |puts, switches| {
+        let mut script = Script::default();
+        let candidate = script.connect(1, "m1");
+        let campaign = |lease| if_created_at("leader", 0, leased_put("leader", lease));
+        script.grant(candidate, 5);
+        outage(&mut script, 5);
+        script.grant(candidate, 6);
+        for _ in 0..puts {
+            script.reject(
+                candidate,
+                campaign(5),
+                (5, "etcdserver: requested lease not found"),
+            );
+            script.wait(800);
+        }
+        if switches {
+            script.send(candidate, campaign(6));
+        }
+        script.wait(5_000);
+        script.titles()
+    };
+    assert_eq!(titles(5, false), REUSED);
+    assert_eq!(titles(5, true), NOTHING);
+    assert_eq!(titles(2, false), NOTHING);
 }

@@ -1,6 +1,7 @@
 //! Each test runs a faulty program and its nearest correct variants.
 
 mod leases;
+mod limits;
 mod script;
 mod watches;
 mod writes;

@@ -16,6 +16,9 @@ use crate::{Baseline, ClientReport, MS};
 /// A connection's number, which is also its only client number, and its member.
 pub(super) type Connection = (u32, &'static str);
 
+pub(super) const INVALID_TOKEN: (i32, &str) = (16, "etcdserver: invalid auth token");
+pub(super) const NO_LEADER: (i32, &str) = (14, "etcdserver: no leader");
+
 #[derive(Default)]
 pub(super) struct Script {
     recorded: Recorded,
@@ -228,6 +231,22 @@ impl Script {
         self.complete(id, client_error(14));
     }
 
+    /// Sends a request that etcd rejects with this gRPC code and message.
+    pub(super) fn reject(
+        &mut self,
+        connection: Connection,
+        request: Request,
+        (code, message): (i32, &str),
+    ) {
+        let id = self.invoke(connection, request);
+        let outcome = Outcome::Error {
+            code,
+            message: message.into(),
+            origin: ErrorOrigin::Server,
+        };
+        self.complete(id, outcome);
+    }
+
     /// Grants a lease with a TTL of 2 s.
     pub(super) fn grant(&mut self, connection: Connection, id: i64) {
         self.send(connection, Request::LeaseGrant { id, ttl: 2 });
@@ -393,14 +412,18 @@ impl Script {
     }
 
     pub(super) fn cut_off(&mut self, member: &'static str) {
-        let at = self.tick();
         self.cut_off = Some(member);
+        self.fault("cut", member, FaultPhase::Begin);
+    }
+
+    pub(super) fn fault(&mut self, action: &str, member: &str, phase: FaultPhase) {
+        let at = self.tick();
         self.recorded.faults.list.push(FaultRecord::Fault {
             step: 0,
             at,
-            action: "cut".into(),
+            action: action.into(),
             targets: vec![member.into()],
-            phase: FaultPhase::Begin,
+            phase,
             detail: String::new(),
         });
     }
@@ -436,6 +459,11 @@ impl Script {
     pub(super) fn report(mut self) -> ClientReport {
         self.finish();
         crate::find(&Run::of(&self.recorded, About::default()), &self.baseline)
+    }
+
+    pub(super) fn skipped_checks(mut self) -> Vec<String> {
+        self.finish();
+        crate::check(&Run::of(&self.recorded, About::default()), &self.baseline).skipped
     }
 
     /// The titles of the findings and notes of a run that could be checked in full.

@@ -2,13 +2,16 @@ use checker::history::{ClientEventKind, RangeRequest, Request, UnmodelledEffect,
 
 use super::NOTHING;
 use super::script::{
-    Connection, Script, delete, if_created_at, leased_put, list, prefix_watch, put,
+    Connection, INVALID_TOKEN, NO_LEADER, Script, delete, if_created_at, leased_put, list,
+    prefix_watch, put,
 };
 use crate::Baseline;
 
 const WATCHER: u32 = 1;
 const WRITER: u32 = 2;
 
+const MISSED: &str = "A watch of job/* missed 4 events";
+const REJECTED: &str = "A watch of job/* was rejected every time it was reopened";
 const ABANDONED: &str = "A watch of job/* broke and was never reopened";
 
 /// A run without faults, in which the watcher has a watch for `watch_ms` and then does `finish`.
@@ -97,13 +100,133 @@ fn filtered_events_are_not_missed() {
 }
 
 #[test]
-fn a_new_list_makes_up_for_missed_events_but_a_final_assertion_does_not() {
-    for (process, delay_ms, findings) in [(WATCHER, 10, 0), (WATCHER, 5_000, 1), (WRITER, 10, 1)] {
+fn a_new_list_makes_up_for_missed_events_however_late() {
+    let titles = |process, delay_ms, run_ms| {
         let mut script = reopen(broken().0, WATCHER, 0);
         script.wait(delay_ms);
         let reader = script.connect(process, "m2");
         script.send(reader, list("job/"));
-        assert_eq!(script.titles().len(), findings, "{process} {delay_ms}");
+        script.wait(run_ms);
+        script.titles()
+    };
+    assert_eq!(titles(WATCHER, 10, 0), NOTHING);
+    assert_eq!(titles(WATCHER, 60_000, 1_000), NOTHING);
+    assert_eq!(titles(WATCHER, 5_000, 0), [format!("Note: {MISSED}")]);
+    assert_eq!(titles(WRITER, 10, 0), [MISSED]);
+}
+
+#[test]
+fn a_program_that_exits_before_its_usual_list_gets_only_a_note() {
+    for (run_ms, prefix) in [(3_000, "Note: "), (20_000, "")] {
+        let mut script = reopen(broken().0, WATCHER, 0);
+        script.baseline = baseline("job/", 5_000, |script, watcher| {
+            script.send(watcher, list("job/"));
+            script.wait(1_000);
+        });
+        script.wait(run_ms);
+        assert_eq!(script.titles(), [format!("{prefix}{MISSED}")]);
+    }
+}
+
+#[test]
+fn a_failed_list_makes_up_for_nothing() {
+    for (error, attempts, run_ms, prefix) in [
+        (NO_LEADER, 1, 0, "Note: "),
+        (NO_LEADER, 1, 6_000, ""),
+        (NO_LEADER, 8, 0, "Note: "),
+        (INVALID_TOKEN, 8, 0, ""),
+    ] {
+        let mut script = reopen(broken().0, WATCHER, 0);
+        let reader = script.connect(WATCHER, "m2");
+        for _ in 0..attempts {
+            script.reject(reader, list("job/"), error);
+            script.wait(1_000);
+        }
+        script.wait(run_ms);
+        assert_eq!(
+            script.titles(),
+            [format!("{prefix}{MISSED}")],
+            "{error:?} {attempts}"
+        );
+    }
+}
+
+#[test]
+fn one_late_list_turns_an_abandoned_watch_into_a_note() {
+    let (mut script, writer) = broken();
+    script.baseline = baseline("job/", 9_000, |_, _| {});
+    script.wait(8_000);
+    script.send(writer, put("job/z", "1"));
+    let reader = script.connect(WATCHER, "m2");
+    script.send(reader, list("job/"));
+    assert_eq!(script.titles(), [format!("Note: {ABANDONED}")]);
+}
+
+/// After its watch broke, the watcher makes an attempt every 700 ms while its keys keep changing.
+fn retrying(attempts: u32, attempt: impl Fn(&mut Script, Connection, u32)) -> (Script, Connection) {
+    let (mut script, writer) = broken();
+    let watcher = script.connect(WATCHER, "m1");
+    for number in 0..attempts {
+        attempt(&mut script, watcher, number);
+        script.wait(700);
+        script.send(writer, put("job/z", &number.to_string()));
+    }
+    (script, watcher)
+}
+
+fn resume_compacted(script: &mut Script, watcher: Connection, _: u32) {
+    script.watch_compacted(watcher, prefix_watch("job/", 3));
+}
+
+#[test]
+fn a_watch_that_is_always_rejected_has_not_recovered() {
+    assert_eq!(retrying(6, resume_compacted).0.titles(), [REJECTED]);
+    assert_eq!(
+        retrying(2, resume_compacted).0.titles(),
+        [format!("Note: {REJECTED}")]
+    );
+    for (error, expected) in [(INVALID_TOKEN, vec![REJECTED]), (NO_LEADER, vec![])] {
+        let (script, _) = retrying(6, |script, watcher, _| {
+            script.reject(watcher, Request::Watch(prefix_watch("job/", 0)), error);
+        });
+        assert_eq!(script.titles(), expected);
+    }
+
+    // The process exits between the confirmation of its last attempt and its cancellation.
+    let (mut script, watcher) = retrying(6, resume_compacted);
+    script.cut_off("m1");
+    script.watch(watcher, prefix_watch("job/", 3));
+    assert_eq!(script.titles(), [REJECTED]);
+}
+
+#[test]
+fn a_rejected_watch_recovers_by_listing_or_polling() {
+    let (mut script, watcher) = retrying(20, resume_compacted);
+    let listed = script.send(watcher, list("job/"));
+    script.watch(watcher, prefix_watch("job/", listed + 1));
+    assert_eq!(script.titles(), NOTHING);
+
+    for (period, expected) in [(5, vec![]), (100, vec![REJECTED])] {
+        let (script, _) = retrying(10, |script, watcher, number| {
+            resume_compacted(script, watcher, number);
+            if number % period == 0 {
+                script.send(watcher, list("job/"));
+            }
+        });
+        assert_eq!(script.titles(), expected);
+    }
+}
+
+#[test]
+fn a_final_assertion_does_not_excuse_a_rejected_watch() {
+    let asserting = baseline("job/", 9_000, |script, watcher| {
+        script.send(watcher, list("job/"));
+    });
+    for (baseline, expected) in [(asserting, vec![REJECTED]), (Baseline::default(), vec![])] {
+        let (mut script, watcher) = retrying(6, resume_compacted);
+        script.baseline = baseline;
+        script.send(watcher, list("job/"));
+        assert_eq!(script.titles(), expected);
     }
 }
 

@@ -1,23 +1,16 @@
 //! Detects a watch that was interrupted and never reopened, although its process kept running.
 
-use checker::history::Request;
 use checker::run::Class;
 
-use super::reads::KeyReads;
+use super::lists::may_list_later;
 use super::{COMPACTION_ADVICE, ClientWatch, WatchEnd, describe_lost};
 use crate::baseline::KeyUsage;
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, HarmKind, Severity, seconds};
 use crate::keys::{KeyRange, reads};
+use crate::retries::{FIRST_RETRY_TIME, RETRY_TIME, is_still_trying};
 use crate::revisions::Revisions;
 use crate::{CLOSE_SKEW, MS, REACTION_TIME};
-
-/// How long a process may take to reopen a watch if it has reopened it before, and so may be in a retry backoff.
-const RETRY_TIME: u64 = 10_000 * MS;
-
-/// The minimum time that a process must have had for its first retry before an interrupted watch counts as lost. This
-/// is longer than common retry delays.
-const FIRST_RETRY_TIME: u64 = 3_500 * MS;
 
 /// A client library that reopens watches by itself does so within this time of reconnecting.
 const RESUME_TIME: u64 = 500 * MS;
@@ -29,6 +22,7 @@ const RESUME_TIME: u64 = 500 * MS;
 /// been waiting to retry.
 pub(super) fn check<'a>(
     process: &Process<'a>,
+    groups: &[Vec<ClientWatch<'a>>],
     group: &[ClientWatch<'a>],
     watch: &ClientWatch<'a>,
     revisions: &Revisions<'a>,
@@ -61,17 +55,19 @@ pub(super) fn check<'a>(
             let idle_until = process.reconnected_for(member, lost_at, RESUME_TIME)?;
             Some(idle_until.max(lost_at.saturating_add(patience)))
         })?;
-    if deadline > process.alive_until || has_other_source(process, watch, last, deadline) {
+    if deadline > process.alive_until || last.is_replaced(groups) {
         return None;
     }
+    let reads = later_reads(process, last);
+    let late_read = match Vec::from_iter(reads.iter().filter(|read| read.class == Class::Ok))[..] {
+        _ if is_still_trying(process, &reads) => return None,
+        [] => None,
+        [only] if only.call > deadline => Some(only),
+        // The process reads the keys instead of watching them.
+        _ => return None,
+    };
 
-    let later = revisions.since(watch.next_revision);
-    let while_alive =
-        &later[..later.partition_point(|revision| revision.known_at <= process.alive_until)];
-    let polled = KeyReads::of(process.requests_since(watch.ended_at), watch.range());
-    let events = watch.events(while_alive);
-    let events =
-        Vec::from_iter(events.filter(|event| polled.revision_of(&event.change.kv.key).is_none()));
+    let events = watch.unread_events(process, revisions, watch.next_revision);
     // A process that moved on to other work, and whose keys stopped changing, may no longer have needed the watch.
     let is_waiting = process
         .requests_since(last.ended_at.saturating_add(REACTION_TIME))
@@ -98,8 +94,13 @@ pub(super) fn check<'a>(
     // The baseline must have lasted until the process could have reopened the watch: the watch may have a deadline.
     let is_wanted = usage.kept_for > (deadline - patience).saturating_sub(first_call);
     let extra = FIRST_RETRY_TIME.saturating_sub(patience);
-    let had_time = backoff_end.is_some_and(|end| end.saturating_add(extra) <= process.alive_until);
+    let had_time = backoff_end.is_some_and(|end| end.saturating_add(extra) <= process.alive_until)
+        && !may_list_later(usage, process.alive_until.saturating_sub(lost_at));
+    evidence.extend(late_read.map(|read| Evidence::request(read, "reads the keys again")));
     let conclusion = match (is_wanted, had_time) {
+        _ if late_read.is_some() => {
+            "It read the keys once more, which may have been all that it needed."
+        }
         (true, true) => "Without faults, it keeps this watch until it exits.",
         (true, false) => "It may have been waiting to retry: let it run longer to find out.",
         (false, _) => "It may no longer have needed the watch.",
@@ -128,30 +129,20 @@ pub(super) fn check<'a>(
         occurrences: 1,
         evidence,
     };
-    Some((Severity::mistake_if(is_wanted && had_time), finding))
+    Some((
+        Severity::mistake_if(is_wanted && had_time && late_read.is_none()),
+        finding,
+    ))
 }
 
-/// Whether the process replaced an interrupted watch with another watch of the same keys, or with reads of them. A
-/// single successful read after the deadline for reopening does not count: it is a test's final assertion.
-fn has_other_source(
-    process: &Process<'_>,
+/// The process's attempts to read or count all of a watch's keys after the watch had ended.
+fn later_reads<'p, 'a>(
+    process: &'p Process<'a>,
     watch: &ClientWatch<'_>,
-    last: &ClientWatch<'_>,
-    deadline: u64,
-) -> bool {
-    let range = watch.range();
-    let later = process.requests_since(last.ended_at.saturating_sub(CLOSE_SKEW));
-    let watches_keys = |request: &ClientRequest<'_>| {
-        matches!(request.request, Request::Watch(other) if KeyRange::new(&other.key, &other.range_end).overlaps(range))
-            && request.call > last.request.call
-    };
-    let reads_keys = |request: &&ClientRequest<'_>| {
-        reads(request.request).any(|read| KeyRange::new(&read.key, &read.range_end).covers(range))
-    };
-    let mut lists = later.iter().filter(reads_keys);
-    later.iter().any(watches_keys)
-        || lists
-            .next()
-            .is_some_and(|first| first.call <= deadline || first.class != Class::Ok)
-        || lists.next().is_some()
+) -> Vec<&'p ClientRequest<'a>> {
+    let later = process.requests_since(watch.ended_at.saturating_sub(CLOSE_SKEW));
+    Vec::from_iter(later.iter().filter(|request| {
+        reads(request.request)
+            .any(|read| KeyRange::new(&read.key, &read.range_end).covers(watch.range()))
+    }))
 }

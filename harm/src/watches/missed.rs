@@ -2,41 +2,45 @@
 
 use checker::history::Request;
 use checker::history::words::count;
-use checker::run::{Class, Run};
+use checker::run::Run;
 
+use super::lists::{Lists, is_at_exit, list_revision, may_list_later};
 use super::reads::KeyReads;
-use super::{COMPACTION_ADVICE, ClientWatch, WatchEnd, describe_lost};
+use super::{COMPACTION_ADVICE, ClientWatch, WatchEnd, WatchEvent, describe_lost};
+use crate::baseline::KeyUsage;
 use crate::clients::{ClientRequest, Process};
-use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
+use crate::finding::{ClientFinding, Evidence, HarmKind, Severity, seconds};
 use crate::keys::{KeyRange, compared, may_write, reads};
 use crate::revisions::Revisions;
 use crate::{CLOSE_SKEW, REACTION_TIME};
 
+/// Checks whether the successor of an interrupted watch skipped events that the process never made up for by reading.
+///
+/// The finding is only a note if the process read the keys just before it exited, or might have read them later.
 pub(super) fn check<'a>(
     run: &Run<'_>,
     process: &Process<'a>,
     group: &[ClientWatch<'a>],
     watch: &ClientWatch<'a>,
     revisions: &Revisions<'a>,
-) -> Option<ClientFinding> {
+    usage: KeyUsage,
+) -> Option<(Severity, ClientFinding)> {
     let successor = find_late_successor(group, watch)?;
     let (reopened_at, resumed) = successor.created?;
-    let listed = listed_revision(process, watch, successor);
-    let later = revisions.since(watch.next_revision.max(listed + 1));
-    let skipped = &later[..later.partition_point(|revision| revision.number < resumed)];
-    let deadline = successor.request.call.saturating_add(REACTION_TIME);
-    let requests = process
-        .requests_since(watch.ended_at.saturating_sub(CLOSE_SKEW))
-        .iter();
-    let read = KeyReads::of(
-        requests.take_while(|request| request.call <= deadline),
-        watch.range(),
-    );
-    let events = Vec::from_iter(
-        watch
-            .events(skipped)
-            .filter(|event| read.revision_of(&event.change.kv.key) < Some(event.revision.number)),
-    );
+    let requests = process.requests_since(watch.request.call.saturating_sub(CLOSE_SKEW));
+    let (mut listed, mut events) = skipped_events(watch, successor, revisions, requests.iter());
+    let doubt = if events.is_empty() {
+        let prompt = successor.request.call.saturating_add(REACTION_TIME);
+        let before_exit = requests
+            .iter()
+            .filter(|request| request.call <= prompt || !is_at_exit(process, request));
+        (listed, events) = skipped_events(watch, successor, revisions, before_exit);
+        " It read the keys only just before it exited."
+    } else if was_about_to_list(process, group, successor, usage) {
+        " It may have been about to read the keys: let it run longer to find out."
+    } else {
+        ""
+    };
     if !events.is_empty() && starts_at_any_list(run, watch, successor) {
         return None;
     }
@@ -75,7 +79,7 @@ pub(super) fn check<'a>(
     evidence.extend(watch.interruption());
     let remark = format!("starts at revision {resumed}");
     evidence.push(Evidence::request(&successor.request, &remark));
-    Some(ClientFinding {
+    let finding = ClientFinding {
         kind: HarmKind::MissedEvents,
         client: process.describe(&successor.request),
         member: watch.request.member.to_owned(),
@@ -85,7 +89,7 @@ pub(super) fn check<'a>(
             count(events.len(), "event")
         ),
         detail: format!(
-            "The watch ended at {} because {}. The client {reaction}, and never received {lost}.",
+            "The watch ended at {} because {}. The client {reaction}, and never received {lost}.{doubt}",
             seconds(watch.ended_at),
             watch.end.describe()
         ),
@@ -94,7 +98,51 @@ pub(super) fn check<'a>(
         until: reopened_at,
         occurrences: 1,
         evidence,
-    })
+    };
+    Some((Severity::mistake_if(doubt.is_empty()), finding))
+}
+
+/// The highest revision at which one of `requests` showed the state of all watched keys (or 0), and the events between
+/// the two watches that none of `requests` made up for.
+fn skipped_events<'r, 'a>(
+    watch: &ClientWatch<'a>,
+    successor: &ClientWatch<'a>,
+    revisions: &'r Revisions<'a>,
+    requests: impl Iterator<Item = &'r ClientRequest<'a>> + Clone,
+) -> (i64, Vec<WatchEvent<'r, 'a>>) {
+    let known = requests.clone().filter_map(|request| {
+        list_revision(request, watch.range()).or_else(|| awaited_revision(request, successor))
+    });
+    let listed = known.max().unwrap_or(0);
+    let resumed = successor.created.map_or(0, |(_, revision)| revision);
+    let later = revisions.since(watch.next_revision.max(listed + 1));
+    let skipped = &later[..later.partition_point(|revision| revision.number < resumed)];
+    let read = KeyReads::of(requests, watch.range());
+    let events = watch.events(skipped);
+    let unread =
+        events.filter(|event| read.revision_of(&event.change.kv.key) < Some(event.revision.number));
+    (listed, unread.collect())
+}
+
+/// Whether the process exited while it tried to list the keys, or before it usually lists them. Each new watch may
+/// restart that delay.
+fn was_about_to_list(
+    process: &Process<'_>,
+    group: &[ClientWatch<'_>],
+    successor: &ClientWatch<'_>,
+    usage: KeyUsage,
+) -> bool {
+    let reopened = successor.request.call;
+    let later = group.iter().filter(|watch| watch.request.call >= reopened);
+    let open_times = later.map(|watch| {
+        watch
+            .ended_at
+            .min(process.alive_until)
+            .saturating_sub(watch.request.call)
+    });
+    usage.lists_at_exit
+        || may_list_later(usage, open_times.max().unwrap_or(0))
+        || Lists::since(process, successor.range(), reopened).is_pending()
 }
 
 /// The watch that replaced an interrupted one, unless some later watch resumed it without a gap.
@@ -149,57 +197,14 @@ fn starts_at_any_list(run: &Run<'_>, watch: &ClientWatch<'_>, successor: &Client
     })
 }
 
-/// The highest revision at which the process learned the state of the watched keys other than from the watch, or 0.
-fn listed_revision(
-    process: &Process<'_>,
-    watch: &ClientWatch<'_>,
-    successor: &ClientWatch<'_>,
-) -> i64 {
-    let range = watch.range();
-    let list_revision = |request: &ClientRequest<'_>| {
-        let mut ranges = reads(request.request);
-        let list = ranges.find(|read| {
-            !read.count_only && KeyRange::new(&read.key, &read.range_end).covers(range)
-        })?;
-        let current = request.revision()?;
-        Some(if list.revision > 0 {
-            list.revision
-        } else {
-            current
-        })
-    };
-    // A client that starts a watch at the revision of its own write or comparison waits for what follows that request.
-    let start_revision = |request: &ClientRequest<'_>| {
-        let revision = request.revision()?;
-        let is_own_write = range.end.is_empty()
-            && request.connection.series == successor.request.connection.series
-            && may_write(request.request, range.key);
-        let is_about_keys =
-            is_own_write || compared(request.request).any(|keys| keys.covers(range));
-        let is_start = (revision..=revision + 1).contains(&successor.start_revision());
-        (is_about_keys && is_start && request.call < successor.request.call).then_some(revision)
-    };
-
-    let requests = process.requests_since(watch.request.call.saturating_sub(CLOSE_SKEW));
-    let deadline = successor.request.call.saturating_add(REACTION_TIME);
-    let (prompt, late) =
-        requests.split_at(requests.partition_point(|request| request.call <= deadline));
-    // One late read is a test's final assertion. Several are a periodic resynchronization.
-    let is_periodic = late.iter().filter_map(list_revision).nth(1).is_some();
-    // The client may have exited while it was still trying to read.
-    let is_trying = prompt.iter().any(|request| {
-        let covers = |read: &checker::history::RangeRequest| {
-            KeyRange::new(&read.key, &read.range_end).covers(range)
-        };
-        request.class != Class::Ok
-            && request.call >= successor.request.call
-            && reads(request.request).any(covers)
-    });
-    if is_periodic || is_trying {
-        return i64::MAX - 1;
-    }
-    let known = prompt
-        .iter()
-        .filter_map(|request| list_revision(request).or_else(|| start_revision(request)));
-    known.max().unwrap_or(0)
+/// The revision of a write or comparison of the watched keys, if the client started `successor` there. Such a client
+/// waits only for what follows that request.
+fn awaited_revision(request: &ClientRequest<'_>, successor: &ClientWatch<'_>) -> Option<i64> {
+    let (range, revision) = (successor.range(), request.revision()?);
+    let is_own_write = range.end.is_empty()
+        && request.connection.series == successor.request.connection.series
+        && may_write(request.request, range.key);
+    let is_about_keys = is_own_write || compared(request.request).any(|keys| keys.covers(range));
+    let is_start = (revision..=revision + 1).contains(&successor.start_revision());
+    (is_about_keys && is_start && request.call < successor.request.call).then_some(revision)
 }

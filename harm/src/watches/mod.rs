@@ -1,8 +1,10 @@
-//! Harm to watchers: events that were skipped, watches that were never reopened, and watches that fell behind.
+//! Harm to watchers: events that were skipped, watches that were never restored, and watches that fell behind.
 
 mod abandoned;
+mod lists;
 mod missed;
 mod reads;
+mod rejected;
 mod stalled;
 
 use std::collections::{BTreeMap, HashMap};
@@ -11,10 +13,14 @@ use checker::history::words::{Detail, count, quote, range};
 use checker::history::{ErrorOrigin, EventKind, Outcome, WatchResponse};
 use checker::run::{Run, Watch};
 
+use self::lists::{Lists, is_at_exit, list_delay};
+use self::reads::KeyReads;
+use self::rejected::RejectionLoop;
 use crate::baseline::{Baseline, KeyUsage};
 use crate::clients::{ClientRequest, Process};
-use crate::finding::{Evidence, Findings, Severity};
+use crate::finding::{ClientFinding, Evidence, Findings, Severity};
 use crate::keys::KeyRange;
+use crate::retries::is_stale_token;
 use crate::revisions::{Cause, Change, Revision, Revisions};
 use crate::{CLOSE_SKEW, EXIT_TIME, MS};
 
@@ -72,23 +78,57 @@ pub(crate) fn check<'a>(
             if let Some(note) = stalled::check(run, process, watch, revisions) {
                 findings.add(process.id, watch.keys(), (Severity::Note, note));
             }
-            if !watch.was_interrupted() {
-                continue;
-            }
-            let usage = baseline.watches.usage(process, watch.range(), &watched);
-            let usage = usage.unwrap_or_default();
-            if usage.skips_events || skips_on_purpose(group) {
-                continue;
-            }
-            let missed = missed::check(run, process, group, watch, revisions);
-            let lost = missed
-                .map(|finding| (Severity::Mistake, finding))
-                .or_else(|| abandoned::check(process, group, watch, revisions, usage));
-            if let Some(lost) = lost {
-                findings.add(process.id, watch.keys(), lost);
-            }
+        }
+        if group.iter().all(|watch| watch.end == WatchEnd::Voluntary) {
+            continue;
+        }
+        let usage = baseline.watches.usage(process, group[0].range(), &watched);
+        let mut usage = usage.unwrap_or_default();
+        usage.skips_events |= skips_on_purpose(group);
+        usage.list_delay = usage.list_delay.max(list_delay(process, group));
+        for lost in find_lost_events(run, process, &groups, group, revisions, usage) {
+            findings.add(process.id, group[0].keys(), lost);
         }
     }
+}
+
+/// Finds the events that one of a process's `groups` of watches lost.
+fn find_lost_events<'a>(
+    run: &Run<'_>,
+    process: &Process<'a>,
+    groups: &[Vec<ClientWatch<'a>>],
+    group: &[ClientWatch<'a>],
+    revisions: &Revisions<'a>,
+    usage: KeyUsage,
+) -> Vec<(Severity, ClientFinding)> {
+    let rejections =
+        RejectionLoop::of(run, group).filter(|found| !found.last().is_replaced(groups));
+    let rejected = rejections
+        .as_ref()
+        .and_then(|found| found.check(process, revisions, usage));
+    if usage.skips_events {
+        return Vec::from_iter(rejected);
+    }
+    let before_loop = rejections.map_or(group, |found| found.earlier);
+    let interrupted = before_loop.iter().filter(|watch| watch.was_interrupted());
+    let mut lost = Vec::from_iter(
+        interrupted.filter_map(|watch| missed::check(run, process, group, watch, revisions, usage)),
+    );
+    let interrupted = group.iter().filter(|watch| watch.was_interrupted());
+    let abandoned = interrupted
+        .filter_map(|watch| abandoned::check(process, groups, group, watch, revisions, usage));
+    // A client that gives up after some rejections matches both rules. Only the stronger result is reported.
+    match rejected {
+        Some(mistake @ (Severity::Mistake, _)) => lost.push(mistake),
+        Some(note) => lost.extend(
+            [note]
+                .into_iter()
+                .chain(abandoned)
+                .min_by_key(|(severity, _)| *severity),
+        ),
+        None => lost.extend(abandoned),
+    }
+    lost
 }
 
 /// How a process used its watches of each key range.
@@ -102,9 +142,12 @@ pub(crate) fn usages<'a>(run: &'a Run<'a>, process: &Process<'a>) -> Vec<(KeyRan
     };
     let groups = group_watches(run, process);
     Vec::from_iter(groups.iter().map(|group| {
+        let lists = Lists::since(process, group[0].range(), group[0].request.call);
         let usage = KeyUsage {
             kept_for: group.iter().map(kept_for).min().unwrap_or(0),
             skips_events: skips_on_purpose(group),
+            list_delay: list_delay(process, group),
+            lists_at_exit: lists.successful().any(|list| is_at_exit(process, list)),
         };
         (group[0].range(), usage)
     }))
@@ -194,6 +237,35 @@ impl<'a> ClientWatch<'a> {
         self.end != WatchEnd::Voluntary && self.created.is_some_and(is_known)
     }
 
+    /// The reason with which etcd canceled the watch, or else the error of its stream. Empty if there is neither.
+    fn error(&self) -> &str {
+        let last = self.watch.messages.last().map(|message| &message.response);
+        match (last, self.request.outcome) {
+            (Some(message), _) if message.canceled => &message.cancel_reason,
+            (_, Some(Outcome::Error { message, .. })) => message,
+            _ => "",
+        }
+    }
+
+    /// Whether etcd rejected the watch, and would reject the same request again.
+    fn is_rejected(&self) -> bool {
+        !self.has_events()
+            && (matches!(self.end, WatchEnd::Compacted { .. }) || is_stale_token(self.error()))
+    }
+
+    /// Whether the process went on to watch some of these keys with another range or filter.
+    fn is_replaced(&self, groups: &[Vec<Self>]) -> bool {
+        let overlapping = groups.iter().filter(|group| {
+            group[0].range().overlaps(self.range())
+                && group
+                    .iter()
+                    .all(|watch| watch.request.id != self.request.id)
+        });
+        overlapping
+            .flatten()
+            .any(|other| other.follows(self) && !other.is_rejected())
+    }
+
     fn lasted_until_exit(&self, process: &Process<'_>) -> bool {
         self.ended_at.saturating_add(EXIT_TIME) >= process.alive_until
     }
@@ -222,6 +294,22 @@ impl<'a> ClientWatch<'a> {
             };
             !is_filtered && range.contains(&event.change.kv.key)
         })
+    }
+
+    /// The events from revision `first` until the process exited, except those of keys that it read individually after
+    /// the watch had ended.
+    fn unread_events<'r>(
+        &self,
+        process: &Process<'a>,
+        revisions: &'r Revisions<'a>,
+        first: i64,
+    ) -> Vec<WatchEvent<'r, 'a>> {
+        let later = revisions.since(first);
+        let while_alive =
+            &later[..later.partition_point(|revision| revision.known_at <= process.alive_until)];
+        let polled = KeyReads::of(process.requests_since(self.ended_at), self.range());
+        let events = self.events(while_alive);
+        Vec::from_iter(events.filter(|event| polled.revision_of(&event.change.kv.key).is_none()))
     }
 
     /// Evidence for an interrupted watch: its create request, and when and why it ended.
