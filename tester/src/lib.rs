@@ -97,7 +97,7 @@ fn can_continue(judged: &JudgedRun) -> bool {
     let result = &judged.result;
     let is_open = matches!(
         result.outcome,
-        TestOutcome::Passed | TestOutcome::NoFaultMet
+        TestOutcome::Passed | TestOutcome::NoFaultMet | TestOutcome::ChecksSkipped
     );
     is_open
         && matches!(

@@ -28,7 +28,7 @@ repeated if it is too short to meet them. It finds the cluster through ETCD_ENDP
 modified.
 
 Exit codes: 0 your command passed under faults, 6 it failed or timed out, 1, 3 or 5 the store is at fault, 2 \
-no request met a fault, 4 it sent no requests.";
+no request met a fault (with --strict: or a check for mistakes was skipped), 4 it sent no requests.";
 
 const DEFAULT_TIME: &str = "30m";
 const DEFAULT_OUT: &str = "runs";
@@ -57,7 +57,8 @@ pub(super) struct Args {
     /// Record actual values instead of hashes.
     #[arg(long)]
     values: bool,
-    /// Also fail on client mistakes, such as a write that took effect twice or a watch that missed events.
+    /// Also fail on client mistakes, such as a write that took effect twice or a watch that missed events. The
+    /// test is inconclusive if a check for them was skipped.
     #[arg(long)]
     strict: bool,
     /// Print the result as one JSON object. Your command's output goes to standard error.

@@ -38,11 +38,24 @@ fn client() {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         match std::env::var(PROGRAM).unwrap().as_str() {
             "put" => drop(put(&connect(), "a", 0).await.unwrap()),
+            "websocket" => request_websocket(),
             "steer" => request_each_fault().await,
             "fixture" => start_own_etcd().await,
             other => panic!("no program {other}"),
         }
     });
+}
+
+/// Asks for a watch over a WebSocket, which gauntlet does not record.
+fn request_websocket() {
+    use std::io::{Read as _, Write as _};
+    let endpoint = std::env::var("ETCD_ENDPOINTS").unwrap();
+    let mut stream = std::net::TcpStream::connect(endpoint.trim_start_matches("http://")).unwrap();
+    stream
+        .write_all(b"GET /v3/watch HTTP/1.1\r\nHost: etcd\r\nUpgrade: websocket\r\n\r\n")
+        .unwrap();
+    stream.shutdown(std::net::Shutdown::Write).unwrap();
+    let _ = stream.read_to_end(&mut Vec::new());
 }
 
 fn connect() -> Channel {
@@ -245,6 +258,27 @@ fn the_write_whose_response_is_lost_meets_that_fault() {
         .unwrap();
     let result = result_of(&output, 0);
     assert_eq!(result["run"]["faults"][0]["action"], "lose_response");
+}
+
+#[test]
+fn a_strict_test_does_not_pass_if_any_run_skipped_a_check() {
+    let gauntlet = Gauntlet::new();
+    let script = format!(r#"if mkdir first-run; then {PROGRAM}=websocket "$@"; fi; "$@""#);
+    let output = test_command(&gauntlet, LATE_FAULT, &["--strict"], &script)
+        .output()
+        .unwrap();
+    let result = result_of(&output, 2);
+    assert_eq!(result["outcome"], "checks_skipped");
+    assert_eq!(result["run"]["faults"][0]["action"], "slow_link");
+    assert_eq!(result["run"]["skipped_checks"], serde_json::json!([]));
+    assert!(
+        result["limits"].to_string().contains("A client used"),
+        "{result}"
+    );
+    assert_eq!(
+        gauntlet.call(&["check", "runs/latest"]).status.code(),
+        Some(2)
+    );
 }
 
 #[test]

@@ -19,7 +19,7 @@ impl TestResult {
     /// Derives a test's result from one run. [`store`](Self::store) stays empty until
     /// [`Story::lead_with`](crate::Story::lead_with) sets it.
     pub fn of(record: &TestRecord, report: &Report<'_>) -> Self {
-        let clients = harm::find(report.run, &record.baseline);
+        let clients = harm::check(report.run, &record.baseline);
         let run = summarize_run(record, report, &clients);
         let runs: Vec<_> = record.other_runs.iter().chain([&run]).collect();
         let outcome = decide(record, &runs);
@@ -34,12 +34,13 @@ impl TestResult {
             None => outcome.exit(),
         };
         let mut limits = record.omitted.clone();
-        for why in runs.iter().flat_map(|run| &run.ineffective) {
+        let ineffective = runs.iter().flat_map(|run| &run.ineffective);
+        let skipped = runs.iter().flat_map(|run| &run.skipped_checks);
+        for why in ineffective.chain(&clients.report.limits).chain(skipped) {
             if !limits.contains(why) {
                 limits.push(why.clone());
             }
         }
-        limits.extend(clients.limits);
         let was_stopped = matches!(outcome, TestOutcome::TimedOut | TestOutcome::Interrupted);
         let has_failed = matches!(outcome, TestOutcome::TimedOut | TestOutcome::Failed);
         Self {
@@ -68,11 +69,7 @@ impl TestResult {
     }
 }
 
-fn summarize_run(
-    record: &TestRecord,
-    report: &Report<'_>,
-    clients: &harm::ClientReport,
-) -> TestRun {
+fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::ClientCheck) -> TestRun {
     let run = report.run;
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
     let spans = faults::spans(&run.recorded.faults.list, healed);
@@ -126,8 +123,9 @@ fn summarize_run(
         requests: run.traffic().len() as u64,
         requests_in_faults: exposure.requests as u64,
         faults: met.map(describe).collect(),
-        findings: clients.findings.clone(),
-        notes: clients.notes.clone(),
+        findings: clients.report.findings.clone(),
+        notes: clients.report.notes.clone(),
+        skipped_checks: clients.skipped.clone(),
         ineffective: ineffective.collect(),
         store_exit: store_exit(report).code(),
     }
@@ -168,8 +166,11 @@ fn decide(record: &TestRecord, runs: &[&TestRun]) -> TestOutcome {
         CommandEnd::Exited { code } if code != 0 => TestOutcome::Failed,
         _ if record.strict && any(|run| !run.findings.is_empty()) => TestOutcome::ClientFindings,
         _ if !any(|run| run.requests > 0) => TestOutcome::NoRequests,
-        _ if record.is_baseline || any(|run| !run.faults.is_empty()) => TestOutcome::Passed,
-        _ => TestOutcome::NoFaultMet,
+        _ if !record.is_baseline && !any(|run| !run.faults.is_empty()) => TestOutcome::NoFaultMet,
+        _ if record.strict && any(|run| !run.skipped_checks.is_empty()) => {
+            TestOutcome::ChecksSkipped
+        }
+        _ => TestOutcome::Passed,
     }
 }
 
@@ -191,6 +192,10 @@ fn headline(record: &TestRecord, outcome: TestOutcome, runs: &[&TestRun]) -> Str
     match outcome {
         TestOutcome::NoRequests => format!("{subject} sent no requests to this cluster."),
         TestOutcome::NoFaultMet => "No request met a fault.".into(),
+        TestOutcome::ChecksSkipped => format!(
+            "{subject} {end} {}, but could not be checked for every mistake.",
+            under(faults)
+        ),
         TestOutcome::Interrupted => format!("{subject} {end}."),
         TestOutcome::Failed | TestOutcome::TimedOut => {
             let faults = runs.last().map_or(0, |run| run.faults.len());
@@ -216,6 +221,9 @@ fn hint(record: &TestRecord, outcome: TestOutcome, run: &TestRun) -> &'static st
             if run.requests == 0 && !record.is_fixture =>
         {
             "No request arrived. Does the command use ETCD_ENDPOINTS? If it starts its own etcd, pass --envtest."
+        }
+        TestOutcome::ChecksSkipped => {
+            "--strict passes only if every check for mistakes ran. Avoid what the limits name, or omit --strict."
         }
         TestOutcome::Passed if !run.findings.is_empty() => "With --strict, mistakes fail the test.",
         _ => "",

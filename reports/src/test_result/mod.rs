@@ -107,6 +107,8 @@ pub enum TestOutcome {
     NoFaultMet,
     NoRequests,
     Interrupted,
+    /// The command passed, but `--strict` is set and a check of its clients was skipped.
+    ChecksSkipped,
 }
 
 impl TestOutcome {
@@ -115,7 +117,7 @@ impl TestOutcome {
         match self {
             Self::Passed => Exit::Holds,
             Self::Failed | Self::TimedOut | Self::ClientFindings => Exit::CommandFailed,
-            Self::NoFaultMet | Self::Interrupted => Exit::Inconclusive,
+            Self::NoFaultMet | Self::Interrupted | Self::ChecksSkipped => Exit::Inconclusive,
             Self::NoRequests => Exit::NothingRan,
         }
     }
@@ -184,6 +186,9 @@ pub struct TestRun {
     /// affect the outcome.
     #[serde(default)]
     pub notes: Vec<ClientFinding>,
+    /// Why checks for client mistakes were skipped in this run.
+    #[serde(default)]
+    pub skipped_checks: Vec<String>,
     /// An explanation for each fault that failed or had no effect.
     pub ineffective: Vec<String>,
     /// The exit code of the store's verdict alone.
