@@ -49,6 +49,8 @@ pub(super) fn was_renewing(
     }
     let (last, interval) = match succeeded[..] {
         [] => return false,
+        // One success and one failure are not a loop of renewals.
+        [_] if failed.len() == 1 => return false,
         [only] => (only, half_ttl),
         [.., previous, last] => (last, last.call - previous.call),
     };

@@ -303,3 +303,19 @@ fn a_client_must_not_keep_putting_with_a_dead_lease() {
     assert_eq!(titles(5, true), NOTHING);
     assert_eq!(titles(2, false), NOTHING);
 }
+
+#[test]
+fn a_test_may_renew_once_before_an_outage_and_once_after_it() {
+    let mut script = Script::default();
+    let client = script.connect(1, "m1");
+    script.grant(client, 5);
+    script.send(client, leased_put("nodes/east", 5));
+    script.send(client, Request::LeaseKeepAlive { id: 5 });
+    script.disconnect(client, false);
+    outage(&mut script, 5);
+    let client = script.connect(1, "m1");
+    script.send(client, put("log", "1"));
+    script.send(client, Request::LeaseKeepAlive { id: 5 });
+    script.wait(9_000);
+    assert_eq!(script.titles(), NOTHING);
+}
