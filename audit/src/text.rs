@@ -1,6 +1,7 @@
 //! Renders audits for a terminal.
 
 use checker::history::words::{and, count, printable};
+use client::connect::query_failure;
 use reports::wrap;
 use scenarios::bugs::{self, Severity, Source};
 
@@ -35,7 +36,7 @@ impl Lines {
         for MemberVersion { address, version } in members {
             let line = match version {
                 Ok(version) => format!("{address} runs etcd {version}."),
-                Err(why) => format!("{address} could not be queried: {why}."),
+                Err(why) => query_failure(address, why) + ".",
             };
             self.paragraph(0, &line);
         }

@@ -23,7 +23,9 @@ use checker::history::{
     Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request,
     Response, TxnOp, TxnRequest,
 };
-use client::connect::{ConnectOptions, MemberConnection, RESPONSE_TIMEOUT, explain, within};
+use client::connect::{
+    ConnectOptions, MemberConnection, RESPONSE_TIMEOUT, explain, query_failure, within,
+};
 use client::recorder::Recorder;
 use client::rpc::Session;
 use futures_util::future::join_all;
@@ -98,8 +100,8 @@ impl RunningCluster {
         for mut connection in options.connect()? {
             let url = connection.url().to_owned();
             let status = status::read(&mut connection, &key_prefix).await;
-            let (status, is_permitted) =
-                status.map_err(|status| anyhow!("{url}: {}", explain(&status)))?;
+            let (status, is_permitted) = status
+                .map_err(|status| anyhow!(query_failure(&connection.address, &explain(&status))))?;
             permits_status &= is_permitted;
             let header = status.header.unwrap_or_default();
             ensure!(

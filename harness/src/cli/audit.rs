@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use audit::{Audit, MemberVersion, prove, query_members, text, versions_in};
 use checker::history::plain;
 use checker::verdict::Exit;
+use client::connect::query_failure;
 use install::Store;
 use runner::campaign::{resolve, runtime};
 use runner::system::console::{errln, outln};
@@ -140,7 +141,7 @@ fn running_members(connection: &ConnectionArgs) -> anyhow::Result<Vec<MemberVers
 fn failures(members: &[MemberVersion]) -> Vec<String> {
     let failures = members.iter().filter_map(|member| {
         let why = member.version.as_ref().err()?;
-        Some(format!("{} could not be queried: {why}", member.address))
+        Some(query_failure(&member.address, why))
     });
     failures.collect()
 }

@@ -13,6 +13,7 @@ mod checks;
 mod ci;
 mod cluster;
 mod cmd;
+mod connecting;
 mod deployments;
 mod disk;
 mod doctor;

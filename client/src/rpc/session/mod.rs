@@ -10,11 +10,11 @@ use std::time::Duration;
 use api::pb::etcdserverpb as pb;
 use checker::history::{ErrorOrigin, Outcome, Request, Response};
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::Channel;
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
 use tonic::{Code, Status};
 
 use super::decode;
-use crate::connect::{Login, TlsPem, open_channel};
+use crate::connect::Login;
 
 /// The maximum response size in bytes. It is far above tonic's default of 4 MiB, because tonic fails an oversized
 /// response with `OutOfRange`, which could be mistaken for etcd's error for a compacted revision.
@@ -156,19 +156,20 @@ impl Session {
     }
 
     fn connect_lazily(
-        builder: tonic::transport::Endpoint,
+        mut builder: tonic::transport::Endpoint,
         endpoint: &Endpoint,
         user: &str,
     ) -> anyhow::Result<Self> {
-        let tls = endpoint.tls.as_ref().map(|tls| {
-            let identity = tls.identities.get(user).cloned();
-            TlsPem {
-                authorities: tls.ca_pem.clone().into(),
-                identity: identity.map(|(certificate, key)| (certificate.into(), key.into())),
-                server_name: Some("localhost"),
+        if let Some(tls) = &endpoint.tls {
+            let mut config = ClientTlsConfig::new()
+                .ca_certificate(Certificate::from_pem(&tls.ca_pem))
+                .domain_name("localhost");
+            if let Some((certificate, key)) = tls.identities.get(user) {
+                config = config.identity(Identity::from_pem(certificate, key));
             }
-        });
-        Ok(Self::on(open_channel(builder, tls.as_ref())?))
+            builder = builder.tls_config(config)?;
+        }
+        Ok(Self::on(builder.connect_lazy()))
     }
 
     pub(crate) fn on(channel: Channel) -> Self {

@@ -1,0 +1,107 @@
+//! Builds the TLS configuration from `--cacert`, `--cert` and `--key`.
+//!
+//! rustls follows the rules of the public web. etcd's clients follow Go's, which also allow P-521 keys, version 1
+//! client certificates, and server certificates that are marked as a CA or are trusted directly.
+
+mod p521;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod x509;
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use rustls::ClientConfig;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use self::verify::Verifier;
+use self::x509::Certificate;
+pub(super) use self::x509::algorithm_name;
+use super::{ConnectOptions, Transport};
+
+pub(super) const SUPPORTED_KEYS: &str =
+    "RSA with 2048, 3072 or 4096 bits, ECDSA P-256, P-384 or P-521, or Ed25519";
+
+const MAX_PEM_BYTES: u64 = 16 << 20;
+
+pub(super) fn client_config(
+    options: &ConnectOptions,
+    transport: Transport,
+) -> anyhow::Result<ClientConfig> {
+    let cacert = options.cacert.as_ref();
+    let trusted = cacert
+        .map(|path| read_certificates("--cacert", path))
+        .transpose()?;
+    let verifier = if transport == Transport::UnverifiedTls {
+        Verifier::AnyCertificate
+    } else {
+        Verifier::trusting(
+            trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs),
+        )
+    };
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let Some((certificate, key)) = &options.identity else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let identity = SingleCertAndKey::from(read_identity(certificate, key)?);
+    Ok(builder.with_client_cert_resolver(Arc::new(identity)))
+}
+
+fn read_identity(certificate_path: &Path, key_path: &Path) -> anyhow::Result<CertifiedKey> {
+    let (certificate_name, key_name) = (certificate_path.display(), key_path.display());
+    let key = PrivateKeyDer::from_pem_slice(&read_file("--key", key_path)?).ok();
+    let key = key.with_context(|| {
+        format!("--key: {key_name} has no unencrypted private key in PEM format")
+    })?;
+    let chain = read_certificates("--cert", certificate_path)?;
+    let certificate = Certificate::parse(&chain[0])
+        .with_context(|| format!("--cert: {certificate_name} is not a valid X.509 certificate"))?;
+    let signing_key = ring::sign::any_supported_type(&key).ok();
+    let signing_key = signing_key.or_else(|| p521::signing_key(&key)).with_context(|| {
+        format!(
+            "--key: {key_name} is not a supported key (its certificate is for {}); use {SUPPORTED_KEYS}",
+            certificate.key_type()
+        )
+    })?;
+    ensure!(
+        signing_key.public_key().as_deref() == Some(certificate.key_info),
+        "--key: {key_name} is not the key of {certificate_name}; pass a matching --cert and --key"
+    );
+    Ok(CertifiedKey::new(chain, signing_key))
+}
+
+/// Returns at least one certificate.
+fn read_certificates(flag: &str, path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let pem = read_file(flag, path)?;
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    let name = path.display();
+    let certificates =
+        certificates.with_context(|| format!("{flag}: {name} is not a valid PEM file"))?;
+    ensure!(
+        !certificates.is_empty(),
+        "{flag}: {name} has no certificate in PEM format"
+    );
+    Ok(certificates)
+}
+
+fn read_file(flag: &str, path: &Path) -> anyhow::Result<Vec<u8>> {
+    let (mut bytes, name) = (Vec::new(), path.display());
+    File::open(path)
+        .and_then(|file| file.take(MAX_PEM_BYTES + 1).read_to_end(&mut bytes))
+        .with_context(|| format!("{flag}: cannot read {name}"))?;
+    ensure!(
+        bytes.len() as u64 <= MAX_PEM_BYTES,
+        "{flag}: {name} is too large for a PEM file"
+    );
+    Ok(bytes)
+}
