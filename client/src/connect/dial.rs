@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use anyhow::anyhow;
-use http_body_util::{BodyExt as _, Limited};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
-use tonic::codegen::{BoxFuture, Bytes, Service};
+use tonic::codegen::{BoxFuture, Service};
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::endpoint::{ClientUrl, Socket, Transport};
@@ -22,7 +21,6 @@ use super::{ConnectOptions, RESPONSE_TIMEOUT, tls};
 /// The first bytes that an HTTP/2 client sends: the preface and an empty SETTINGS frame.
 const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const SETTINGS_FRAME: u8 = 4;
-const MAX_PAGE_BYTES: usize = 64 << 10;
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -44,6 +42,19 @@ impl Dialer {
         Ok(Self { url, tls })
     }
 
+    /// A dialer for a member that gauntlet started.
+    pub(super) fn for_run(endpoint: &crate::rpc::Endpoint) -> anyhow::Result<Self> {
+        let url = ClientUrl::parse(&endpoint.url(), Transport::Plaintext)?;
+        let mut tls = None;
+        if let Some(certificates) = &endpoint.tls {
+            tls = Some((
+                Arc::new(tls::run_config(certificates)?).into(),
+                server_name(&url)?,
+            ));
+        }
+        Ok(Self { url, tls })
+    }
+
     /// Creates a channel that connects on first use and reconnects after each disconnect.
     pub(super) fn channel(&self) -> anyhow::Result<Channel> {
         let scheme = if self.url.is_tls() { "https" } else { "http" };
@@ -53,17 +64,8 @@ impl Dialer {
         Ok(endpoint.connect_with_connector_lazy(self.clone()))
     }
 
-    /// Returns the body of a small HTTP page. The caller limits the time.
-    pub(super) async fn get(&self, path: &str) -> anyhow::Result<Bytes> {
-        let stream = TokioIo::new(self.dial("http/1.1").await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        // The task exits when the sender and the response are dropped.
-        tokio::spawn(connection);
-        let request = hyper::Request::get(path).header("host", self.url.authority());
-        let response = sender.send_request(request.body(String::new())?).await?;
-        anyhow::ensure!(response.status().is_success(), "{}", response.status());
-        let body = Limited::new(response.into_body(), MAX_PAGE_BYTES).collect();
-        Ok(body.await.map_err(|error| anyhow!(error))?.to_bytes())
+    pub(super) fn authority(&self) -> &str {
+        self.url.authority()
     }
 
     /// Checks that the member accepts an HTTP/2 connection. The caller limits the time.
@@ -84,7 +86,7 @@ impl Dialer {
     }
 
     /// Connects, and offers `protocol` in the TLS handshake.
-    async fn dial(&self, protocol: &str) -> Result<Box<dyn Stream>, ConnectionFailure> {
+    pub(super) async fn dial(&self, protocol: &str) -> Result<Box<dyn Stream>, ConnectionFailure> {
         let socket = self.open_socket().await;
         let socket = socket.map_err(ConnectionFailure::Unreachable)?;
         let Some((connector, name)) = &self.tls else {

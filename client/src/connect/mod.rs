@@ -1,9 +1,10 @@
 //! Connects to the members of a user's cluster: their client URLs, TLS and login, with the meanings that etcdctl gives
-//! them.
+//! them. [`HttpClient`] also reaches the members of a run.
 
 mod dial;
 mod endpoint;
 mod failure;
+mod http;
 mod tls;
 
 use std::fmt;
@@ -23,6 +24,7 @@ use self::endpoint::ClientUrl;
 pub use self::endpoint::Transport;
 use self::failure::{ConnectionFailure, is_broken_connection};
 pub use self::failure::{explain, query_failure};
+pub use self::http::{HttpClient, HttpResponse};
 use crate::rpc::Session;
 
 /// How long a member may take to accept a connection, or to respond to a request that reads no keys.
@@ -162,9 +164,8 @@ impl MemberConnection {
     /// `GET /version` needs no login. If that fails, Status is used, since `--listen-client-http-urls` moves HTTP to
     /// another port.
     pub async fn version(&mut self) -> Result<String, String> {
-        match get_version(&self.dialer).await {
-            Ok(version) => return Ok(version),
-            Err(error) => debug!(url = self.url, "GET /version failed: {error:#}"),
+        if let Some(version) = get_version(&self.dialer).await {
+            return Ok(version);
         }
         let status = async {
             self.log_in().await?;
@@ -175,13 +176,18 @@ impl MemberConnection {
     }
 }
 
-async fn get_version(dialer: &Dialer) -> anyhow::Result<String> {
+async fn get_version(dialer: &Dialer) -> Option<String> {
     #[derive(Deserialize)]
     struct VersionResponse {
         etcdserver: String,
     }
-    let body = timeout(RESPONSE_TIMEOUT / 2, dialer.get("/version")).await??;
-    Ok(serde_json::from_slice::<VersionResponse>(&body)?.etcdserver)
+    let http = HttpClient::with_dialer(dialer.clone(), RESPONSE_TIMEOUT / 2);
+    let page = http
+        .get("/version")
+        .await
+        .filter(|page| page.status == 200)?;
+    let response: VersionResponse = serde_json::from_str(&page.body).ok()?;
+    Some(response.etcdserver)
 }
 
 /// Limits the time that a request may take.

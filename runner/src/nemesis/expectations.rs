@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use checker::history::{Expectation, MaintenanceRequest, ObservationRecord, Purpose, Request};
+use client::connect::HttpClient;
 use measure::limits::{AFTER_FAILURE, NOT_CHECKED};
 use scenarios::plan::{Condition, ExpectStep, FirstReleases};
 
 use super::{Nemesis, STEP_LIMIT};
-use crate::workload::http::HttpClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

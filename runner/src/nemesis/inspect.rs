@@ -4,11 +4,11 @@ use anyhow::bail;
 use checker::history::MaintenanceRequest::{Hash, HashKv};
 use checker::history::{ErrorOrigin, Outcome, Purpose, Request};
 use checker::run::error_text;
+use client::connect::HttpClient;
 use scenarios::plan::StoreKind;
 
 use super::Nemesis;
 use crate::cluster::ExitWatch;
-use crate::workload::http::HttpClient;
 
 const PAGES: [&str; 4] = ["/metrics", "/health", "/readyz", "/version"];
 

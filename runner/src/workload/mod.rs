@@ -4,7 +4,6 @@
 pub mod admin;
 pub(crate) mod free_space;
 pub(crate) mod hangs;
-pub(crate) mod http;
 pub mod sampler;
 pub mod setup;
 pub(crate) mod status_poller;

@@ -15,11 +15,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use rustls::ClientConfig;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore};
 
 use self::verify::Verifier;
 use self::x509::Certificate;
@@ -55,6 +55,20 @@ pub(super) fn client_config(
     };
     let identity = SingleCertAndKey::from(read_identity(certificate, key)?);
     Ok(builder.with_client_cert_resolver(Arc::new(identity)))
+}
+
+/// Trusts a run's CA, and presents root's certificate if its members require one.
+pub(super) fn run_config(tls: &crate::rpc::Tls) -> anyhow::Result<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(tls.ca_pem.as_bytes())?)?;
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+    let Some((certificate, key)) = tls.identities.get("root") else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes())?];
+    Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes())?)?)
 }
 
 fn read_identity(certificate_path: &Path, key_path: &Path) -> anyhow::Result<CertifiedKey> {

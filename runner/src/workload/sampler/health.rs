@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checker::history::{HealthProbe, ObservationRecord, ResourceSample};
+use client::connect::HttpClient;
 use measure::HEALTH_PATHS;
 use scenarios::plan::{Act, Action, Plan};
 use tokio::task::JoinSet;
 
 use crate::workload::admin::Admin;
-use crate::workload::http::HttpClient;
 use crate::workload::traffic::Gate;
 
 const INTERVAL: Duration = Duration::from_secs(1);

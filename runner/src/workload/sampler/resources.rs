@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use checker::history::{LogMatches, Purpose, ResourceSample};
+use client::connect::{HttpClient, HttpResponse};
 use futures_util::future::try_join_all;
 use measure::limits::Settings;
 use measure::{HEALTH_PATHS, HTTP_PATHS};
@@ -11,7 +12,6 @@ use scenarios::plan::{Plan, StoreKind};
 
 use crate::cluster::{LogTail, usage};
 use crate::workload::admin::Admin;
-use crate::workload::http::{HttpClient, HttpResponse};
 
 const DB_SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
 
