@@ -35,7 +35,8 @@ pub use log::{Entry, Log};
 pub use member::{Member, Meta, Revision};
 pub use membership::{Membership, Peer};
 pub use salvage::{
-    Evidence, Reference, SalvageReport, Salvaged, Verification, salvage, salvage_files,
+    Evidence, ExclusiveData, Inventory, MemberWal, Recovered, Reference, SalvageInput,
+    SalvageReport, Salvaged, Verification, salvage, salvage_files,
 };
 pub use snap::{SnapFile, snap_files};
 pub use tree::{Defect, DefectKind};

@@ -122,6 +122,29 @@ struct V2Request {
     value: Vec<u8>,
 }
 
+/// The part of `etcdserverpb.InternalRaftRequest` with which a member of etcd 3.6 or later publishes its attributes.
+#[derive(Message)]
+struct PublishRequest {
+    #[prost(message, optional, tag = "1301")]
+    member: Option<PublishedMember>,
+}
+
+#[derive(Message)]
+struct PublishedMember {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(message, required, tag = "2")]
+    attributes: Attributes,
+}
+
+#[derive(Message)]
+struct Attributes {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, repeated, tag = "2")]
+    client_urls: Vec<String>,
+}
+
 impl Entry {
     /// The ID of the member that this entry removes, if `--force-new-cluster` wrote the entry. Such a removal is
     /// recognised by having no request ID.
@@ -131,13 +154,33 @@ impl Entry {
             .then_some(change.node_id)
     }
 
-    /// The ID, name and client URLs that a member of etcd 3.5 or earlier publishes with this entry when it starts.
+    /// The ID, name and client URLs that a member publishes with this entry when it starts.
     pub fn published_attributes(&self) -> Option<Peer> {
+        if let Ok(PublishRequest {
+            member: Some(member),
+        }) = Message::decode(self.data.as_slice())
+        {
+            let Attributes { name, client_urls } = member.attributes;
+            return Some(Peer {
+                id: member.id,
+                name,
+                client_urls,
+                ..Peer::default()
+            });
+        }
         let request = V2Request::decode(self.data.as_slice()).ok()?;
         let member = request.path.strip_prefix("/0/members/")?;
         let id = parse_id(member.strip_suffix("/attributes")?.as_bytes())?;
         let peer = Peer::parse(&request.value)?;
         Some(Peer { id, ..peer })
+    }
+
+    /// The cluster version that etcd 3.5 or earlier sets with this entry.
+    pub fn cluster_version(&self) -> Option<String> {
+        let request = V2Request::decode(self.data.as_slice()).ok()?;
+        String::from_utf8(request.value)
+            .ok()
+            .filter(|_| request.path == "/0/version")
     }
 
     /// Whether the entry writes a key through the v2 API. etcd keeps its own v2 data under `/0`.

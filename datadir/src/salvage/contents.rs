@@ -157,6 +157,19 @@ impl<'d> Contents<'d> {
         self.read(&row.location, row.is_new)
     }
 
+    /// The rows that have a key, oldest first.
+    pub(super) fn key_values(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = io::Result<(RowLocation, KeyValue)>> {
+        let rows = self.rows.iter().filter(|row| row.location.length > 0);
+        rows.map(|row| {
+            Ok((
+                row.location,
+                KeyValue::decode(self.read_row(row)?.as_slice())?,
+            ))
+        })
+    }
+
     pub(super) fn value(&self, state: &KeyState) -> io::Result<Vec<u8>> {
         let row = self.read_row(&self.rows[state.row])?;
         Ok(KeyValue::decode(row.as_slice())?.value)
@@ -252,7 +265,7 @@ impl<'d> Contents<'d> {
         Ok(differing.map(|(part, _)| part.to_owned()))
     }
 
-    fn users(&self) -> impl Iterator<Item = User> {
+    pub(super) fn users(&self) -> impl Iterator<Item = User> {
         let rows = self.bucket("authUsers").values();
         rows.map(|row| User::decode(row.as_slice()).unwrap_or_default())
     }

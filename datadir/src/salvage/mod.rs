@@ -4,12 +4,15 @@
 //! 2. [`apply`] applies the WAL entries after the consistent index, as etcd would at its next start.
 //! 3. A WAL that starts at the first entry is also applied to an empty store. It has checksums and the database has
 //!    none, so the result verifies the database, or replaces it.
-//! 4. Otherwise [`verify`] compares the result with other members' databases and with backups.
+//! 4. [`continuation`] applies the later entries of other members' WALs.
+//! 5. Unless step 3 has verified it, [`verify`] compares the result with other members' databases and with backups.
 //!
 //! The new file gets a valid checksum whatever it holds, so all that is lost, doubtful or unverified must be reported.
 
 mod apply;
 mod contents;
+mod continuation;
+mod inventory;
 mod leaves;
 mod load;
 mod rows;
@@ -24,6 +27,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use self::contents::Contents;
+pub use self::continuation::MemberWal;
+use self::continuation::{continue_with, last_valid_index};
+pub use self::inventory::{ExclusiveData, Inventory};
 use self::load::load;
 use self::verify::compare_with_references;
 pub use self::verify::{Evidence, Reference};
@@ -33,6 +39,8 @@ use crate::{Database, Error, Wal};
 
 const LISTED_MAX: usize = 10;
 const UNVERIFIED_DATA: &str = "Keys, values, leases, users and roles may have changed on disk: bbolt has no checksums for them, and no second source confirms them. Also pass another member's data directory, or a backup that is newer than the start of the WAL.";
+
+const ASSUMED_RESTORE: &str = "The WAL starts at a restore, and all of it is applied to the backup. That is exact only if the cluster was restored from this backup, without --bump-revision.";
 
 /// The result of salvaging a database.
 #[derive(Debug, Default)]
@@ -136,54 +144,141 @@ pub fn salvage_files(
     evidence: &Evidence<'_>,
     out: File,
 ) -> Result<SalvageReport, Error> {
-    let mut report = SalvageReport::default();
-    let wal = wal_dir.map(Wal::open).transpose().unwrap_or_else(|error| {
-        report.problems.push(format!(
-            "The WAL cannot be read ({error}). Writes that were acknowledged but not yet saved in the database are lost, if there are any."
-        ));
-        None
-    });
-    let opened = open_database(database, wal.as_ref());
-    let database = match opened {
-        Ok(database) => Some(database),
-        Err(error) if wal.as_ref().is_some_and(is_whole) => {
-            report.problems.push(format!("{error}."));
-            None
-        }
-        Err(error) => {
-            let wal = wal.map_or(
-                "",
-                |_| ", and the WAL does not reach back to the first entry",
-            );
-            return Err(Error::NotEtcd {
-                path: database.to_owned(),
-                why: format!("nothing can be salvaged: {}{wal}", cause(&error)),
-            });
-        }
+    let input = SalvageInput {
+        database,
+        wal_dir,
+        evidence,
+        wals: &[],
+        may_rebuild: true,
     };
-    match database.as_ref().map(|database| database.checksum) {
-        Some(Some(true)) => report.verification = Verification::SnapshotChecksum,
-        Some(None) if wal_dir.is_none() => report.problems.push(
-            "There is no WAL (member/wal, or --wal-dir), and no snapshot checksum. Writes that were acknowledged but not yet saved in the database are lost, if there are any.".into(),
-        ),
-        _ => {}
+    Ok(input.write(out)?.report)
+}
+
+/// The files from which data is recovered.
+pub struct SalvageInput<'s> {
+    /// A database file, which may be missing, and the WAL that belongs to it.
+    pub database: &'s Path,
+    pub wal_dir: Option<&'s Path>,
+    pub evidence: &'s Evidence<'s>,
+    /// The WALs of all members. The data is continued with those that follow it.
+    pub wals: &'s [MemberWal<'s>],
+    /// Whether a replay of the whole WAL may verify or replace the database.
+    pub may_rebuild: bool,
+}
+
+/// How far a salvage gets, and from which files.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Recovered {
+    pub report: SalvageReport,
+    /// The index of the last entry that the data includes.
+    pub applied_index: u64,
+    /// The position in [`SalvageInput::wals`] of the last WAL that continued the data.
+    pub continued_with: Option<usize>,
+    /// Whether the data comes from a damaged database, so that rows may be lost or stale.
+    pub is_damaged: bool,
+    /// Whether a replay of the whole WAL replaced the database.
+    pub is_rebuilt: bool,
+    /// Whether a backup was taken to be the one from which the cluster was restored.
+    pub assumes_restore: bool,
+    /// Why the applied entries may have had another effect in etcd, one sentence each.
+    pub assumptions: Vec<String>,
+}
+
+impl SalvageInput<'_> {
+    /// Writes the data to `out` as a snapshot, like [`salvage_files`].
+    pub fn write(&self, out: File) -> Result<Recovered, Error> {
+        self.recover(|contents, wal, mut recovered| {
+            let report = &mut recovered.report;
+            if report.verification == Verification::None {
+                compare_with_references(&contents, wal, &self.evidence.references, report)?;
+            }
+            if report.verification == Verification::None {
+                report.unverified.insert(0, UNVERIFIED_DATA.into());
+            }
+            report.revisions = contents.write(Writer::new(out)?)?;
+            Ok(recovered)
+        })
     }
-    let write = |report: &mut SalvageReport| {
-        let contents = recover(database.as_ref(), wal.as_ref(), evidence.commit, report)?;
-        if report.verification == Verification::None {
-            compare_with_references(&contents, wal.as_ref(), &evidence.references, report)?;
+
+    /// Lists the writes that [`Self::write`] would recover.
+    pub fn preview(&self) -> Result<(Recovered, Inventory), Error> {
+        self.recover(|contents, _, recovered| {
+            let inventory = Inventory::of(&contents, !recovered.is_damaged)?;
+            Ok((recovered, inventory))
+        })
+    }
+
+    /// Passes the recovered data and the last WAL that was applied to `finish`.
+    fn recover<T>(
+        &self,
+        finish: impl FnOnce(Contents<'_>, Option<&Wal>, Recovered) -> io::Result<T>,
+    ) -> Result<T, Error> {
+        let mut recovered = Recovered::default();
+        let (database, wal) = self.open(&mut recovered.report)?;
+        let apply = || {
+            let wal = wal.as_ref();
+            let (mut contents, mut applied) =
+                combine(self, database.as_ref(), wal, &mut recovered)?;
+            let continuation = continue_with(&mut contents, wal, self.wals, &mut applied)?;
+            let assumed_restore = continuation
+                .assumes_restore
+                .then(|| ASSUMED_RESTORE.to_owned());
+            recovered.assumptions = applied.doubts[..applied.ambiguities].to_vec();
+            recovered.assumptions.extend(assumed_restore.clone());
+            recovered.assumes_restore = continuation.assumes_restore;
+            recovered.continued_with = continuation.last_wal;
+            recovered.applied_index = contents.applied_index.unwrap_or(0);
+            let report = &mut recovered.report;
+            report
+                .problems
+                .extend(applied.doubts.into_iter().chain(assumed_restore));
+            report.wal_writes = applied.writes;
+            report.revision = contents.revision;
+            report.keys = contents.live_keys().count();
+            report.has_alarm = !contents.bucket("alarm").is_empty();
+            let last_wal = continuation
+                .last_wal
+                .map(|position| self.wals[position].wal);
+            finish(contents, last_wal.or(wal), recovered)
+        };
+        apply().map_err(Error::io(Path::new("salvage")))
+    }
+
+    /// Opens the database and its WAL. Fails unless there is a database, or a WAL that can replace it.
+    fn open(&self, report: &mut SalvageReport) -> Result<(Option<Database>, Option<Wal>), Error> {
+        let wal = self.wal_dir.map(Wal::open).transpose().unwrap_or_else(|error| {
+            report.problems.push(format!(
+                "The WAL cannot be read ({error}). Writes that were acknowledged but not yet saved in the database are lost, if there are any."
+            ));
+            None
+        });
+        let database = match open_database(self.database, wal.as_ref()) {
+            Ok(database) => Some(database),
+            Err(error) if wal.as_ref().is_some_and(is_whole) => {
+                report.problems.push(format!("{error}."));
+                None
+            }
+            Err(error) => {
+                let wal = wal.map_or(
+                    "",
+                    |_| ", and the WAL does not reach back to the first entry",
+                );
+                return Err(Error::NotEtcd {
+                    path: self.database.to_owned(),
+                    why: format!("nothing can be salvaged: {}{wal}", cause(&error)),
+                });
+            }
+        };
+        match database.as_ref().map(|database| database.checksum) {
+            Some(Some(true)) => report.verification = Verification::SnapshotChecksum,
+            Some(None) if self.wal_dir.is_none() => report.problems.push(
+                "There is no WAL (member/wal, or --wal-dir), and no snapshot checksum. Writes that were acknowledged but not yet saved in the database are lost, if there are any.".into(),
+            ),
+            _ => {}
         }
-        if report.verification == Verification::None {
-            report.unverified.insert(0, UNVERIFIED_DATA.into());
-        }
-        report.revision = contents.revision;
-        report.keys = contents.live_keys().count();
-        report.has_alarm = !contents.bucket("alarm").is_empty();
-        report.revisions = contents.write(Writer::new(out)?)?;
-        Ok(())
-    };
-    write(&mut report).map_err(Error::io(Path::new("salvage")))?;
-    Ok(report)
+        Ok((database, wal))
+    }
 }
 
 /// An error's message without its path.
@@ -210,38 +305,45 @@ fn open_database(path: &Path, wal: Option<&Wal>) -> Result<Database, Error> {
     }
 }
 
-/// Combines the database and the WAL, of which at least one exists. Entries up to `commit` are committed.
-fn recover<'d>(
+/// Combines a database and its own WAL, of which at least one exists.
+fn combine<'d>(
+    input: &SalvageInput<'_>,
     database: Option<&'d Database>,
     wal: Option<&Wal>,
-    commit: u64,
-    report: &mut SalvageReport,
-) -> io::Result<Contents<'d>> {
+    recovered: &mut Recovered,
+) -> io::Result<(Contents<'d>, AppliedEntries)> {
+    let (report, commit) = (&mut recovered.report, input.evidence.commit);
     let (mut stored, salvaged) = match database {
         Some(database) => load(database, wal.is_some())?,
         None => (Contents::new(None)?, Salvaged::default()),
     };
     report.problems.extend(salvaged.sentences());
-    let Some(wal) = wal else {
-        return Ok(stored);
-    };
     let is_intact = database.is_some() && salvaged.damages == 0;
+    recovered.is_damaged = !is_intact;
+    let Some(wal) = wal else {
+        return Ok((stored, AppliedEntries::default()));
+    };
+    let last = last_valid_index(
+        wal,
+        commit.max(stored.applied_index.unwrap_or(0)),
+        input.wals,
+    );
     let reaches_database = stored.applied_index <= Some(wal.last());
-    let tail = apply_tail(&mut stored, wal, commit)?;
+    let tail = apply_tail(&mut stored, wal, last, commit)?;
 
     let mut chosen = (stored, tail);
-    if is_whole(wal) {
+    if input.may_rebuild && is_whole(wal) {
         let stored = &chosen.0;
         let mut rebuilt = Contents::new(None)?;
-        let applied = replay(&mut rebuilt, wal, commit)?;
+        let applied = replay(&mut rebuilt, wal, last, commit)?;
         let is_usable = (reaches_database || rebuilt.revision >= stored.revision)
-            && (!is_intact || applied.is_unambiguous)
+            && (!is_intact || applied.ambiguities == 0)
             && rebuilt.has_written_most_keys_of(stored);
         match rebuilt.first_difference(stored)? {
             None if is_intact => {
                 report.confirm(Verification::WalReplay, stored, &rebuilt);
-                if reaches_database && applied.is_unambiguous {
-                    chosen.1.doubts = applied.doubts;
+                if reaches_database && applied.ambiguities == 0 {
+                    (chosen.1.doubts, chosen.1.ambiguities) = (applied.doubts, 0);
                 }
             }
             difference if is_usable => {
@@ -256,6 +358,7 @@ fn recover<'d>(
                 report.verification = Verification::WalReplay;
                 rebuilt.take_cluster_buckets(stored);
                 chosen = (rebuilt, applied);
+                (recovered.is_rebuilt, recovered.is_damaged) = (true, false);
             }
             Some(difference) if is_intact && reaches_database => report.problems.push(format!(
                 "The database does not match the WAL in {difference}. The database was kept, because the WAL alone does not determine its contents."
@@ -263,8 +366,5 @@ fn recover<'d>(
             _ => {}
         }
     }
-    let (contents, AppliedEntries { writes, doubts, .. }) = chosen;
-    report.wal_writes = writes;
-    report.problems.extend(doubts);
-    Ok(contents)
+    Ok(chosen)
 }

@@ -11,9 +11,19 @@ use crate::Wal;
 pub(super) struct AppliedEntries {
     /// The number of entries that changed something.
     pub(super) writes: u64,
-    /// Whether all members and releases apply these entries in the same way.
-    pub(super) is_unambiguous: bool,
+    /// The number of `doubts`, at their start, about entries that members or releases apply differently.
+    pub(super) ambiguities: usize,
     pub(super) doubts: Vec<String>,
+}
+
+impl AppliedEntries {
+    /// Adds the entries of a WAL that reaches further, which settles the doubts about the end of the earlier one.
+    pub(super) fn extend(&mut self, later: Self) {
+        self.writes += later.writes;
+        self.doubts.truncate(self.ambiguities);
+        self.doubts.extend(later.doubts);
+        self.ambiguities += later.ambiguities;
+    }
 }
 
 /// Whether the WAL has every entry since the store was empty.
@@ -25,6 +35,7 @@ pub(super) fn is_whole(wal: &Wal) -> bool {
 pub(super) fn apply_tail(
     contents: &mut Contents,
     wal: &Wal,
+    last_valid: u64,
     proven_commit: u64,
 ) -> io::Result<AppliedEntries> {
     let (first, last) = (wal.first(), wal.last());
@@ -40,7 +51,7 @@ pub(super) fn apply_tail(
             applied + 1,
             first - 1
         ),
-        Some(_) => return replay(contents, wal, proven_commit),
+        Some(_) => return replay(contents, wal, last_valid, proven_commit),
     };
     Ok(AppliedEntries {
         doubts: [problem].into_iter().chain(doubts_about_end(wal)).collect(),
@@ -48,7 +59,7 @@ pub(super) fn apply_tail(
     })
 }
 
-/// Applies all WAL entries that `contents` has not applied yet.
+/// Applies the WAL entries up to `last_valid` that `contents` has not applied yet.
 ///
 /// etcd saves the commit index lazily, so the last acknowledged writes of a killed member usually come after the saved
 /// index. These entries are applied too, but are reported as uncertain if they come after `proven_commit`, the index
@@ -56,6 +67,7 @@ pub(super) fn apply_tail(
 pub(super) fn replay(
     contents: &mut Contents,
     wal: &Wal,
+    last_valid: u64,
     proven_commit: u64,
 ) -> io::Result<AppliedEntries> {
     let first = contents.applied_index.unwrap_or(0).saturating_add(1);
@@ -63,7 +75,7 @@ pub(super) fn replay(
     let mut applied = AppliedEntries::default();
     let (mut uncommitted, mut ambiguous) = (Vec::new(), 0);
     let mut applier = Applier::new(contents);
-    for entry in wal.entries(first..=wal.last()) {
+    for entry in wal.entries(first..=last_valid) {
         let entry = entry.map_err(io::Error::other)?;
         match applier.apply(&entry)? {
             Effect::Unchanged => {}
@@ -82,11 +94,12 @@ pub(super) fn replay(
             }
         }
     }
-    applied.is_unambiguous = ambiguous == 0;
+
     if ambiguous > LISTED_MAX {
         let doubt = format!("Further uncertain entries: {}.", ambiguous - LISTED_MAX);
         applied.doubts.push(doubt);
     }
+    applied.ambiguities = applied.doubts.len();
     let uncommitted = match uncommitted[..] {
         [] => None,
         [only] => Some(format!("The write in WAL entry {only} is")),
@@ -106,7 +119,9 @@ pub(super) fn replay(
 
 fn doubts_about_end(wal: &Wal) -> Option<String> {
     let (last, commit) = (wal.last(), wal.commit.max(wal.commit_after_end));
-    let loss = if commit > last {
+    let loss = if commit == last + 1 {
+        format!("The committed entry {commit} is lost.")
+    } else if commit > last {
         format!("The committed entries {} to {commit} are lost.", last + 1)
     } else {
         "Later entries are lost, if there are any.".to_owned()

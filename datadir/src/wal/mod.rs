@@ -27,6 +27,9 @@ pub(crate) const SNAPSHOT: i64 = 5;
 /// The number of bytes after which a new [`EntryRun`] starts. It bounds the cost of reading a single entry.
 const RUN_BYTES: u64 = 1 << 20;
 
+/// The number of final entries that are compared to detect whether two WALs diverge. Only then are all compared.
+const CONFLICT_PROBE_ENTRIES: u64 = 1000;
+
 /// A file that etcd recognises as part of its WAL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WalFile {
@@ -215,7 +218,39 @@ impl Wal {
         self.entries(index..=index).next().transpose()
     }
 
-    fn term_at(&self, index: u64) -> Option<u64> {
+    /// The index of the first entry up to `last` that differs between two WALs.
+    pub fn first_conflict(&self, other: &Self, last: u64) -> Result<Option<u64>, Error> {
+        let search = |from: u64| {
+            for (ours, theirs) in self.entries(from..=last).zip(other.entries(from..=last)) {
+                let ours = ours?;
+                if ours != theirs? {
+                    return Ok(Some(ours.index));
+                }
+            }
+            Ok(None)
+        };
+        let first = self.first().max(other.first());
+        match search(first.max(last.saturating_sub(CONFLICT_PROBE_ENTRIES)))? {
+            Some(_) => search(first),
+            None => Ok(None),
+        }
+    }
+
+    /// Whether two WALs can be parts of one Raft log.
+    pub(crate) fn shares_log_with(&self, other: &Self) -> bool {
+        // A leader of a later term has every committed entry.
+        let has_forgotten = |later: &Self, earlier: &Self| {
+            later.last_term() > earlier.last_term()
+                && later.last() < earlier.commit.min(earlier.last())
+        };
+        let committed = self.commit.min(other.commit);
+        self.cluster_id == other.cluster_id
+            && !has_forgotten(self, other)
+            && !has_forgotten(other, self)
+            && matches!(self.first_conflict(other, committed), Ok(None))
+    }
+
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         let position = self.runs.partition_point(|run| run.last < index);
         let run = self.runs.get(position)?;
         (run.first <= index).then_some(run.term)
