@@ -42,19 +42,23 @@ impl Cluster {
     }
 }
 
+/// Whether a member was added to a running cluster, and has not joined it yet.
+pub(crate) fn is_unstarted(peer: &Peer) -> bool {
+    peer.name.is_empty() && peer.client_urls.is_empty()
+}
+
+pub(crate) fn shares_url(left: &Peer, right: &Peer) -> bool {
+    left.peer_urls
+        .iter()
+        .any(|url| right.peer_urls.contains(url))
+}
+
 /// Excludes members that belong to another cluster than the majority from the comparison. Returns an explanation if no
 /// cluster ID has a majority.
 pub(crate) fn separate_clusters(members: &mut [InspectedMember]) -> Option<String> {
-    let cluster_id = |member: &InspectedMember| {
-        member
-            .wal
-            .as_ref()
-            .map(|wal| wal.cluster_id)
-            .filter(|id| *id != 0)
-    };
     let mut names: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for member in members.iter_mut() {
-        if let Some(id) = cluster_id(member) {
+        if let Some(id) = member.cluster_id() {
             member.report.cluster_id = Some(format!("{id:x}"));
             names.entry(id).or_default().push(member.name().to_owned());
         }
@@ -76,14 +80,14 @@ pub(crate) fn separate_clusters(members: &mut [InspectedMember]) -> Option<Strin
         ));
     };
     for member in members.iter_mut() {
-        if let Some(id) = cluster_id(member).filter(|id| id != main_id) {
+        if let Some(id) = member.cluster_id().filter(|id| id != main_id) {
             let text = format!(
                 "it belongs to cluster {id:x}, but {} belong to cluster {main_id:x}",
                 and(main)
             );
             member
                 .find(FindingKind::OtherCluster, text, "cluster ID mismatch")
-                .right_data(Answer::No);
+                .right_data(Answer::Unknown);
             (member.is_in_cluster, member.id) = (false, None);
         }
     }
@@ -144,9 +148,14 @@ pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluste
         )
     });
     let with_store = in_cluster().filter(|member| member.store.is_some());
+    // If every volume was emptied, only a backup knows the members.
+    let backups = members
+        .iter()
+        .filter(|member| member.is_in_cluster && in_cluster().next().is_some());
+    let newest = newest.or_else(|| backups.max_by_key(|member| member.report.revision));
     let cluster = Cluster {
         membership: newest
-            .map(|member| member.membership.clone())
+            .map(|member| eventual_membership(member, members))
             .unwrap_or_default(),
         alarms: with_store
             .max_by_key(rank)
@@ -160,7 +169,7 @@ pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluste
         cluster.count_voters(members, |_| true) == cluster.membership.voters().count();
     for member in members.iter_mut() {
         if member.is_data_dir() && member.wal.is_none() && member.doubts.is_empty() {
-            report_missing_wal(member, has_any_wal, is_complete);
+            report_missing_wal(member, &cluster, has_any_wal, is_complete);
         }
         if member.is_data_dir() && member.is_in_cluster {
             report_alarms(member, &cluster.alarms);
@@ -169,7 +178,57 @@ pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluste
             report_alarms(member, &alarms);
         }
     }
+    find_unstarted_voters(members, &cluster);
     Ok(cluster)
+}
+
+/// A member's member list, with the last changes that a quorum has logged. The commit index is saved lazily.
+fn eventual_membership(newest: &InspectedMember, members: &[InspectedMember]) -> Membership {
+    let mut cluster = Cluster {
+        membership: newest.membership.clone(),
+        ..Cluster::default()
+    };
+    let changes = newest.wal.iter().flat_map(|wal| &wal.changes);
+    for change in changes.filter(|change| change.index > newest.committed()) {
+        let has_change =
+            |member: &InspectedMember| member.wal.iter().any(|wal| wal.changes.contains(change));
+        if cluster.count_voters(members, has_change) >= cluster.quorum() {
+            cluster.membership.apply(change);
+        }
+    }
+    cluster.membership
+}
+
+/// Adds a finding to each member if a quorum needs a voter that was added, but has never started.
+fn find_unstarted_voters(members: &mut [InspectedMember], cluster: &Cluster) {
+    let has_files = |peer: &Peer| {
+        members
+            .iter()
+            .flat_map(|member| &member.wal)
+            .any(|wal| wal.member_id == peer.id)
+    };
+    let (unstarted, started): (Vec<_>, Vec<_>) = cluster
+        .membership
+        .voters()
+        .partition(|peer| is_unstarted(peer) && !has_files(peer));
+    if unstarted.is_empty() || started.len() >= cluster.quorum() {
+        return;
+    }
+    let text = format!(
+        "its cluster has no quorum without the voter at {}, which was added but has never started",
+        and(unstarted.iter().map(|peer| peer.peer_urls.join(",")))
+    );
+    for member in members {
+        if member.is_in_cluster && started.iter().any(|peer| member.id == Some(peer.id)) {
+            member
+                .find(
+                    FindingKind::NoLeader,
+                    text.clone(),
+                    "etcdserver: request timed out",
+                )
+                .takes_writes(Answer::No);
+        }
+    }
 }
 
 fn find_removed(members: &mut [InspectedMember]) {
@@ -223,19 +282,22 @@ fn find_removed(members: &mut [InspectedMember]) {
     }
 }
 
-/// Finds the ID of each member whose files do not state it: by URL, by name, or because only one member is left.
+/// Finds the ID of each member whose files do not state it: by URL, by name, or by elimination.
 fn identify(members: &mut [InspectedMember], cluster: &Cluster) {
     let is_unidentified = |member: &InspectedMember| member.is_data_dir() && member.id.is_none();
+    let mut by_name = Vec::from_iter(0..members.len());
+    by_name.sort_by_key(|index| members[*index].name().to_owned());
     for may_guess in [false, true] {
-        for index in 0..members.len() {
+        for &index in &by_name {
             let member = &members[index];
             if !is_unidentified(member) {
                 continue;
             }
             let peers = cluster.membership.peers.values();
-            let free: Vec<_> = peers
+            let mut free: Vec<_> = peers
                 .filter(|peer| members.iter().all(|other| other.id != Some(peer.id)))
                 .collect();
+            free.sort_by_key(|peer| &peer.peer_urls);
             let own = member
                 .wal
                 .as_ref()
@@ -244,18 +306,21 @@ fn identify(members: &mut [InspectedMember], cluster: &Cluster) {
                 Some(own) => own.peer_urls == peer.peer_urls,
                 None => member.name().split('/').any(|part| part == peer.name),
             };
-            let is_last = may_guess
-                && member.is_in_cluster
-                && free.len() == 1
-                && members
-                    .iter()
-                    .filter(|other| is_unidentified(other))
-                    .count()
-                    == 1;
+            let unidentified = members
+                .iter()
+                .filter(|other| is_unidentified(other) && other.is_in_cluster);
+            let is_among_last =
+                may_guess && member.is_in_cluster && free.len() == unidentified.count();
             let peer = free
                 .iter()
                 .find(is_match)
-                .or(free.first().filter(|_| is_last));
+                .or(free.first().filter(|_| is_among_last));
+            if let Some(peer) = peer.filter(|_| may_guess && free.len() > 1) {
+                members[index].note(format!(
+                    "its files do not show which member it is, so the commands assume the one at {}",
+                    peer.peer_urls.join(",")
+                ));
+            }
             members[index].id = peer.map(|peer| peer.id);
         }
     }
@@ -280,7 +345,7 @@ fn identify(members: &mut [InspectedMember], cluster: &Cluster) {
         let peer = peer.or(member.former_peer.clone()).unwrap_or_default();
         member.report.etcd_name = Some(peer.name).filter(|name| !name.is_empty());
         if peer.is_learner {
-            member.note("it is a learner, which rejects writes until it is promoted");
+            member.note("it is a learner, which rejects writes until it is promoted. If all voters are lost, --repair-from prints the commands; do not use --force-new-cluster");
             member.takes_writes(Answer::No);
         }
         if let Some(twin) = earlier
@@ -295,12 +360,29 @@ fn identify(members: &mut [InspectedMember], cluster: &Cluster) {
     }
 }
 
-fn report_missing_wal(member: &mut InspectedMember, has_any_wal: bool, is_complete: bool) {
+fn report_missing_wal(
+    member: &mut InspectedMember,
+    cluster: &Cluster,
+    has_any_wal: bool,
+    is_complete: bool,
+) {
     const BOOTSTRAPPED: &str = "member has already been bootstrapped";
     let has_database = !member.report.files.is_empty() || member.is_faulty();
     if !has_database && member.id.is_none() && is_complete && has_any_wal {
         member.note("the directory is empty, and every voter has another one");
         member.starts(Answer::Unknown).right_data(Answer::Unknown);
+    } else if !has_database
+        && member
+            .id
+            .and_then(|id| cluster.membership.peers.get(&id))
+            .is_some_and(is_unstarted)
+    {
+        member.find(
+            FindingKind::EmptyDataDir,
+            "it was added to the cluster, but has never started".into(),
+            "",
+        );
+        member.starts(Answer::Unknown).right_data(Answer::No);
     } else if !has_database {
         let text = "its data directory is empty, but the cluster still lists the member".into();
         member.find(FindingKind::EmptyDataDir, text, BOOTSTRAPPED);
@@ -408,7 +490,14 @@ pub(crate) fn check_quorum(
     let is_read = |peer: &&Peer| members.iter().any(|member| member.id == Some(peer.id));
     let absent = cluster.membership.voters().filter(|peer| !is_read(peer));
     let absent: Vec<_> = absent
-        .map(|peer| format!("{} ({:x})", peer.name, peer.id).trim().to_owned())
+        .map(|peer| {
+            let name = if is_unstarted(peer) {
+                "an unstarted member"
+            } else {
+                &peer.name
+            };
+            format!("{name} ({:x})", peer.id)
+        })
         .collect();
     let votes = |member: &InspectedMember| {
         member.is_in_cluster && member.report.answers.starts != Answer::No
@@ -442,7 +531,7 @@ pub(crate) fn check_quorum(
         let lag = committed.unwrap_or(0).saturating_sub(member.progress().1);
         if lag > 0 && member.wal.is_some() && !member.is_faulty() {
             let entries = if lag == 1 { "entry" } else { "entries" };
-            member.note(format!("it lags {lag} {entries} behind, and will catch up"));
+            member.note(format!("it lags {lag} {entries} behind"));
         }
     }
     Coverage {
@@ -459,7 +548,11 @@ pub(crate) fn recovery_candidate(members: &[InspectedMember], coverage: &Coverag
         // The WAL in a copy of a running member can end before its database.
         let mut wal = member.wal.iter();
         let has_whole_wal = wal.any(|wal| wal.last() >= member.meta.consistent_index);
-        member.is_in_cluster && has_whole_wal && member.report.answers.starts == Answer::Yes
+        let is_voter = member.own_peer().is_none_or(|peer| !peer.is_learner);
+        member.is_in_cluster
+            && is_voter
+            && has_whole_wal
+            && member.report.answers.starts == Answer::Yes
     };
     let newest = members
         .iter()

@@ -13,10 +13,6 @@ use crate::replay::{self, Operations, ReplaySource, Verification};
 use crate::values::describe_entry;
 use crate::{buckets, keys};
 
-/// The number of final committed entries that are compared to detect whether two WALs diverge. Only then are all
-/// entries compared.
-const SPLIT_PROBE_ENTRIES: u64 = 1000;
-
 /// A member whose database is intact, with the result of checking it against a WAL.
 pub(crate) struct Participant<'m> {
     /// The member's index in the inspection's list of members.
@@ -60,6 +56,10 @@ enum Judgement {
     Faulty(FindingKind, Wrong, String),
     /// The member's data differs from another member's, and the files do not show which is right.
     Disputed,
+    /// The same, and the other members are a majority.
+    Outvoted(FindingKind, String),
+    /// The member differs from the member at this position, and no WAL shows either to be wrong.
+    ConflictsWith(usize),
     Doubtful(String),
     Unchecked(String),
     /// The member's data could be compared with neither a WAL replay nor another member.
@@ -108,25 +108,19 @@ pub(crate) fn compare(
         || judgements
             .iter()
             .any(|(_, judgement)| matches!(judgement, Judgement::Faulty(..)));
-    let disputed = judgements
-        .iter()
-        .filter(|(_, judgement)| matches!(judgement, Judgement::Disputed));
-    let disputed: Vec<_> = disputed
-        .map(|(position, _)| members[*position].name())
-        .collect();
-    if !disputed.is_empty() && !found.split {
-        let bucket = conflicts
-            .values()
-            .min()
-            .and_then(|conflict| match conflict {
-                Conflict::Bucket(name) => Some(*name),
-                _ => None,
-            });
-        found.missing.push(format!(
-            "{} have different {}, and neither a majority nor a WAL shows which is right. Pass the files of more members.",
-            and(disputed),
-            bucket.unwrap_or("keys")
-        ));
+    let is_disputed =
+        |(_, judgement): &&(usize, Judgement)| matches!(judgement, Judgement::Disputed);
+    let disputed = Vec::from_iter(
+        judgements
+            .iter()
+            .filter(is_disputed)
+            .map(|(position, _)| members[*position].name()),
+    );
+    if let (false, Some(Conflict::Bucket(bucket))) = (disputed.is_empty(), conflicts.values().min())
+    {
+        found
+            .missing
+            .push(format!("{} have different {bucket}.", and(disputed)));
     }
     if differs {
         found.since = find_start(&participants, &conflicts, rows.first.as_ref())?;
@@ -145,6 +139,13 @@ fn record(member: &mut InspectedMember, judgement: Judgement) {
             member.find(kind, text, "").right_data(Answer::No);
         }
         Judgement::Disputed => _ = member.right_data(Answer::Unknown),
+        Judgement::Outvoted(kind, text) => member.right_data(Answer::Unknown).outvoted = Some((kind, text)),
+        Judgement::ConflictsWith(other) => {
+            if member.conflicts.is_empty() && member.wal.as_ref().is_some_and(Wal::is_restored) {
+                member.note("it was restored from a backup. Members differ unless all were restored from the same one");
+            }
+            member.conflicts.insert(other);
+        }
         Judgement::Doubtful(text) => member.right_data(Answer::Unknown).doubt(text),
         Judgement::Unchecked(text) => member.leave_unchecked(text),
         Judgement::Unverified if member.report.input == InputKind::Snapshot => {
@@ -166,9 +167,19 @@ fn choose_wal<'m>(
     let applied = member.meta.consistent_index;
     let shares_log = member.is_data_dir() && member.is_in_cluster && !is_split;
     let is_own = |owner: &InspectedMember| std::ptr::eq(owner, member);
-    let owners = members
+    // The WAL of a member that started empty says nothing about data that was restored on another.
+    let has_restore = members
         .iter()
-        .filter(|owner| is_own(owner) || shares_log && owner.is_in_cluster);
+        .any(|other| other.is_in_cluster && other.wal.as_ref().is_some_and(Wal::is_restored));
+    let starts_empty = |owner: &InspectedMember| {
+        owner
+            .wal
+            .as_ref()
+            .is_some_and(|wal| wal.first() == 1 && !wal.is_restored())
+    };
+    let owners = members.iter().filter(|owner| {
+        is_own(owner) || shares_log && owner.is_in_cluster && !(has_restore && starts_empty(owner))
+    });
     let wals = owners.filter_map(|owner| Some((owner, owner.wal.as_ref()?)));
     let (owner, wal) = wals
         .filter(|(_, wal)| wal.first() <= applied.saturating_add(1))
@@ -188,31 +199,25 @@ fn choose_wal<'m>(
     })
 }
 
-/// Returns the index of the first committed entry that differs between two WALs.
-fn find_split(members: &[InspectedMember]) -> Result<Option<u64>, Error> {
+/// Records which members' WALs have different committed entries, and returns the index of the first such entry.
+fn find_split(members: &mut [InspectedMember]) -> Result<Option<u64>, Error> {
     let in_cluster = members.iter().filter(|member| member.is_in_cluster);
-    let wals = in_cluster.filter_map(|member| Some((member.wal.as_ref()?, member.committed())));
-    let wals: Vec<_> = wals.collect();
+    let wals = Vec::from_iter(in_cluster.filter_map(|member| Some((member, member.wal.as_ref()?))));
     let mut splits = Vec::new();
-    for (number, (left, left_committed)) in wals.iter().enumerate() {
-        for (right, right_committed) in &wals[number + 1..] {
-            let first = left.first().max(right.first());
-            let last = *left_committed.min(right_committed);
-            let first_difference = |from: u64| {
-                for (ours, theirs) in left.entries(from..=last).zip(right.entries(from..=last)) {
-                    let ours = ours?;
-                    if ours != theirs? {
-                        return Ok(Some(ours.index));
-                    }
-                }
-                Ok(None)
-            };
-            if first_difference(first.max(last.saturating_sub(SPLIT_PROBE_ENTRIES)))?.is_some() {
-                splits.extend(first_difference(first)?);
-            }
+    for (number, (left, left_wal)) in wals.iter().enumerate() {
+        for (right, right_wal) in &wals[number + 1..] {
+            let conflict =
+                left_wal.first_conflict(right_wal, left.committed().min(right.committed()))?;
+            splits.extend(conflict.map(|index| (index, left.position, right.position)));
         }
     }
-    Ok(splits.into_iter().min())
+    for &(_, left, right) in &splits {
+        for (member, other) in [(left, right), (right, left)] {
+            members[member].forks.insert(other);
+            members[member].conflicts.insert(other);
+        }
+    }
+    Ok(splits.iter().map(|(index, ..)| *index).min())
 }
 
 fn find_conflicts(
@@ -284,7 +289,7 @@ fn lacks_revisions(lower: &Participant<'_>, higher: &Participant<'_>) -> Result<
     Ok(gap > writes)
 }
 
-/// Decides which members are faulty: first those that differ from the WAL, then those that differ from the majority.
+/// Finds the members that differ from the WAL, and are therefore faulty, and those that only differ from each other.
 /// The majority is ignored if the WALs disagree on committed entries, because both sides then have acknowledged writes.
 fn judge(
     participants: &[Participant<'_>],
@@ -328,6 +333,13 @@ fn judge(
     };
     let mut judgements = Vec::new();
     for (index, participant) in participants.iter().enumerate() {
+        let conflicting = opponents(index).filter(|_| !is_refuted(index));
+        judgements.extend(conflicting.map(|other| {
+            (
+                participant.position,
+                Judgement::ConflictsWith(participants[other].position),
+            )
+        }));
         let has_peer = all().any(|other| {
             other != index && participants[other].revision() >= participant.store.meta.compacted()
         });
@@ -396,7 +408,7 @@ fn outvoted(participant: &Participant<'_>, conflict: Conflict, winners: &str) ->
             format!("its {name} differ from those of {winners}"),
         ),
     };
-    Judgement::Faulty(kind, Wrong::Otherwise { instead: None }, text)
+    Judgement::Outvoted(kind, text)
 }
 
 /// The first revision at which members differ, with the entry that wrote it.

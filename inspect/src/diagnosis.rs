@@ -23,14 +23,20 @@ pub struct Options {
 
 /// Diagnoses the members at `paths`, in this order. A path of a WAL directory is treated like one in
 /// [`Options::wal_dirs`]. Fails if a path does not exist, or if none has etcd's files.
-pub(crate) fn diagnose(paths: &[MemberPath], options: &Options) -> Result<Inspection, Error> {
-    Ok(diagnose_members(paths, options)?.0)
+/// `keep` names the input whose data a repair must keep.
+pub(crate) fn diagnose(
+    paths: &[MemberPath],
+    options: &Options,
+    keep: Option<&str>,
+) -> Result<Inspection, Error> {
+    Ok(diagnose_members(paths, options, keep)?.0)
 }
 
 /// Like [`diagnose`], and also returns the members with their open files.
 pub(crate) fn diagnose_members(
     paths: &[MemberPath],
     options: &Options,
+    keep: Option<&str>,
 ) -> Result<(Inspection, Vec<InspectedMember>), Error> {
     let release = options.release.as_ref();
     let mut members = open_members(paths, options)?;
@@ -51,10 +57,7 @@ pub(crate) fn diagnose_members(
     found.coverage = cluster::check_quorum(&mut members, &cluster, &mut found.missing);
     found.coverage.unchecked = unchecked;
 
-    let has_culprit = members.iter().any(|member| {
-        member.has(FindingKind::DataDiffers) || member.has(FindingKind::BucketDiffers)
-    });
-    found.advice = advice::advise(&members, &cluster, found.split || differs && !has_culprit);
+    found.advice = advice::advise(&mut members, &cluster, release, keep)?;
     if found.advice.is_empty() || differs {
         found.left = cluster::recovery_candidate(&members, &found.coverage);
     }
@@ -91,6 +94,14 @@ pub(crate) fn open_members(
         .wal_dirs
         .iter()
         .chain(wal_paths.iter().map(|given| &given.path));
+    // Data directories without a WAL come first. A database file gets only a WAL directory that is left over.
+    let lacks_wal = |given: &&&MemberPath| {
+        let member = InspectedMember::locate(String::new(), &given.path, &given.shown);
+        member.is_ok_and(|member| {
+            member.is_data_dir() && member.layout.is_some() && member.wal_dir.is_none()
+        })
+    };
+    let mut spare_wal_dirs = paths.iter().filter(lacks_wal).count()..wal_dirs.clone().count();
     let (mut members, mut errors) = (Vec::new(), Vec::new());
     for (name, given) in names(&shown).into_iter().zip(paths) {
         let mut member = match InspectedMember::locate(name.clone(), &given.path, &given.shown) {
@@ -106,6 +117,7 @@ pub(crate) fn open_members(
         };
         if member.layout.is_some()
             && member.wal_dir.is_none()
+            && (member.is_data_dir() || spare_wal_dirs.next().is_some())
             && let Some(dir) = wal_dirs.next()
         {
             if wal_files(dir)?.is_empty() {
@@ -146,6 +158,9 @@ pub(crate) fn open_members(
     }
     if errors.len() == members.len() && !errors.is_empty() {
         return Err(errors.swap_remove(0));
+    }
+    for (position, member) in members.iter_mut().enumerate() {
+        member.position = position;
     }
     Ok(members)
 }

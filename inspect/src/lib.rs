@@ -39,9 +39,9 @@ use semver::Version;
 pub use self::diagnosis::Options;
 use self::diagnosis::diagnose;
 pub use self::files::{Files, MemberPath, remove_unpacked_files};
-pub use self::overview::{describe_wal_entry, inspect_files};
+pub use self::overview::{describe_wal_entry, inspect_files, inspect_for_repair};
 pub use self::running::inspect as inspect_running;
-pub use self::salvage::{salvage_member, salvage_source};
+pub use self::salvage::{describe_restore, salvage_member, salvage_source};
 
 /// Inspects the files at `paths`, like [`inspect_with`], for members that have no separate WAL directories.
 pub fn inspect(
@@ -59,7 +59,7 @@ pub fn inspect(
 
 /// Inspects the files at `paths`. Fails if a path does not exist, or if none has etcd's files.
 pub fn inspect_with(paths: &[PathBuf], options: &Options) -> Result<Inspection, Error> {
-    diagnose(&Files::find(paths)?.members, options)
+    diagnose(&Files::find(paths)?.members, options, None)
 }
 
 /// Inspects the data directories of a run. Returns `None` if it has fewer than two.

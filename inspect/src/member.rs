@@ -1,9 +1,12 @@
 //! Opens a member's files, and collects what is found out about the member.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use datadir::{Error, Layout, Member, Membership, Meta, Peer, Wal, wal_files};
 use reports::inspection::{self, Answer, Answers, Finding, FindingKind, InputKind, Wrong};
+
+use crate::cluster::shares_url;
 
 /// A major and minor version of etcd.
 pub(crate) type Branch = (u64, u64);
@@ -11,6 +14,8 @@ pub(crate) type Branch = (u64, u64);
 /// One input of an inspection: a data directory, a database or a backup.
 pub(crate) struct InspectedMember {
     pub(crate) report: inspection::Member,
+    /// The index in the inspection's list of members.
+    pub(crate) position: usize,
     /// The data directory or file as the user knows it, for commands.
     pub(crate) shown: PathBuf,
     /// Whether the member's files came out of an archive, a compressed file or a pipe.
@@ -32,6 +37,12 @@ pub(crate) struct InspectedMember {
     pub(crate) former_peer: Option<Peer>,
     /// Whether the member belongs to the cluster that is being compared.
     pub(crate) is_in_cluster: bool,
+    /// The positions of the inputs that differ from this one, if no WAL shows which of the two is wrong.
+    pub(crate) conflicts: BTreeSet<usize>,
+    /// The positions of the members whose WALs have other committed entries.
+    pub(crate) forks: BTreeSet<usize>,
+    /// How the member differs from a majority. Whether that is a finding depends on who has more of the data.
+    pub(crate) outvoted: Option<(FindingKind, String)>,
     /// Reasons why the member's files allow no verdict, one sentence each. `unchecked` lists the checks that were
     /// skipped.
     pub(crate) doubts: Vec<String>,
@@ -89,6 +100,10 @@ impl InspectedMember {
             membership: Membership::default(),
             former_peer: None,
             is_in_cluster: true,
+            position: 0,
+            conflicts: BTreeSet::new(),
+            forks: BTreeSet::new(),
+            outvoted: None,
             doubts: Vec::new(),
             unchecked: Vec::new(),
         }
@@ -108,6 +123,64 @@ impl InspectedMember {
         }
     }
 
+    /// The directory that the member's `--wal-dir` names.
+    pub(crate) fn own_wal_dir(&self) -> Option<PathBuf> {
+        let dir = self.wal_dir.as_ref().filter(|_| self.has_own_wal_dir)?;
+        Some(dir.components().collect())
+    }
+
+    /// The member's record in its own files.
+    pub(crate) fn own_peer(&self) -> Option<&Peer> {
+        let listed = self.membership.peers.get(&self.wal.as_ref()?.member_id);
+        listed.or(self.former_peer.as_ref())
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
+        self.wal
+            .as_ref()
+            .map(|wal| wal.cluster_id)
+            .filter(|id| *id != 0)
+    }
+
+    /// Whether two members have different cluster IDs, although one of them has the other as a peer.
+    pub(crate) fn is_estranged_from(&self, other: &Self) -> bool {
+        let lists = |member: &Self, peer| {
+            member
+                .membership
+                .peers
+                .values()
+                .any(|listed| shares_url(listed, peer))
+        };
+        self.own_peer()
+            .zip(other.own_peer())
+            .is_some_and(|(ours, theirs)| {
+                self.cluster_id() != other.cluster_id()
+                    && !shares_url(ours, theirs)
+                    && (lists(self, theirs) || lists(other, ours))
+            })
+    }
+
+    /// Whether nothing shows that two inputs have applied different Raft logs.
+    pub(crate) fn shares_log_with(&self, other: &Self) -> bool {
+        match self.cluster_id().zip(other.cluster_id()) {
+            Some((ours, theirs)) => ours == theirs && !self.forks.contains(&other.position),
+            None => self.position == other.position || self.is_in_cluster && other.is_in_cluster,
+        }
+    }
+
+    pub(crate) fn may_be_running(&self) -> bool {
+        self.report.answers.starts != Answer::No
+    }
+
+    /// The highest index that the member's files show to be committed, even if they have lost that entry.
+    pub(crate) fn highest_commit(&self) -> u64 {
+        let logged = self
+            .wal
+            .as_ref()
+            .map_or(0, |wal| wal.commit.max(wal.commit_after_end));
+        logged.max(self.meta.consistent_index)
+    }
+
     pub(crate) fn is_data_dir(&self) -> bool {
         self.report.input == InputKind::DataDir
     }
@@ -119,8 +192,7 @@ impl InspectedMember {
             .any(|finding| finding.kind == kind)
     }
 
-    /// Whether the member has a finding other than an alarm. Alarms do not count, because they concern the whole
-    /// cluster.
+    /// Whether the member has a finding of its own. Alarms and a missing leader concern the whole cluster.
     pub(crate) fn is_faulty(&self) -> bool {
         self.report.wrong.is_some()
     }
@@ -164,7 +236,7 @@ impl InspectedMember {
     pub(crate) fn find(&mut self, kind: FindingKind, text: String, etcd_error: &str) -> &mut Self {
         let why = text.clone();
         let wrong = match kind {
-            FindingKind::NoSpaceAlarm | FindingKind::CorruptAlarm => None,
+            FindingKind::NoSpaceAlarm | FindingKind::CorruptAlarm | FindingKind::NoLeader => None,
             FindingKind::DataDiffers | FindingKind::BucketDiffers => {
                 Some(Wrong::Otherwise { instead: None })
             }

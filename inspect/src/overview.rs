@@ -12,7 +12,16 @@ use crate::values::describe_entry_with;
 
 /// Diagnoses the members, and adds a breakdown of database space and the list of skipped files.
 pub fn inspect_files(files: &Files, options: &Options) -> Result<Inspection, Error> {
-    let mut found = diagnose(&files.members, options)?;
+    inspect_for_repair(files, options, None)
+}
+
+/// Like [`inspect_files`]. If `keep` names an input, the repair starts from its data, even if another input has more.
+pub fn inspect_for_repair(
+    files: &Files,
+    options: &Options,
+    keep: Option<&str>,
+) -> Result<Inspection, Error> {
+    let mut found = diagnose(&files.members, options, keep)?;
     found.usage = measure(files, &found.members);
     found.skipped = files.skipped();
     found.missing.extend_from_slice(&files.unreadable);

@@ -118,7 +118,7 @@ pub(crate) fn check_upgrade(
 
     if learners > 0 && has_applied_changes {
         member.note(format!(
-            "its database still marks {learners} of the voters as learners ({}); upgrade to 3.5.20 or later before 3.6", bug_names(DiskSymptom::StaleLearner)
+            "its database still marks {learners} of the voters as learners ({}); upgrade to 3.5.32 or later before 3.6", bug_names(DiskSymptom::StaleLearner)
         ));
     }
     if has_v2_data && branch >= Some((3, 6)) {

@@ -5,15 +5,18 @@ use std::path::{Path, PathBuf};
 
 use checker::history::words::and;
 use datadir::{
-    Entry, Error, Evidence, Layout, Membership, Reference, SalvageReport, WalEnd, salvage_files,
+    Entry, Error, Evidence, Inventory, Layout, MemberWal, Membership, Recovered, Reference,
+    SalvageInput, SalvageReport, WalEnd, salvage_files,
 };
-use reports::inspection::{FindingKind, InputKind};
+use reports::inspection::{Answer, FindingKind, InputKind};
 
-use crate::advice::peer_name;
-use crate::diagnosis::{Options, diagnose_members, is_wal_dir};
+use crate::advice::{Tools, peer_name};
+use crate::diagnosis::{Options, diagnose_members, is_wal_dir, open_members};
 use crate::files::{Files, MemberPath};
 use crate::member::InspectedMember;
 use crate::replay::may_change_state;
+
+const SPLIT_WALS: &str = "The members' WALs have different committed entries, so some acknowledged writes may exist on only one of them.";
 
 /// The WAL directory of a data directory, or next to a database in one.
 pub(crate) fn wal_dir_of(source: &Path) -> Option<PathBuf> {
@@ -28,41 +31,38 @@ pub fn salvage_source(files: &Files) -> Option<&MemberPath> {
 }
 
 /// Salvages the first data directory, database or backup into `out`, an empty file that is open for reading and
-/// writing. The other inputs only verify the result. Fails with [`Error::NotEtcd`] if there is nothing to salvage.
+/// writing. The other inputs continue it with their WALs, and verify the result.
+/// Fails with [`Error::NotEtcd`] if there is nothing to salvage.
 pub fn salvage_member(files: &Files, options: &Options, out: File) -> Result<SalvageReport, Error> {
     let given = salvage_source(files).ok_or_else(|| Error::NotEtcd {
         path: (files.members.first()).map_or_else(PathBuf::new, |given| given.shown.clone()),
         why: "this is only a WAL: also pass its member's data directory".into(),
     })?;
-    let diagnosis = diagnose_members(&files.members, options);
-    let members = diagnosis.as_ref().map_or(&[][..], |(_, members)| members);
-    let inputs = members.split_first();
-    let inputs = inputs.map(|(source, others)| Inputs { source, others });
-    let wal_dir = match members.first() {
-        Some(source) => source.wal_dir.clone(),
-        None => options.wal_dirs.first().cloned(),
-    };
-    let mut report = salvage_files(
-        &Layout::find(&given.path)?.database,
-        wal_dir.or_else(|| wal_dir_of(&given.path)).as_deref(),
-        &inputs.as_ref().map(Inputs::evidence).unwrap_or_default(),
-        out,
-    )?;
-    match &diagnosis {
-        Ok((found, _)) if found.split => report.problems.push(
-            "The members' WALs have different committed entries, so some acknowledged writes exist on only one of them.".into(),
-        ),
-        Err(error) if report.problems.is_empty() => {
-            let problem = format!("`gauntlet inspect` reports: {error}.");
-            report.problems.push(problem);
+    let mut report = match diagnose_members(&files.members, options, None) {
+        Ok((found, members)) if members[0].layout.is_some() => {
+            let mut report = salvage_first(&members, &out)?;
+            report
+                .problems
+                .extend(found.split.then(|| SPLIT_WALS.into()));
+            report
         }
-        _ => {}
-    }
-    if let Some(inputs) = inputs {
-        inputs.add_findings(&mut report);
-        inputs.check_later_writes(&mut report);
-        inputs.check_voters(&mut report);
-    }
+        // A salvage reads files that a diagnosis cannot, such as a database without meta pages.
+        diagnosis => {
+            let wal_dir = options
+                .wal_dirs
+                .first()
+                .cloned()
+                .or_else(|| wal_dir_of(&given.path));
+            let database = Layout::find(&given.path)?.database;
+            let mut report =
+                salvage_files(&database, wal_dir.as_deref(), &Evidence::default(), out)?;
+            let error = diagnosis.err().filter(|_| report.problems.is_empty());
+            report
+                .problems
+                .extend(error.map(|error| format!("`gauntlet inspect` reports: {error}.")));
+            report
+        }
+    };
     report.problems.extend_from_slice(&files.unreadable);
     for text in report.problems.iter_mut().chain(&mut report.unverified) {
         *text = files.with_shown_paths(text);
@@ -70,15 +70,144 @@ pub fn salvage_member(files: &Files, options: &Options, out: File) -> Result<Sal
     Ok(report)
 }
 
-/// The member that is salvaged, and the other members and backups.
-struct Inputs<'m> {
+/// Salvages the first member. If only its WAL is left, the newest database that this WAL continues stands in.
+fn salvage_first(members: &[InspectedMember], out: &File) -> Result<SalvageReport, Error> {
+    let first = &members[0];
+    let error = match Inputs::new(first, members).salvage(out) {
+        Err(error @ Error::NotEtcd { .. }) if first.wal.is_some() => error,
+        result => return result,
+    };
+    let reaches_wal = |other: &&InspectedMember| {
+        let inputs = Inputs::new(other, members);
+        inputs.preview(false).is_ok_and(|(recovered, _)| {
+            inputs
+                .continued_with(&recovered)
+                .is_some_and(|owner| owner.shares_log_with(first))
+        })
+    };
+    let mut bases = Vec::from_iter(members.iter().filter(|other| other.store.is_some()));
+    bases.sort_by_key(|other| other.report.revision);
+    let base = bases.into_iter().rfind(reaches_wal).ok_or(error)?;
+    let mut report = Inputs::new(base, members).salvage(out)?;
+    report.problems.push(format!(
+        "{} has no readable database, so its WAL was applied to {}.",
+        first.name(),
+        base.name()
+    ));
+    Ok(report)
+}
+
+/// Sentences that say how to restore a salvaged `snapshot` with the tools of the members' release.
+pub fn describe_restore(files: &Files, options: &Options, snapshot: &Path) -> [String; 2] {
+    let members = open_members(&files.members, options).unwrap_or_default();
+    let tools = Tools::of(&members, options.release.as_ref());
+    [
+        format!(
+            "Restore it: {} --data-dir NEW",
+            tools.restore_command(snapshot)
+        ),
+        format!("For Kubernetes, {}.", tools.bump_revision()),
+    ]
+}
+
+/// The member or backup that is salvaged, among all inputs.
+#[derive(Clone, Copy)]
+pub(crate) struct Inputs<'m> {
     source: &'m InspectedMember,
-    others: &'m [InspectedMember],
+    members: &'m [InspectedMember],
 }
 
 impl<'m> Inputs<'m> {
+    pub(crate) fn new(source: &'m InspectedMember, members: &'m [InspectedMember]) -> Self {
+        Self { source, members }
+    }
+
+    /// Lists the writes that a salvage recovers. Fails with [`Error::NotEtcd`] if there is nothing to salvage.
+    pub(crate) fn preview(&self, may_rebuild: bool) -> Result<(Recovered, Inventory), Error> {
+        self.with_files(may_rebuild, |input| input.preview())
+    }
+
+    fn salvage(&self, out: &File) -> Result<SalvageReport, Error> {
+        let out = out.try_clone().map_err(|source| Error::Io {
+            path: "salvage".into(),
+            source,
+        })?;
+        let recovered = self.with_files(true, |input| input.write(out))?;
+        let newest = Self::new(
+            self.continued_with(&recovered).unwrap_or(self.source),
+            self.members,
+        );
+        let mut report = recovered.report;
+        self.add_findings(&mut report);
+        newest.check_later_writes(&mut report);
+        newest.check_voters(&mut report);
+        Ok(report)
+    }
+
+    fn with_files<T>(
+        &self,
+        may_rebuild: bool,
+        read: impl FnOnce(&SalvageInput) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let layout = self.source.layout.as_ref().ok_or_else(|| Error::NotEtcd {
+            path: self.source.shown.clone(),
+            why: "nothing can be salvaged: it has no readable files".into(),
+        })?;
+        let wals = self.wal_owners().filter_map(|owner| {
+            Some(MemberWal {
+                wal: owner.wal.as_ref()?,
+                commit: Self::new(owner, self.members).proven_commit().unwrap_or(0),
+                needs_base: owner.store.is_none(),
+            })
+        });
+        let wal_dir = self
+            .source
+            .wal_dir
+            .clone()
+            .or_else(|| wal_dir_of(&layout.database));
+        read(&SalvageInput {
+            database: &layout.database,
+            wal_dir: wal_dir.as_deref(),
+            evidence: &self.evidence(),
+            wals: &Vec::from_iter(wals),
+            may_rebuild,
+        })
+    }
+
+    /// The members whose WALs may continue the salvaged data.
+    pub(crate) fn wal_owners(&self) -> impl Iterator<Item = &'m InspectedMember> + use<'m> {
+        let source = self.source;
+        // `--wal-dir` is assigned by position, so a first input that has lost its WAL would get another member's.
+        let has_lost_wal = source.is_data_dir() && source.wal_dir.is_none();
+        self.members.iter().filter(move |owner| {
+            owner.wal.is_some()
+                && !source.forks.contains(&owner.position)
+                && !(has_lost_wal && owner.has_own_wal_dir)
+        })
+    }
+
+    /// The other member whose WAL has the last of the recovered entries.
+    pub(crate) fn continued_with(&self, recovered: &Recovered) -> Option<&'m InspectedMember> {
+        let owner = self.wal_owners().nth(recovered.continued_with?);
+        owner.filter(|owner| owner.position != self.source.position)
+    }
+
+    fn others(&self) -> impl Iterator<Item = &'m InspectedMember> + use<'m> {
+        let position = self.source.position;
+        self.members
+            .iter()
+            .filter(move |other| other.position != position)
+    }
+
     fn related(&self) -> impl Iterator<Item = &'m InspectedMember> + use<'m> {
-        self.others.iter().filter(|other| other.is_in_cluster)
+        self.others().filter(|other| other.is_in_cluster)
+    }
+
+    /// Whether enough voters have an intact WAL for one of them to have each acknowledged write.
+    pub(crate) fn has_every_acknowledged_write(&self) -> bool {
+        let mut report = SalvageReport::default();
+        self.check_voters(&mut report);
+        report.is_complete()
     }
 
     /// The inspected members of this cluster that have a WAL, starting with the member being salvaged.
@@ -90,12 +219,19 @@ impl<'m> Inputs<'m> {
     /// The two member lists under which the salvaged member's last entries may have been committed: without and with
     /// the uncommitted membership changes in its WAL.
     fn member_lists(&self) -> [Membership; 2] {
-        let mut latest = self.source.membership.clone();
+        let mut lists = std::iter::once(self.source)
+            .chain(self.related())
+            .map(|member| &member.membership);
+        let committed = lists
+            .find(|list| !list.peers.is_empty())
+            .cloned()
+            .unwrap_or_default();
+        let mut latest = committed.clone();
         let changes = self.source.wal.iter().flat_map(|wal| &wal.changes);
         for change in changes.filter(|change| change.index > self.source.committed()) {
             latest.apply(change);
         }
-        [self.source.membership.clone(), latest]
+        [committed, latest]
     }
 
     fn evidence(&self) -> Evidence<'m> {
@@ -163,6 +299,7 @@ impl<'m> Inputs<'m> {
                 | FindingKind::SnapshotMissing
                 | FindingKind::StaleMembers
                 | FindingKind::ProxyDir
+                | FindingKind::NoLeader
                 | FindingKind::NoSpaceAlarm
                 | FindingKind::WrongRelease => false,
                 _ => !has_problems,
@@ -170,10 +307,23 @@ impl<'m> Inputs<'m> {
             let problem = || format!("`gauntlet inspect` reports: {}.", finding.text);
             report.problems.extend(affects_data.then(problem));
         }
+        if report.problems.is_empty()
+            && self.source.report.answers.right_data != Answer::Yes
+            && !self.source.conflicts.is_empty()
+        {
+            let names = and(self
+                .source
+                .conflicts
+                .iter()
+                .map(|other| self.members[*other].name()));
+            report.unverified.push(format!(
+                "Its data differs from that of {names}, and no WAL shows which is right."
+            ));
+        }
         if report.problems.is_empty() {
             report.unverified.extend_from_slice(&self.source.doubts);
         }
-        let strangers = self.others.iter().filter(|other| !other.is_in_cluster);
+        let strangers = self.others().filter(|other| !other.is_in_cluster);
         report.unverified.extend(strangers.map(|other| {
             format!(
                 "{} is of another cluster, so it verifies nothing: omit it.",
@@ -217,7 +367,9 @@ impl<'m> Inputs<'m> {
             return;
         }
         let intact = self.with_wal().filter(|(member, wal)| {
-            wal.end == WalEnd::Clean && wal.last() >= wal.commit.max(member.meta.consistent_index)
+            member.shares_log_with(self.source)
+                && wal.end == WalEnd::Clean
+                && wal.last() >= wal.commit.max(member.meta.consistent_index)
         });
         let intact = Vec::from_iter(intact.map(|(_, wal)| wal.member_id));
         for list in self.member_lists() {

@@ -561,7 +561,7 @@ fn resolve_membership(
         }
     }
     // The database may lack client URLs, which only the advice needs.
-    let mut entries = wal.entries(0..=committed).map_while(Result::ok);
+    let mut entries = wal.entries(0..=wal.last()).map_while(Result::ok);
     while membership
         .peers
         .values()

@@ -1,28 +1,30 @@
 //! Builds the steps of a procedure, and their shell commands.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use datadir::Peer;
 use reports::inspection::{Advice, AdviceKind, AdviceStep};
 use reports::quoted;
 
+use super::roster::Node;
 use crate::member::InspectedMember;
 
-pub(super) fn step(text: impl Into<String>) -> AdviceStep {
+pub(crate) fn step(text: impl Into<String>) -> AdviceStep {
     AdviceStep {
         text: text.into(),
         command: None,
     }
 }
 
-pub(super) fn command(text: impl Into<String>, command: String) -> AdviceStep {
+pub(crate) fn command(text: impl Into<String>, command: String) -> AdviceStep {
     AdviceStep {
         text: text.into(),
         command: Some(command),
     }
 }
 
-pub(super) fn advice(kind: AdviceKind, title: String, steps: Vec<AdviceStep>) -> Advice {
+pub(crate) fn advice(kind: AdviceKind, title: String, steps: Vec<AdviceStep>) -> Advice {
     Advice {
         kind,
         title,
@@ -86,33 +88,108 @@ pub(crate) fn compact_command(etcdctl: &str) -> String {
     format!("{etcdctl} compact --physical $({etcdctl} get none --write-out fields | {revision})")
 }
 
+pub(super) fn wal_dir_flag(member: &InspectedMember) -> String {
+    let dir = member.own_wal_dir();
+    dir.map_or_else(String::new, |dir| {
+        format!(" --wal-dir {}", quoted_path(&dir))
+    })
+}
+
+/// `path` followed by `suffix`, with a number between them if an earlier repair has left a file of that name.
+pub(crate) fn unused_path(path: &Path, suffix: &str) -> PathBuf {
+    let numbers =
+        std::iter::once(String::new()).chain((2..).map(|number: u32| format!("-{number}")));
+    let mut paths =
+        numbers.map(|number| PathBuf::from(format!("{}{number}{suffix}", path.display())));
+    paths
+        .find(|path| path.symlink_metadata().is_err())
+        .unwrap_or_default()
+}
+
+/// The directory `member` of a data directory, unless it is absent.
+fn member_dir(member: &InspectedMember) -> Option<PathBuf> {
+    Some(member.data_dir().join("member")).filter(|dir| member.layout.is_some() || dir.exists())
+}
+
 /// Steps that move a member's files out of etcd's way, and keep them.
 pub(super) fn set_aside(member: &InspectedMember) -> Vec<AdviceStep> {
-    let rename = |from: &Path| format!("mv {0} {0}.broken", quoted_path(from));
-    let mut steps = Vec::new();
-    if member.layout.is_some() {
+    let rename = |from: &Path| {
+        format!(
+            "mv {} {}",
+            quoted_path(from),
+            quoted_path(&unused_path(from, ".broken"))
+        )
+    };
+    let files = member_dir(member).map(|dir| {
         let text = format!(
-            "Stop {}, and move its files aside on its machine. If you inspected a copy, use the original's path:",
+            "Stop {}, and keep its files under another name on its machine. If you inspected a copy, use the original's path:",
             member.name()
         );
-        steps.push(command(text, rename(&member.data_dir().join("member"))));
-    }
-    if let Some(dir) = member.wal_dir.as_ref().filter(|_| member.has_own_wal_dir) {
-        steps.push(command(
-            "Move its WAL aside too:",
-            rename(&dir.components().collect::<PathBuf>()),
-        ));
-    }
+        command(text, rename(&dir))
+    });
+    let wal = member
+        .own_wal_dir()
+        .map(|dir| command("Move its WAL aside too:", rename(&dir)));
+    files.into_iter().chain(wal).collect()
+}
+
+/// Steps that make the `restored` directory a member's data. A restore's files are private to the user who ran it.
+pub(super) fn move_into_place(restored: &Path, member: &InspectedMember) -> Vec<AdviceStep> {
+    let (old, target) = (member_dir(member), member.data_dir().join("member"));
+    let reference = old.as_ref().map_or(member.data_dir().to_owned(), |dir| {
+        unused_path(dir, ".broken")
+    });
+    let rename = format!(
+        "mv {} {}",
+        quoted_path(&restored.join("member")),
+        quoted_path(&target)
+    );
+    let chown = format!(
+        "chown -R --reference={} {}",
+        quoted_path(&reference),
+        quoted_path(&target)
+    );
+    let owner = |path: &Path| path.metadata().ok().map(|metadata| metadata.uid());
+    let etcd_user = owner(old.as_deref().unwrap_or(member.data_dir()));
+    let mut steps = if etcd_user.is_some_and(|user| Some(user) != owner(Path::new("/proc/self"))) {
+        let text = "As root, move the result into the data directory, and give it to the user that etcd runs as:";
+        vec![command(text, format!("{rename} && {chown}"))]
+    } else {
+        // A copy may not show who owns the original.
+        vec![
+            command("Move the result into the data directory:", rename),
+            command(
+                "If etcd runs as another user, give the files to that user:",
+                chown,
+            ),
+        ]
+    };
+    steps.extend(member.own_wal_dir().map(|dir| {
+        command(
+            "Move its WAL into place:",
+            format!(
+                "mv {} {}",
+                quoted_path(&target.join("wal")),
+                quoted_path(&dir)
+            ),
+        )
+    }));
     steps
 }
 
-/// Steps that add a member through the `running` members. `peers` is the member list, which gains the new member.
-pub(super) fn add_member(
-    member: &InspectedMember,
-    peer: &Peer,
-    running: &[Peer],
-    peers: &mut Vec<Peer>,
-) -> [AdviceStep; 2] {
+/// The step that starts a node that has been added. `peers` is the member list, which includes it.
+pub(super) fn join(text: impl Into<String>, node: &Node, peers: &[Peer]) -> AdviceStep {
+    let flags =
+        identity_flags(&node.peer, peers, node.member.data_dir()) + &wal_dir_flag(node.member);
+    command(
+        text,
+        format!("etcd {flags} --initial-cluster-state existing"),
+    )
+}
+
+/// Steps that add a node through the `running` voters. `peers` is the member list, which gains the new member.
+pub(super) fn add_member(node: &Node, running: &[Peer], peers: &mut Vec<Peer>) -> [AdviceStep; 2] {
+    let peer = &node.peer;
     peers.push(peer.clone());
     let (name, urls) = (quoted(&peer_name(peer)), quoted(&peer.peer_urls.join(",")));
     let learner = if peer.is_learner { " --learner" } else { "" };
@@ -120,19 +197,13 @@ pub(super) fn add_member(
         command(
             format!(
                 "Add {} again. If etcd responds \"unhealthy cluster\" or \"not enough started members\", retry after five seconds:",
-                member.name()
+                node.member.name()
             ),
             format!(
                 "{} member add {name} --peer-urls {urls}{learner}",
                 etcdctl(running)
             ),
         ),
-        command(
-            "Start it with its usual flags and these:",
-            format!(
-                "etcd {} --initial-cluster-state existing",
-                identity_flags(peer, peers, member.data_dir())
-            ),
-        ),
+        join("Start it with its usual flags and these:", node, peers),
     ]
 }

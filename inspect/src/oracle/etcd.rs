@@ -88,6 +88,21 @@ impl Testbed {
         self.client_ports[member].url()
     }
 
+    pub(super) fn peer_url(&self, member: usize) -> String {
+        self.peer_ports[member].url()
+    }
+
+    /// The index of the last entry that a member has applied. A learner responds too.
+    pub(super) fn applied_index(&self, member: usize) -> u64 {
+        let client = self.anonymous_client(member, Duration::from_secs(1));
+        let status = wait_for(|| {
+            client
+                .send(client.maintenance().status(pb::StatusRequest {}))
+                .ok()
+        });
+        status.unwrap().raft_applied_index
+    }
+
     /// The flags that name a member and the `peers` of its cluster.
     pub(super) fn identity(&self, member: usize, peers: &[usize]) -> Vec<String> {
         let peers = peers
@@ -175,6 +190,19 @@ impl Testbed {
         lists.any(|list| list.contains(&format!("\"{url}\"")))
     }
 
+    fn anonymous_client(&self, member: usize, timeout: Duration) -> Client<'_> {
+        let _context = self.runtime.enter();
+        let channel = Endpoint::from_shared(self.client_url(member))
+            .unwrap()
+            .connect_lazy();
+        Client {
+            runtime: &self.runtime,
+            channel,
+            token: None,
+            timeout,
+        }
+    }
+
     /// Connects to a member, and logs in if auth is enabled.
     pub(super) fn connect(
         &self,
@@ -182,16 +210,7 @@ impl Testbed {
         user: &str,
         timeout: Duration,
     ) -> Result<Client<'_>, Status> {
-        let _context = self.runtime.enter();
-        let channel = Endpoint::from_shared(self.client_url(member))
-            .unwrap()
-            .connect_lazy();
-        let mut client = Client {
-            runtime: &self.runtime,
-            channel,
-            token: None,
-            timeout,
-        };
+        let mut client = self.anonymous_client(member, timeout);
         let login = pb::AuthenticateRequest {
             name: user.into(),
             password: PASSWORD.into(),

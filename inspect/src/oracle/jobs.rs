@@ -2,7 +2,7 @@
 
 use super::damage::Damage;
 use super::healthy::Variation;
-use super::recovery::{OUTAGES, Outage};
+use super::outages::Cause;
 
 /// The healthy and damaged clusters that one thread generates with one etcd release.
 pub(super) struct Job {
@@ -13,24 +13,27 @@ pub(super) struct Job {
     pub(super) uses_large_wal: bool,
     pub(super) variations: Vec<Variation>,
     pub(super) damages: Vec<Damage>,
-    pub(super) outages: Vec<&'static Outage>,
+    pub(super) outages: Vec<Cause>,
 }
 
-/// Jobs for `states` damaged clusters and 30 % as many healthy ones, shared among the releases. Each release also runs
-/// every recovery test.
-pub(super) fn full(releases: &str, states: usize) -> Vec<Job> {
+/// Jobs for `states` damaged clusters, 30 % as many healthy ones, and `outages` repairs, shared among the releases.
+pub(super) fn full(releases: &str, states: usize, outages: usize) -> Vec<Job> {
     let count = releases.split(',').count();
     let job = |(position, release): (usize, &str)| {
         let share = |total: usize| position * total / count..(position + 1) * total / count;
         let variation = |number: usize| Variation::ALL[number % Variation::ALL.len()];
         let damage = |number: usize| Damage::ALL[number % Damage::ALL.len()];
+        let cause = |number: usize| {
+            let causes = [&Cause::MISTAKES[..], &Cause::FAULTS][number % 2];
+            causes[number / 2 % causes.len()]
+        };
         Job {
             release: release.into(),
             sizes: vec![1, 3],
             uses_large_wal: true,
             variations: share((states * 3).div_ceil(10)).map(variation).collect(),
             damages: share(states).map(damage).collect(),
-            outages: OUTAGES.iter().collect(),
+            outages: share(outages).map(cause).collect(),
         }
     };
     releases.split(',').enumerate().map(job).collect()
@@ -41,19 +44,32 @@ pub(super) fn full(releases: &str, states: usize) -> Vec<Job> {
 /// etcd's timing changes the layout of its files, so damage at a random offset would hit something else in every run.
 /// This set has only damage that does not depend on the layout.
 pub(super) fn quick() -> Vec<Job> {
+    use Cause::*;
     use Damage::*;
     use Variation::*;
-    let job = |release: &str, size, variations: &[_], damages: &[_], outages: &[usize]| Job {
+    let job = |release: &str, size, variations: &[_], damages: &[_], outages: &[_]| Job {
         release: release.into(),
         sizes: vec![size],
         uses_large_wal: false,
         variations: variations.to_vec(),
         damages: damages.to_vec(),
-        outages: outages.iter().map(|number| &OUTAGES[*number]).collect(),
+        outages: outages.to_vec(),
     };
     vec![
-        job("3.7.4", 3, &[Lagging], &[WritesLost, DatabaseEmpty], &[0]),
-        job("3.5.37", 3, &[], &[ValueChanged, WalDirDeleted], &[1]),
+        job(
+            "3.7.4",
+            3,
+            &[Lagging],
+            &[WritesLost, DatabaseEmpty],
+            &[Damaged(3, &[CorruptAlarm, ValueChanged]), Readded],
+        ),
+        job(
+            "3.5.37",
+            3,
+            &[],
+            &[ValueChanged, WalDirDeleted],
+            &[PartialRestore, LaggingSurvivor],
+        ),
         job(
             "3.5.37",
             1,
@@ -64,7 +80,7 @@ pub(super) fn quick() -> Vec<Job> {
                 NoSpaceAlarm,
                 ValueChanged,
             ],
-            &[2, 4],
+            &[Damaged(1, &[NewestWalEmpty]), BackupAndWal, UnstartedVoter],
         ),
         job(
             "3.7.4",
@@ -76,7 +92,11 @@ pub(super) fn quick() -> Vec<Job> {
                 DatabaseDeleted,
                 WritesLost,
             ],
-            &[3, 5],
+            &[
+                Damaged(1, &[NoSpaceAlarm]),
+                Damaged(1, &[DatabaseEmpty]),
+                OnlyLearnerLeft,
+            ],
         ),
     ]
 }

@@ -7,14 +7,16 @@
 //! | variable | meaning | default |
 //! | --- | --- | --- |
 //! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | a fixed, quick set |
+//! | `ORACLE_OUTAGES` | the number of outages to repair, half of them operators' mistakes | a fixed, quick set |
 //! | `ORACLE_SEED` | the seed | 1 |
-//! | `ORACLE_RELEASES` | releases for `ORACLE_STATES`, separated by commas | one of each branch |
+//! | `ORACLE_RELEASES` | releases for these numbers, separated by commas | one of each branch |
 
 mod damage;
 mod etcd;
 mod healthy;
 mod jobs;
 mod judge;
+mod outages;
 mod recovery;
 mod states;
 mod workload;
@@ -32,6 +34,7 @@ use self::etcd::Testbed;
 use self::healthy::Variation;
 use self::jobs::Job;
 use self::judge::Behaviour;
+use self::outages::Cause;
 use self::states::State;
 use crate::inspect;
 
@@ -177,16 +180,14 @@ impl Generator<'_> {
         }
     }
 
-    fn run_outage(&mut self, outage: &recovery::Outage) {
-        let fits = |base: &&State| {
-            base.size == outage.size && !base.has_auth && base.is_purged(0) != outage.is_young
-        };
-        let base = self.bases.iter().find(fits).unwrap();
-        match recovery::follow(&self.testbed, base, outage, &mut self.rng) {
-            Ok(()) => self
-                .tally
-                .count("outages recovered by following the advice"),
-            Err(error) => self.tally.fail(format!("{}: {error}", base.history)),
+    fn run_outage(&mut self, cause: Cause) {
+        let bases = Vec::from_iter(self.bases.iter().filter(|base| cause.fits(base)));
+        let base = bases[self.rng.random_range(0..bases.len())];
+        let outage = cause.generate(&self.testbed, base, &mut self.rng);
+        let original = outage.state.fork("before the repair");
+        match recovery::follow(&self.testbed, &outage) {
+            Ok(result) => self.tally.count(result),
+            Err(error) => self.tally.fail_with(&original, &error),
         }
     }
 }
@@ -220,7 +221,7 @@ fn run(job: &Job, testbed: Testbed, seed: u64, tally: &Tally) {
     }
     variations.for_each(|variation| generator.run_healthy(*variation));
     for outage in &job.outages {
-        generator.run_outage(outage);
+        generator.run_outage(*outage);
     }
 }
 
@@ -229,9 +230,9 @@ fn run(job: &Job, testbed: Testbed, seed: u64, tally: &Tally) {
 fn inspect_predicts_what_etcd_does() {
     let number = |name| Some(std::env::var(name).ok()?.parse::<usize>().expect(name));
     let releases = std::env::var("ORACLE_RELEASES").unwrap_or(RELEASES.into());
-    let jobs = match number("ORACLE_STATES") {
-        Some(states) => jobs::full(&releases, states),
-        None => jobs::quick(),
+    let jobs = match (number("ORACLE_STATES"), number("ORACLE_OUTAGES")) {
+        (None, None) => jobs::quick(),
+        (states, outages) => jobs::full(&releases, states.unwrap_or(0), outages.unwrap_or(0)),
     };
     let first_seed = number("ORACLE_SEED").unwrap_or(1) * jobs.len();
     let testbeds = Vec::from_iter(jobs.iter().map(|job| Testbed::new(&job.release)));

@@ -1,136 +1,67 @@
-//! Follows each kind of advice by running its commands, until the cluster takes writes.
+//! Follows the advice for an outage by running its commands, and judges it by the data that remains.
 
-use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use rand_chacha::ChaCha8Rng;
 use reports::inspection::{AdviceKind, Inspection, Verdict};
 
-use super::damage::Damage;
 use super::etcd::{Process, Testbed, wait_for};
 use super::judge::{salvage, summarize};
+use super::outages::Outage;
 use super::states::State;
-use crate::inspect;
+use crate::advice::LOSS;
+use crate::{Files, Options, inspect, inspect_for_repair};
 
-pub(super) struct Outage {
-    pub(super) size: usize,
-    /// Whether this test needs a cluster whose WAL has not been purged, and so starts at the first entry.
-    pub(super) is_young: bool,
-    damage: &'static [(usize, Damage)],
-    has_backup: bool,
-    advice: &'static [AdviceKind],
-}
-
-const fn outage(
-    size: usize,
-    damage: &'static [(usize, Damage)],
-    advice: &'static [AdviceKind],
-) -> Outage {
-    Outage {
-        size,
-        is_young: false,
-        damage,
-        has_backup: false,
-        advice,
+/// Returns a description of the result.
+pub(super) fn follow(testbed: &Testbed, outage: &Outage) -> Result<&'static str, String> {
+    let files = Files::find(&[outage.state.members(), outage.backups.clone()].concat()).unwrap();
+    let advise = |keep| inspect_for_repair(&files, &Options::default(), keep).unwrap();
+    let first_kind = |found: &Inspection| found.advice.first().map(|advice| advice.kind);
+    let choice = outage.choice.map(|member| format!("m{}", member + 1));
+    let mut found = advise(None);
+    if first_kind(&found) == Some(AdviceKind::KeepAll) {
+        found = advise(choice.as_deref());
     }
-}
-
-pub(super) const OUTAGES: [Outage; 12] = {
-    use AdviceKind::*;
-    use Damage::*;
-    [
-        outage(
-            3,
-            &[(2, CorruptAlarm), (2, ValueChanged)],
-            &[ReplaceMember, DisarmAlarm],
-        ),
-        outage(
-            3,
-            &[(1, DatabaseEmpty), (2, WalDirDeleted)],
-            &[ForceNewCluster, ReplaceMember, ReplaceMember],
-        ),
-        outage(1, &[(0, NewestWalEmpty)], &[Salvage]),
-        outage(1, &[(0, NoSpaceAlarm)], &[FreeSpace]),
-        Outage {
-            has_backup: true,
-            ..outage(1, &[(0, DatabaseDeleted)], &[RestoreBackup])
-        },
-        Outage {
-            is_young: true,
-            ..outage(1, &[(0, DatabaseEmpty)], &[StartMember])
-        },
-        outage(3, &[(0, Removed)], &[ReplaceMember]),
-        outage(3, &[(1, DataDirEmptied)], &[ReplaceMember]),
-        outage(3, &[(1, ForcedOut)], &[ReplaceMember]),
-        outage(3, &[(2, OwnCluster)], &[ReplaceMember]),
-        outage(
-            3,
-            &[(0, NoSpaceAlarm), (0, DatabaseEmpty)],
-            &[ReplaceMember, FreeSpace],
-        ),
-        outage(
-            3,
-            &[
-                (0, NewestWalEmpty),
-                (1, NewestWalEmpty),
-                (2, NewestWalEmpty),
-            ],
-            &[Salvage, ReplaceMember, ReplaceMember],
-        ),
-    ]
-};
-
-pub(super) fn follow(
-    testbed: &Testbed,
-    base: &State,
-    outage: &Outage,
-    rng: &mut ChaCha8Rng,
-) -> Result<(), String> {
-    let state = base.fork("recovered");
-    let mut paths = state.members();
-    if outage.has_backup {
-        let backup = state.path().join("backup.db");
-        salvage(&paths, &backup).unwrap();
-        paths.push(backup);
-    }
-    for (member, damage) in outage.damage {
-        damage.apply(testbed, &state, *member, rng);
-    }
-    let found = inspect(&paths, None, false).unwrap();
-    let context = |error: String| {
-        format!(
-            "{:?}: {error}\n  {}\n  {:#?}",
-            outage.damage,
-            summarize(&found),
-            found.advice
-        )
+    let result = match first_kind(&found) {
+        None | Some(AdviceKind::KeepAll) => Err("there is no repair".into()),
+        Some(_) => check_repair(testbed, outage, &found),
     };
-    if !found
-        .advice
-        .iter()
-        .map(|advice| &advice.kind)
-        .eq(outage.advice)
-    {
-        return Err(context(format!("expected the advice {:?}", outage.advice)));
-    }
-    let processes = run_commands(testbed, &state, &found).map_err(context)?;
+    result.map_err(|error| format!("{error}\n{}", found.text(false)))
+}
+
+fn check_repair(
+    testbed: &Testbed,
+    outage: &Outage,
+    found: &Inspection,
+) -> Result<&'static str, String> {
+    let state = &outage.state;
+    let processes = run_commands(testbed, state, found)?;
+    let mut has_loss = outage.has_loss;
     for member in 0..state.size {
         match wait_for(|| testbed.probe(member).ok()) {
             Some(data) if data == state.acknowledged => {}
-            Some(_) => return Err(context(format!("m{} has the wrong data", member + 1))),
-            None => return Err(context(format!("m{} takes no writes", member + 1))),
+            Some(_) if outage.may_have_loss => has_loss = true,
+            Some(_) => return Err(format!("m{} lacks data that the files had", member + 1)),
+            None => return Err(format!("m{} takes no writes", member + 1)),
         }
     }
     Process::stop_all(processes);
     let after = inspect(&state.members(), None, false).unwrap();
     if after.verdict != Verdict::Same {
-        return Err(context(format!(
+        return Err(format!(
             "the recovered cluster does not pass: {}",
             summarize(&after)
-        )));
+        ));
     }
-    Ok(())
+    let steps = found.advice.iter().flat_map(|advice| &advice.steps);
+    let mut before_commands = steps.take_while(|step| step.command.is_none());
+    if !has_loss {
+        Ok("outages repaired with every acknowledged write")
+    } else if before_commands.any(|step| step.text.starts_with(LOSS)) {
+        Ok("outages repaired with a loss that the advice stated")
+    } else {
+        Err("writes are lost, and the advice did not say so".into())
+    }
 }
 
 fn run_commands(
@@ -139,15 +70,20 @@ fn run_commands(
     found: &Inspection,
 ) -> Result<Vec<Process>, String> {
     let mut processes = Vec::new();
-    if matches!(
-        found.advice[0].kind,
-        AdviceKind::ReplaceMember | AdviceKind::FreeSpace | AdviceKind::DisarmAlarm
-    ) {
-        let sound = (0..state.size).filter(|member| found.members[*member].wrong.is_none());
-        processes.extend(sound.map(|member| testbed.start(state.path(), member, state.size, &[])));
-    }
     let steps = found.advice.iter().flat_map(|advice| &advice.steps);
-    for line in steps.filter_map(|step| step.command.as_ref()) {
+    let lines = Vec::from_iter(steps.filter_map(|step| step.command.as_ref()));
+    let is_started_by_advice = |member: &usize| {
+        let flag = format!("--data-dir {}", state.member(*member).display());
+        lines
+            .iter()
+            .any(|line| line.starts_with("etcd ") && line.contains(&flag))
+    };
+    for member in (0..state.size).filter(|member| !is_started_by_advice(member)) {
+        processes.push(testbed.start(state.path(), member, state.size, &[]));
+        wait_for(|| testbed.serves_peers(member).then_some(()))
+            .ok_or("a kept member does not start")?;
+    }
+    for line in lines {
         let words = shlex::split(line).unwrap();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         match words.as_slice() {
@@ -167,8 +103,19 @@ fn run_commands(
                 salvage(&paths, &state.path().join(to))
                     .map_err(|error| format!("{line}: {error}"))?;
             }
-            ["mv", from, to] => fs::rename(state.path().join(from), state.path().join(to))
-                .map_err(|error| format!("{line}: {error}"))?,
+            [program @ ("mv" | "cp" | "chown"), arguments @ ..] => {
+                let output = Command::new(program)
+                    .args(arguments)
+                    .current_dir(state.path())
+                    .output()
+                    .unwrap();
+                if !output.status.success() {
+                    return Err(format!("{line}: {output:?}"));
+                }
+            }
+            ["etcdutl", ..] if testbed.release.minor == 4 => {
+                return Err(format!("3.4 has no {line}"));
+            }
             ["etcdctl" | "etcdutl", ..] => {
                 run_etcdctl(testbed, state, line).map_err(|error| format!("{line}: {error}"))?
             }

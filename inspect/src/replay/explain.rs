@@ -59,6 +59,11 @@ pub(super) fn explain(
             return Ok(None);
         }
         let (from, to) = (applied + 1, replay.entry_reaching(revision));
+        let entries = if from == to {
+            format!("entry {from}")
+        } else {
+            format!("entries {from} to {to}")
+        };
         return Ok(Some(Divergence {
             entry: from,
             wrong: Wrong::Twice {
@@ -68,7 +73,7 @@ pub(super) fn explain(
                 instead,
             },
             text: format!(
-                "its database has the writes of WAL entries {from} to {to}, but its consistent index is {applied}. At startup it applies them a second time, and reaches revision {becomes} instead of {instead}"
+                "its database has the writes of WAL {entries}, but its consistent index is {applied}. At startup it applies them a second time, and reaches revision {becomes} instead of {instead}"
             ),
         }));
     }

@@ -24,7 +24,8 @@ use self::contents::{put_digest, stored_revisions};
 pub(crate) use self::explain::Divergence;
 use self::requests::abbreviated_request;
 pub(crate) use self::requests::{
-    Operations, changes_alarms, changes_auth, may_change_state, recorded_form_with_reads,
+    Operations, changes_alarms, changes_auth, may_change_data, may_change_state,
+    recorded_form_with_reads,
 };
 pub(crate) use self::run::Replay;
 use self::run::{ReplayStart, run};

@@ -158,7 +158,12 @@ pub(crate) fn changes_alarms(request: &InternalRequest) -> bool {
 
 /// Whether an entry may change the member list, or data that a snapshot holds.
 pub(crate) fn may_change_state(entry: &Entry) -> bool {
-    let changes_data = entry.request().is_some_and(|request| {
+    may_change_data(entry) || entry.is_change
+}
+
+/// Like [`may_change_state`], but without membership changes.
+pub(crate) fn may_change_data(entry: &Entry) -> bool {
+    entry.request().is_some_and(|request| {
         request.put.is_some()
             || request.delete_range.is_some()
             || request.txn.is_some()
@@ -167,6 +172,5 @@ pub(crate) fn may_change_state(entry: &Entry) -> bool {
             || request.lease_revoke.is_some()
             || changes_auth(&request)
             || changes_alarms(&request)
-    });
-    changes_data || entry.is_change
+    })
 }

@@ -3,7 +3,7 @@
 //! HashKV would need only one request, but it blocks a member's writes while it runs. Instead, members are read in
 //! pages of about a megabyte, with pauses, so that they are loaded at most half of the time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use api::errors::is_compacted;
 use api::pb::etcdserverpb::RangeResponse;
@@ -12,6 +12,7 @@ use checker::history::{self, Bytes};
 use client::connect::explain;
 use reports::inspection::Inspection;
 
+use super::differences::Differences;
 use super::member::RunningMember;
 use crate::usage::UsageCounter;
 use crate::values::{KEYS_MAX, describe_key};
@@ -22,18 +23,22 @@ const PAGE_KEYS: std::ops::RangeInclusive<usize> = 16..=10_000;
 /// The maximum number of attempts to read a page of keys, if its revision keeps being compacted.
 const TRIES: u32 = 5;
 
-/// Compares all keys of the running members page by page, each page at a revision that every member has, and measures
-/// the space that the first member's keys use. Adds the indexes of members that differ from a majority to `minority`.
+/// Compares all keys of the running members page by page, and measures the space that the first member's keys use.
 /// Fails with a message if a page cannot be read.
+///
+/// Each page is read at a revision that every member has. If `have_diverged`, a revision means another moment on each
+/// member, so each is read at the revision that it has now.
 pub(super) async fn compare(
     found: &mut Inspection,
     members: &mut [RunningMember],
-    minority: &mut BTreeSet<usize>,
+    have_diverged: bool,
+    differences: &mut Differences,
 ) -> Result<(), String> {
+    let mut own_revisions = have_diverged.then(|| revisions_of(members));
     let (mut from, mut limit) = (vec![0], *PAGE_KEYS.start() * 16);
     let mut usage = UsageCounter::default();
     loop {
-        let pages = read_pages(members, &from, limit as i64).await?;
+        let pages = read_pages(members, &from, limit as i64, &mut own_revisions).await?;
         // If a member has extra keys, its page ends at an earlier key.
         let unfinished = pages.iter().filter(|page| page.more);
         let end = unfinished
@@ -59,7 +64,7 @@ pub(super) async fn compare(
             }
             if held.iter().any(|kv| *kv != held[0]) {
                 record_difference(found, members, key, &held);
-                minority.extend(outside_majority(&held).map(|number| members[number].position));
+                differences.add(key, &held);
             }
         }
         let Some(end) = end else { break };
@@ -70,19 +75,16 @@ pub(super) async fn compare(
     Ok(())
 }
 
-/// The positions of the values that differ from a majority's. Empty if there is no majority.
-fn outside_majority<T: PartialEq>(held: &[T]) -> impl Iterator<Item = usize> {
-    let is_majority =
-        |value: &&T| 2 * held.iter().filter(|other| other == value).count() > held.len();
-    let majority = held.iter().find(is_majority);
-    (0..held.len()).filter(move |number| majority.is_some_and(|value| *value != held[*number]))
+fn revisions_of(members: &[RunningMember]) -> Vec<i64> {
+    members.iter().map(|member| member.revision).collect()
 }
 
-/// Reads a page from each member at the newest revision that all of them have.
+/// Reads a page from each member at its entry in `own_revisions`, or else at the newest revision that all of them have.
 async fn read_pages(
     members: &mut [RunningMember],
     from: &[u8],
     limit: i64,
+    own_revisions: &mut Option<Vec<i64>>,
 ) -> Result<Vec<RangeResponse>, String> {
     let failed = |member: &RunningMember, status| {
         format!(
@@ -93,13 +95,12 @@ async fn read_pages(
     };
     let mut compacted = (String::new(), 0);
     for _ in 0..TRIES {
-        let revision = members
-            .iter()
-            .map(|member| member.revision)
-            .min()
-            .unwrap_or(0);
+        let lowest = revisions_of(members).into_iter().min().unwrap_or(0);
+        let revisions = own_revisions
+            .clone()
+            .unwrap_or_else(|| vec![lowest; members.len()]);
         let mut pages = Vec::new();
-        for member in members.iter_mut() {
+        for (member, revision) in members.iter_mut().zip(revisions) {
             match member.page(from, limit, revision).await {
                 Ok(page) => pages.push(page),
                 Err(status) if is_compacted(status.code() as i32, status.message()) => {
@@ -117,6 +118,9 @@ async fn read_pages(
                 .status()
                 .await
                 .map_err(|status| failed(member, status))?;
+        }
+        if let Some(revisions) = own_revisions {
+            *revisions = revisions_of(members);
         }
     }
     let (address, revision) = compacted;

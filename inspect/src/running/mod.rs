@@ -1,5 +1,6 @@
 //! Inspects running members, using only read requests.
 
+mod differences;
 mod keys;
 mod member;
 
@@ -8,15 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::errors::is_auth_failed;
 use api::pb::etcdserverpb::{self as pb, StatusResponse};
 use checker::history::words::{and, count};
-use client::connect::{ConnectOptions, explain};
+use client::connect::{ConnectOptions, explain, query_failure};
 use futures_util::future::{join_all, try_join_all};
 use reports::inspection::{
     Advice, AdviceKind, AdviceStep, Answer, Finding, FindingKind, Inspection, Member, Verdict,
-    Wrong,
 };
 use reports::quoted;
 use tonic::Status;
 
+use self::differences::Differences;
 use self::member::RunningMember;
 use crate::advice::compact_command;
 
@@ -29,6 +30,9 @@ const ALARMS: [(&str, FindingKind, &str); 2] = [
     ),
     ("CORRUPT", FindingKind::CorruptAlarm, "corrupt cluster"),
 ];
+
+const COMMON_REVISION: &str = "Keys were compared at the newest revision that every member has.";
+const OWN_REVISIONS: &str = "Each member's keys were read at its own revision, so a write in that moment can appear as a difference.";
 
 /// Compares the members at these endpoints. Fails if the options are invalid or the login is rejected.
 pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
@@ -43,7 +47,8 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
             .iter()
             .filter_map(|member| member.cluster_id.as_ref()),
     );
-    if clusters.len() > 1 {
+    let is_split = clusters.len() > 1;
+    if is_split {
         let each = clusters.iter().map(|id| {
             let members = found
                 .members
@@ -52,34 +57,45 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
             format!("{} in {id}", and(members.map(|member| &member.name)))
         });
         let each = Vec::from_iter(each).join("; ");
+        if !list_each_other(&members, &found).await {
+            found.missing.push(format!(
+                "These are members of different clusters ({each}): compare members of the same cluster."
+            ));
+            return Ok(found);
+        }
         found.missing.push(format!(
-            "These are members of different clusters ({each}): compare members of the same cluster."
+            "These members should be peers, but have formed different clusters ({each})."
         ));
-        return Ok(found);
     }
     if members.is_empty() {
         return Ok(found);
     }
 
-    let mut minority = BTreeSet::new();
-    let lost_writes = compare_revisions(&mut found, &mut members, &mut minority).await;
-    let compared = keys::compare(&mut found, &mut members, &mut minority).await;
+    let mut differences = Differences::new(members.len());
+    let have_diverged =
+        is_split || compare_revisions(&mut found, &mut members, &mut differences).await;
+    let revisions = Vec::from_iter(members.iter().map(|member| member.revision));
+    let compared = keys::compare(&mut found, &mut members, have_diverged, &mut differences).await;
+    let has_all_keys = compared.is_ok();
     let is_complete = compared.is_ok() && members.len() == found.members.len();
     found.missing.extend(compared.err());
-    for position in minority {
-        let member = &mut found.members[position];
-        member.wrong = Some(Wrong::Otherwise { instead: None });
-        member.answers.right_data = Answer::No;
-        member.findings.push(Finding {
-            kind: FindingKind::DataDiffers,
-            text: "its data differs from the majority's".into(),
-            etcd_error: None,
-        });
+    if have_diverged || found.keys_differ > 0 {
+        found.verdict = Verdict::Differ;
+        if has_all_keys {
+            found.missing.push(
+                if have_diverged {
+                    OWN_REVISIONS
+                } else {
+                    COMMON_REVISION
+                }
+                .into(),
+            );
+            differences.add_findings(&mut found, &members, &revisions);
+        }
+        found.advice = vec![differences.advise(&members)];
+        return Ok(found);
     }
-    found.verdict = if lost_writes || found.keys_differ > 0 {
-        found.missing.push("To find the revision and the request at which they diverged, and what to do, copy the data directories and pass the copies to `gauntlet inspect`.".into());
-        Verdict::Differ
-    } else if found
+    found.verdict = if found
         .members
         .iter()
         .any(|member| !member.findings.is_empty())
@@ -97,6 +113,33 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     };
     found.advice = advise(&found, &members);
     Ok(found)
+}
+
+/// Whether a member has the peer URL of a member of another cluster in its member list.
+async fn list_each_other(members: &[RunningMember], found: &Inspection) -> bool {
+    let (mut own_urls, mut peer_urls) = (Vec::new(), Vec::new());
+    for member in members {
+        let report = &found.members[member.position];
+        for entry in member.member_list().await.unwrap_or_default() {
+            let is_own = report.id == Some(format!("{:x}", entry.id));
+            let urls = if is_own {
+                &mut own_urls
+            } else {
+                &mut peer_urls
+            };
+            urls.extend(
+                entry
+                    .peer_urls
+                    .into_iter()
+                    .map(|url| (url, &report.cluster_id)),
+            );
+        }
+    }
+    own_urls.iter().any(|own| {
+        peer_urls
+            .iter()
+            .any(|peer| own.0 == peer.0 && own.1 != peer.1)
+    })
 }
 
 /// Connects and logs in to all endpoints at once, and adds each to the inspection. Returns the members that respond,
@@ -149,10 +192,9 @@ async fn connect(
                 anyhow::bail!("{name} rejected --user: {}", status.message());
             }
             Err(status) => {
-                found.missing.push(format!(
-                    "{name} could not be queried: {}.",
-                    explain(&status)
-                ));
+                found
+                    .missing
+                    .push(query_failure(&name, &explain(&status)) + ".");
                 found.members.push(Member {
                     name,
                     ..Member::default()
@@ -215,7 +257,8 @@ fn add_member_list(found: &mut Inspection, listed: &[pb::Member]) {
             .filter(|member| member.id == id)
             .peekable();
         if rows.peek().is_none() {
-            absent.push(entry.client_urls.first().unwrap_or(&entry.name));
+            let unstarted = || format!("the unstarted member at {}", entry.peer_urls.join(","));
+            absent.push(entry.client_urls.first().cloned().unwrap_or_else(unstarted));
         }
         rows.for_each(|member| member.etcd_name = Some(entry.name.clone()));
     }
@@ -234,7 +277,7 @@ fn add_member_list(found: &mut Inspection, listed: &[pb::Member]) {
 async fn compare_revisions(
     found: &mut Inspection,
     members: &mut [RunningMember],
-    minority: &mut BTreeSet<usize>,
+    differences: &mut Differences,
 ) -> bool {
     let mut round = async || -> Result<Vec<StatusResponse>, Status> {
         try_join_all(members.iter_mut().map(RunningMember::status)).await
@@ -252,10 +295,8 @@ async fn compare_revisions(
     let mut is_found = false;
     for (number, member) in members.iter().enumerate() {
         let others = || 0..members.len();
-        let conflicts =
-            others().filter(|other| is_behind(number, *other) || is_behind(*other, number));
-        if 2 * conflicts.count() > members.len() {
-            minority.insert(member.position);
+        for higher in others().filter(|higher| is_behind(number, *higher)) {
+            differences.add_revision_gap(number, higher);
         }
         if let Some(higher) = others().find(|higher| is_behind(number, *higher)) {
             is_found = true;
@@ -272,7 +313,7 @@ async fn compare_revisions(
     is_found
 }
 
-/// Advises how to clear an alarm. Members whose data differs need a diagnosis of their files first.
+/// Advises how to clear an alarm.
 fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
     let has_alarm = |alarm: &str| {
         found

@@ -13,6 +13,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 
 use crate::{Options, inspect, inspect_with};
 
+mod repair;
 mod salvage;
 mod startup;
 
@@ -316,7 +317,7 @@ fn a_lag_of_one_entry_does_not_explain_many_missing_revisions() {
 }
 
 #[test]
-fn a_majority_decides_what_the_wal_cannot() {
+fn a_majority_names_a_suspect_but_decides_nothing() {
     let changed = Files {
         changed_value: 3,
         ..HEALTHY
@@ -332,10 +333,7 @@ fn a_majority_decides_what_the_wal_cannot() {
     ]);
     assert_eq!(kinds(&found), [None, Some(FindingKind::DataDiffers), None]);
     assert_eq!((found.keys_differ, found.keys[0].key.as_str()), (1, "k3"));
-    assert_eq!(
-        commands(&found)[0],
-        "etcdctl --endpoints http://h1:2379,http://h3:2379 member remove a2"
-    );
+    assert_eq!(found.advice[0].kind, AdviceKind::KeepAll);
 
     let found = diagnose(&[HEALTHY, changed]);
     assert_eq!(
@@ -383,8 +381,9 @@ fn without_a_quorum_the_advice_starts_from_the_sound_member() {
     );
     assert_eq!(found.members[1].answers.takes_writes, Answer::No);
     let commands = commands(&found);
+    assert!(commands[0].starts_with("cp -a "));
     assert!(
-        commands[0].starts_with("etcd --name m2 ") && commands[0].ends_with("--force-new-cluster")
+        commands[1].starts_with("etcd --name m2 ") && commands[1].ends_with("--force-new-cluster")
     );
     assert!(
         commands

@@ -65,12 +65,20 @@ fn a_changed_value_that_is_older_than_the_wal_is_never_proven() {
     assert!(!salvage(&[changed]).is_complete());
     let report = salvage(&[changed, HEALTHY]);
     assert_mentions(&report.problems, "differs from m2 in revision 4");
-    assert!(salvage(&[HEALTHY, changed, HEALTHY]).is_complete());
+    let report = salvage(&[HEALTHY, changed, HEALTHY]);
+    assert_mentions(&report.unverified, "differs from that of m2");
 }
 
 #[test]
-fn a_lagging_member_is_told_which_member_has_later_writes() {
+fn a_lagging_member_is_continued_or_told_which_member_has_later_writes() {
     let report = salvage(&[LAGGING, LAGGING, HEALTHY]);
+    assert!(report.is_complete() && report.keys == 30, "{report:?}");
+    let before_purge = Files {
+        writes: 5,
+        applied: 5,
+        ..LAGGING
+    };
+    let report = salvage(&[before_purge, LAGGING, HEALTHY]);
     assert_mentions(&report.problems, "m3 has later entries, up to 30");
 }
 

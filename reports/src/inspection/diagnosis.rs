@@ -80,7 +80,7 @@ pub enum FindingKind {
     BucketDiffers,
     /// The data directory also has the directory of a v2 proxy.
     ProxyDir,
-    /// A running member has no leader.
+    /// A running member has no leader, or a quorum needs a voter that has never started.
     NoLeader,
 }
 

@@ -221,20 +221,12 @@ impl Inspection {
             newest,
             term,
             entry,
-            drops,
+            ..
         } = self.left.as_ref().filter(|_| self.advice.is_empty())?;
-        let drops = match drops {
-            None => "none of its entries".to_owned(),
-            Some(first) if first == entry => {
-                format!("entry {entry}, which may have been acknowledged: keep a copy")
-            }
-            Some(first) => {
-                format!("entries {first} to {entry}, which may have been acknowledged: keep a copy")
-            }
-        };
         Some(format!(
-            "The cluster has {of} voters, and {} of them cannot form a quorum. If the others are permanently lost, recover from {newest}, which has the newest entries (term {term}, entry {entry}). Starting it with --force-new-cluster drops {drops}.",
-            self.members.len()
+            "The members that were read are not a quorum of the cluster's {}. {newest} has the newest entries (term {term}, entry {entry}). If the others are permanently lost, add --repair-from {} to get the commands.",
+            count(*of, "voter"),
+            crate::quoted(newest)
         ))
     }
 
@@ -355,6 +347,9 @@ fn describe_wrong(member: &Member, wrong: &Wrong) -> String {
     let (name, revision) = (&member.name, member.revision);
     match wrong {
         Wrong::Damaged { why } | Wrong::Stuck { why } => format!("{name}: {why}."),
+        Wrong::Twice { from, to, .. } if from == to => {
+            format!("{name} will apply WAL entry {from} a second time.")
+        }
         Wrong::Twice { from, to, .. } => {
             format!("{name} will apply WAL entries {from} to {to} a second time.")
         }

@@ -5,7 +5,7 @@ mod salvage;
 use std::path::{Path, PathBuf};
 
 use checker::verdict::Exit;
-use inspect::{Files, Options, describe_wal_entry, inspect_files, inspect_running};
+use inspect::{Files, Options, describe_wal_entry, inspect_for_repair, inspect_running};
 use reports::inspection::{InputKind, Inspection, Verdict, View};
 use runner::campaign::runtime;
 use runner::system::console::outln;
@@ -55,10 +55,13 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", requires = "files")]
     entry: Option<u64>,
     /// Recover the first member's database and WAL into this new file, as a snapshot for `etcdutl snapshot restore`.
-    /// Further members and backups verify it. Exits with 1 if anything is lost or doubtful, and with 2 if the files
-    /// cannot rule that out.
+    /// Further inputs continue it with their WALs, and verify it. Exits with 1 if anything is lost or doubtful, and
+    /// with 2 if the files cannot rule that out.
     #[arg(long, value_name = "FILE", requires = "files", conflicts_with_all = ["entry", "json", "html"])]
     salvage: Option<PathBuf>,
+    /// Print the repair that keeps the data of this member or backup, and what it loses of the others.
+    #[arg(long, value_name = "NAME", requires = "files", conflicts_with_all = ["entry", "salvage"])]
+    repair_from: Option<String>,
     /// Print everything as one JSON object. It has the values of differing keys, except Secrets.
     #[arg(long)]
     json: bool,
@@ -109,7 +112,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut found = if args.files.is_empty() {
         running(&args.connection)?
     } else {
-        args.read_files(|files| inspect_files(files, &args.options()))?
+        args.read_files(|files| {
+            inspect_for_repair(files, &args.options(), args.repair_from.as_deref())
+        })?
     };
     found.build = runner::BUILD.into();
     let view = View {

@@ -5,8 +5,8 @@ use std::path::Path;
 use checker::history::words::{count, printable};
 use checker::verdict::Exit;
 use datadir::{Error, SalvageReport, Verification};
-use inspect::{salvage_member, salvage_source};
-use reports::quoted;
+use inspect::{Files, describe_restore, salvage_member, salvage_source};
+
 use runner::system::output::{Output, OutputKind};
 use runner::system::usage::usage;
 
@@ -15,7 +15,8 @@ use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
     let output = Output::create(to, OutputKind::Snapshot, &args.files)?;
-    let (report, source) = salvage(args, &output, to)?;
+    let files = args.find_files()?;
+    let (report, source) = salvage(args, &files, &output, to)?;
     let messages = output.messages();
     output.commit()?;
 
@@ -33,11 +34,7 @@ pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
         "{name} has {revisions} of {keys} from {source}, and is at revision {revision}.{from_wal}"
     )];
     lines.extend(describe_result(&report));
-    lines.push(format!(
-        "Restore it: etcdutl snapshot restore {} --data-dir NEW",
-        quoted(&name)
-    ));
-    lines.push("For Kubernetes, add --bump-revision 1000000000 --mark-compacted, so that watchers list again.".into());
+    lines.extend(describe_restore(&files, &args.options(), to));
     if report.has_alarm {
         lines.push("The restored cluster inherits an alarm: remove its cause, and run `etcdctl alarm disarm`.".into());
     }
@@ -58,10 +55,14 @@ pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
 }
 
 /// Returns the report, and the path of the input that was salvaged.
-fn salvage(args: &Args, output: &Output, to: &Path) -> anyhow::Result<(SalvageReport, String)> {
-    let files = args.find_files()?;
-    let source = salvage_source(&files).map(|source| source.shown.display().to_string());
-    match salvage_member(&files, &args.options(), output.file().try_clone()?) {
+fn salvage(
+    args: &Args,
+    files: &Files,
+    output: &Output,
+    to: &Path,
+) -> anyhow::Result<(SalvageReport, String)> {
+    let source = salvage_source(files).map(|source| source.shown.display().to_string());
+    match salvage_member(files, &args.options(), output.file().try_clone()?) {
         Ok(report) => Ok((report, source.unwrap_or_default())),
         Err(Error::Io { source, .. }) => {
             let cause = files.with_shown_paths(&source.to_string());

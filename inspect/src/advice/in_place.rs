@@ -1,0 +1,222 @@
+//! Repairs that discard no member's data: another release, a restart, or disarming an alarm.
+
+use api::pb::etcdserverpb::AlarmType;
+use checker::history::words::and;
+use reports::inspection::{Advice, AdviceKind, AdviceStep, FindingKind};
+
+use super::needs_new_data;
+use super::steps::{
+    advice, command, compact_command, etcdctl, quoted_path, step, unused_path, wal_dir_flag,
+};
+use super::tools::{Task, with_platforms};
+use crate::cluster::Cluster;
+use crate::member::InspectedMember;
+
+/// The procedures that let members start. `keeps_cluster` means that no new cluster replaces their files.
+pub(super) fn before_recovery(members: &[InspectedMember], keeps_cluster: bool) -> Vec<Advice> {
+    let mut sorted = Vec::from_iter(members);
+    sorted.sort_by_key(|member| member.name());
+    let having = |kind| {
+        sorted
+            .iter()
+            .copied()
+            .filter(move |member| member.has(kind))
+    };
+    let rebuilt = having(FindingKind::DatabaseRebuilt)
+        .filter(|member| keeps_cluster && !needs_new_data(member));
+    let mut procedures = Vec::from_iter(change_release(members));
+    procedures.extend(having(FindingKind::ProxyDir).map(move_proxy_dir));
+    procedures.extend(rebuilt.map(start_member));
+    procedures
+}
+
+/// The procedures for alarms and damaged backups. `replaces_data` means that a member has just received new data.
+pub(super) fn after_recovery(
+    members: &[InspectedMember],
+    cluster: &Cluster,
+    replaces_data: bool,
+) -> Vec<Advice> {
+    let mut backups = Vec::from_iter(members.iter().filter(|member| !member.is_data_dir()));
+    backups.sort_by_key(|backup| (std::cmp::Reverse(backup.progress()), backup.name()));
+    let alarms = clear_alarms(cluster, replaces_data).or_else(|| disarm_after_restore(&backups));
+    alarms
+        .into_iter()
+        .chain(use_other_backup(&backups, replaces_data))
+        .collect()
+}
+
+fn clear_alarms(cluster: &Cluster, replaces_data: bool) -> Option<Advice> {
+    let has = |kind| cluster.alarms.iter().any(|(alarm, _)| *alarm == kind);
+    let voters: Vec<_> = cluster.membership.voters().cloned().collect();
+    let etcdctl = etcdctl(&voters);
+    let disarm = command(
+        "Disarm the alarm. It outlasts its cause, and even its member:",
+        format!("{etcdctl} alarm disarm"),
+    );
+    let advice = if has(AlarmType::Nospace) {
+        let mut steps = vec![
+            step(
+                "With the members running, delete keys that are not needed, or raise --quota-backend-bytes on each member.",
+            ),
+            command(
+                "Discard old revisions, unless etcd responds that they are compacted:",
+                compact_command(&etcdctl),
+            ),
+        ];
+        steps.push(command(
+            "Shrink the databases. Each member pauses in turn:",
+            format!("{etcdctl} defrag --command-timeout 5m"),
+        ));
+        steps.push(disarm);
+        advice(
+            AdviceKind::FreeSpace,
+            "Free space, and disarm the NOSPACE alarm".into(),
+            steps,
+        )
+    } else if has(AlarmType::Corrupt) {
+        let mut steps = Vec::new();
+        if !replaces_data {
+            steps.push(step("No member that was read differs. Inspect all of them first, unless the faulty one was already replaced."));
+        }
+        steps.push(disarm);
+        advice(
+            AdviceKind::DisarmAlarm,
+            "Disarm the CORRUPT alarm".into(),
+            steps,
+        )
+    } else {
+        return None;
+    };
+    Some(with_platforms(advice, Task::RunEtcdctl))
+}
+
+fn start_member(member: &InspectedMember) -> Advice {
+    let text = format!(
+        "Keep a copy of its WAL, and start {} with its usual flags:",
+        member.name()
+    );
+    let steps = vec![command(
+        text,
+        format!(
+            "etcd --data-dir {}{}",
+            quoted_path(member.data_dir()),
+            wal_dir_flag(member)
+        ),
+    )];
+    advice(
+        AdviceKind::StartMember,
+        format!("Let {} rebuild its database", member.name()),
+        steps,
+    )
+}
+
+fn move_proxy_dir(member: &InspectedMember) -> Advice {
+    let dir = member.data_dir().join("proxy");
+    let steps = vec![command(
+        "Move the v2 proxy's directory aside, and start etcd as usual:",
+        format!(
+            "mv {} {}",
+            quoted_path(&dir),
+            quoted_path(&unused_path(&dir, ".unused"))
+        ),
+    )];
+    let title = format!("Let {} start as a member", member.name());
+    advice(AdviceKind::StartMember, title, steps)
+}
+
+fn disarm_after_restore(backups: &[&InspectedMember]) -> Option<Advice> {
+    let mut usable = backups.iter().filter(|backup| !needs_new_data(backup));
+    let backup = usable.find(|backup| !backup.report.alarms.is_empty())?;
+    let remedy = if backup.has(FindingKind::CorruptAlarm) {
+        "It may have been saved from the member whose data was wrong, so prefer an earlier backup."
+    } else {
+        "After the restore, free space or raise --quota-backend-bytes."
+    };
+    let disarm = command(
+        "Disarm the alarm in the restored cluster:",
+        "etcdctl alarm disarm".into(),
+    );
+    let title = format!(
+        "A cluster that is restored from {} inherits its alarm",
+        backup.name()
+    );
+    Some(advice(
+        AdviceKind::DisarmAlarm,
+        title,
+        vec![step(remedy), disarm],
+    ))
+}
+
+fn change_release(members: &[InspectedMember]) -> Option<Advice> {
+    let having = |kind| members.iter().find(|member| member.has(kind));
+    let mut steps = Vec::new();
+    if let Some(member) = having(FindingKind::WrongRelease) {
+        let (major, minor) = member.branch.unwrap_or_default().max((3, 5));
+        steps.push(step(format!(
+            "Start the members with the newest patch release of etcd {major}.{minor}."
+        )));
+    }
+    if let Some(member) = having(FindingKind::V2Data) {
+        steps.extend(delete_v2_data(member));
+    }
+    if having(FindingKind::StaleMembers).is_some() {
+        steps.push(step(
+            "Start the members with etcd 3.5.32 or later, which removes stale members from the database. Then upgrade.",
+        ));
+    }
+    (!steps.is_empty()).then(|| {
+        advice(
+            AdviceKind::ChangeRelease,
+            "Use another release".into(),
+            steps,
+        )
+    })
+}
+
+/// etcd 3.6 reads the v2 store from the last Raft snapshot, so a deletion counts only once a new snapshot has it.
+fn delete_v2_data(member: &InspectedMember) -> [AdviceStep; 3] {
+    let dir = quoted_path(member.data_dir()) + &wal_dir_flag(member);
+    [
+        step(
+            "Start the members with etcd 3.5.32 or later and --enable-v2. Copy the v2 keys that you need, and delete the remaining ones with `ETCDCTL_API=2 etcdctl rm --recursive KEY`, as well as any v2 users and roles.",
+        ),
+        command(
+            "Deleted v2 data stays in the last Raft snapshot. Restart each member once on 3.5, with its usual flags and these, and wait until it logs \"saved snapshot\":",
+            format!("etcd --data-dir {dir} --snapshot-count 1"),
+        ),
+        step(
+            "Stop each member, and upgrade it once this inspection no longer finds v2 data in it.",
+        ),
+    ]
+}
+
+fn use_other_backup(backups: &[&InspectedMember], replaces_data: bool) -> Option<Advice> {
+    let (damaged, intact): (Vec<&InspectedMember>, Vec<_>) =
+        backups.iter().partition(|backup| needs_new_data(backup));
+    let first = damaged.first()?;
+    let mut steps = vec![step(
+        match intact.iter().max_by_key(|backup| backup.report.revision) {
+            Some(backup) => format!(
+                "The newest intact backup is {}, at revision {}.",
+                backup.name(),
+                backup.report.revision
+            ),
+            None => "Copy the file again from its source, or use another backup.".into(),
+        },
+    )];
+    if intact.is_empty() && !replaces_data {
+        let salvage = format!(
+            "gauntlet inspect {} --salvage salvaged.db",
+            quoted_path(&first.shown)
+        );
+        steps.push(command(
+            "If there is none, write what can be read to a new snapshot:",
+            salvage,
+        ));
+    }
+    let title = format!(
+        "Do not restore {}",
+        and(damaged.iter().map(|backup| backup.name()))
+    );
+    Some(advice(AdviceKind::UseOtherBackup, title, steps))
+}

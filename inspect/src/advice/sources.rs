@@ -1,0 +1,134 @@
+//! Lists the data that a repair can start from: each input's database, continued with every WAL entry that follows it.
+
+use std::cmp::Reverse;
+
+use checker::history::words::count;
+use datadir::{Error, ExclusiveData, Inventory, Recovered};
+use reports::inspection::{FindingKind, Wrong};
+
+use crate::member::InspectedMember;
+use crate::salvage::Inputs;
+
+/// The data that one input recovers.
+pub(super) struct Source<'m> {
+    pub(super) member: &'m InspectedMember,
+    /// The other member whose WAL has the last entries.
+    pub(super) continued_with: Option<&'m InspectedMember>,
+    pub(super) recovered: Recovered,
+    inventory: Inventory,
+}
+
+impl<'m> Source<'m> {
+    /// With `may_rebuild`, a replay of the whole WAL replaces a database that contradicts it, as in a salvage.
+    pub(super) fn read(
+        member: &'m InspectedMember,
+        members: &'m [InspectedMember],
+        may_rebuild: bool,
+    ) -> Result<Self, Error> {
+        let inputs = Inputs::new(member, members);
+        let (recovered, inventory) = inputs.preview(may_rebuild)?;
+        Ok(Self {
+            member,
+            continued_with: inputs.continued_with(&recovered),
+            recovered,
+            inventory,
+        })
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.recovered.report.revision
+    }
+
+    /// Whether a WAL shows that the data is wrong.
+    pub(super) fn is_refuted(&self) -> bool {
+        self.member.has(FindingKind::DataDiffers) && !self.recovered.is_rebuilt
+    }
+
+    /// Whether a difference from another source may be damage, rather than a write.
+    pub(super) fn is_doubtful(&self) -> bool {
+        self.is_refuted() || self.recovered.is_damaged || self.recovered.assumes_restore
+    }
+
+    /// Whether Raft indexes mean the same in both sources.
+    pub(super) fn shares_log_with(&self, other: &Self) -> bool {
+        let owner = |source: &Self| source.continued_with.unwrap_or(source.member);
+        owner(self).shares_log_with(owner(other))
+    }
+
+    pub(super) fn is_ahead_of(&self, other: &Self) -> bool {
+        self.shares_log_with(other) && self.recovered.applied_index > other.recovered.applied_index
+    }
+
+    /// Whether this source may have writes that `other` has never applied.
+    pub(super) fn may_have_more_than(&self, other: &Self) -> bool {
+        let has_reapplied = matches!(
+            self.member.report.wrong,
+            Some(Wrong::Twice { .. } | Wrong::Again { .. })
+        );
+        !self.shares_log_with(other)
+            || self.is_ahead_of(other)
+            || self.revision() > other.revision() && !has_reapplied
+    }
+
+    /// What this source has, and `other` lacks.
+    pub(super) fn exclusive_data(&self, other: &Self) -> ExclusiveData {
+        if std::ptr::eq(self, other) {
+            return ExclusiveData::default();
+        }
+        self.inventory
+            .exclusive_data(&other.inventory, self.shares_log_with(other))
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let wal = self
+            .continued_with
+            .map(|other| format!(" with the WAL of {}", other.name()));
+        let state = if self.is_refuted() {
+            ", wrong by the WAL"
+        } else if self.recovered.is_damaged {
+            ", damaged"
+        } else if self.recovered.is_rebuilt {
+            ", rebuilt from its WAL"
+        } else {
+            ""
+        };
+        let keys = count(self.recovered.report.keys, "key");
+        format!(
+            "{}{} (revision {}, {keys}{state})",
+            self.member.name(),
+            wal.unwrap_or_default(),
+            self.revision()
+        )
+    }
+}
+
+/// Reads the sources among `inputs`. A backup that a newer one contains is left out, so that a directory of backups
+/// needs the memory of one. Fails if an input that may have data cannot be read.
+pub(super) fn list<'m>(
+    inputs: &[&'m InspectedMember],
+    members: &'m [InspectedMember],
+) -> Result<Vec<Source<'m>>, Error> {
+    let mut inputs = inputs.to_vec();
+    inputs.retain(|input| input.layout.is_some());
+    inputs.sort_by_key(|input| {
+        let age = (!input.is_data_dir()).then_some(Reverse(input.report.revision));
+        (age, input.name())
+    });
+    let mut sources: Vec<Source> = Vec::new();
+    for input in inputs {
+        let source = match Source::read(input, members, input.is_faulty()) {
+            Err(Error::NotEtcd { .. }) => continue,
+            source => source?,
+        };
+        let is_superseded = sources.iter().any(|newer| {
+            !newer.member.is_data_dir()
+                && !newer.is_doubtful()
+                && input.conflicts.is_empty()
+                && source.exclusive_data(newer).is_empty()
+        });
+        if !is_superseded {
+            sources.push(source);
+        }
+    }
+    Ok(sources)
+}

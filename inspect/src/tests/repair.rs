@@ -1,0 +1,160 @@
+//! Which source a repair starts from, and what it says that it loses.
+
+use super::*;
+use crate::advice::LOSS;
+
+const LAGGING: Files = Files {
+    writes: 20,
+    applied: 20,
+    logged: 20,
+    ..HEALTHY
+};
+const STALE: Files = Files {
+    writes: 12,
+    applied: 12,
+    ..HEALTHY
+};
+
+fn losses(found: &Inspection) -> String {
+    let steps = found.advice.iter().flat_map(|advice| &advice.steps);
+    let before_commands = steps.take_while(|step| step.command.is_none());
+    before_commands
+        .filter_map(|step| step.text.strip_prefix(LOSS))
+        .collect()
+}
+
+fn repair_from(paths: &[PathBuf], name: &str) -> Result<Inspection, datadir::Error> {
+    crate::inspect_for_repair(&crate::Files::find(paths)?, &Options::default(), Some(name))
+}
+
+#[test]
+fn a_new_cluster_is_forced_only_if_that_drops_no_write() {
+    let killed = Files {
+        uncommitted: 1,
+        ..HEALTHY
+    };
+    for (survivor, kind) in [
+        (HEALTHY, AdviceKind::ForceNewCluster),
+        (LAGGING, AdviceKind::Salvage),
+        (killed, AdviceKind::Salvage),
+    ] {
+        let found = diagnose(&[STALE, STALE, survivor]);
+        assert_eq!((found.advice[0].kind, losses(&found).as_str()), (kind, ""));
+    }
+}
+
+#[test]
+fn a_quorum_that_lacks_committed_writes_is_not_trusted() {
+    let found = diagnose(&[LAGGING, LAGGING, STALE]);
+    assert_eq!(found.advice[0].kind, AdviceKind::KeepAll);
+    let never_committed = Files {
+        uncommitted: 10,
+        ..STALE
+    };
+    let found = diagnose(&[LAGGING, LAGGING, never_committed]);
+    assert_eq!(found.advice[0].kind, AdviceKind::ReplaceMember);
+}
+
+#[test]
+fn the_user_chooses_between_sources_that_do_not_contain_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let changed = Files {
+        changed_value: 3,
+        ..HEALTHY
+    };
+    let paths = write_members(dir.path(), &[changed, changed, HEALTHY]);
+    let found = inspect(&paths, None, false).unwrap();
+    assert_eq!(
+        (found.advice[0].kind, commands(&found).len()),
+        (AdviceKind::KeepAll, 0)
+    );
+    assert!(
+        found
+            .members
+            .iter()
+            .all(|member| member.answers.right_data == Answer::Unknown)
+    );
+
+    let found = repair_from(&paths, "m3").unwrap();
+    assert!(found.advice[0].title.ends_with("new cluster from m3"));
+    assert_eq!(
+        losses(&found),
+        "writes to 1 key (k3), which m1 and m2 have."
+    );
+    let found = repair_from(&paths, "m1").unwrap();
+    assert_eq!(
+        commands(&found)[1],
+        "etcdctl --endpoints http://h1:2379,http://h2:2379 member remove a3"
+    );
+    let error = repair_from(&paths, "m4").unwrap_err().to_string();
+    assert!(
+        error.contains("--repair-from m4") && error.contains("m1, m2 and m3"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_backup_is_continued_only_with_a_wal_that_follows_it() {
+    let other_history = Files {
+        changed_value: 12,
+        ..STALE
+    };
+    let too_old = Files {
+        writes: 5,
+        applied: 5,
+        ..HEALTHY
+    };
+    for (saved, is_continued) in [(STALE, true), (other_history, false), (too_old, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut paths = write_members(dir.path(), &[HEALTHY, HEALTHY, saved]);
+        let backup = dir.path().join("backup.db");
+        datadir::salvage(&datadir::Database::find(&paths[2]).unwrap(), &backup).unwrap();
+        for path in &paths {
+            fs::remove_file(path.join("member/snap/db")).unwrap();
+        }
+        paths.push(backup);
+        let found = inspect(&paths, None, false).unwrap();
+        assert_eq!(found.advice[0].kind, AdviceKind::RestoreBackup);
+        assert_eq!(losses(&found).is_empty(), is_continued, "{found:?}");
+        let files = crate::Files::find(&paths).unwrap();
+        let salvaged =
+            crate::salvage_member(&files, &Options::default(), tempfile::tempfile().unwrap());
+        assert_eq!(
+            salvaged.ok().map(|report| report.keys),
+            is_continued.then_some(30)
+        );
+    }
+}
+
+#[test]
+fn a_restore_uses_the_tools_of_its_release_and_keeps_earlier_copies() {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = write_members(dir.path(), &[STALE; 3]);
+    fs::create_dir(paths[0].join("member.broken")).unwrap();
+    for (release, tool, lacks_bump) in [
+        ("3.4.23", "etcdctl", true),
+        ("3.5.9", "etcdutl", true),
+        ("3.7.4", "etcdutl", false),
+    ] {
+        let found = inspect(&paths, Some(&release.parse().unwrap()), false).unwrap();
+        let commands = commands(&found).join("\n");
+        for part in [
+            &format!("{tool} snapshot restore"),
+            "m1/member-2.broken\n",
+            "chown -R --reference=",
+        ] {
+            assert!(commands.contains(part), "{part} in {commands}");
+        }
+        let restore = found
+            .advice
+            .iter()
+            .find(|advice| advice.kind == AdviceKind::Salvage)
+            .unwrap();
+        assert_eq!(
+            restore.kubeadm.as_ref().unwrap().contains("or later"),
+            lacks_bump
+        );
+        let rke2 = r#"rke2 server --cluster-reset --etcd-s3=false --cluster-reset-restore-path="$PWD"/salvaged.db"#;
+        assert!(restore.k3s.as_ref().unwrap().contains(rke2));
+    }
+}
