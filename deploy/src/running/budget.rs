@@ -13,6 +13,11 @@ const ETCD_DEFAULT_QUOTA: i64 = 2 << 30;
 /// The room that is set aside for a run's final probes, and for the pages that a commit copies.
 const RESERVE: u64 = 64 << 10;
 
+/// bbolt copies a whole leaf to append a row. The last leaf may hold four values of 1.5 MiB, and a copy is freed only
+/// two commits later.
+const LEAF_BYTES_MAX: u64 = 6 << 20;
+const LEAF_COPIES: u64 = 3;
+
 /// The budget is the room divided by this, since pages may be only half full and other clients need room too.
 const ROOM_DIVISOR: u64 = 3;
 
@@ -39,7 +44,9 @@ impl Budget {
         let of_user = requested.map(|limit| (limit, "set by --write-budget"));
         let limits = statuses.iter().map(|status| match room(status) {
             Some(room) => (
-                share(room),
+                share(room.saturating_sub(
+                    LEAF_COPIES * LEAF_BYTES_MAX.min(status.db_size_in_use.unsigned_abs()),
+                )),
                 "a third of the room below the quota; for more, compact and defragment the cluster",
             ),
             None => of_user.unwrap_or_else(|| {
@@ -146,6 +153,14 @@ mod tests {
             (vec![roomy(), tight()], None, 10_000),
             (vec![tight()], Some(1 << 30), 10_000),
             (vec![roomy()], Some(5), 5),
+            (
+                vec![pb::StatusResponse {
+                    db_size_in_use: 400_000,
+                    ..status(400_000, 900_000)
+                }],
+                None,
+                0,
+            ),
             (vec![status(9, 8)], None, 0),
             (vec![roomy(), status(0, 0)], None, DEFAULT_BUDGET),
             (vec![status(0, 0)], Some(1 << 30), 1 << 30),
