@@ -303,11 +303,6 @@ mod tests {
         let causes = Vec::from_iter(causes.iter().map(|f| (f.pending, f.times)));
         assert_eq!(causes, [(false, 2)]);
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[test]
     fn removing_a_finding_keeps_the_users_files() {
