@@ -315,13 +315,20 @@ fn identify(members: &mut [InspectedMember], cluster: &Cluster) {
                 .iter()
                 .find(is_match)
                 .or(free.first().filter(|_| is_among_last));
+            // The cluster may have dropped a member that its own database still lists.
+            let former = member
+                .membership
+                .peers
+                .values()
+                .find(|peer| own.is_none() && is_match(&peer));
+            let id = peer.copied().or(former).map(|peer| peer.id);
             if let Some(peer) = peer.filter(|_| may_guess && free.len() > 1) {
                 members[index].note(format!(
                     "its files do not show which member it is, so the commands assume the one at {}",
                     peer.peer_urls.join(",")
                 ));
             }
-            members[index].id = peer.map(|peer| peer.id);
+            members[index].id = id;
         }
     }
     for index in 0..members.len() {

@@ -136,12 +136,18 @@ fn record(member: &mut InspectedMember, judgement: Judgement) {
     match judgement {
         Judgement::Faulty(kind, wrong, text) => {
             member.report.wrong.get_or_insert(wrong);
-            member.find(kind, text, "").right_data(Answer::No);
+            if member.find(kind, text, "").may_outlive_its_wal() {
+                member.right_data(Answer::Unknown).note(
+                    "--force-new-cluster may have cut acknowledged writes from its WAL. Members that were added since then lack them",
+                );
+            } else {
+                member.right_data(Answer::No);
+            }
         }
         Judgement::Disputed => _ = member.right_data(Answer::Unknown),
         Judgement::Outvoted(kind, text) => member.right_data(Answer::Unknown).outvoted = Some((kind, text)),
         Judgement::ConflictsWith(other) => {
-            if member.conflicts.is_empty() && member.wal.as_ref().is_some_and(Wal::is_restored) {
+            if member.conflicts.is_empty() && member.is_restored() {
                 member.note("it was restored from a backup. Members differ unless all were restored from the same one");
             }
             member.conflicts.insert(other);
@@ -170,7 +176,7 @@ fn choose_wal<'m>(
     // The WAL of a member that started empty says nothing about data that was restored on another.
     let has_restore = members
         .iter()
-        .any(|other| other.is_in_cluster && other.wal.as_ref().is_some_and(Wal::is_restored));
+        .any(|other| other.is_in_cluster && other.is_restored());
     let starts_empty = |owner: &InspectedMember| {
         owner
             .wal
@@ -181,7 +187,16 @@ fn choose_wal<'m>(
         is_own(owner) || shares_log && owner.is_in_cluster && !(has_restore && starts_empty(owner))
     });
     let wals = owners.filter_map(|owner| Some((owner, owner.wal.as_ref()?)));
+    // A member that never applied a forced removal was left behind, with another log.
+    let has_left = |wal: &Wal| {
+        let mut removed = wal
+            .changes
+            .iter()
+            .filter_map(datadir::Entry::forced_removal);
+        removed.any(|id| member.membership.peers.contains_key(&id))
+    };
     let (owner, wal) = wals
+        .filter(|(owner, wal)| is_own(owner) || !has_left(wal))
         .filter(|(_, wal)| wal.first() <= applied.saturating_add(1))
         .max_by_key(|(owner, wal)| {
             (

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use datadir::{Error, wal_files};
+use datadir::{Error, Layout, wal_files};
 use reports::inspection::{Answer, FindingKind, InputKind, Inspection, Verdict};
 use semver::Version;
 use tracing::debug;
@@ -94,16 +94,10 @@ pub(crate) fn open_members(
         .wal_dirs
         .iter()
         .chain(wal_paths.iter().map(|given| &given.path));
-    // Data directories without a WAL come first. A database file gets only a WAL directory that is left over.
-    let lacks_wal = |given: &&&MemberPath| {
-        let member = InspectedMember::locate(String::new(), &given.path, &given.shown);
-        member.is_ok_and(|member| {
-            member.is_data_dir() && member.layout.is_some() && member.wal_dir.is_none()
-        })
-    };
-    let mut spare_wal_dirs = paths.iter().filter(lacks_wal).count()..wal_dirs.clone().count();
+    let mut takes_wal_dir = assign_wal_dirs(&paths, wal_dirs.clone().count()).into_iter();
     let (mut members, mut errors) = (Vec::new(), Vec::new());
     for (name, given) in names(&shown).into_iter().zip(paths) {
+        let takes_wal_dir = takes_wal_dir.next() == Some(true);
         let mut member = match InspectedMember::locate(name.clone(), &given.path, &given.shown) {
             Ok(member) => member,
             Err(error @ Error::Io { .. }) => {
@@ -115,11 +109,7 @@ pub(crate) fn open_members(
             }
             Err(error) => return Err(error),
         };
-        if member.layout.is_some()
-            && member.wal_dir.is_none()
-            && (member.is_data_dir() || spare_wal_dirs.next().is_some())
-            && let Some(dir) = wal_dirs.next()
-        {
+        if takes_wal_dir && let Some(dir) = wal_dirs.next() {
             if wal_files(dir)?.is_empty() {
                 return Err(not_etcd(
                     dir,
@@ -128,6 +118,10 @@ pub(crate) fn open_members(
             }
             (member.wal_dir, member.has_own_wal_dir) = (Some(dir.clone()), true);
             member.report.input = InputKind::DataDir;
+            member.layout.get_or_insert_with(|| Layout {
+                database: given.path.join("member/snap/db"),
+                member_dir: Some(given.path.join("member")),
+            });
         }
         if member.layout.is_none() {
             errors.push(not_etcd(
@@ -163,6 +157,26 @@ pub(crate) fn open_members(
         member.position = position;
     }
     Ok(members)
+}
+
+/// For each path, whether it gets one of `count` WAL directories. Data directories without a WAL come first, then
+/// emptied ones, and then database files.
+fn assign_wal_dirs(paths: &[&MemberPath], count: usize) -> Vec<bool> {
+    let rank = |(position, given): (usize, &&MemberPath)| {
+        let member = InspectedMember::locate(String::new(), &given.path, &given.shown).ok()?;
+        member.wal_dir.is_none().then_some((
+            !member.is_data_dir(),
+            member.layout.is_none(),
+            position,
+        ))
+    };
+    let mut ranks = Vec::from_iter(paths.iter().enumerate().filter_map(rank));
+    ranks.sort_unstable();
+    let mut takes_one = vec![false; paths.len()];
+    for (.., position) in ranks.into_iter().take(count) {
+        takes_one[position] = true;
+    }
+    takes_one
 }
 
 pub(crate) fn is_wal_dir(path: &Path) -> bool {

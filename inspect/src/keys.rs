@@ -27,10 +27,10 @@ pub(crate) fn list(
     participants: &[Participant<'_>],
     columns: usize,
 ) -> Result<(), Error> {
-    let mut replays = participants
+    let replays = participants
         .iter()
         .filter_map(|participant| participant.verification.replay.as_ref());
-    found.keys_all = replays.next().map_or(0, |replay| replay.final_keys);
+    found.keys_all = replays.map(|replay| replay.final_keys).max().unwrap_or(0);
     if participants.len() < 2 {
         return Ok(());
     }

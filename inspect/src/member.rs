@@ -168,6 +168,22 @@ impl InspectedMember {
         }
     }
 
+    /// Whether the database may differ from the WAL only because `--force-new-cluster` overwrote applied entries.
+    pub(crate) fn may_outlive_its_wal(&self) -> bool {
+        let has_more = match self.report.wrong {
+            Some(Wrong::Otherwise { instead }) => {
+                instead.is_some_and(|revision| revision < self.report.revision)
+            }
+            _ => false,
+        };
+        has_more && self.wal.as_ref().is_some_and(Wal::is_forced)
+    }
+
+    /// Whether the WAL starts at a restore from a backup.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.wal.as_ref().is_some_and(Wal::is_restored)
+    }
+
     pub(crate) fn may_be_running(&self) -> bool {
         self.report.answers.starts != Answer::No
     }

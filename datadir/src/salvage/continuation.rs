@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::ops::RangeInclusive;
 
 use api::pb::etcdserverpb::request_op::Request;
 use api::pb::etcdserverpb::{PutRequest, TxnRequest};
@@ -101,11 +102,20 @@ fn has_led_to(wal: &Wal, contents: &Contents, index: u64) -> io::Result<bool> {
     if terms.is_some_and(|(stored, logged)| *stored != logged.to_be_bytes()) {
         return Ok(false);
     }
-    let logged = logged_puts(wal, index)?;
-    Ok(match stored_puts(contents).next_back().transpose()? {
-        Some(newest) => logged.contains(&newest) || logged.is_empty() && wal.first() > 1,
-        None => logged.is_empty(),
-    })
+    let logged = logged_puts(wal, 0..=index)?;
+    // A put that clients keep repeating may be on both sides of a restore.
+    let repeated = if wal.is_restored() {
+        logged_puts(wal, index + 1..=wal.last())?
+    } else {
+        HashSet::new()
+    };
+    let is_evidence = |put: &io::Result<u64>| !matches!(put, Ok(put) if repeated.contains(put));
+    Ok(
+        match stored_puts(contents).rfind(is_evidence).transpose()? {
+            Some(newest) => logged.contains(&newest) || logged.is_empty() && wal.first() > 1,
+            None => logged.is_empty(),
+        },
+    )
 }
 
 /// Whether `wal` starts at a restore, and `contents` lacks most of its puts. Clients may repeat a few.
@@ -113,7 +123,7 @@ fn may_start_from(wal: &Wal, contents: &Contents) -> io::Result<bool> {
     if !wal.is_restored() || wal.first() > 1 {
         return Ok(false);
     }
-    let mut new_puts = logged_puts(wal, wal.last())?;
+    let mut new_puts = logged_puts(wal, 0..=wal.last())?;
     let logged = new_puts.len();
     for put in stored_puts(contents) {
         new_puts.remove(&put?);
@@ -130,11 +140,11 @@ fn stored_puts<'c>(
         .map(|row| row.map(|(_, kv)| digest((kv.key, kv.value))))
 }
 
-/// The digests of the puts in the entries up to `last`, whether or not they were executed.
-fn logged_puts(wal: &Wal, last: u64) -> io::Result<HashSet<u64>> {
+/// The digests of the puts in these entries, whether or not they were executed.
+fn logged_puts(wal: &Wal, indexes: RangeInclusive<u64>) -> io::Result<HashSet<u64>> {
     let put_digest = |put: PutRequest| digest((put.key, put.value));
     let mut puts = HashSet::new();
-    for entry in wal.entries(0..=last) {
+    for entry in wal.entries(indexes) {
         let request = entry
             .map_err(io::Error::other)?
             .request()

@@ -338,6 +338,7 @@ fn combine<'d>(
         let applied = replay(&mut rebuilt, wal, last, commit)?;
         let is_usable = (reaches_database || rebuilt.revision >= stored.revision)
             && (!is_intact || applied.ambiguities == 0)
+            && !(wal.is_forced() && rebuilt.revision < stored.revision)
             && rebuilt.has_written_most_keys_of(stored);
         match rebuilt.first_difference(stored)? {
             None if is_intact => {

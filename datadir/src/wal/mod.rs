@@ -202,6 +202,14 @@ impl Wal {
         })
     }
 
+    /// Whether a start with `--force-new-cluster` removed members. It may have overwritten entries that the database
+    /// had already applied.
+    pub fn is_forced(&self) -> bool {
+        self.changes
+            .iter()
+            .any(|change| change.forced_removal().is_some())
+    }
+
     /// Streams the entries that the WAL has in a range, without those that a later term overwrote.
     pub fn entries(
         &self,

@@ -13,7 +13,7 @@ use super::roster::Node;
 use super::sources::Source;
 use crate::cluster::{Cluster, is_unstarted};
 use crate::member::InspectedMember;
-use crate::replay::may_change_data;
+use crate::replay::{Operations, may_change_data};
 
 /// How a source's data becomes the cluster's, from the least to the most disruptive way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +38,8 @@ pub(super) enum Ruling {
     /// It differs from a majority in what looks like damage. The majority may still be the damaged side.
     Suspect(FindingKind, String),
     Open,
+    /// A backup has writes that the members may have lost in a restore.
+    Unrestored(String),
 }
 
 /// A cluster that needs a repair.
@@ -159,20 +161,14 @@ impl<'m> Outage<'m> {
 
     /// The nodes whose files work, and agree with `source`.
     pub(super) fn kept_nodes(&self, source: Option<&Source>) -> Vec<&Node<'m>> {
-        let agrees = |member: &InspectedMember, source: &Source| {
-            let lacks_keys = |own: &Source| {
-                source.member.is_data_dir()
-                    && !source.is_doubtful()
-                    && !source.is_ahead_of(own)
-                    && source.exclusive_data(own).keys > 0
-            };
-            !member.conflicts.contains(&source.member.position)
-                && !self.source_of(member).is_some_and(lacks_keys)
+        let agrees = |member, source| {
+            self.source_of(member)
+                .is_none_or(|own| !own.has_diverged_from(source))
         };
-        let is_kept = |Node { member, .. }: &&Node| {
+        let is_kept = |Node { member, .. }: &&Node<'m>| {
             member.is_in_cluster
                 && !needs_new_data(member)
-                && source.is_none_or(|source| agrees(member, source))
+                && source.is_none_or(|source| agrees(*member, source))
         };
         self.nodes.iter().filter(is_kept).collect()
     }
@@ -222,6 +218,34 @@ impl<'m> Outage<'m> {
         })
     }
 
+    /// Finds the backups with writes that restored members lack, and that their WAL has not overwritten.
+    pub(super) fn unrestored_backups(&self) -> Vec<(usize, Ruling)> {
+        let (dirs, backups): (Vec<_>, Vec<_>) = self
+            .sources
+            .iter()
+            .partition(|source| source.member.is_data_dir());
+        let rule = |backup: &Source| {
+            let restored = dirs
+                .iter()
+                .filter(|source| source.member.is_restored())
+                .max_by_key(|source| source.member.progress())?;
+            let exclusive = backup.exclusive_data(restored);
+            let wal = restored.member.wal.as_ref()?;
+            exclusive.examples.iter().find(|key| !may_write(wal, key))?;
+            let text = format!(
+                "it has {}, which {} lacks since its restore. Either this backup is older than the restored one, or these writes were lost; --repair-from prints how to restore it",
+                describe_data(&exclusive),
+                restored.member.name()
+            );
+            Some((backup.member.position, Ruling::Unrestored(text)))
+        };
+        backups
+            .into_iter()
+            .filter(|backup| !backup.is_doubtful())
+            .filter_map(rule)
+            .collect()
+    }
+
     /// Rules on each member that differs from another, by its position. `chosen` is the result of [`Self::choose`].
     pub(super) fn rulings(&self, chosen: Option<&Source>) -> Vec<(usize, Ruling)> {
         let rule = |own: &Source| {
@@ -232,7 +256,8 @@ impl<'m> Outage<'m> {
                 .filter(|other| member.conflicts.contains(&other.member.position));
             let has_own_writes = |data: ExclusiveData| data.keys > data.altered_values;
             match (chosen, member.outvoted.clone()) {
-                (Some(chosen), _) if !member.conflicts.contains(&chosen.member.position) => None,
+                (Some(chosen), _) if !own.has_diverged_from(chosen) => None,
+                (None, _) if member.conflicts.is_empty() => None,
                 (Some(_), Some((kind, text))) => Some(Ruling::Wrong(kind, text)),
                 (Some(chosen), None) => {
                     let lacking =
@@ -254,12 +279,28 @@ impl<'m> Outage<'m> {
                 (None, _) => Some(Ruling::Open),
             }
         };
-        let disputed = self
-            .sources
-            .iter()
-            .filter(|source| !source.member.conflicts.is_empty());
-        Vec::from_iter(disputed.filter_map(|source| Some((source.member.position, rule(source)?))))
+        Vec::from_iter(
+            self.sources
+                .iter()
+                .filter_map(|source| Some((source.member.position, rule(source)?))),
+        )
     }
+}
+
+/// Whether an entry of `wal` may have put or deleted a key.
+fn may_write(wal: &datadir::Wal, key: &[u8]) -> bool {
+    let mut requests = wal
+        .entries(0..=wal.last())
+        .flatten()
+        .filter_map(|entry| entry.request());
+    requests.any(|request| {
+        let Operations { puts, deletes, .. } = Operations::of(&request);
+        request.lease_revoke.is_some()
+            || puts.iter().any(|put| put.key == key)
+            || deletes.iter().any(|delete| {
+                delete.key == key || *delete.key < *key && !delete.range_end.is_empty()
+            })
+    })
 }
 
 /// Whether `--force-new-cluster` keeps all of a source's data, and leaves a working cluster.

@@ -103,7 +103,7 @@ impl Outage<'_> {
         }
         let describe = |(names, (data, is_doubtful)): (Vec<&str>, _)| {
             let doubt = if is_doubtful {
-                " That data is faulty, so no client may have written them."
+                " They may be damage, and not what clients wrote."
             } else {
                 ""
             };

@@ -63,6 +63,10 @@ pub(crate) fn advise(
             Ruling::Wrong(kind, text) => member.find(kind, text, "").right_data(Answer::No),
             Ruling::Suspect(kind, text) => member.find(kind, text, "").right_data(Answer::Unknown),
             Ruling::Open => member.right_data(Answer::Unknown),
+            Ruling::Unrestored(text) => {
+                member.doubt(text);
+                member
+            }
         };
     }
     let first = procedures.first().map(|procedure| procedure.kind);
@@ -94,7 +98,9 @@ fn plan_recovery(
         || inputs.iter().any(|member| {
             needs_new_data(member) || member.has(FindingKind::NoLeader) || !member.is_in_cluster
         });
-    if !is_broken && keep.is_none() {
+    let may_have_wrong_backup = inputs.iter().any(|member| member.is_restored())
+        && members.iter().any(|member| !member.is_data_dir());
+    if !is_broken && !may_have_wrong_backup && keep.is_none() {
         return Ok(Recovery::default());
     }
     inputs.extend(members.iter().filter(|member| !member.is_data_dir()));
@@ -118,16 +124,21 @@ fn plan_recovery(
         sources,
         has_lost_unread: !is_broken,
     };
-    let chosen = outage.choose();
+    let chosen = outage.choose().filter(|_| is_broken);
     let requested = kept.as_ref().map(|source| Repair {
         source: Some(source),
         method: outage.method(source),
     });
     let procedures = match requested.or(chosen) {
         Some(repair) => outage.procedures(repair, &Tools::of(members, release)),
-        None => vec![outage.offer_choice()],
+        None if is_broken => vec![outage.offer_choice()],
+        None => Vec::new(),
     };
-    let rulings = outage.rulings(chosen.and_then(|repair| repair.source));
+    let rulings = if is_broken {
+        outage.rulings(chosen.and_then(|repair| repair.source))
+    } else {
+        outage.unrestored_backups()
+    };
     Ok(Recovery {
         procedures,
         rulings,

@@ -69,7 +69,7 @@ impl<'m> Outage<'m> {
         )));
         for node in awaited {
             let text = format!(
-                "{} is already added. Start it with its usual flags and these:",
+                "{} is already added. Start it with its usual flags and these. If it exits because the others have only just started, start it again:",
                 node.member.name()
             );
             steps.push(join(text, node, &peers));

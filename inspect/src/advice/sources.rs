@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use checker::history::words::count;
-use datadir::{Error, ExclusiveData, Inventory, Recovered};
+use datadir::{Error, ExclusiveData, Inventory, Recovered, Wal};
 use reports::inspection::{FindingKind, Wrong};
 
 use crate::member::InspectedMember;
@@ -41,7 +41,9 @@ impl<'m> Source<'m> {
 
     /// Whether a WAL shows that the data is wrong.
     pub(super) fn is_refuted(&self) -> bool {
-        self.member.has(FindingKind::DataDiffers) && !self.recovered.is_rebuilt
+        self.member.has(FindingKind::DataDiffers)
+            && !self.recovered.is_rebuilt
+            && !self.member.may_outlive_its_wal()
     }
 
     /// Whether a difference from another source may be damage, rather than a write.
@@ -52,7 +54,15 @@ impl<'m> Source<'m> {
     /// Whether Raft indexes mean the same in both sources.
     pub(super) fn shares_log_with(&self, other: &Self) -> bool {
         let owner = |source: &Self| source.continued_with.unwrap_or(source.member);
+        // A WAL with the next entry would have continued a database of its own log.
+        let was_rejected = |source: &Self, other: &Self| {
+            let index = source.recovered.applied_index;
+            let has_next = |wal: &Wal| wal.covers(index, index.saturating_add(1));
+            owner(source).wal.is_none() && owner(other).wal.as_ref().is_some_and(has_next)
+        };
         owner(self).shares_log_with(owner(other))
+            && !was_rejected(self, other)
+            && !was_rejected(other, self)
     }
 
     pub(super) fn is_ahead_of(&self, other: &Self) -> bool {
@@ -67,7 +77,8 @@ impl<'m> Source<'m> {
         );
         !self.shares_log_with(other)
             || self.is_ahead_of(other)
-            || self.revision() > other.revision() && !has_reapplied
+            || self.revision() > other.revision()
+                && (!has_reapplied || self.member.wal.as_ref().is_some_and(Wal::is_forced))
     }
 
     /// What this source has, and `other` lacks.
@@ -77,6 +88,17 @@ impl<'m> Source<'m> {
         }
         self.inventory
             .exclusive_data(&other.inventory, self.shares_log_with(other))
+    }
+
+    /// Whether this source differs from `chosen` by more than lag, so that its member needs the chosen data.
+    pub(super) fn has_diverged_from(&self, chosen: &Self) -> bool {
+        let is_comparable =
+            chosen.member.is_data_dir() && !chosen.is_doubtful() && !chosen.is_ahead_of(self);
+        self.member.conflicts.contains(&chosen.member.position)
+            || is_comparable
+                && self.member.is_data_dir()
+                && !self.member.is_faulty()
+                && chosen.exclusive_data(self).keys > 0
     }
 
     pub(super) fn describe(&self) -> String {

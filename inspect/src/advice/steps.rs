@@ -108,7 +108,11 @@ pub(crate) fn unused_path(path: &Path, suffix: &str) -> PathBuf {
 
 /// The directory `member` of a data directory, unless it is absent.
 fn member_dir(member: &InspectedMember) -> Option<PathBuf> {
-    Some(member.data_dir().join("member")).filter(|dir| member.layout.is_some() || dir.exists())
+    let has_files = member
+        .layout
+        .as_ref()
+        .is_some_and(|layout| layout.member_dir.as_ref().is_none_or(|dir| dir.exists()));
+    Some(member.data_dir().join("member")).filter(|dir| has_files || dir.exists())
 }
 
 /// Steps that move a member's files out of etcd's way, and keep them.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use api::pb::etcdserverpb as pb;
+use datadir::{Database, Member};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
@@ -33,6 +34,8 @@ pub(super) enum Cause {
     WritesOnBothSides,
     /// A lagging member was started with `--force-new-cluster`.
     ForcedLaggard,
+    /// A member was killed after a write, and started with `--force-new-cluster`, which cuts that write from its WAL.
+    ForcedAfterKill,
     /// The only member with a database lags, and the others have the WAL.
     LaggingSurvivor,
     /// The only member has lost its database, and a backup is within its WAL.
@@ -60,7 +63,7 @@ pub(super) struct Outage {
 }
 
 impl Cause {
-    pub(super) const MISTAKES: [Self; 10] = [
+    pub(super) const MISTAKES: [Self; 11] = [
         PartialRestore,
         MixedRestore,
         SeparateRestore,
@@ -71,6 +74,7 @@ impl Cause {
         AllVolumesEmptied,
         WritesOnBothSides,
         ForcedLaggard,
+        ForcedAfterKill,
     ];
     pub(super) const FAULTS: [Self; 15] = [
         LaggingSurvivor,
@@ -215,6 +219,18 @@ impl Operator<'_> {
                 self.start(&[first], &[]);
                 self.lose_new_keys(first);
                 self.outage.choice = Some(second);
+            }
+            ForcedAfterKill => {
+                self.put_new_keys(first);
+                let state = &self.outage.state;
+                let revision = state.acknowledged.iter().map(|kv| kv.mod_revision).max();
+                let saved =
+                    || Member::from_database(Database::open(&state.database(first))?)?.revision();
+                wait_for(|| (saved().ok() >= revision).then_some(())).unwrap();
+                self.processes = [None, None, None];
+                self.start(&[first], &["--force-new-cluster"]);
+                self.put_new_keys(first);
+                self.outage.choice = Some(first);
             }
             ForcedLaggard | LaggingSurvivor => {
                 self.stop(&[first]);

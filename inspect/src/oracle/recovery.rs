@@ -96,7 +96,20 @@ fn run_commands(
                 let member = (0..state.size)
                     .find(has_dir)
                     .ok_or(format!("no data directory in {line}"))?;
-                processes.push(testbed.start(state.path(), member, state.size, flags));
+                let start = || {
+                    let mut process = testbed.start(state.path(), member, state.size, flags);
+                    wait_for(|| {
+                        (process.has_exited() || testbed.serves_peers(member)).then_some(())
+                    });
+                    (!process.has_exited()).then_some(process)
+                };
+                // A joining member exits until its peers have applied its addition.
+                let process = if flags.contains(&"existing") {
+                    wait_for(start)
+                } else {
+                    start()
+                };
+                processes.push(process.ok_or(format!("{line}: etcd exits"))?);
             }
             ["gauntlet", "inspect", paths @ .., "--salvage", to] => {
                 let paths = Vec::from_iter(paths.iter().map(PathBuf::from));

@@ -139,7 +139,7 @@ impl Differences {
                 format!("{name} has {}. Save its data:", and(exclusive))
             };
             let file = unused_path(Path::new(&format!("member{number}")), ".db");
-            let url = quoted(&member.connection.url());
+            let url = quoted(member.connection.url());
             steps.push(command(
                 text,
                 format!("etcdctl --endpoints {url} snapshot save {}", file.display()),

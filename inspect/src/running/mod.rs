@@ -77,6 +77,10 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     let revisions = Vec::from_iter(members.iter().map(|member| member.revision));
     let compared = keys::compare(&mut found, &mut members, have_diverged, &mut differences).await;
     let has_all_keys = compared.is_ok();
+    found
+        .coverage
+        .unchecked
+        .push("Leases, users and roles were not compared: that needs the members' files.".into());
     let is_complete = compared.is_ok() && members.len() == found.members.len();
     found.missing.extend(compared.err());
     if have_diverged || found.keys_differ > 0 {

@@ -158,3 +158,28 @@ fn a_restore_uses_the_tools_of_its_release_and_keeps_earlier_copies() {
         assert!(restore.k3s.as_ref().unwrap().contains(rke2));
     }
 }
+
+#[test]
+fn the_separate_wal_of_an_emptied_member_is_used_and_moved_aside() {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = write_members(dir.path(), &[HEALTHY, HEALTHY, LAGGING]);
+    let wal_dirs = ["w1", "w2"].map(|name| dir.path().join(name));
+    for (path, wal_dir) in paths.iter().zip(&wal_dirs) {
+        fs::rename(path.join("member/wal"), wal_dir).unwrap();
+        fs::remove_dir_all(path.join("member")).unwrap();
+    }
+    let options = Options {
+        wal_dirs: wal_dirs.into(),
+        ..Options::default()
+    };
+    let found = inspect_with(&paths, &options).unwrap();
+    assert!(
+        found.advice[0].steps[0].text.contains("30 keys"),
+        "{found:?}"
+    );
+    let commands = commands(&found).join("\n");
+    assert!(
+        commands.contains("w1.broken") && !commands.contains("m1/member"),
+        "{commands}"
+    );
+}
