@@ -50,6 +50,8 @@ pub struct ExclusiveData {
     pub keys: usize,
     /// How many of these keys have a value of the same revision in the other store, as after damage on disk.
     pub altered_values: usize,
+    /// How many of these keys this store has deleted, or may have.
+    pub deletions: usize,
     /// The first few of these keys.
     pub examples: Vec<Vec<u8>>,
     /// Whether the other store lacks a change to users, roles or leases.
@@ -121,6 +123,7 @@ impl Inventory {
                 continue;
             }
             exclusive.keys += 1;
+            exclusive.deletions += usize::from(ours.is_none_or(|write| write.is_deletion));
             let revision = |write: &LastWrite| write.revision;
             exclusive.altered_values += usize::from(ours.map(revision) == theirs.map(revision));
             if exclusive.examples.len() < EXAMPLES_MAX {

@@ -15,7 +15,11 @@ use crate::salvage::Inputs;
 pub(crate) const LOSS: &str = "Loss: ";
 
 pub(super) fn describe_data(data: &ExclusiveData) -> String {
-    let keys = (data.keys > 0).then(|| describe_keys(data.keys, &data.examples));
+    let deletions = match data.deletions {
+        0 => String::new(),
+        deletions => format!(" including {}", count(deletions, "possible deletion")),
+    };
+    let keys = (data.keys > 0).then(|| describe_keys(data.keys, &data.examples) + &deletions);
     let others = data
         .has_other_changes
         .then(|| "changes to users, roles or leases".to_owned());
