@@ -116,12 +116,12 @@ const MAY_NAME_BUGS: [&str; 6] = [
     // Switches that plant a bug: in the embedded store, in the design models, and for a suite's control run.
     "store/src/",
     "scenarios/src/models/",
-    "runner/src/campaign/suite/",
+    "harness/runner/src/campaign/suite/",
     // Notes in the tables of etcd's behaviour, which cite issues as sources.
     "api/src/",
     // Two kinds of finding have the same name as a bug.
     "checker/src/verdict/finding_kind.rs",
-    "model/src/difference.rs",
+    "checker/model/src/difference.rs",
 ];
 
 /// Comments, tests and example command lines may name bugs too.
@@ -134,7 +134,12 @@ fn bug_ids_appear_only_in_the_bug_files() {
             .flatten()
             .map(|entry| entry.expect("an entry").path())
     };
-    let mut paths: Vec<_> = entries(&root).map(|path| path.join("src")).collect();
+    let manifest = std::fs::read_to_string(root.join("Cargo.toml")).expect("the manifest");
+    let (_, members) = manifest.split_once("members = [").expect("members");
+    let (members, _) = members.split_once(']').expect("a list");
+    let members = members.split('"').skip(1).step_by(2);
+    let mut paths = Vec::from_iter(members.map(|member| root.join(member).join("src")));
+    assert!(paths.iter().all(|path| path.is_dir()), "{paths:?}");
     let (mut files, mut found) = (0, Vec::new());
     while let Some(path) = paths.pop() {
         paths.extend(entries(&path));

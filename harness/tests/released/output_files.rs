@@ -268,7 +268,7 @@ fn salvage_of_a_data_directory_names_its_proof() {
     let dir = tempfile::tempdir().unwrap();
     let member = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../inspect/testdata/kube-apiserver.tar.gz"
+        "/commands/inspect/testdata/kube-apiserver.tar.gz"
     );
     let printed = reported(dir.path(), &["inspect", member, "--salvage", "new.db"], 0);
     assert!(printed.contains("replay of the whole WAL"), "{printed}");

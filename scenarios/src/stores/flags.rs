@@ -44,7 +44,7 @@ macro_rules! flags {
     };
 }
 
-// The harness fills in the placeholders in braces for each member (runner/src/cluster/flags.rs), and omits a flag
+// The harness fills in the placeholders in braces for each member (harness/runner/src/cluster/flags.rs), and omits a flag
 // whose value is empty.
 flags! {
     Harness "--name={name}" "*" "the harness sets it"

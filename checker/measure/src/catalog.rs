@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn the_manual_describes_every_measurement() {
-        let manual = include_str!("../../docs/measurements.md");
+        let manual = include_str!("../../../docs/measurements.md");
         for Definition {
             name, description, ..
         } in DEFINITIONS

@@ -27,7 +27,7 @@ fn main() {
 
 /// The commit and its day, where this is a clone. Another repository around an unpacked archive says nothing.
 fn checked_out() -> Option<String> {
-    let top = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR")?).join("..");
+    let top = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR")?).join("../..");
     if !top.join(".git").exists() {
         return None;
     }

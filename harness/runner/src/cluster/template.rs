@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn every_placeholder_is_filled_and_documented() {
-        let text = include_str!("../../../docs/stores.md");
+        let text = include_str!("../../../../docs/stores.md");
         for name in PLACEHOLDERS {
             let args = filled(&format!("foo {{data_dir}} {{client_port}} {{{name}}}"));
             let off = name.ends_with("_file") || ["tls", "bcrypt_cost"].contains(name);
