@@ -19,25 +19,46 @@ inputs:
 runs:
   using: composite
   steps:
-    - id: source
+    - id: release
       shell: bash
+      env:
+        REPOSITORY: ${{ github.action_repository }}
+        REF: ${{ github.action_ref }}
+      run: |
+        url=${GAUNTLET_RELEASE_URL:-${REF:+$GITHUB_SERVER_URL/$REPOSITORY/releases/download/$REF}}
+        [ -z "$url" ] || "$GITHUB_ACTION_PATH/.ci/download" "$url" ~/.local/share/gauntlet >> "$GITHUB_OUTPUT"
+        echo ~/.local/share/gauntlet/bin >> "$GITHUB_PATH"
+    - id: hashes
+      shell: bash
+      env:
+        STORES: ${{ inputs.store }} ${{ inputs.against }}
       run: |
         cd "$GITHUB_ACTION_PATH"
-        echo "hash=$(find . -type f -not -path './target/*' -not -path './.git/*' -print0 | sort -z \
+        echo "source=$(find . -type f -not -path './target/*' -not -path './.git/*' -print0 | sort -z \
           | xargs -0 sha256sum | sha256sum | cut -c 1-16)" >> "$GITHUB_OUTPUT"
-    - uses: actions/cache@v5
+        echo "stores=$(sha256sum <<< "$STORES" | cut -c 1-16)" >> "$GITHUB_OUTPUT"
+    # Restoring and saving are separate steps, because actions/cache saves nothing if the job fails.
+    - id: build-cache
+      if: steps.release.outputs.installed != 'true'
+      uses: actions/cache/restore@v5
       with:
-        path: |
-          ~/.local/share/gauntlet
-          ~/.cache/gauntlet
-        key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ steps.source.outputs.hash }}
-    - shell: bash
+        path: ~/.local/share/gauntlet
+        key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ steps.hashes.outputs.source }}
+    - id: build
+      if: steps.release.outputs.installed != 'true' && steps.build-cache.outputs.cache-hit != 'true'
+      shell: bash
       run: |
-        bin=~/.local/share/gauntlet/bin
-        if [ ! -x "$bin/gauntlet" ]; then
-          "$GITHUB_ACTION_PATH/.ci/package" ~/.local/share/gauntlet
-        fi
-        echo "$bin" >> "$GITHUB_PATH"
+        "$GITHUB_ACTION_PATH/.ci/package" ~/.local/share/gauntlet
+    - if: steps.build.outcome == 'success'
+      uses: actions/cache/save@v5
+      with:
+        path: ~/.local/share/gauntlet
+        key: ${{ steps.build-cache.outputs.cache-primary-key }}
+    - id: etcd-cache
+      uses: actions/cache/restore@v5
+      with:
+        path: ~/.cache/gauntlet
+        key: gauntlet-etcd-${{ runner.os }}-${{ runner.arch }}-${{ steps.hashes.outputs.source }}-${{ steps.hashes.outputs.stores }}
     - id: suite
       shell: bash
       env:
@@ -68,6 +89,11 @@ runs:
       env:
         OUT: ${{ inputs.out }}
       run: sudo chown -R "$(id -u):$(id -g)" "$OUT" ~/.cache/gauntlet
+    - if: always() && steps.etcd-cache.outcome == 'success' && steps.etcd-cache.outputs.cache-hit != 'true'
+      uses: actions/cache/save@v5
+      with:
+        path: ~/.cache/gauntlet
+        key: ${{ steps.etcd-cache.outputs.cache-primary-key }}
     - id: named
       if: always()
       continue-on-error: true

@@ -57,6 +57,9 @@ jobs:
       - if: inputs.binaries != ''
         run: chmod +x bin/*
       - uses: ./.gauntlet
+        env:
+          # An action that is used by path does not know its repository and ref.
+          GAUNTLET_RELEASE_URL: ${{ github.server_url }}/${{ inputs.gauntlet || format('{0}/gauntlet', github.repository_owner) }}/releases/download/${{ inputs.ref }}
         with:
           store: ${{ inputs.store }}
           against: ${{ inputs.against }}

@@ -1,5 +1,7 @@
 //! The action and the reusable workflow, run by a minimal stand-in for GitHub's runner.
 
+mod installation;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 
@@ -38,8 +40,10 @@ fn should_run(step: &Value, context: &Context, has_failed: bool) -> bool {
         return !has_failed;
     };
     let holds = |term: &str| {
-        let (name, expected) = term.split_once(" == ").expect(condition);
-        context.get(name).map_or("", String::as_str) == expected.trim_matches('\'')
+        let operands = term.split_once(" == ").or(term.split_once(" != "));
+        let (name, expected) = operands.expect(condition);
+        let is_equal = context.get(name).map_or("", String::as_str) == expected.trim_matches('\'');
+        is_equal == term.contains(" == ")
     };
     let mut terms = condition.split(" && ").filter(|term| *term != "always()");
     (!has_failed || condition.contains("always()")) && terms.all(holds)
@@ -58,12 +62,27 @@ fn owners(path: &Path, found: &mut Vec<u32>) {
 struct Runner {
     machine: Machine,
     has_sudo: bool,
+    /// The ref in `uses`. It is empty for an action that is used by path.
+    action_ref: &'static str,
+    /// Environment variables of every step.
+    env: Vec<(&'static str, String)>,
+}
+
+struct JobResult {
+    passed: bool,
+    has_artifact: bool,
+    log: String,
 }
 
 impl Runner {
     fn new(user: u32, has_sudo: bool) -> Self {
         let machine = Machine::new(user);
-        Self { machine, has_sudo }
+        Self {
+            machine,
+            has_sudo,
+            action_ref: "",
+            env: Vec::new(),
+        }
     }
 
     /// A step's shell. It sees the runner's own `/etc/sudoers`, in a private mount namespace.
@@ -78,6 +97,7 @@ impl Runner {
         .unwrap();
         fs::set_permissions(&sudoers, Permissions::from_mode(0o440)).unwrap();
         let mut command = self.machine.bare_command("unshare", bin);
+        command.envs(self.env.iter().cloned());
         let mount = r#"mount --bind "$0" /etc/sudoers && exec "$@""#;
         command.args(["--mount", "sh", "-c", mount]).arg(sudoers);
         command.args(self.machine.as_user());
@@ -93,65 +113,123 @@ impl Runner {
         command
     }
 
-    /// Runs the steps of `action.yml`, whose build installs this `gauntlet`. Returns whether all succeeded, and the log.
-    fn run_action(&self, with: &Value, gauntlet: &Path) -> (bool, String) {
+    /// Stands in for `actions/cache/restore` and `actions/cache/save`. Returns the step's outputs.
+    fn run_cache_step(&self, step: &Value, context: &Context) -> String {
+        let key = expand(string(&step["with"]["key"]), context);
+        let path = self
+            .machine
+            .path(&string(&step["with"]["path"]).replace('~', "home"));
+        let entry = self.machine.path("cache").join(&key);
+        let is_hit = entry.exists();
+        let copy = |from: &Path, to: &Path| {
+            self.machine.create_dir(to);
+            succeed(Command::new("cp").arg("-alT").args([from, to]));
+        };
+        if string(&step["uses"]).contains("/save@") {
+            assert!(!is_hit, "{key} is saved twice");
+            copy(&path, &entry);
+        } else if is_hit {
+            copy(&entry, &path);
+        }
+        format!("cache-primary-key={key}\ncache-hit={is_hit}")
+    }
+
+    /// Runs a step's script. Returns whether it succeeded, and its outputs.
+    fn run_script_step(&self, step: &Value, context: &Context, log: &mut String) -> (bool, String) {
+        let file = |name: &str| self.machine.path(&format!("runner/{name}"));
+        let read = |name: &str| fs::read_to_string(file(name)).unwrap_or_default();
+        for name in ["output", "summary"] {
+            let _ = fs::remove_file(file(name));
+        }
+        let added = read("path");
+        let bin = added.lines().next_back().unwrap_or("/nonexistent");
+        let mut shell = self.shell(&expand(string(&step["run"]), context), Path::new(bin));
+        shell.env("GITHUB_ACTIONS", "true");
+        shell.env("GITHUB_ACTION_PATH", self.machine.path("action"));
+        shell.env("GITHUB_PATH", file("path"));
+        shell.env("GITHUB_OUTPUT", file("output"));
+        shell.env("GITHUB_STEP_SUMMARY", file("summary"));
+        for (name, value) in step["env"].as_object().into_iter().flatten() {
+            shell.env(name, expand(string(value), context));
+        }
+        let (code, printed) = run(&mut shell);
+        log.extend([printed, read("summary")]);
+        (code == 0, read("output"))
+    }
+
+    /// Runs the steps of `action.yml`, whose build installs this `gauntlet`.
+    fn run_steps(&self, with: &Value, gauntlet: &Path) -> JobResult {
         let machine = &self.machine;
         let action = parse_yaml(&text(&repository().join("action.yml")));
         let install = format!(
-            r#"mkdir -p "$1/bin" && ln -s {} "$1/bin""#,
+            r#"echo Compiling && mkdir -p "$1/bin" && ln -s {} "$1/bin""#,
             gauntlet.display()
         );
         write_script(&machine.path("action/.ci/package"), &install);
+        fs::copy(
+            repository().join(".ci/download"),
+            machine.path("action/.ci/download"),
+        )
+        .unwrap();
         machine.create_dir(&machine.path("runner"));
-        let file = |name: &str| machine.path(&format!("runner/{name}"));
-        let read = |name: &str| fs::read_to_string(file(name)).unwrap_or_default();
         let mut context = inputs(&action["inputs"], with);
-        let (mut has_failed, mut has_artifact, mut log) = (false, false, String::new());
+        for (name, value) in [
+            ("github.action_repository", "OWNER/gauntlet"),
+            ("github.action_ref", self.action_ref),
+            ("runner.os", "Linux"),
+            ("runner.arch", "X64"),
+        ] {
+            context.insert(name.into(), value.into());
+        }
+        let (mut passed, mut has_artifact, mut log) = (true, false, String::new());
         for step in list(&action["runs"]["steps"]) {
-            if !should_run(step, &context, has_failed) {
+            if !should_run(step, &context, !passed) {
                 continue;
             }
-            let Some(script) = step["run"].as_str() else {
-                if string(&step["uses"]).starts_with("actions/upload-artifact@") {
+            let (succeeded, outputs) = match step["uses"].as_str() {
+                None => self.run_script_step(step, &context, &mut log),
+                Some(name) if name.starts_with("actions/cache/") => {
+                    (true, self.run_cache_step(step, &context))
+                }
+                Some(name) => {
+                    assert!(name.starts_with("actions/upload-artifact@"), "{name}");
                     let path = expand(string(&step["with"]["path"]), &context);
                     has_artifact = machine
-                        .path("workspace")
-                        .join(path)
-                        .join("index.html")
+                        .path(&format!("workspace/{path}/index.html"))
                         .exists();
+                    (true, String::new())
                 }
-                continue;
             };
-            let added = read("path");
-            let bin = added.lines().next_back().unwrap_or("/nonexistent");
-            let mut shell = self.shell(&expand(script, &context), Path::new(bin));
-            shell.env("GITHUB_ACTIONS", "true");
-            shell.env("GITHUB_ACTION_PATH", machine.path("action"));
-            shell.env("GITHUB_PATH", file("path"));
-            shell.env("GITHUB_OUTPUT", file("output"));
-            shell.env("GITHUB_STEP_SUMMARY", file("summary"));
-            for (name, value) in step["env"].as_object().into_iter().flatten() {
-                shell.env(name, expand(string(value), &context));
-            }
-            let (code, printed) = run(&mut shell);
-            has_failed |= code != 0;
-            log += &printed;
-            for (name, value) in read("output")
-                .lines()
-                .filter_map(|line| line.split_once('='))
-            {
-                let id = string(&step["id"]);
+            passed &= succeeded;
+            let id = step["id"].as_str().unwrap_or_default();
+            let outcome = if succeeded { "success" } else { "failure" };
+            context.insert(format!("steps.{id}.outcome"), outcome.into());
+            for (name, value) in outputs.lines().filter_map(|line| line.split_once('=')) {
                 context.insert(format!("steps.{id}.outputs.{name}"), value.into());
             }
-            let _ = fs::remove_file(file("output"));
         }
+        JobResult {
+            passed,
+            has_artifact,
+            log,
+        }
+    }
+
+    /// Runs the action and checks the files that it leaves. Returns whether all steps succeeded, and the log.
+    fn run_action(&self, with: &Value, gauntlet: &Path) -> (bool, String) {
+        let machine = &self.machine;
+        let JobResult {
+            passed,
+            has_artifact,
+            log,
+        } = self.run_steps(with, gauntlet);
         assert!(has_artifact, "{log}");
         // The runner saves the cache and cleans the workspace as its own user.
         let mut found = Vec::new();
         owners(&machine.path("home"), &mut found);
         owners(&self.out(), &mut found);
         assert!(found.iter().all(|owner| *owner == machine.user), "{log}");
-        (!has_failed, log + &read("summary"))
+        (passed, log)
     }
 
     fn out(&self) -> PathBuf {
