@@ -9,6 +9,16 @@ jobs:
       - uses: actions/checkout@v5
       - run: cargo test --workspace --locked
 
+  rust-api:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v5
+        with: {fetch-depth: 0}
+      # Both are pinned, because each version of the tool reads only some versions of rustdoc's output.
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: cargo install --locked cargo-semver-checks@0.51.0
+      - run: .ci/semver
+
   thorough:
     runs-on: ubuntu-latest
     env:
