@@ -1,5 +1,23 @@
 //! Turns a recorded history into a verdict. The crate uses no async code, network or clock.
 //!
+//! Start reading at [`judge::judge`], which applies every check to a [`run::Run`]. Each module of [`checks`] checks one
+//! guarantee. An engine can also be called directly:
+//!
+//! ```no_run
+//! use checker::linearizable::{self, Options, Outcome};
+//! use checker::run::Recorded;
+//!
+//! let recorded = Recorded::read("runs/latest".as_ref())?;
+//! assert!(recorded.is_whole(), "missing records could hide a violation");
+//! let (history, observations) = (&recorded.history.list, &recorded.observations.list);
+//! match linearizable::check(history, observations, &Options::default()) {
+//!     Outcome::Holds { .. } => println!("linearizable"),
+//!     Outcome::Violated { witness, .. } => println!("violated: {witness:?}"),
+//!     Outcome::Inconclusive { why, .. } => println!("inconclusive: {why:?}"),
+//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! | question | engine | result |
 //! | --- | --- | --- |
 //! | Is a history of etcd's key-value API linearizable? | [`linearizable::check`]: the order of revisions, near-linear | [`Outcome`](linearizable::Outcome): `Holds { order }`, `Violated { witness }`, `Inconclusive { reached, why }` |

@@ -1,5 +1,22 @@
 //! Runs cluster members as real processes and injects faults into them.
 //!
+//! Start reading at [`process::Spawner`], which starts the processes that faults act on:
+//!
+//! ```no_run
+//! use failpoints::process::{SpawnSpec, Spawner, launcher_main};
+//!
+//! // Members start through a re-exec of this program, so `main` must call this first.
+//! launcher_main();
+//!
+//! let spawner = Spawner::new()?;
+//! let spec = SpawnSpec::new(std::env::current_exe()?, "/usr/bin/etcd", "m1.log");
+//! let member = spawner.spawn_blocking(spec)?;
+//! member.pause()?;
+//! member.resume()?;
+//! member.kill()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! One module per kind of fault:
 //!
 //! * [`process`]: starts, pauses, kills and reaps member processes.

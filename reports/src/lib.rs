@@ -5,7 +5,26 @@
 //! reported as missing. The verdict comes from the checker ([`checker::verdict::Judgement`]). Reports present the
 //! violation first, then the operations that prove it, the command that reproduces it, and the context.
 //!
-//! Every report of a run starts with the same summary, the [`Story`].
+//! Start reading at [`Story::of`], which derives the summary that opens every report of a run. [`html`] and
+//! [`witness_text`] render it with the evidence from a [`Report`]. [`suite`] renders the results of many runs.
+//!
+//! ```no_run
+//! use checker::run::{About, Recorded, Run};
+//! use checker::verdict::Judgement;
+//! use reports::{Report, Story};
+//! use scenarios::plan::Plan;
+//!
+//! let dir = "runs/latest";
+//! let read = |name| std::fs::read_to_string(format!("{dir}/{name}"));
+//! let plan = Plan::from_toml("plan.toml", &read("plan.toml")?)?;
+//! let judgement = Judgement::read(read("verdict.json")?.as_bytes())?;
+//! let recorded = Recorded::read(dir.as_ref())?;
+//! let run = Run::of(&recorded, About::default());
+//!
+//! let report = Report { plan: &plan, run: &run, judgement: &judgement, dir };
+//! std::fs::write("report.html", reports::html(&report, &Story::of(&report)))?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 //!
 //! The page is self-contained. Its Content-Security-Policy allows only its own style and script, so a value in the
 //! store cannot inject markup. It also embeds the plan: [`plan_in`] extracts it, and `gauntlet reproduce` runs it.

@@ -23,6 +23,8 @@
 //!
 //! # A tour
 //!
+//! Start reading at a scenario file, such as `library/defrag-crash.toml`, and follow it through these steps:
+//!
 //! 1. [`library()`] and [`find`]: the built-in scenarios, and files by path.
 //! 2. [`Scenario::parse`]: parses a file and collects every problem with its line and column ([`Error::File`]). It
 //!    also checks the plans of several seeds, to find problems that only some samples cause.

@@ -5,12 +5,12 @@
 //! its SHA-256 for the report. A missing release is installed first:
 //!
 //! ```no_run
-//! use harness::install::{Options, Store};
+//! use install::{Options, Store};
 //!
 //! let options = Options::from_env()?;
 //! let etcd = Store::parse("etcd@3.5.1")?.resolve(&options, &mut |line| eprintln!("{line}"))?;
 //! println!("{} is etcd {}", etcd.binary.display(), etcd.version);
-//! # Ok::<(), harness::install::InstallError>(())
+//! # Ok::<(), install::InstallError>(())
 //! ```
 //!
 //! # Sources
