@@ -1,14 +1,17 @@
 //! Random sequences of requests, sent to the embedded store and to a real etcd; every response is
-//! compared field by field. See `store/CONFORMANCE.md`.
+//! compared field by field. See `store/CONFORMANCE.md`. The module `etcdctl` compares the output of that tool.
 //!
 //! `ETCD=/path/to/etcd cargo test -p gauntlet-store --test conformance -- --ignored`
 #![forbid(unsafe_code)]
 
 mod clean;
+mod etcdctl;
 mod fields;
 mod grammar;
 mod member;
 mod pair;
+#[path = "../support/processes.rs"]
+mod processes;
 mod shrink;
 mod side;
 mod step;

@@ -3,7 +3,7 @@
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-use crate::ctl::command;
+use super::ctl::command;
 use crate::processes::Cluster;
 
 fn ctl(endpoints: &[String], line: &str) -> Output {

@@ -1,19 +1,10 @@
 //! Runs the real `etcdctl` against the store. Single-member commands also go to a real etcd, and the
 //! output must be the same.
 //!
-//! `ETCD=/path/to/etcd cargo test -p gauntlet-store --test etcdctl -- --ignored`; `etcdctl` must be in
-//! the same directory as etcd.
-#![allow(clippy::unwrap_used)]
+//! `etcdctl` must be in the same directory as the binary that `ETCD` names.
 
-#[path = "etcdctl/cluster.rs"]
 mod cluster;
-#[path = "etcdctl/ctl.rs"]
 mod ctl;
-#[allow(dead_code)]
-#[path = "conformance/member.rs"]
-mod member;
-#[path = "support/processes.rs"]
-mod processes;
 
 use ctl::{Ctl, Transcript, compare};
 
