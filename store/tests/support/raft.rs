@@ -1,6 +1,6 @@
 //! In-process raft nodes whose state machine keeps a list, in memory and in a file.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -12,6 +12,11 @@ use store::bugs::Bugs;
 use store::replication::{
     Answer, Applied, Committed, ConfChange, Machine, Node, Options, Peer, Status,
 };
+
+/// The timeout for events that must happen.
+const WAIT_LIMIT: Duration = Duration::from_secs(20);
+/// How long [`put`] waits before it proposes again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The applied state of a member. Its file has the state of the last commit.
 #[derive(Clone, Default)]
@@ -28,6 +33,22 @@ pub(crate) struct Applieds {
     pub(crate) changes: Vec<ConfChange>,
     pub(crate) snapshots: u64,
     pub(crate) refuse: bool,
+    /// The applied proposals of [`put`], as value and attempt.
+    attempts: HashSet<String>,
+}
+
+impl Applieds {
+    /// The value that an entry adds to the list, or `None` if another attempt of the same [`put`] has added it.
+    /// An attempt that raft delivers twice is added twice, so that tests detect it.
+    fn new_value(&mut self, data: Vec<u8>) -> Option<String> {
+        let proposal = String::from_utf8(data).unwrap();
+        let Some((value, _attempt)) = proposal.split_once('\0') else {
+            return Some(proposal);
+        };
+        let value = value.to_owned();
+        let is_redelivered = !self.attempts.insert(proposal);
+        (is_redelivered || !self.values.contains(&value)).then_some(value)
+    }
 }
 
 impl List {
@@ -90,8 +111,9 @@ impl Machine for List {
             Committed::Entry { index, data, .. } => {
                 if index > shared.index {
                     shared.index = index;
-                    if !data.is_empty() {
-                        let value = String::from_utf8(data).unwrap();
+                    if !data.is_empty()
+                        && let Some(value) = shared.new_value(data)
+                    {
                         if let Some(waiter) = self.waiting.lock().unwrap().remove(&value) {
                             let _ = waiter.send(());
                         }
@@ -239,15 +261,14 @@ pub(crate) fn address(peer: &Peer) -> SocketAddr {
 pub(crate) async fn eventually(what: &str, mut so: impl FnMut() -> bool) {
     let begin = std::time::Instant::now();
     while !so() {
-        assert!(
-            begin.elapsed() < Duration::from_secs(20),
-            "not in time: {what}"
-        );
+        assert!(begin.elapsed() < WAIT_LIMIT, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// The index of the leader, once all members agree on it.
+/// The index of the leader, once all members agree on it and can send to it.
+///
+/// Each direction has its own stream, so a follower can know the leader before it can forward proposals.
 pub(crate) async fn leader(members: &[Member]) -> usize {
     let mut at = 0;
     eventually("a leader", || {
@@ -258,6 +279,10 @@ pub(crate) async fn leader(members: &[Member]) -> usize {
             && status
                 .iter()
                 .all(|s| s.leader == leader && s.term == status[0].term)
+            && members
+                .iter()
+                .zip(1..)
+                .all(|(member, id)| id == leader || member.node.active_since(leader).is_some())
     })
     .await;
     at
@@ -275,15 +300,26 @@ pub(crate) async fn send_away(members: &mut Vec<Member>) {
     .await;
 }
 
-/// Proposes and waits until the same member has applied it.
+/// Adds a new value to the list exactly once, and waits until the same member has applied it.
+///
+/// Raft drops a proposal without notice if the leader changes or is unreachable, so this proposes again.
 pub(crate) async fn put(member: &Member, value: &str) {
-    member
-        .node
-        .propose(value.as_bytes().to_vec())
-        .await
-        .unwrap();
-    let list = member.list.clone();
-    eventually(value, || list.values().iter().rev().any(|v| v == value)).await;
+    let mut applied = member.list.wait(value.to_owned());
+    for attempt in 0..WAIT_LIMIT.as_secs() / RETRY_INTERVAL.as_secs() {
+        propose_attempt(member, value, attempt).await;
+        // A value that arrives in a snapshot sends no signal, so the list decides.
+        let _ = tokio::time::timeout(RETRY_INTERVAL, &mut applied).await;
+        if member.list.values().iter().any(|v| v == value) {
+            return;
+        }
+    }
+    panic!("{value} was not applied: {:?}", member.node.status());
+}
+
+/// Sends one proposal of [`put`].
+pub(crate) async fn propose_attempt(member: &Member, value: &str, attempt: u64) {
+    let proposal = format!("{value}\0{attempt}");
+    member.node.propose(proposal.into_bytes()).await.unwrap();
 }
 
 pub(crate) async fn agree(members: &[Member], values: &[String]) {

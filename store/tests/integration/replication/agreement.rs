@@ -1,8 +1,33 @@
 //! Members on loopback replicate the same list of values.
 
-use crate::support::raft::{Cluster, Member, agree, eventually, leader, put, send_away};
+use crate::support::raft::{
+    Cluster, Member, agree, eventually, leader, propose_attempt, put, send_away,
+};
 use store::Error;
 use store::replication::{ConfChange, Peer};
+
+/// Requests a read index, and repeats the request if an election interrupts it.
+async fn read_index(member: &Member) -> u64 {
+    for _ in 0..10 {
+        match member.node.read_index().await {
+            Err(Error::LeaderChanged) => {}
+            result => return result.unwrap(),
+        }
+    }
+    panic!("the leader keeps changing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_ignores_a_retry_but_shows_a_duplicated_entry() {
+    let cluster = Cluster::new(1);
+    let member = cluster.start(1).await;
+    for (value, attempt) in [("retried", 1), ("retried", 0), ("twice", 0), ("twice", 0)] {
+        propose_attempt(&member, value, attempt).await;
+    }
+    put(&member, "last").await;
+    assert_eq!(member.list.values(), ["retried", "twice", "twice", "last"]);
+    member.node.stop().await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_agree() {
@@ -17,7 +42,7 @@ async fn three_members_agree() {
         put(&members[i % 3], &value).await;
         values.push(value);
         let member = &members[(i + 1) % 3];
-        let index = member.node.read_index().await.unwrap();
+        let index = read_index(member).await;
         member.node.wait_applied(index).await;
         assert_eq!(member.list.values(), values);
     }

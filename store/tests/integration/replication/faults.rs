@@ -163,6 +163,32 @@ async fn replication_resumes_soon_after_a_link_is_unmuted() {
     }
 }
 
+/// A follower is in this state at startup, if it dialled the leader before the leader listened.
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_without_a_stream_to_the_leader_drops_proposals_and_put_recovers() {
+    let cluster = Cluster::new(3);
+    let mut members = vec![cluster.start(1).await, cluster.start(2).await];
+    let mute = tokio::sync::watch::Sender::new(true);
+    let mut options = cluster.options(3);
+    for peer in &mut options.peers[..2] {
+        peer.urls = vec![proxy(crate::support::raft::address(peer), mute.subscribe()).await];
+    }
+    members.push(cluster.start_with(options).await);
+    let follower = &members[2];
+    eventually("a heartbeat", || follower.node.status().leader != 0).await;
+    let drop_then_unmute = async {
+        follower.node.propose(b"dropped".to_vec()).await.unwrap();
+        // The raft thread responds only after it has tried to forward both proposals.
+        follower.node.progress().await;
+        mute.send_replace(false);
+    };
+    tokio::join!(put(follower, "retried"), drop_then_unmute);
+    agree(&members, &["retried".to_owned()]).await;
+    for member in &members {
+        member.node.stop().await;
+    }
+}
+
 /// A certificate authority and a certificate for 127.0.0.1 by it.
 fn certificates() -> PeerTls {
     let ca_key = rcgen::KeyPair::generate().unwrap();
