@@ -12,95 +12,22 @@ mod revisions;
 #[path = "real_etcd/traffic.rs"]
 mod traffic;
 
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use api::errors::{ErrorClass, RequestKind, classify};
 use api::pb::etcdserverpb::{self as pb, request_op};
 use api::pb::{authpb, mvccpb};
-use failpoints::ports::{self, PortLease};
 use pb::{
     auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,
     lease_client::LeaseClient, maintenance_client::MaintenanceClient,
 };
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
+
+use cluster::Cluster;
 
 /// A request that takes longer fails the test.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-struct Member {
-    child: Child,
-    dir: tempfile::TempDir,
-    client: String,
-    peer: String,
-    _ports: [PortLease; 2],
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-impl Member {
-    fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let ports = [(); 2].map(|()| ports::lease().unwrap());
-        let [client, peer] = ports.each_ref().map(PortLease::url);
-        let child = Self::spawn(&dir, &client, &peer);
-        Self {
-            child,
-            dir,
-            client,
-            peer,
-            _ports: ports,
-        }
-    }
-
-    fn spawn(dir: &tempfile::TempDir, client: &str, peer: &str) -> Child {
-        Command::new(std::env::var("ETCD").expect("ETCD names the binary to test against"))
-            .args(["--name=m1", "--bcrypt-cost=4", "--log-level=error"])
-            .arg(format!("--data-dir={}", dir.path().display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg(format!("--initial-cluster=m1={peer}"))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap()
-    }
-
-    fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-
-    fn restart(&mut self) {
-        self.kill();
-        self.child = Self::spawn(&self.dir, &self.client, &self.peer);
-    }
-
-    async fn connect(&self) -> Channel {
-        let endpoint = Endpoint::from_shared(self.client.clone())
-            .unwrap()
-            .timeout(TIMEOUT);
-        for _ in 0..200 {
-            if let Ok(channel) = endpoint.connect().await
-                && KvClient::new(channel.clone())
-                    .range(range("k", 0))
-                    .await
-                    .is_ok()
-            {
-                return channel;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("the member does not serve");
-    }
-}
 
 fn range(key: &str, revision: i64) -> pb::RangeRequest {
     pb::RangeRequest {
@@ -166,8 +93,8 @@ async fn version(
 async fn key_and_lease_errors_match_the_table() {
     use RequestKind as K;
     use request_op::Request::{RequestPut as P, RequestRange as R};
-    let member = Member::start();
-    let channel = member.connect().await;
+    let member = Cluster::single_member();
+    let channel = member.connect_to(0).await;
     let mut kv = KvClient::new(channel.clone());
     let mut lease = LeaseClient::new(channel.clone());
     let mut maintenance = MaintenanceClient::new(channel);
@@ -329,8 +256,8 @@ async fn key_and_lease_errors_match_the_table() {
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn rejected_transaction_takes_effect_on_wal_replay() {
     use request_op::Request::{RequestPut as P, RequestRange as R};
-    let mut member = Member::start();
-    let mut kv = KvClient::new(member.connect().await);
+    let mut member = Cluster::single_member();
+    let mut kv = KvClient::new(member.connect_to(0).await);
     for _ in 0..4 {
         kv.put(put("k")).await.unwrap();
     }
@@ -346,8 +273,8 @@ async fn rejected_transaction_takes_effect_on_wal_replay() {
     // Restart before the next backend commit, so that the entry is replayed.
     member.restart();
 
-    let mut kv = KvClient::new(member.connect().await);
-    let mut maintenance = MaintenanceClient::new(member.connect().await);
+    let mut kv = KvClient::new(member.connect_to(0).await);
+    let mut maintenance = MaintenanceClient::new(member.connect_to(0).await);
     let has_it = version(Request::new(pb::StatusRequest {}), &mut maintenance).await < (3, 7);
     let found = kv.range(range("w", 0)).await.unwrap().into_inner();
     let seen = (found.count, found.header.unwrap().revision);
@@ -358,8 +285,8 @@ async fn rejected_transaction_takes_effect_on_wal_replay() {
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn auth_errors_match_the_table() {
     use RequestKind as K;
-    let member = Member::start();
-    let channel = member.connect().await;
+    let member = Cluster::single_member();
+    let channel = member.connect_to(0).await;
     let mut kv = KvClient::new(channel.clone());
     let mut auth = AuthClient::new(channel.clone());
     let mut cluster = ClusterClient::new(channel.clone());
@@ -562,8 +489,8 @@ async fn auth_errors_match_the_table() {
 #[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn membership_errors_match_the_table() {
     use RequestKind as K;
-    let member = Member::start();
-    let channel = member.connect().await;
+    let member = Cluster::single_member();
+    let channel = member.connect_to(0).await;
     let mut kv = KvClient::new(channel.clone());
     let mut cluster = ClusterClient::new(channel);
     let own = cluster

@@ -35,6 +35,8 @@
 
 pub mod decimal;
 pub mod disk;
+#[doc(hidden)]
+pub mod fixture;
 pub mod gofail;
 mod helper;
 pub mod memory;

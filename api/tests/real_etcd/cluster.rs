@@ -1,100 +1,88 @@
-//! A cluster of three members of the release under test.
+//! A cluster of the release under test.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use api::pb::etcdserverpb::kv_client::KvClient;
-use failpoints::ports::{self, PortLease};
+use failpoints::fixture::{MemberConfig, MemberProcess, etcd};
 use tonic::transport::{Channel, Endpoint};
 
 use super::{TIMEOUT, range};
 
 pub(super) struct Cluster {
-    children: Vec<Child>,
-    clients: Vec<String>,
+    processes: Vec<MemberProcess>,
+    members: Vec<MemberConfig>,
+    flags: Vec<&'static str>,
     dir: tempfile::TempDir,
-    _ports: [PortLease; 6],
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
 }
 
 impl Cluster {
+    /// Starts three members.
     pub(super) fn start() -> Self {
-        let binary = std::env::var("ETCD").expect("ETCD names the binary to test against");
-        let dir = tempfile::tempdir().unwrap();
-        let ports = [(); 6].map(|()| ports::lease().unwrap());
-        let urls = ports.each_ref().map(PortLease::url);
-        let (clients, peers) = urls.split_at(3);
-        let everyone: Vec<_> = peers
-            .iter()
-            .enumerate()
-            .map(|(m, peer)| format!("m{m}={peer}"))
-            .collect();
         // Disk latency does not affect the results, so skip fsync if the release supports it (3.5 and later).
-        let help = Command::new(&binary).arg("--help").output().unwrap();
+        let help = Command::new(etcd()).arg("--help").output().unwrap();
         let help = [help.stdout, help.stderr].concat();
         let no_fsync =
             Some("--unsafe-no-fsync").filter(|flag| String::from_utf8_lossy(&help).contains(flag));
-        let children = clients
-            .iter()
-            .zip(peers)
-            .enumerate()
-            .map(|(m, (client, peer))| {
-                Command::new(&binary)
-                    .args(["--bcrypt-cost=4", "--log-level=error"])
-                    .args(no_fsync)
-                    .arg(format!("--name=m{m}"))
-                    .arg(format!(
-                        "--data-dir={}",
-                        dir.path().join(format!("m{m}")).display()
-                    ))
-                    .arg(format!("--listen-client-urls={client}"))
-                    .arg(format!("--advertise-client-urls={client}"))
-                    .arg(format!("--listen-peer-urls={peer}"))
-                    .arg(format!("--initial-advertise-peer-urls={peer}"))
-                    .arg(format!("--initial-cluster={}", everyone.join(",")))
-                    .stdout(Stdio::null())
-                    .stderr(Stdio::null())
-                    .spawn()
-                    .unwrap()
-            });
-        Self {
-            children: children.collect(),
-            clients: clients.to_vec(),
-            dir,
-            _ports: ports,
+        Self::new(3, Vec::from_iter(no_fsync))
+    }
+
+    pub(super) fn single_member() -> Self {
+        Self::new(1, Vec::new())
+    }
+
+    fn new(size: usize, flags: Vec<&'static str>) -> Self {
+        let members = (0..size).map(|at| MemberConfig::new(&format!("m{at}")));
+        let mut cluster = Self {
+            processes: Vec::new(),
+            members: members.collect(),
+            flags,
+            dir: tempfile::tempdir().unwrap(),
+        };
+        cluster.restart();
+        cluster
+    }
+
+    /// Kills the running members, and starts all members.
+    pub(super) fn restart(&mut self) {
+        self.processes.clear();
+        for member in &self.members {
+            let data_dir = self.dir.path().join(&member.name);
+            let mut command = Command::new(etcd());
+            command
+                .args(member.cluster_flags(&data_dir, &self.members))
+                .args(["--bcrypt-cost=4", "--log-level=error"])
+                .args(&self.flags);
+            let process = MemberProcess::spawn(&mut command, data_dir.with_extension("log"));
+            self.processes.push(process);
         }
     }
 
     pub(super) async fn connect(&self) -> Vec<Channel> {
         let mut channels = Vec::new();
-        for client in &self.clients {
-            let endpoint = Endpoint::from_shared(client.clone())
-                .unwrap()
-                .timeout(TIMEOUT);
-            let mut ready = None;
-            for _ in 0..400 {
-                if let Ok(channel) = endpoint.connect().await
-                    && KvClient::new(channel.clone())
-                        .range(range("k", 0))
-                        .await
-                        .is_ok()
-                {
-                    ready = Some(channel);
-                    break;
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            channels.push(ready.expect("the member does not serve"));
+        for at in 0..self.members.len() {
+            channels.push(self.connect_to(at).await);
         }
         channels
+    }
+
+    /// Waits until a member serves a linearizable read.
+    pub(super) async fn connect_to(&self, at: usize) -> Channel {
+        let endpoint = Endpoint::from_shared(self.members[at].client.url())
+            .unwrap()
+            .timeout(TIMEOUT);
+        for _ in 0..400 {
+            if let Ok(channel) = endpoint.connect().await
+                && KvClient::new(channel.clone())
+                    .range(range("k", 0))
+                    .await
+                    .is_ok()
+            {
+                return channel;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        panic!("the member does not serve: {}", self.processes[at].log());
     }
 
     /// The data directory of the first member.

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use failpoints::disk::{Disk, DiskServer, Options, Survival};
-use failpoints::ports::{PortLease, lease};
+use failpoints::fixture::{MemberConfig, etcd};
 use failpoints::process::{Process, SpawnSpec, Spawner};
 use tempfile::TempDir;
 
@@ -75,8 +75,7 @@ struct Bench {
     server: DiskServer,
     disk: Disk,
     spawner: Spawner,
-    client: PortLease,
-    peer: PortLease,
+    member: MemberConfig,
 }
 
 impl Bench {
@@ -92,37 +91,23 @@ impl Bench {
             server,
             disk,
             spawner: Spawner::new().unwrap(),
-            client: lease().unwrap(),
-            peer: lease().unwrap(),
+            member: MemberConfig::new("m1"),
         }
     }
 
     /// Starts etcd, on the disk or on an ordinary directory, and waits until it serves.
     async fn etcd(&self, data: &Path, on_disk: bool) -> Process {
-        let etcd = std::env::var("ETCD").expect("ETCD names the binary to test against");
         let log = self.dir.path().join("log");
-        let mut spec = SpawnSpec::new(SUBJECT, etcd, &log);
-        let [client, peer] = [&self.client, &self.peer].map(PortLease::url);
-        spec.args = [
-            "--name=m1".into(),
-            format!("--data-dir={}", data.display()),
-            format!("--listen-client-urls={client}"),
-            format!("--advertise-client-urls={client}"),
-            format!("--listen-peer-urls={peer}"),
-            format!("--initial-advertise-peer-urls={peer}"),
-            format!("--initial-cluster=m1={peer}"),
-            "--heartbeat-interval=20".into(),
-            "--election-timeout=200".into(),
-        ]
-        .into_iter()
-        .map(Into::into)
-        .collect();
+        let mut spec = SpawnSpec::new(SUBJECT, etcd(), &log);
+        let mut flags = self.member.flags(data);
+        flags.extend(["--heartbeat-interval=20", "--election-timeout=200"].map(String::from));
+        spec.args = flags.into_iter().map(Into::into).collect();
         if on_disk {
             spec.namespaces = vec![self.server.namespace()];
         }
         let process = self.spawner.spawn(spec).await.unwrap();
         let start = Instant::now();
-        while put(self.client.port(), "ready", "yes").is_err() {
+        while put(self.member.client.port(), "ready", "yes").is_err() {
             let log = || fs::read_to_string(&log).unwrap();
             assert!(process.is_running(), "etcd ended: {}", log());
             assert!(start.elapsed() < PATIENCE, "etcd does not serve: {}", log());
@@ -176,7 +161,7 @@ fn acknowledges_too_early() -> bool {
 async fn lose_five_times(options: Options, survival: impl Fn(u64) -> Survival) {
     let bench = Bench::start(options).await;
     let data = bench.disk.backing().to_owned();
-    let port = bench.client.port();
+    let port = bench.member.client.port();
     let mut acknowledged: Vec<Vec<usize>> = Vec::new();
     let at_risk = usize::from(acknowledges_too_early());
     for round in 0..5 {
@@ -246,7 +231,7 @@ async fn throughput_on_the_mount_is_acceptable() {
         let process = bench.etcd(data, on_disk).await;
         let stop = Arc::new(AtomicBool::new(false));
         let start = Instant::now();
-        let writers = write(bench.client.port(), rates.len(), &stop);
+        let writers = write(bench.member.client.port(), rates.len(), &stop);
         tokio::time::sleep(Duration::from_secs(2)).await;
         stop.store(true, Ordering::Relaxed);
         let count: usize = writers.into_iter().map(|it| it.join().unwrap()).sum();

@@ -8,54 +8,40 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use failpoints::ports::{self, PortLease};
+use failpoints::fixture::{MemberConfig, etcd};
 use failpoints::process::{Process, SpawnSpec, Spawner};
 
 /// Acts as both tracer and launcher.
 pub(crate) const TRACED: &str = env!("CARGO_BIN_EXE_failpoints-traced");
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(crate) fn etcd() -> PathBuf {
-    std::env::var_os("ETCD").expect("ETCD=/path/to/etcd").into()
-}
-
 pub(crate) struct Member {
     pub(crate) process: Process,
     pub(crate) dir: tempfile::TempDir,
-    ports: [PortLease; 2],
+    config: MemberConfig,
 }
 
 impl Member {
     pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let ports = [(); 2].map(|()| ports::lease().unwrap());
-        let process = Self::spawn(dir.path(), &ports).await;
+        let config = MemberConfig::new("m1");
+        let process = Self::spawn(dir.path(), &config).await;
         let member = Self {
             process,
             dir,
-            ports,
+            config,
         };
         member.until_ready().await;
         member
     }
 
-    async fn spawn(dir: &Path, ports: &[PortLease; 2]) -> Process {
-        let [client, peer] = ports.each_ref().map(PortLease::url);
+    async fn spawn(dir: &Path, config: &MemberConfig) -> Process {
         let mut spec = SpawnSpec::new(TRACED, etcd(), dir.join("log"));
-        spec.args = [
-            "--name=m1".into(),
-            format!("--data-dir={}", dir.join("data").display()),
-            format!("--listen-client-urls={client}"),
-            format!("--advertise-client-urls={client}"),
-            format!("--listen-peer-urls={peer}"),
-            format!("--initial-advertise-peer-urls={peer}"),
-            format!("--initial-cluster=m1={peer}"),
-            // Prevent periodic backend commits, so that the files do not change.
-            "--backend-batch-interval=1h".into(),
-            "--backend-batch-limit=1000000".into(),
-        ]
-        .map(Into::into)
-        .into();
+        let mut flags = config.flags(&dir.join("data"));
+        // Prevent periodic backend commits, so that the files do not change.
+        flags.push("--backend-batch-interval=1h".into());
+        flags.push("--backend-batch-limit=1000000".into());
+        spec.args = flags.into_iter().map(Into::into).collect();
         // A stop-the-world would wait for a held thread.
         spec.envs = vec![
             ("GOMAXPROCS".into(), "8".into()),
@@ -65,7 +51,7 @@ impl Member {
     }
 
     pub(crate) async fn restart(&mut self) {
-        self.process = Self::spawn(self.dir.path(), &self.ports).await;
+        self.process = Self::spawn(self.dir.path(), &self.config).await;
         self.until_ready().await;
     }
 
@@ -90,7 +76,7 @@ impl Member {
     }
 
     pub(crate) fn port(&self) -> u16 {
-        self.ports[0].port()
+        self.config.client.port()
     }
 
     pub(crate) fn client(&self) -> io::Result<Client> {

@@ -1,9 +1,9 @@
 //! Three etcd members behind proxies, accessed through the JSON gateway.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use failpoints::fixture::{MemberConfig, etcd};
 use failpoints::network::PeerProxies;
 use failpoints::ports::{PortLease, lease};
 use failpoints::process::{Process, SpawnSpec, Spawner};
@@ -33,28 +33,26 @@ struct Member {
     _process: Process,
     /// The port that clients dial.
     client: u16,
-    _ports: Vec<PortLease>,
 }
 
 pub(crate) struct Cluster {
     pub(crate) proxies: Arc<PeerProxies>,
     members: Vec<Member>,
+    _configs: [MemberConfig; 3],
+    _proxy_ports: [[PortLease; 2]; 3],
     _dir: TempDir,
 }
 
 impl Cluster {
     pub(crate) async fn start(peers: Peers) -> Self {
-        let binary = PathBuf::from(std::env::var_os("ETCD").expect("ETCD names an etcd binary"));
         let dir = tempfile::tempdir().unwrap();
         let proxies = Arc::new(PeerProxies::new());
         let spawner = Spawner::new().unwrap();
-        let leases: Vec<Vec<_>> = NAMES
-            .iter()
-            .map(|_| (0..4).map(|_| lease().unwrap()).collect())
-            .collect();
+        let configs = NAMES.map(MemberConfig::new);
+        let proxy_ports = NAMES.map(|_| [lease().unwrap(), lease().unwrap()]);
         let advertised = |at: usize| match peers {
-            Peers::Direct => leases[at][0].port(),
-            _ => leases[at][1].port(),
+            Peers::Direct => configs[at].peer.port(),
+            _ => proxy_ports[at][0].port(),
         };
         let scheme = match peers {
             Peers::Proxied => "https",
@@ -63,19 +61,17 @@ impl Cluster {
         let initial: Vec<_> = (0..3)
             .map(|at| format!("{}={scheme}://127.0.0.1:{}", NAMES[at], advertised(at)))
             .collect();
-        let mut started = Vec::new();
+        let mut members = Vec::new();
         for (at, name) in NAMES.iter().enumerate() {
-            let [peer, proxy, client, door] = [0, 1, 2, 3].map(|port| leases[at][port].port());
+            let (peer, client) = (configs[at].peer.port(), configs[at].client.port());
+            let [proxy, door] = proxy_ports[at].each_ref().map(PortLease::port);
             if !matches!(peers, Peers::Direct) {
                 proxies.add(name, proxy, peer).await.unwrap();
             }
             let own = dir.path().join(name);
-            let mut spec = SpawnSpec::new(SUBJECT, &binary, dir.path().join(format!("{name}.log")));
-            spec.args = [
-                format!("--name={name}"),
-                format!("--data-dir={}", own.display()),
-                format!("--listen-client-urls=http://127.0.0.1:{client}"),
-                format!("--advertise-client-urls=http://127.0.0.1:{client}"),
+            let mut spec = SpawnSpec::new(SUBJECT, etcd(), dir.path().join(format!("{name}.log")));
+            let mut flags = configs[at].flags(&own);
+            flags.extend([
                 format!("--listen-peer-urls={scheme}://127.0.0.1:{peer}"),
                 format!(
                     "--initial-advertise-peer-urls={scheme}://127.0.0.1:{}",
@@ -85,9 +81,8 @@ impl Cluster {
                 "--heartbeat-interval=50".into(),
                 "--election-timeout=500".into(),
                 "--logger=zap".into(),
-            ]
-            .map(Into::into)
-            .into();
+            ]);
+            spec.args = flags.into_iter().map(Into::into).collect();
             if matches!(peers, Peers::Proxied) {
                 spec.args.push("--peer-auto-tls".into());
             }
@@ -100,19 +95,16 @@ impl Cluster {
                 proxies.add_clients(name, door, client).await.unwrap();
                 dialled = door;
             }
-            started.push((process, dialled));
-        }
-        let members = started
-            .into_iter()
-            .zip(leases)
-            .map(|((process, client), ports)| Member {
+            members.push(Member {
                 _process: process,
-                client,
-                _ports: ports,
+                client: dialled,
             });
+        }
         let cluster = Self {
             proxies,
-            members: members.collect(),
+            members,
+            _configs: configs,
+            _proxy_ports: proxy_ports,
             _dir: dir,
         };
         for at in 0..3 {

@@ -1,8 +1,9 @@
 //! Finds the functions of an etcd release by the patterns that scenarios use.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use failpoints::fixture::{MemberConfig, MemberProcess};
 use failpoints::symbol::{Layout, ResultUse, SymbolError, Symbols};
 use failpoints::trace::Edge;
 
@@ -125,22 +126,13 @@ fn skippable_functions_of_a_release_are_identified() {
 fn running_etcd_is_matched_to_its_binary() {
     let symbols = Symbols::open(&etcd()).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let mut child = Command::new(etcd())
-        .arg("--data-dir")
-        .arg(dir.path())
-        .args(["--listen-client-urls", "http://127.0.0.1:0"])
-        .args(["--advertise-client-urls", "http://127.0.0.1:0"])
-        .args(["--listen-peer-urls", "http://127.0.0.1:0"])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let bias = symbols.bias_in(i32::try_from(child.id()).unwrap());
+    let config = MemberConfig::new("m1");
+    let flags = config.flags(&dir.path().join("data"));
+    let process = MemberProcess::spawn(Command::new(etcd()).args(flags), dir.path().join("log"));
+    let bias = symbols.bias_in(process.pid());
     let other = Symbols::open(&etcd())
         .unwrap()
         .bias_in(std::process::id() as i32);
-    child.kill().unwrap();
-    child.wait().unwrap();
     assert_eq!(bias.unwrap(), 0, "releases are not position-independent");
     assert!(matches!(
         other.unwrap_err(),

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use failpoints::fixture::etcd;
 use failpoints::process::ExitStatus;
 use failpoints::symbol::Symbols;
 use failpoints::trace::{Act, Arm, Edge, Event, Point, Tracer};
@@ -12,7 +13,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::timeout;
 
-use crate::member::{Member, PATIENCE, TRACED, Writers, etcd};
+use crate::member::{Member, PATIENCE, TRACED, Writers};
 
 pub(crate) const PUT: &str = "(*applierV3backend).Put";
 

@@ -1,9 +1,10 @@
 //! Connecting to real etcd members with the sockets and certificates that etcdctl accepts.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use failpoints::ports::{PortLease, lease};
+use failpoints::fixture::{MemberConfig, MemberProcess};
+use failpoints::ports::lease;
 
 use crate::support::Gauntlet;
 
@@ -12,15 +13,8 @@ const SKIP: &str = "--insecure-skip-tls-verify";
 
 /// A single-member cluster in the directory in which gauntlet runs.
 struct Member {
-    process: Child,
-    _ports: [PortLease; 2],
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+    _process: MemberProcess,
+    _config: MemberConfig,
 }
 
 impl Member {
@@ -28,20 +22,17 @@ impl Member {
     fn start(gauntlet: &Gauntlet, urls: &str, flags: &str) -> Self {
         assert_eq!(call(gauntlet, "etcd install 3.6.17").0, 0);
         let etcd = String::from_utf8(gauntlet.call(&["etcd", "path", "3.6.17"]).stdout).unwrap();
-        let ports = [lease().unwrap(), lease().unwrap()];
-        let [plain, peer] = ports.each_ref().map(PortLease::url);
-        let flags = format!(
-            "--listen-client-urls={plain},{urls} --advertise-client-urls={plain} --listen-peer-urls={peer} {flags}"
-        );
-        let process = Command::new(etcd.trim())
+        let (config, dir) = (MemberConfig::new("default"), gauntlet.out.path());
+        let plain = config.client.url();
+        let mut command = Command::new(etcd.trim());
+        command
+            .args(config.flags(&dir.join("default.etcd")))
+            .arg(format!("--listen-client-urls={plain},{urls}"))
             .args(flags.split_whitespace())
-            .current_dir(gauntlet.out.path())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
+            .current_dir(dir);
         let member = Self {
-            process,
-            _ports: ports,
+            _process: MemberProcess::spawn(&mut command, dir.join("etcd.log")),
+            _config: config,
         };
         let deadline = Instant::now() + Duration::from_secs(30);
         while call(gauntlet, &format!("audit --endpoints {plain}")).0 == 64 {

@@ -1,13 +1,13 @@
 //! `gauntlet inspect` on the files and endpoints of clusters whose state is known.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use failpoints::fixture::{MemberConfig, MemberProcess};
 use sha2::{Digest as _, Sha256};
 
 use crate::support::{Gauntlet, dir_of};
@@ -119,42 +119,26 @@ fn healthy_members_match_and_damaged_files_are_reported_without_a_crash() {
 /// A single-member cluster. All instances use the same name, so they can pose as members of one
 /// cluster.
 struct Alone {
-    process: Child,
+    _process: MemberProcess,
+    _config: MemberConfig,
     address: String,
     _dir: tempfile::TempDir,
 }
 
-impl Drop for Alone {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 impl Alone {
     fn start(etcd: &str, writes: &[(&str, &str)]) -> Self {
-        let ports = [0, 0].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
-        let [address, peers] = ports.map(|port| port.local_addr().unwrap().to_string());
+        let config = MemberConfig::new("one");
         let dir = tempfile::tempdir().unwrap();
-        let process = Command::new(etcd)
-            .arg("--data-dir")
-            .arg(dir.path().join("data"))
-            .args([
-                "--name",
-                "one",
-                "--initial-cluster",
-                "one=http://127.0.0.1:1",
-            ])
-            .args(["--initial-advertise-peer-urls", "http://127.0.0.1:1"])
-            .arg(format!("--listen-peer-urls=http://{peers}"))
-            .arg(format!("--listen-client-urls=http://{address}"))
-            .arg(format!("--advertise-client-urls=http://{address}"))
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
+        let mut command = Command::new(etcd);
+        // The cluster ID is derived from the advertised peer URL.
+        command
+            .args(config.flags(&dir.path().join("data")))
+            .arg("--initial-cluster=one=http://127.0.0.1:1")
+            .arg("--initial-advertise-peer-urls=http://127.0.0.1:1");
         let member = Self {
-            process,
-            address,
+            _process: MemberProcess::spawn(&mut command, dir.path().join("log")),
+            address: format!("127.0.0.1:{}", config.client.port()),
+            _config: config,
             _dir: dir,
         };
         for (key, value) in writes {

@@ -1,12 +1,11 @@
 //! One member: a process on loopback with its data in a directory of its own.
 
-use std::fs::File;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use api::pb::etcdserverpb::{MemberListRequest, RangeRequest};
 use api::pb::etcdserverpb::{cluster_client::ClusterClient, kv_client::KvClient};
-use failpoints::ports::{self, PortLease};
+use failpoints::fixture::{MemberConfig, MemberProcess, etcd};
 use tonic::transport::{Channel, Endpoint};
 
 /// The number of log lines to show: from the panic if there is one, otherwise the last.
@@ -19,9 +18,7 @@ pub(crate) struct Program(Vec<String>);
 impl Program {
     /// The etcd binary that `ETCD` names.
     pub(crate) fn reference() -> Self {
-        Self(vec![
-            std::env::var("ETCD").expect("ETCD names the etcd to compare with"),
-        ])
+        Self(vec![etcd().display().to_string()])
     }
 
     /// The command line in `CONFORMANCE_SUBJECT`, or by default this crate's store.
@@ -56,9 +53,9 @@ impl Program {
 
 /// A running member, which is killed on drop.
 pub(crate) struct Member {
-    child: Child,
-    dir: tempfile::TempDir,
-    _ports: [PortLease; 2],
+    process: MemberProcess,
+    _dir: tempfile::TempDir,
+    _config: MemberConfig,
     pub(crate) client_url: String,
     pub(crate) peer_url: String,
     pub(crate) id: u64,
@@ -72,34 +69,24 @@ impl Member {
     /// If it does not within 20 s.
     pub(crate) async fn start(program: &Program) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let ports = [(); 2].map(|()| ports::lease().unwrap());
-        let [client_url, peer_url] = ports.each_ref().map(PortLease::url);
-        let log = File::create(dir.path().join("log")).unwrap();
-        let mut child = program
-            .command()
-            .args(["--name=m1", "--bcrypt-cost=4", "--log-level=info"])
-            .arg(format!("--data-dir={}", dir.path().join("data").display()))
-            .arg(format!("--listen-client-urls={client_url}"))
-            .arg(format!("--advertise-client-urls={client_url}"))
-            .arg(format!("--listen-peer-urls={peer_url}"))
-            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
-            .arg(format!("--initial-cluster=m1={peer_url}"))
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .stdin(Stdio::null())
-            .spawn()
-            .unwrap_or_else(|error| panic!("{program:?}: {error}"));
+        let config = MemberConfig::new("m1");
+        let (client_url, peer_url) = (config.client.url(), config.peer.url());
+        let mut command = program.command();
+        command
+            .args(config.flags(&dir.path().join("data")))
+            .args(["--bcrypt-cost=4", "--log-level=info"]);
+        let mut process = MemberProcess::spawn(&mut command, dir.path().join("log"));
 
         let endpoint = Endpoint::from_shared(client_url.clone()).unwrap();
         for _ in 0..800 {
-            if let Some(status) = child.try_wait().unwrap() {
-                panic!("{program:?} ended ({status}):\n{}", tail(&dir));
+            if let Some(status) = process.exit_status() {
+                panic!("{program:?} ended ({status}):\n{}", tail(&process.log()));
             }
             if let Some((id, channel)) = serves(&endpoint).await {
                 return Self {
-                    child,
-                    dir,
-                    _ports: ports,
+                    process,
+                    _dir: dir,
+                    _config: config,
                     client_url,
                     peer_url,
                     id,
@@ -108,15 +95,13 @@ impl Member {
             }
             tokio::time::sleep(Duration::from_millis(25)).await;
         }
-        let _ = child.kill();
-        let _ = child.wait();
-        panic!("{program:?} does not serve:\n{}", tail(&dir));
+        panic!("{program:?} does not serve:\n{}", tail(&process.log()));
     }
 
     /// The tail of the member's log, if it has exited.
     pub(crate) fn death(&mut self) -> Option<String> {
-        let status = self.child.try_wait().unwrap()?;
-        Some(format!("{status}\n{}", tail(&self.dir)))
+        let status = self.process.exit_status()?;
+        Some(format!("{status}\n{}", tail(&self.process.log())))
     }
 }
 
@@ -140,18 +125,10 @@ async fn serves(endpoint: &Endpoint) -> Option<(u64, Channel)> {
         .ok()?
 }
 
-fn tail(dir: &tempfile::TempDir) -> String {
-    let log = std::fs::read_to_string(dir.path().join("log")).unwrap_or_default();
+fn tail(log: &str) -> String {
     let lines: Vec<_> = log.lines().collect();
     let panic = lines.iter().position(|line| line.contains("panic"));
     let from = panic.unwrap_or(lines.len().saturating_sub(TAIL));
     let shown = lines.iter().skip(from).take(TAIL);
     shown.map(|line| format!("     | {line}\n")).collect()
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }

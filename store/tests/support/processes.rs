@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use api::pb::etcdserverpb as pb;
@@ -13,6 +13,7 @@ use api::pb::etcdserverpb::cluster_client::ClusterClient;
 use api::pb::etcdserverpb::kv_client::KvClient;
 use api::pb::etcdserverpb::lease_client::LeaseClient;
 use api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
+use failpoints::fixture::{MemberConfig, MemberProcess};
 use failpoints::ports::{self, PortLease};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -32,11 +33,9 @@ pub(crate) struct Cluster {
 }
 
 pub(crate) struct Member {
-    name: String,
-    client: PortLease,
-    peer: PortLease,
+    child: Option<MemberProcess>,
+    config: MemberConfig,
     gofail: PortLease,
-    child: Option<Child>,
 }
 
 impl Cluster {
@@ -62,9 +61,7 @@ impl Cluster {
     /// Adds a member without starting it.
     pub(crate) fn enlist(&mut self) -> usize {
         self.members.push(Member {
-            name: format!("m{}", self.members.len() + 1),
-            client: ports::lease().unwrap(),
-            peer: ports::lease().unwrap(),
+            config: MemberConfig::new(&format!("m{}", self.members.len() + 1)),
             gofail: ports::lease().unwrap(),
             child: None,
         });
@@ -72,30 +69,12 @@ impl Cluster {
     }
 
     pub(crate) fn run(&mut self, at: usize, state: &str, more: &[&str]) {
-        let peers = self.members.iter();
-        let initial: Vec<_> = peers
-            .map(|m| format!("{}={}", m.name, m.peer_url()))
-            .collect();
-        let log = std::fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(self.log_path(at))
-            .unwrap();
+        let peers = self.members.iter().map(|member| &member.config);
         let member = &self.members[at];
-        let child = Command::new(env!("CARGO_BIN_EXE_store-member"))
-            .arg(format!("--name={}", member.name))
-            .arg(format!(
-                "--data-dir={}",
-                self.dir.path().join(&member.name).display()
-            ))
-            .arg(format!("--listen-client-urls={}", member.client_url()))
-            .arg(format!("--advertise-client-urls={}", member.client_url()))
-            .arg(format!("--listen-peer-urls={}", member.peer_url()))
-            .arg(format!(
-                "--initial-advertise-peer-urls={}",
-                member.peer_url()
-            ))
-            .arg(format!("--initial-cluster={}", initial.join(",")))
+        let data_dir = self.dir.path().join(&member.config.name);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_store-member"));
+        command
+            .args(member.config.cluster_flags(&data_dir, peers))
             .arg(format!("--initial-cluster-state={state}"))
             .args([
                 "--heartbeat-interval=50",
@@ -104,13 +83,8 @@ impl Cluster {
             ])
             .args(&self.flags)
             .args(more)
-            .env("GOFAIL_HTTP", format!("127.0.0.1:{}", member.gofail.port()))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.members[at].child = Some(child);
+            .env("GOFAIL_HTTP", format!("127.0.0.1:{}", member.gofail.port()));
+        self.members[at].child = Some(MemberProcess::spawn(&mut command, self.log_path(at)));
     }
 
     pub(crate) async fn restart(&mut self, at: usize) {
@@ -140,7 +114,7 @@ impl Cluster {
     fn log_path(&self, at: usize) -> PathBuf {
         self.dir
             .path()
-            .join(format!("{}.log", self.members[at].name))
+            .join(format!("{}.log", self.members[at].config.name))
     }
 
     pub(crate) fn log(&self, at: usize) -> String {
@@ -148,10 +122,7 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&mut self, at: usize) {
-        let child = self.members[at].child.as_mut().unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
-        self.members[at].child = None;
+        self.members[at].child.take().unwrap().kill();
     }
 
     pub(crate) async fn put(&self, at: usize, key: &str, value: &str) -> Result<i64, Status> {
@@ -266,11 +237,11 @@ impl Cluster {
 
 impl Member {
     pub(crate) fn client_url(&self) -> String {
-        self.client.url()
+        self.config.client.url()
     }
 
     pub(crate) fn peer_url(&self) -> String {
-        self.peer.url()
+        self.config.peer.url()
     }
 
     fn channel(&self) -> Channel {
@@ -302,12 +273,12 @@ impl Member {
     }
 
     pub(crate) fn exited(&mut self) -> Option<ExitStatus> {
-        self.child.as_mut()?.try_wait().unwrap()
+        self.child.as_mut()?.exit_status()
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        let pid = self.child.as_ref().unwrap().id();
-        kill(Pid::from_raw(pid.try_into().unwrap()), signal).unwrap();
+        let pid = self.child.as_ref().unwrap().pid();
+        kill(Pid::from_raw(pid), signal).unwrap();
     }
 
     /// Waits until the member exits.
@@ -338,15 +309,6 @@ impl Member {
             answer.contains(" 204 ") || answer.contains(" 200 "),
             "{answer}"
         );
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.child {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }
 

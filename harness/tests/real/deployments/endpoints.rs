@@ -1,51 +1,40 @@
 //! `run --endpoints` on a store that holds data and has another writer.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use checker::history::{Bytes, PutRequest, RangeRequest, Request, Response};
 use client::rpc::{Endpoint, Session};
-use failpoints::ports::{PortLease, lease};
+use failpoints::fixture::{MemberConfig, MemberProcess};
+use failpoints::ports::lease;
 
 use super::{GAUNTLET, results};
 use crate::support::Gauntlet;
 
 /// A member of the embedded store that the test runs itself.
 struct RunningStore {
-    process: Child,
-    ports: [PortLease; 2],
-}
-
-impl Drop for RunningStore {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+    _process: MemberProcess,
+    config: MemberConfig,
 }
 
 impl RunningStore {
     fn start(gauntlet: &Gauntlet, flags: &[&str]) -> Self {
-        let ports = [lease().unwrap(), lease().unwrap()];
-        let [client, peer] = ports.each_ref().map(PortLease::url);
+        let (config, dir) = (MemberConfig::new("default"), gauntlet.out.path());
         let mut command = Command::new(GAUNTLET);
-        command.args([
-            "store",
-            "--listen-client-urls",
-            &client,
-            "--advertise-client-urls",
-            &client,
-        ]);
         command
-            .args(["--listen-peer-urls", &peer, "--data-dir"])
-            .arg(gauntlet.out.path().join("data"));
-        let process = command.args(flags).stderr(Stdio::null()).spawn().unwrap();
-        Self { process, ports }
+            .arg("store")
+            .args(config.flags(&dir.join("data")))
+            .args(flags);
+        Self {
+            _process: MemberProcess::spawn(&mut command, dir.join("store.log")),
+            config,
+        }
     }
 
     /// Repeats a request until it succeeds.
     fn send(&self, request: &Request) -> Response {
-        let address = format!("127.0.0.1:{}", self.ports[0].port());
+        let address = format!("127.0.0.1:{}", self.config.client.port());
         runner::run::runtime(1).unwrap().block_on(async {
             let mut session = Session::new(&Endpoint { address, tls: None }).unwrap();
             for _ in 0..1200 {
@@ -96,7 +85,7 @@ fn runs_hold_beside_another_writer_and_leave_nothing_behind() {
     store.put("leased", 1);
     let before = store.keys(0);
 
-    let (url, is_over) = (store.ports[0].url(), AtomicBool::new(false));
+    let (url, is_over) = (store.config.client.url(), AtomicBool::new(false));
     let output = std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
@@ -141,7 +130,7 @@ fn a_run_stops_within_its_budget_and_at_an_alarm() {
     // This store does not report its quota.
     let store = RunningStore::start(&gauntlet, &["--quota-backend-bytes=6000000"]);
     store.put("other", 0);
-    let endpoints = format!("--endpoints={}", store.ports[0].url());
+    let endpoints = format!("--endpoints={}", store.config.client.url());
     let args = [
         "run",
         "steady",

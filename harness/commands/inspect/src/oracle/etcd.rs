@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use api::pb::etcdserverpb as pb;
 use api::pb::mvccpb::KeyValue;
-use failpoints::ports::{PortLease, lease};
+use failpoints::fixture::{MemberConfig, MemberProcess};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
@@ -57,8 +57,7 @@ pub(super) struct Testbed {
     pub(super) binary: PathBuf,
     /// An etcdctl that can also restore snapshots.
     pub(super) etcdctl: PathBuf,
-    client_ports: [PortLease; 3],
-    peer_ports: [PortLease; 3],
+    members: [MemberConfig; 3],
     runtime: Runtime,
 }
 
@@ -75,8 +74,7 @@ impl Testbed {
             etcdctl: tools
                 .etcdctl
                 .expect("etcdctl is installed with this release"),
-            client_ports: [(); 3].map(|()| lease().unwrap()),
-            peer_ports: [(); 3].map(|()| lease().unwrap()),
+            members: ["m1", "m2", "m3"].map(MemberConfig::new),
             runtime: tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
@@ -85,11 +83,11 @@ impl Testbed {
     }
 
     pub(super) fn client_url(&self, member: usize) -> String {
-        self.client_ports[member].url()
+        self.members[member].client.url()
     }
 
     pub(super) fn peer_url(&self, member: usize) -> String {
-        self.peer_ports[member].url()
+        self.members[member].peer.url()
     }
 
     /// The index of the last entry that a member has applied. A learner responds too.
@@ -105,18 +103,9 @@ impl Testbed {
 
     /// The flags that name a member and the `peers` of its cluster.
     pub(super) fn identity(&self, member: usize, peers: &[usize]) -> Vec<String> {
-        let peers = peers
-            .iter()
-            .map(|peer| format!("m{}={}", peer + 1, self.peer_ports[*peer].url()));
-        vec![
-            format!("--name=m{}", member + 1),
-            format!("--data-dir=m{}", member + 1),
-            format!(
-                "--initial-advertise-peer-urls={}",
-                self.peer_ports[member].url()
-            ),
-            format!("--initial-cluster={}", peers.collect::<Vec<_>>().join(",")),
-        ]
+        let config = &self.members[member];
+        let peers = peers.iter().map(|peer| &self.members[*peer]);
+        config.identity_flags(Path::new(&config.name), peers)
     }
 
     /// Starts a member of a cluster of `size` members. Later flags override earlier ones.
@@ -133,32 +122,22 @@ impl Testbed {
         flags: &[&str],
     ) -> Process {
         let log = member_dir(dir, member).with_extension("log");
-        let output = File::create(&log).unwrap();
-        let child = Command::new(binary)
+        // Discard the log of an earlier start, so that `fatal_line` describes this process.
+        File::create(&log).unwrap();
+        let config = &self.members[member];
+        let mut command = Command::new(binary);
+        command
             .current_dir(dir)
             .env("GOMAXPROCS", "2")
-            .args(self.identity(member, &Vec::from_iter(0..size)))
-            .arg(format!(
-                "--listen-peer-urls={}",
-                self.peer_ports[member].url()
-            ))
-            .arg(format!("--listen-client-urls={}", self.client_url(member)))
-            .arg(format!(
-                "--advertise-client-urls={}",
-                self.client_url(member)
-            ))
+            .args(config.cluster_flags(Path::new(&config.name), &self.members[..size]))
             .args([
                 "--heartbeat-interval=30",
                 "--election-timeout=300",
                 "--bcrypt-cost=4",
             ])
             .args(["--unsafe-no-fsync", "--logger=zap", "--log-level=warn"])
-            .args(flags)
-            .stdout(output.try_clone().unwrap())
-            .stderr(output)
-            .spawn()
-            .unwrap();
-        Process { child, log }
+            .args(flags);
+        Process(MemberProcess::spawn(&mut command, log))
     }
 
     pub(super) fn start_all(&self, dir: &Path, size: usize, flags: &[&str]) -> Vec<Process> {
@@ -170,7 +149,7 @@ impl Testbed {
     /// Whether the member has read its files and serves its peers. It does so without a quorum.
     pub(super) fn serves_peers(&self, member: usize) -> bool {
         let request = || {
-            let mut stream = TcpStream::connect(("127.0.0.1", self.peer_ports[member].port()))?;
+            let mut stream = TcpStream::connect(("127.0.0.1", self.members[member].peer.port()))?;
             stream.set_read_timeout(Some(Duration::from_millis(200)))?;
             stream.write_all(b"GET /version HTTP/1.0\r\n\r\n")?;
             stream.read_exact(&mut [0])
@@ -180,13 +159,13 @@ impl Testbed {
 
     /// Whether a running member has this peer URL in its member list. It responds without a quorum.
     pub(super) fn lists_peer(&self, url: &str) -> bool {
-        let members = |port: &PortLease| -> std::io::Result<String> {
-            let mut stream = TcpStream::connect(("127.0.0.1", port.port()))?;
+        let members = |config: &MemberConfig| -> std::io::Result<String> {
+            let mut stream = TcpStream::connect(("127.0.0.1", config.peer.port()))?;
             stream.set_read_timeout(Some(Duration::from_secs(5)))?;
             stream.write_all(b"GET /members HTTP/1.0\r\n\r\n")?;
             std::io::read_to_string(stream)
         };
-        let mut lists = self.peer_ports.iter().flat_map(members);
+        let mut lists = self.members.iter().flat_map(members);
         lists.any(|list| list.contains(&format!("\"{url}\"")))
     }
 
@@ -255,20 +234,17 @@ impl Testbed {
     }
 }
 
-pub(super) struct Process {
-    child: Child,
-    log: PathBuf,
-}
+pub(super) struct Process(MemberProcess);
 
 impl Process {
     pub(super) fn has_exited(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_some()
+        self.0.exit_status().is_some()
     }
 
     /// Sends a signal. After SIGSTOP, waits until all threads have stopped.
     pub(super) fn signal(&mut self, signal: Signal) {
         if !self.has_exited() {
-            let pid = Pid::from_raw(self.child.id().cast_signed());
+            let pid = Pid::from_raw(self.0.pid());
             kill(pid, signal).unwrap();
             if signal == Signal::SIGSTOP {
                 let events = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
@@ -296,7 +272,7 @@ impl Process {
 
     /// The log line that explains an exit.
     pub(super) fn fatal_line(&self) -> String {
-        let log = String::from_utf8_lossy(&std::fs::read(&self.log).unwrap()).into_owned();
+        let log = self.0.log();
         let is_fatal = |line: &&str| {
             ["panic", "fatal", "permanently removed"]
                 .iter()
@@ -304,13 +280,6 @@ impl Process {
         };
         let line = log.lines().find(is_fatal).or(log.lines().last());
         line.unwrap_or_default().chars().take(400).collect()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
