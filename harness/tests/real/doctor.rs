@@ -16,18 +16,18 @@ pub(crate) fn examine(gauntlet: &Gauntlet, args: &[&str]) -> (Value, i32) {
     (table, output.status.code().unwrap())
 }
 
-/// The name and result of each row that shows a difference. An overloaded machine may leave others inconclusive.
+/// The name and result of each row whose result is not `same`, including inconclusive rows.
+/// `doctor` allows for a busy machine itself: it repeats an inconclusive probe with longer timeouts.
 pub(crate) fn differences(table: &Value) -> Vec<(&str, &str)> {
     let rows = table["rows"].as_array().unwrap().iter();
+    assert_ne!(rows.len(), 0, "{table:#}");
     let results = rows.map(|row| {
         (
             row["name"].as_str().unwrap(),
             row["result"].as_str().unwrap(),
         )
     });
-    results
-        .filter(|(_, result)| !["same", "inconclusive"].contains(result))
-        .collect()
+    results.filter(|(_, result)| *result != "same").collect()
 }
 
 fn write_program(gauntlet: &Gauntlet, name: &str, script: &str) {

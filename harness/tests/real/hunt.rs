@@ -375,18 +375,18 @@ fn calls_that_depend_on_an_earlier_call_succeed() {
     ];
     write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
     write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
-    // Three tries: Observe has 100 ms, which a busy machine can miss.
-    let are_accepted = |_| {
-        call(
-            &gauntlet,
-            "hunt --store etcd@3.7.4 --for 500ms --jobs 1 --by requests",
-        );
-        let progress = text(&gauntlet.out.path().join("hunt/hunt.json"));
-        let progress: Value = serde_json::from_str(&progress).unwrap();
-        let accepted = |call: &str| progress["calls"][call][0].as_u64() > Some(0);
-        accepted("Cluster/MemberRemove") && accepted("Election/Observe")
-    };
-    assert!((0..3).any(are_accepted));
+    call(
+        &gauntlet,
+        "hunt --store etcd@3.7.4 --for 500ms --jobs 1 --by requests",
+    );
+    let progress = text(&gauntlet.out.path().join("hunt/hunt.json"));
+    let progress: Value = serde_json::from_str(&progress).unwrap();
+    let count = |call: &str, outcome: usize| progress["calls"][call][outcome].as_u64().unwrap_or(0);
+    let (accepted, timed_out) = (0, 2);
+    assert_ne!(count("Cluster/MemberRemove", accepted), 0, "{progress}");
+    // A busy machine can miss the short timeout of Observe. The hunter's unit tests check that timeout.
+    let observed = count("Election/Observe", accepted) + count("Election/Observe", timed_out);
+    assert_ne!(observed, 0, "{progress}");
 }
 
 #[test]

@@ -256,6 +256,13 @@ mod tests {
     }
 
     #[test]
+    fn observe_has_time_to_respond_and_then_go_quiet() {
+        let observe = Line::new(Call::Observe, Value::Null);
+        let timeout = SessionStatus::new(1).request_timeout(Call::Observe, &observe);
+        assert!(timeout > 2 * QUIET, "{timeout:?}");
+    }
+
+    #[test]
     fn a_timeout_is_a_possible_hang_only_without_an_outage() {
         let put = Line::new(Call::Put, Value::Null);
         let timing = |status: SessionStatus| {
