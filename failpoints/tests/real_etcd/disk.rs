@@ -137,11 +137,22 @@ fn write(port: u16, round: usize, stop: &Arc<AtomicBool>) -> Vec<thread::JoinHan
         .collect()
 }
 
+/// Waits until each writer has six acknowledged puts, which is the case once its seventh is visible.
+async fn wait_for_writers(port: u16, round: usize) {
+    let start = Instant::now();
+    for writer in 0..4 {
+        let key = format!("{round}/{writer}/6");
+        while !holds(port, &key, &format!("value {round} {writer} 6")).unwrap_or(false) {
+            assert!(start.elapsed() < PATIENCE, "{key} was not written");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
 /// Whether a single member of this etcd release acknowledges a write before it is in the WAL, so that each writer's
 /// last write may be lost: before 3.4.21, and 3.5.0 to 3.5.4 (<https://github.com/etcd-io/etcd/issues/14370>).
 fn acknowledges_too_early() -> bool {
-    let etcd = std::env::var("ETCD").expect("ETCD names the binary to test against");
-    let printed = std::process::Command::new(etcd).arg("--version").output();
+    let printed = std::process::Command::new(etcd()).arg("--version").output();
     let printed = String::from_utf8(printed.unwrap().stdout).unwrap();
     let version = printed
         .split_whitespace()
@@ -181,6 +192,7 @@ async fn lose_five_times(options: Options, survival: impl Fn(u64) -> Survival) {
         let stop = Arc::new(AtomicBool::new(false));
         let writers = write(port, round, &stop);
         tokio::time::sleep(Duration::from_millis(400)).await;
+        wait_for_writers(port, round).await;
         bench.disk.freeze().await.unwrap();
         process.kill().unwrap();
         let seed = round as u64;

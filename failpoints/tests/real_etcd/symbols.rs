@@ -3,13 +3,9 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use failpoints::fixture::{MemberConfig, MemberProcess};
+use failpoints::fixture::{MemberConfig, MemberProcess, etcd};
 use failpoints::symbol::{Layout, ResultUse, SymbolError, Symbols};
 use failpoints::trace::Edge;
-
-fn etcd() -> std::path::PathBuf {
-    std::env::var_os("ETCD").expect("ETCD=/path/to/etcd").into()
-}
 
 fn version() -> String {
     let output = Command::new(etcd()).arg("--version").output().unwrap();

@@ -6,6 +6,18 @@ use crate::support::raft::{
 use store::Error;
 use store::replication::{ConfChange, Peer};
 
+/// Makes member `to` the leader. Raft abandons a transfer after an election timeout, so this requests it again.
+async fn transfer_leadership(members: &[Member], to: u64) {
+    for _ in 0..40 {
+        let at = leader(members).await;
+        match members[at].node.transfer_leadership(to).await {
+            Err(Error::Timeout) => {}
+            result => return result.unwrap(),
+        }
+    }
+    panic!("member {to} did not become the leader");
+}
+
 /// Requests a read index, and repeats the request if an election interrupts it.
 async fn read_index(member: &Member) -> u64 {
     for _ in 0..10 {
@@ -209,7 +221,7 @@ async fn members_are_added_promoted_and_removed() {
         eventually("promoted", || member.list.get(|a| a.changes.len()) == 4).await;
     }
     assert_eq!(members[0].node.progress().await.len(), 2);
-    members[0].node.transfer_leadership(2).await.unwrap();
+    transfer_leadership(&members, 2).await;
     put(&members[0], "from the other").await;
     values.push("from the other".into());
     let remove = ConfChange::Remove {
@@ -232,11 +244,7 @@ async fn reads_stay_linearizable_across_leadership_transfers() {
     for round in 0..6 {
         let at = leader(&members).await;
         let to = (at + 1) % 3;
-        members[at]
-            .node
-            .transfer_leadership(to as u64 + 1)
-            .await
-            .unwrap();
+        transfer_leadership(&members, to as u64 + 1).await;
         leader(&members).await;
         let value = format!("round {round}");
         put(&members[(to + 1) % 3], &value).await;
