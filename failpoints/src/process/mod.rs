@@ -3,12 +3,14 @@
 //! A [`Spawner`] starts each through a launcher (see [`launcher_main`]), so that it leads its own process group and
 //! the kernel kills it however the harness dies. A [`Process`] owns the child and kills it on drop. A [`Handle`] stays
 //! safe to use after that. [`descendants`] walks a process tree, and [`CleanExit`] exits without leaving one behind.
+//! [`TimedCommand`] runs any other command with a timeout.
 
 mod exit;
 mod group;
 mod launch;
 mod spawn;
 mod temporary;
+mod timed;
 mod tree;
 
 use std::fmt;
@@ -31,6 +33,7 @@ pub(crate) use group::group_holding;
 pub use launch::launcher_main;
 pub use spawn::{SpawnError, SpawnSpec, Spawner};
 pub use temporary::{Temporary, remove_temporary_files};
+pub use timed::TimedCommand;
 pub use tree::{Descendant, Descendants, descendants};
 
 /// How long dropping a [`Process`] waits for it to die. Only a process stuck in an uninterruptible system call takes

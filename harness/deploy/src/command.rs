@@ -2,20 +2,16 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, anyhow, bail};
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use failpoints::process::TimedCommand;
 use tokio::sync::RwLock;
 
 use crate::text::{Text, Variables};
-
-const POLL: Duration = Duration::from_millis(2);
 
 /// A command that prints more bytes than this is killed.
 const OUTPUT_MAX: u64 = 1 << 30;
@@ -162,33 +158,26 @@ fn execute(label: &str, mut command: Command, timeout: Duration) -> anyhow::Resu
     command
         .stdin(Stdio::null())
         .stdout(stdout.try_clone()?)
-        .stderr(stderr.try_clone()?)
-        // Ctrl-C in a terminal must not interrupt a command that heals a fault.
-        .process_group(0);
-    let child = command.spawn();
-    let mut child = child.with_context(|| format!("cannot start the command `{label}`"))?;
-    let start = Instant::now();
-    let problem = loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(Finished {
-                label: label.to_owned(),
-                status,
-                stdout,
-                stderr_tail: read_tail(&mut stderr),
-            });
-        }
-        if start.elapsed() > timeout {
-            let limit = humantime::format_duration(timeout);
-            break format!("did not exit within {limit} (`timeout` in the store file)");
-        }
-        if stdout.metadata()?.len() + stderr.metadata()?.len() > OUTPUT_MAX {
-            break format!("printed more than {} MiB", OUTPUT_MAX >> 20);
-        }
-        std::thread::sleep(POLL);
+        .stderr(stderr.try_clone()?);
+    let child = TimedCommand::spawn(&mut command, timeout);
+    let child = child.with_context(|| format!("cannot start the command `{label}`"))?;
+    let printed_too_much = || -> std::io::Result<bool> {
+        Ok(stdout.metadata()?.len() + stderr.metadata()?.len() > OUTPUT_MAX)
     };
-    // The child has not been reaped, so its process group ID cannot have been reused.
-    let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
-    child.wait()?;
+    if let Some(status) = child.wait_unless(printed_too_much)? {
+        return Ok(Finished {
+            label: label.to_owned(),
+            status,
+            stdout,
+            stderr_tail: read_tail(&mut stderr),
+        });
+    }
+    let problem = if printed_too_much()? {
+        format!("printed more than {} MiB", OUTPUT_MAX >> 20)
+    } else {
+        let limit = humantime::format_duration(timeout);
+        format!("did not exit within {limit} (`timeout` in the store file)")
+    };
     let message = format!(
         "the command `{label}` {problem}. {}",
         read_tail(&mut stderr)

@@ -1,22 +1,18 @@
 //! Runs external commands with limits on time and output size.
 
 use std::io::{self, Read};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use failpoints::process::TimedCommand;
 
 const TAIL_BYTES: usize = 256 * 1024;
 /// Limits on how much of stderr an error message includes.
 const TAIL_LINES: usize = 6;
 const TAIL_CHARS: usize = 900;
-/// How long to retry starting a program that is still open for writing (`ETXTBSY`).
-const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for an output stream to close after the command has exited.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -86,32 +82,15 @@ fn finish(
     program: String,
     limit: Duration,
 ) -> Result<CommandOutput, CommandError> {
-    command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .process_group(0);
-    let started = Instant::now();
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let not_started = |source| CommandError::NotStarted {
         program: program.clone(),
         source,
     };
-    let mut child = spawn(command).map_err(not_started)?;
-    let input = child.stdin.take();
-    let stdout = child.stdout.take().map(OutputCapture::of);
-    let stderr = child.stderr.take().map(OutputCapture::of);
-    let mut pause = Duration::from_millis(1);
-    let status = loop {
-        if let Some(status) = child.try_wait().map_err(not_started)? {
-            break Some(status);
-        }
-        if started.elapsed() >= limit {
-            kill_group(&mut child);
-            break None;
-        }
-        thread::sleep(pause);
-        pause = (pause * 2).min(Duration::from_millis(50));
-    };
-    drop(input);
+    let mut child = TimedCommand::spawn(command, limit).map_err(not_started)?;
+    let (stdout, stderr) = child.take_output();
+    let (stdout, stderr) = (stdout.map(OutputCapture::of), stderr.map(OutputCapture::of));
+    let status = child.wait().map_err(not_started)?;
     let stdout = stdout.map(OutputCapture::finish).unwrap_or_default();
     let stderr = stderr.map(OutputCapture::finish).unwrap_or_default();
     match status {
@@ -172,31 +151,6 @@ fn describe(command: &Command) -> String {
     words.join(" ")
 }
 
-/// Starts the command, retrying on `ETXTBSY`: a program that this process just wrote may briefly still be open for
-/// writing in a child that another thread is forking.
-fn spawn(command: &mut Command) -> io::Result<Child> {
-    let started = Instant::now();
-    loop {
-        match command.spawn() {
-            Err(error)
-                if error.kind() == io::ErrorKind::ExecutableFileBusy
-                    && started.elapsed() < BUSY_TIMEOUT =>
-            {
-                thread::sleep(Duration::from_millis(20));
-            }
-            outcome => return outcome,
-        }
-    }
-}
-
-fn kill_group(child: &mut Child) {
-    if let Ok(group) = i32::try_from(child.id()) {
-        let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-    }
-    let _ = child.kill();
-    let _ = child.wait();
-}
-
 /// Reads a stream to its end on a thread, so that a full pipe never blocks the command and a
 /// descendant that keeps the pipe open never blocks the caller.
 struct OutputCapture {
@@ -240,6 +194,9 @@ impl OutputCapture {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::CommandExt;
+    use std::time::Instant;
+
     use super::*;
 
     fn sh(script: &str) -> Command {
