@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use checker::history::{FaultPhase, FaultRecord};
+use checker::history::{FaultAction, FaultPhase, FaultRecord};
 use checker::run::Run;
 use scenarios::plan::{About, Act, Action, Plan, about};
 
 /// The action name that is recorded for a skipped fault, such as a fault on watches when clients have none open.
-pub const NO_EFFECT: &str = "no_effect";
+pub const NO_EFFECT: &str = FaultAction::NoEffect.name();
 
 /// A nemesis step, from its start until its effect ends.
 #[derive(Clone, Debug)]
@@ -45,9 +45,17 @@ impl FaultState {
 }
 
 impl FaultSpan<'_> {
+    pub(crate) fn kind(&self) -> Option<FaultAction> {
+        FaultAction::from_name(self.action)
+    }
+
     /// Whether the step acted on the cluster, rather than waiting or being skipped.
     pub(crate) fn was_done(&self) -> bool {
-        self.state != FaultState::Skipped && !["sleep", "wait_caught_up"].contains(&self.action)
+        self.state != FaultState::Skipped
+            && !matches!(
+                self.kind(),
+                Some(FaultAction::Sleep | FaultAction::WaitCaughtUp)
+            )
     }
 
     /// Describes the step briefly, for example `kill m2`.
@@ -119,8 +127,8 @@ pub(crate) fn count_effective(plan: &Plan, spans: &[FaultSpan<'_>]) -> u64 {
     let took_effect = |span: &&FaultSpan<'_>| match plan.steps.get(span.step).map(|s| &s.action) {
         _ if span.state != FaultState::Done => false,
         None => false,
-        Some(Action::Arm(arm)) => span.action == "hit" && arm.act != Act::Report,
-        Some(Action::Gofail { .. }) => span.action == "hit",
+        Some(Action::Arm(arm)) => span.kind() == Some(FaultAction::Hit) && arm.act != Act::Report,
+        Some(Action::Gofail { .. }) => span.kind() == Some(FaultAction::Hit),
         Some(Action::DiskFault(fault)) => !fault.optional,
         Some(
             Action::MemberRemove { .. } | Action::AlarmRaise { .. } | Action::CorruptAlarm { .. },
@@ -138,7 +146,7 @@ fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
         (Some(undo), FaultState::Done | FaultState::Open) => spans[index + 1..]
             .iter()
             .find(|later| {
-                later.action == "heal"
+                later.kind() == Some(FaultAction::Heal)
                     || later.action == undo
                         && later
                             .targets

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use checker::history::parse_duration;
+
 use crate::stream::Stream;
 
 /// One millisecond in microseconds, the unit of all times in scenario files.
@@ -99,7 +101,7 @@ impl Unit {
         };
         let unit = match self {
             Self::Count => None,
-            _ => Some(split_unit(high).1),
+            _ => Some(unit_of(high)),
         };
         let low = self.number(low, unit).ok_or_else(wrong)?;
         let high = self.number(high, None).ok_or_else(wrong)?;
@@ -116,32 +118,23 @@ impl Unit {
         match self {
             Self::Count => text.parse().ok(),
             _ => {
-                let (digits, mut unit) = split_unit(text);
-                if unit.is_empty() {
-                    unit = default_unit?;
-                }
-                let scale = match unit {
-                    "us" => 1.0,
-                    "ms" => 1e3,
-                    "s" => 1e6,
-                    "min" => 60e6,
-                    _ => return None,
+                let suffix = if unit_of(text).is_empty() {
+                    default_unit?
+                } else {
+                    ""
                 };
-                let plain = digits.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-                let value: f64 = plain.then(|| digits.parse().ok())??;
-                let micros = (value * scale).round();
-                (micros < 1e12).then_some(micros as u64)
+                let nanos = parse_duration(&format!("{text}{suffix}")).ok()?.as_nanos();
+                let micros = (nanos + 500) / 1_000;
+                (micros < 1_000_000_000_000).then_some(micros as u64)
             }
         }
     }
 }
 
-fn split_unit(text: &str) -> (&str, &str) {
-    let text = text.trim();
-    let at = text
-        .find(|c: char| c.is_ascii_alphabetic())
-        .unwrap_or(text.len());
-    (text[..at].trim_end(), &text[at..])
+/// The first unit in a duration. Empty if there is none.
+fn unit_of(text: &str) -> &str {
+    let mut words = text.split(|c: char| !c.is_alphabetic());
+    words.find(|word| !word.is_empty()).unwrap_or_default()
 }
 
 /// Microseconds, shown in the largest unit that needs at most three decimals.
@@ -179,6 +172,11 @@ mod tests {
     #[test]
     fn reads_times_to_the_microsecond() {
         assert_eq!(Unit::Micros.parse("250 ms"), Ok(Dist::Fixed(250_000)));
+        assert_eq!(Unit::Micros.parse("1h"), Ok(Dist::Fixed(HOUR)));
+        assert_eq!(
+            Unit::Micros.parse(".5..1 h"),
+            Ok(Dist::Range(HOUR / 2, HOUR))
+        );
         assert_eq!(Unit::Micros.parse("250ms"), Ok(Dist::Fixed(250_000)));
         assert_eq!(Unit::Micros.parse("2.5 s"), Ok(Dist::Fixed(2_500_000)));
         assert_eq!(Unit::Micros.parse("0..20 ms"), Ok(Dist::Range(0, 20_000)));
@@ -187,7 +185,7 @@ mod tests {
             Ok(Dist::Range(500, 2_000_000))
         );
         for wrong in [
-            "", "250", "0..20", "ms", "1 hour", "-1 ms", "1e3 ms", "1.2.3 s",
+            "", "250", "0..20", "ms", "1 mile", "-1 ms", "1e3 ms", "1.2.3 s",
         ] {
             assert!(Unit::Micros.parse(wrong).is_err(), "{wrong}");
         }

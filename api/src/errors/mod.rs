@@ -61,6 +61,7 @@
 //!
 //! A read never has an effect. A rule for a read means that the error is final.
 
+pub mod messages;
 mod recognise;
 mod table;
 

@@ -1,5 +1,6 @@
 //! Distinguishes a client that is still recovering from one that gave up, or that repeats a request in vain.
 
+use api::errors::messages;
 use checker::history::{ErrorOrigin, Outcome};
 use checker::run::Class;
 
@@ -15,20 +16,10 @@ pub(crate) const FIRST_RETRY_TIME: u64 = 3_500 * MS;
 /// The gRPC status code that the recorder gives to a successful response that is too large to record.
 const UNKNOWN: i32 = 2;
 
-/// Whether an error means that the client must authenticate again.
-pub(crate) fn is_stale_token(message: &str) -> bool {
-    let errors = [
-        "invalid auth token",
-        "revision of auth store is old",
-        "user name is empty",
-    ];
-    errors.iter().any(|error| message.ends_with(error))
-}
-
 /// Whether etcd will reject a request again unless the client changes it.
 fn is_futile(request: &ClientRequest<'_>) -> bool {
     matches!(request.outcome, Some(Outcome::Error { message, .. })
-        if is_stale_token(message) || message.ends_with("required revision has been compacted"))
+        if messages::is_stale_token(message) || messages::is_compacted(message))
 }
 
 /// Whether a process may yet have succeeded, had it run longer. `attempts` are its requests for one purpose, in order.

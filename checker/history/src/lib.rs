@@ -14,7 +14,9 @@
 pub mod archive;
 mod bytes;
 mod clients;
+mod duration;
 mod ended;
+mod fault_action;
 mod file;
 mod machine;
 mod observed;
@@ -29,7 +31,9 @@ pub mod words;
 pub use archive::is_tar;
 pub use bytes::Bytes;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
+pub use duration::parse_duration;
 pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind};
+pub use fault_action::FaultAction;
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
 pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{
@@ -50,7 +54,8 @@ pub use response::{
     WatchResponse,
 };
 pub use samples::{
-    Expectation, Hang, HangStage, HealthProbe, LogMatches, ResourceSample, SchedulerSample,
+    Expectation, ExpectationOutcome, Hang, HangStage, HealthProbe, LogMatches, ResourceSample,
+    SchedulerSample,
 };
 
 use serde::{Deserialize, Serialize};

@@ -84,7 +84,24 @@ pub struct Expectation {
     pub subject: String,
     pub expected: String,
     pub observed: String,
+    /// Absent in runs of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<ExpectationOutcome>,
     pub met: bool,
+}
+
+/// The kind of response that an [`Expectation`] observed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExpectationOutcome {
+    /// The request succeeded.
+    Success,
+    /// The request was rejected with this gRPC code.
+    Code(i32),
+    /// The page had this HTTP status.
+    Status(u16),
+    /// The expectation is about something else, such as a metric or the log.
+    Other,
 }
 
 /// A member that made no progress although no fault and no problem of the machine explains it.

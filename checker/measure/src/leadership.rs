@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::errors::messages;
 use checker::history::{Outcome, Response};
 use checker::run::Run;
 
@@ -107,7 +108,7 @@ fn leader_watches<'a>(run: &Run<'a>) -> BTreeMap<&'a str, Vec<LeaderWatch>> {
                 .push(LeaderWatch {
                     open: Interval::new(created.at, ended),
                     lost_leader: matches!(watch.op.outcome, Some(Outcome::Error { message, .. })
-                    if message.contains("no leader")),
+                    if messages::is_no_leader(message)),
                 });
         }
     }

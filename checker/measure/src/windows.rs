@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::history::{FaultPhase, FaultRecord, Phase};
+use checker::history::{FaultAction, FaultPhase, FaultRecord, Phase};
 use checker::run::Run;
 
 /// A period of time, in nanoseconds since the run's start.
@@ -69,7 +69,7 @@ impl<'a> Windows<'a> {
 
 /// Whether steps with this action only wait. Their time is measured as part of the preceding step.
 pub fn is_wait(action: &str) -> bool {
-    action == "sleep" || action.starts_with("wait_")
+    FaultAction::from_name(action).is_some_and(FaultAction::is_wait)
 }
 
 pub(crate) fn traffic_interval(run: &Run<'_>) -> Option<Interval> {
@@ -95,7 +95,7 @@ fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
             continue;
         };
         // The triggers of an armed fault are recorded under the index of its step.
-        if is_wait(action) || action == "hit" || *at < traffic.from {
+        if is_wait(action) || action == FaultAction::Hit.name() || *at < traffic.from {
             continue;
         }
         let key = (*step, action.as_str());

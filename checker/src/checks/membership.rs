@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, verb};
 use crate::history::{
-    Asked, FaultPhase, FaultRecord, Member, MemberInfo, ObservationRecord, Purpose, Response,
+    Asked, FaultAction, FaultPhase, FaultRecord, Member, MemberInfo, ObservationRecord, Purpose,
+    Response,
 };
 use crate::run::Run;
 use crate::verdict::{Finding, FindingKind};
@@ -89,8 +90,13 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
 fn known<'a>(run: &Run<'a>) -> Option<(&'a [MemberInfo], BTreeSet<u64>)> {
     let mut faults = run.recorded.faults.list.iter();
     let failed = faults.any(|fault| {
-        matches!(fault, FaultRecord::Fault { action, phase: FaultPhase::Failed, .. }
-            if action.starts_with("member_") || action == "force_new_cluster")
+        matches!(
+            fault,
+            FaultRecord::Fault {
+                phase: FaultPhase::Failed,
+                ..
+            }
+        ) && fault.action().is_some_and(FaultAction::changes_membership)
     });
     if failed {
         return None;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::FaultRecord;
+use crate::history::{FaultAction, FaultRecord};
 use crate::run::{Class, Op, Run};
 
 const SECOND: u64 = 1_000_000_000;
@@ -70,7 +70,7 @@ fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)>
             targets,
             ..
         } = record
-            && action == "hit"
+            && action == FaultAction::Hit.name()
             && !run.about.undelaying.contains(step)
             && member.is_none_or(|member| targets.iter().any(|target| target == member))
         {

@@ -12,8 +12,8 @@ use self::emptied::emptied;
 use super::releases;
 use crate::history::words::{and, ms};
 use crate::history::{
-    Event, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response, TxnOp,
-    TxnOpResponse, TxnRequest, TxnResponse,
+    Event, FaultAction, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response,
+    TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::model::bounds;
 use crate::run::{Class, Op, OperationId, Run, Watch, rule_of};
@@ -457,7 +457,7 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
                 action,
                 phase: FaultPhase::Begin,
                 ..
-            } if action == "force_new_cluster" && *at >= since => Some(*at),
+            } if action == FaultAction::ForceNewCluster.name() && *at >= since => Some(*at),
             _ => None,
         });
     // The members exit shortly after the step begins.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Run;
-use crate::history::{FaultPhase, FaultRecord, ProcessEventKind};
+use crate::history::{FaultAction, FaultPhase, FaultRecord, ProcessEventKind};
 
 impl Run<'_> {
     /// For each `swap` step that changed members' binary, whether the new binary ever ran: on one of those members, or
@@ -19,7 +19,7 @@ impl Run<'_> {
                     targets,
                     phase: FaultPhase::End,
                     ..
-                } if action == "swap" => Some((*step, *at, targets)),
+                } if action == FaultAction::Swap.name() => Some((*step, *at, targets)),
                 _ => None,
             })
             .collect();

@@ -320,7 +320,7 @@ fn parse_env(env: &Variables, placeholders: &[String]) -> anyhow::Result<Vec<(St
 
 fn parse_timeout(text: Option<&str>) -> anyhow::Result<Duration> {
     let timeout = text
-        .map_or(Ok(DEFAULT_TIMEOUT), humantime::parse_duration)
+        .map_or(Ok(DEFAULT_TIMEOUT), checker::history::parse_duration)
         .ok();
     let timeout = timeout.filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
     timeout.context("timeout must be a time such as \"30s\", up to \"1h\"")

@@ -44,7 +44,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
     /// Stop the search after this time, for example 90s. Unfinished checks are inconclusive.
-    #[arg(long, value_parser = humantime::parse_duration)]
+    #[arg(long, value_parser = checker::history::parse_duration)]
     timeout: Option<Duration>,
     /// Assert that an etcd history is complete: it starts from an empty store and includes every request.
     #[arg(long)]

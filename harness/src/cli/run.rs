@@ -180,7 +180,7 @@ fn assignment(text: &str) -> Result<(String, String), String> {
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
+    checker::history::parse_duration(text)
         .map_err(|error| format!("{error}; expected a time such as 5s or 1500ms"))
 }
 

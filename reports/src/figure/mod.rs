@@ -11,7 +11,7 @@ use std::io::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use checker::history::{Phase, ProcessEventKind, Request, Response};
+use checker::history::{FaultAction, Phase, ProcessEventKind, Request, Response};
 use checker::run::{Class, OperationId};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -169,9 +169,9 @@ fn away(recorded: &Recorded<'_>) -> Vec<Outage> {
         }
     }
     for fault in &recorded.faults {
-        let why = match (fault.action, fault.state) {
-            ("pause", FaultState::Done | FaultState::Open) => "paused",
-            ("cut", FaultState::Done | FaultState::Open) => "cut off",
+        let why = match (fault.kind(), fault.state) {
+            (Some(FaultAction::Pause), FaultState::Done | FaultState::Open) => "paused",
+            (Some(FaultAction::Cut), FaultState::Done | FaultState::Open) => "cut off",
             _ => continue,
         };
         let members = fault.targets.iter().filter_map(place).collect();

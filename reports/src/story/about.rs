@@ -1,7 +1,7 @@
 //! Builds the text below the headline: whether the bug is known, when it began, and how it affects clients.
 
 use checker::history::words::{and, count, printable, range, verb};
-use checker::history::{self, AuthRequest, How, ProcessEvent, ProcessEventKind};
+use checker::history::{self, AuthRequest, FaultAction, How, ProcessEvent, ProcessEventKind};
 use checker::run::Class;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 use scenarios::bugs;
@@ -85,8 +85,7 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
         // An armed fault kills without a step of its own.
         (Some(end), last) if end.is_planned() && last.is_none_or(|last| last.from < end.at) => {
             let by_step = last.filter(|last| {
-                last.until >= end.at
-                    && word(last.action).is_some_and(|sentences| sentences != "was defragmented")
+                last.until >= end.at && last.kind() != Some(FaultAction::Defragment)
             });
             (
                 by_step
@@ -102,7 +101,7 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
         let own = word(span.action) == Some(sentences);
         !own && span.from <= from
             && span.ended.is_none_or(|ended| ended >= from)
-            && word(span.action).is_some_and(|sentences| sentences.starts_with("was "))
+            && span.kind().is_some_and(is_circumstance)
     });
     let during = during.and_then(|span| word(span.action));
     let during = during.map_or_else(String::new, |during| format!(" while it {during}"));
@@ -119,6 +118,25 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
         "{member} {sentences} at {}{during}{back}.",
         at(from)
     ))
+}
+
+/// Whether an action is mentioned if another fault happens during it.
+fn is_circumstance(action: FaultAction) -> bool {
+    matches!(
+        action,
+        FaultAction::Defragment
+            | FaultAction::Kill
+            | FaultAction::Terminate
+            | FaultAction::Pause
+            | FaultAction::Cut
+            | FaultAction::CompactPastWatches
+            | FaultAction::BlackholeMember
+            | FaultAction::ExpireLeases
+            | FaultAction::PowerCycle
+            | FaultAction::ForceNewCluster
+            | FaultAction::RollingRestart
+            | FaultAction::Restore
+    )
 }
 
 /// Describes a process exit that a fault caused, but that is not a nemesis step itself: "panicked at a failpoint".

@@ -1,7 +1,7 @@
 //! Derives the result of `gauntlet test` from a run's `test.json` and its history of requests.
 
 use checker::history::words::{Detail, answer, count, request};
-use checker::history::{Outcome, Phase, Request};
+use checker::history::{FaultAction, Outcome, Phase, Request};
 use checker::run::Op;
 use checker::verdict::Exit;
 use scenarios::plan::Event;
@@ -108,7 +108,8 @@ fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::Clien
             FaultState::Failed => Some(format!("{} failed: {why}", span.action)),
             _ if span.action == NO_EFFECT => {
                 let is_repetition = spans.iter().any(|earlier| {
-                    earlier.from < span.from && why.split(':').next() == Some(earlier.action)
+                    earlier.from < span.from
+                        && FaultAction::name_in_no_effect_detail(why) == Some(earlier.action)
                 });
                 let which = if is_repetition { "a later " } else { "" };
                 Some(format!("No effect of {which}{why}"))
@@ -139,7 +140,7 @@ fn is_triggered_by_write(span: &FaultSpan<'_>, report: &Report<'_>) -> bool {
         .steps
         .get(span.step)
         .and_then(|step| step.when.as_ref());
-    span.action == "lose_response"
+    span.kind() == Some(FaultAction::LoseResponse)
         || when.is_some_and(|when| matches!(when.event, Event::Revision { .. }))
 }
 

@@ -254,3 +254,30 @@ impl Action {
 pub fn about(name: &str) -> Option<&'static About> {
     ACTIONS.iter().find(|row| row.name == name)
 }
+
+#[cfg(test)]
+mod tests {
+    use checker::history::FaultAction;
+
+    use super::{ACTIONS, about};
+
+    #[test]
+    fn recorded_actions_match_the_table() {
+        for action in FaultAction::ALL {
+            let is_step = !matches!(action, FaultAction::Hit | FaultAction::NoEffect);
+            assert_eq!(about(action.name()).is_some(), is_step, "{action:?}");
+        }
+        for name in ACTIONS.iter().map(|row| row.name) {
+            let action = FaultAction::from_name(name);
+            if name.starts_with("wait_") {
+                assert!(action.is_some_and(FaultAction::is_wait), "{name}");
+            }
+            if name.starts_with("member_") {
+                assert!(
+                    action.is_some_and(FaultAction::changes_membership),
+                    "{name}"
+                );
+            }
+        }
+    }
+}

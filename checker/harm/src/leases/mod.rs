@@ -11,6 +11,7 @@ mod reuse;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use api::errors::messages;
 use checker::history::{Bytes, EventKind, KeyValue, Outcome, Request, Response};
 use checker::run::{Class, Op, OperationId, Run};
 use checker::verdict::Guarantee;
@@ -163,7 +164,7 @@ fn reports_lease_gone(op: &Op<'_>) -> bool {
         Some(Outcome::Ok {
             response: Response::LeaseKeepAlive { ttl, .. },
         }) => *ttl <= 0,
-        Some(Outcome::Error { message, .. }) => message.ends_with("requested lease not found"),
+        Some(Outcome::Error { message, .. }) => messages::is_lease_not_found(message),
         _ => false,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use checker::history::{Bytes, FaultPhase, FaultRecord, KeyValue, Request, Response};
+use checker::history::{Bytes, FaultAction, FaultPhase, FaultRecord, KeyValue, Request, Response};
 use checker::run::{Class, Run};
 
 use super::renewals::{was_disrupted, was_renewing};
@@ -193,7 +193,7 @@ fn restore_deadline(
             phase,
             ..
         } = fault
-            && action == "expire_leases"
+            && action == FaultAction::ExpireLeases.name()
         {
             if *phase == FaultPhase::Begin {
                 is_interrupted = !targets.is_empty() && *at < deadline;

@@ -9,6 +9,7 @@ mod stalled;
 
 use std::collections::{BTreeMap, HashMap};
 
+use api::errors::messages::is_stale_token;
 use checker::history::words::{Detail, count, quote, range};
 use checker::history::{ErrorOrigin, EventKind, Outcome, WatchResponse};
 use checker::run::{Run, Watch};
@@ -20,7 +21,6 @@ use crate::baseline::{Baseline, KeyUsage};
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, Findings, Severity};
 use crate::keys::KeyRange;
-use crate::retries::is_stale_token;
 use crate::revisions::{Cause, Change, Revision, Revisions};
 use crate::{CLOSE_SKEW, EXIT_TIME, MS};
 

@@ -1,6 +1,7 @@
 //! Detects a watch that is reopened again and again with a request that etcd can never accept.
 
-use checker::history::FaultRecord;
+use api::errors::messages;
+use checker::history::FaultAction;
 use checker::history::words::count;
 use checker::run::Run;
 
@@ -29,13 +30,12 @@ pub(super) struct RejectionLoop<'g, 'a> {
 impl<'g, 'a> RejectionLoop<'g, 'a> {
     pub(super) fn of(run: &Run<'_>, group: &'g [ClientWatch<'a>]) -> Option<Self> {
         let mut faults = run.recorded.faults.list.iter();
-        let have_tokens_expired = faults.any(
-            |fault| matches!(fault, FaultRecord::Fault { action, .. } if action == "expire_tokens"),
-        );
+        let have_tokens_expired =
+            faults.any(|fault| fault.action() == Some(FaultAction::ExpireTokens));
         // Older releases reject a watch with an expired token as if its user lacked the permission.
         let is_rejected = |watch: &ClientWatch<'_>| {
             watch.is_rejected()
-                || have_tokens_expired && watch.error().ends_with("permission denied")
+                || have_tokens_expired && messages::is_permission_denied(watch.error())
         };
         let (mut compacted, mut earlier) = (0, group);
         let mut attempts: Vec<&ClientWatch<'_>> = Vec::new();

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use checker::history::parse_duration;
 use serde::{Deserialize, Serialize};
 
 use crate::measurement::Unit;
@@ -41,6 +42,14 @@ const SUFFIXES: [(&str, Scale); 13] = [
 ];
 
 impl Bound {
+    /// Converts a duration whose unit is not in [`SUFFIXES`], such as `1h` or `1m 30s`, to seconds.
+    fn from_duration(text: &str) -> Option<Self> {
+        Some(Self {
+            number: parse_duration(text).ok()?.as_secs_f64(),
+            suffix: SUFFIXES.iter().position(|(name, _)| *name == "s")?,
+        })
+    }
+
     fn scale(self) -> Scale {
         SUFFIXES[self.suffix].1
     }
@@ -98,7 +107,7 @@ impl FromStr for Bound {
         let bound = number
             .zip(suffix)
             .map(|(number, suffix)| Self { number, suffix });
-        bound.ok_or_else(|| {
+        bound.or_else(|| Self::from_duration(text)).ok_or_else(|| {
             let units = Vec::from_iter(SUFFIXES[1..].iter().map(|(name, _)| *name)).join(", ");
             format!("{text:?} is not a number with an optional unit; allowed units: {units}")
         })

@@ -3,7 +3,8 @@
 
 use checker::history::words::count;
 use checker::history::{
-    Expectation, FaultPhase, FaultRecord, LogMatches, ObservationRecord, ResourceSample,
+    Expectation, ExpectationOutcome, FaultPhase, FaultRecord, LogMatches, ObservationRecord,
+    ResourceSample,
 };
 use checker::run::Run;
 use checker::verdict::{
@@ -21,7 +22,8 @@ use crate::{catalog, read_all, resources, seconds};
 
 const ENGINE: &str = "stated-limits 1";
 
-/// The start of the detail of a step whose expectation was skipped. The reason follows.
+/// The start of the detail of a step whose expectation was skipped. The reason follows. This marker is part of the
+/// format of `faults.jsonl`, and must not be reworded.
 pub const NOT_CHECKED: &str = "not checked: ";
 
 /// The reason for skipping an expectation after a step has failed or an expectation was not met.
@@ -134,20 +136,29 @@ pub fn reason_not_checked(record: &FaultRecord) -> Option<&str> {
 /// What distinguishes an unmet expectation from others, and is the same in each run: its subject with the status or
 /// error code that was observed, or else with what was expected.
 fn identity(expectation: &Expectation) -> String {
-    let observed = expectation.observed.as_str();
-    let code = observed.rsplit_once(" (code ");
-    let outcome = if observed == "success" || observed.starts_with("status ") {
-        observed
-            .split(" with ")
-            .next()
-            .unwrap_or(observed)
-            .to_owned()
-    } else if let Some((_, code)) = code {
-        format!("code {}", code.trim_end_matches(')'))
-    } else {
-        expectation.expected.clone()
+    let outcome = expectation
+        .outcome
+        .or_else(|| legacy_outcome(&expectation.observed));
+    let outcome = match outcome {
+        Some(ExpectationOutcome::Success) => "success".to_owned(),
+        Some(ExpectationOutcome::Code(code)) => format!("code {code}"),
+        Some(ExpectationOutcome::Status(status)) => format!("status {status}"),
+        Some(ExpectationOutcome::Other) | None => expectation.expected.clone(),
     };
     format!("{}:{outcome}", expectation.subject)
+}
+
+/// Recovers the outcome from the description in a run that has no `outcome` field.
+fn legacy_outcome(observed: &str) -> Option<ExpectationOutcome> {
+    if observed == "success" {
+        return Some(ExpectationOutcome::Success);
+    }
+    if let Some(rest) = observed.strip_prefix("status ") {
+        let status = rest.split(' ').next()?;
+        return status.parse().ok().map(ExpectationOutcome::Status);
+    }
+    let code = observed.rsplit_once(" (code ")?.1.trim_end_matches(')');
+    code.parse().ok().map(ExpectationOutcome::Code)
 }
 
 /// The likely reason why a limit's value is missing.

@@ -209,6 +209,7 @@ fn a_step_that_was_not_rejected_is_a_violation() {
             subject: "member_add as alice".into(),
             expected: "rejected".into(),
             observed: if met { "rejected" } else { "accepted" }.into(),
+            outcome: None,
             met,
         }));
         assert_eq!(check(&script.run(), &settings(&[])).verdict, verdict);
@@ -231,10 +232,58 @@ fn unmet_expectations_are_told_apart_by_subject_and_outcome() {
             subject: subject.into(),
             expected: "something".into(),
             observed: observed.into(),
+            outcome: None,
             met: false,
         }));
         let report = check(&script.run(), &settings(&[]));
         assert_eq!(report.findings[0].kind.as_ref().unwrap().field, field);
+    }
+}
+
+#[test]
+fn a_recorded_outcome_identifies_a_failure_whatever_its_description() {
+    use checker::history::ExpectationOutcome::{Code, Other, Status, Success};
+    for (outcome, field) in [
+        (Success, "put:success"),
+        (Code(8), "put:code 8"),
+        (Status(503), "put:status 503"),
+        (Other, "put:something"),
+    ] {
+        let mut script = Script::new();
+        script.observe(ObservationRecord::Expectation(Expectation {
+            at: 1,
+            step: 0,
+            member: "m1".into(),
+            subject: "put".into(),
+            expected: "something".into(),
+            observed: "reworded (code 1)".into(),
+            outcome: Some(outcome),
+            met: false,
+        }));
+        let report = check(&script.run(), &settings(&[]));
+        assert_eq!(report.findings[0].kind.as_ref().unwrap().field, field);
+    }
+}
+
+#[test]
+fn stored_runs_keep_their_skipped_expectations() {
+    let record = checker::history::FaultRecord::Fault {
+        step: 0,
+        at: 1,
+        action: "expect".into(),
+        targets: Vec::new(),
+        phase: checker::history::FaultPhase::End,
+        detail: "not checked: an earlier step failed; not checked: other".into(),
+    };
+    let reason = crate::limits::reason_not_checked(&record);
+    assert_eq!(reason, Some(crate::limits::AFTER_FAILURE));
+}
+
+#[test]
+fn a_bound_accepts_any_duration() {
+    for (text, shown) in [("1h", "3600 s"), ("1m 30s", "90 s"), ("2min", "2 min")] {
+        let bound: crate::limits::Bound = text.parse().unwrap();
+        assert_eq!(bound.to_string(), shown);
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
         AvoidedRequests::RejectableRead => {
             line.is_call(Call::Txn)
                 && recorded_txn(line).is_none()
-                && line.request.to_string().contains("requestRange")
+                && line.has_field("requestRange")
         }
     }
 }

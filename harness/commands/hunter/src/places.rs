@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use checker::history::FaultRecord;
+use checker::history::{FaultAction, FaultRecord};
 use checker::run::Recorded;
 use failpoints::symbol::Symbols;
 use failpoints::trace::{Act, Arm, Edge, Event, Point, Tracer};
@@ -229,7 +229,7 @@ pub(crate) fn scenario(part: &[HoldSite], number: usize) -> String {
 pub(crate) fn held_in(run: &Path, part: &[HoldSite]) -> anyhow::Result<usize> {
     let faults = Recorded::read(run)?.faults.list;
     let hit = faults.iter().filter_map(|record| match record {
-        FaultRecord::Fault { step, action, .. } if action == "hit" => {
+        FaultRecord::Fault { step, action, .. } if action == FaultAction::Hit.name() => {
             Some(step % (part.len() + BETWEEN))
         }
         _ => None,

@@ -229,6 +229,25 @@ impl Line {
         }
     }
 
+    /// Whether the request has a field with this name, at any depth.
+    pub(crate) fn has_field(&self, name: &str) -> bool {
+        self.has_value(|value| value.get(name).is_some())
+    }
+
+    /// Whether the request or any value nested in it satisfies `predicate`.
+    pub(crate) fn has_value(&self, predicate: impl Fn(&Value) -> bool) -> bool {
+        let mut pending = vec![&self.request];
+        while let Some(value) = pending.pop() {
+            match value {
+                _ if predicate(value) => return true,
+                Value::Object(fields) => pending.extend(fields.values()),
+                Value::Array(items) => pending.extend(items),
+                _ => {}
+            }
+        }
+        false
+    }
+
     pub(crate) fn is_call(&self, call: Call) -> bool {
         self.call() == Some(call)
     }
@@ -473,5 +492,13 @@ mod tests {
         let given = json!({"revision": "$revision-3", "peerURLs": ["http://127.0.0.1:$port1/x"], "limit": 3, "a": "$b$revision+1"});
         let filled = json!({"revision": "7", "peerURLs": ["http://127.0.0.1:2000/x"], "limit": 3, "a": "$b11"});
         assert_eq!(names.fill(&given), filled);
+    }
+
+    #[test]
+    fn a_field_is_found_at_any_depth_but_not_in_a_value() {
+        let request = serde_json::json!({"success": [{"requestRange": {"key": "sortTarget"}}]});
+        let line = Line::new(Call::Txn, request);
+        assert!(line.has_field("requestRange") && line.has_field("key"));
+        assert!(!line.has_field("sortTarget"));
     }
 }

@@ -188,9 +188,10 @@ impl Support {
     /// Whether a request means the same in two runs of a sequence, so that the responses can be compared. A request
     /// that names a revision does not if the runs may assign revisions differently.
     pub(crate) fn is_comparable(&self, line: &Line) -> bool {
+        let is_revision = |text: &str| text.contains("$revision") || text.contains("$compacted");
         let names_revision = || {
-            let text = line.request.to_string();
-            line.is_call(Call::Compact) || text.contains("$revision") || text.contains("$compacted")
+            line.is_call(Call::Compact)
+                || line.has_value(|value| value.as_str().is_some_and(is_revision))
         };
         self.has_repeatable_revisions() || !names_revision()
     }

@@ -189,7 +189,7 @@ fn comparable(line: &Line, response: &TwinResponse) -> Option<Value> {
         TwinResponse::Accepted(response) => response,
     };
     // etcd does not specify the order of keys that compare equal in a sort. The checker verifies sorted reads.
-    if line.request.to_string().contains("sortTarget") {
+    if line.has_field("sortTarget") {
         return Some(json!({}));
     }
     let has_random_values =

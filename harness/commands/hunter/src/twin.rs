@@ -127,9 +127,7 @@ impl Twin {
                 ),
                 (_, TwinResponse::Rejected(why)) => (reason(why), json!("accepted"), json!(why)),
                 // Nor does it specify the order of keys that compare equal in a sort.
-                _ if matches!(self, Self::Store(_))
-                    && line.request.to_string().contains("sortTarget") =>
-                {
+                _ if matches!(self, Self::Store(_)) && line.has_field("sortTarget") => {
                     continue;
                 }
                 (TwinResponse::Accepted(one), TwinResponse::Accepted(other)) => {

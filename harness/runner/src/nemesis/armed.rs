@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use checker::history::FaultPhase;
+use checker::history::{FaultAction, FaultPhase};
 use client::recorder::Recorder;
 use failpoints::process::Handle;
 use failpoints::trace::ReleasedBy;
@@ -263,9 +263,13 @@ impl FaultWatcher {
             };
             if let Some(detail) = detail_text {
                 let members = [self.armed.member.clone()];
-                let record =
-                    self.recorder
-                        .fault(self.step, "hit", &members, FaultPhase::End, detail);
+                let record = self.recorder.fault(
+                    self.step,
+                    FaultAction::Hit.name(),
+                    &members,
+                    FaultPhase::End,
+                    detail,
+                );
                 if record.await.is_err() {
                     return;
                 }

@@ -11,7 +11,7 @@ use client::calls::Call;
 use client::rpc::Session;
 use prost::Message as _;
 
-use super::expectations::Claim;
+use super::expectations::{Claim, Observed};
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
 use crate::cluster::has_valid_checksum;
 
@@ -75,9 +75,11 @@ impl Nemesis {
         };
         let path = snapshot.path().to_owned();
         if let Err(defect) = tokio::task::spawn_blocking(move || has_valid_checksum(&path)).await? {
-            return self.record_claim(claim, defect, false).await;
+            return self
+                .record_claim(claim, Observed::other(defect), false)
+                .await;
         }
-        self.record_claim(claim, "a valid checksum".into(), true)
+        self.record_claim(claim, Observed::other("a valid checksum".into()), true)
             .await?;
         self.kill_all().await?;
         cluster.replace_data(snapshot.path()).await?;

@@ -3,11 +3,14 @@
 //! The result is recorded as an observation, which the `limits` check reports. If the store's behaviour cannot be
 //! established, the step fails instead, and the run is inconclusive.
 
+use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use checker::history::{Expectation, MaintenanceRequest, ObservationRecord, Purpose, Request};
+use checker::history::{
+    Expectation, ExpectationOutcome, MaintenanceRequest, ObservationRecord, Purpose, Request,
+};
 use client::connect::HttpClient;
 use measure::limits::{AFTER_FAILURE, NOT_CHECKED};
 use scenarios::plan::{Condition, ExpectStep, FirstReleases};
@@ -30,18 +33,41 @@ pub(super) struct Claim<'a> {
     pub(super) expected: String,
 }
 
+/// What a member did, as an outcome that identifies a failure and as a description for readers.
+pub(super) struct Observed {
+    outcome: ExpectationOutcome,
+    text: String,
+}
+
+impl Observed {
+    pub(super) fn new(outcome: ExpectationOutcome, text: String) -> Self {
+        Self { outcome, text }
+    }
+
+    /// An observation that is not the response to a request.
+    pub(super) fn other(text: String) -> Self {
+        Self::new(ExpectationOutcome::Other, text)
+    }
+}
+
+impl fmt::Display for Observed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
 /// The result of one attempt to verify a [`Claim`], with a description of what was observed.
 pub(super) enum Reading {
-    Met(String),
-    Unmet(String),
+    Met(Observed),
+    Unmet(Observed),
     /// The member has no such page, which waiting cannot change.
-    Missing(String),
+    Missing(Observed),
     /// The member did not respond, or its response neither confirms nor refutes the expectation.
     Unknown(String),
 }
 
 impl Reading {
-    pub(super) fn of(is_met: bool, observed: String) -> Self {
+    pub(super) fn of(is_met: bool, observed: Observed) -> Self {
         if is_met {
             Self::Met(observed)
         } else {
@@ -119,7 +145,7 @@ impl Nemesis {
     pub(super) async fn record_claim(
         &self,
         claim: Claim<'_>,
-        observed: String,
+        observed: Observed,
         met: bool,
     ) -> anyhow::Result<String> {
         // The harness itself rejects writes from then on.
@@ -135,7 +161,8 @@ impl Nemesis {
             member: claim.member.to_owned(),
             subject: claim.subject,
             expected: claim.expected,
-            observed,
+            observed: observed.text,
+            outcome: Some(observed.outcome),
             met,
         };
         let record = ObservationRecord::Expectation(expectation);
@@ -200,8 +227,8 @@ impl Nemesis {
     }
 }
 
-fn log_result(is_logged: bool) -> String {
-    if is_logged { "such a line" } else { "none" }.to_owned()
+fn log_result(is_logged: bool) -> Observed {
+    Observed::other(if is_logged { "such a line" } else { "none" }.to_owned())
 }
 
 /// Describes a condition in two parts: the page, metric or log that it is about, and what is expected there.
@@ -246,7 +273,8 @@ async fn read_page(
     };
     let quote: String = response.body.trim().chars().take(QUOTE_MAX).collect();
     let is_met = response.status == status && response.body.contains(contains);
-    let observed = format!("status {} with {quote:?}", response.status);
+    let text = format!("status {} with {quote:?}", response.status);
+    let observed = Observed::new(ExpectationOutcome::Status(response.status), text);
     if !is_met && response.status == NOT_FOUND {
         return Ok(Reading::Missing(observed));
     }
@@ -267,7 +295,10 @@ async fn read_metric(
     let bounds = min..=max.map_or(f64::MAX, |max| max as f64);
     let metrics = measure::parse_metrics(&response.body);
     if let Some(value) = metrics.get(name) {
-        return Ok(Reading::of(bounds.contains(value), value.to_string()));
+        return Ok(Reading::of(
+            bounds.contains(value),
+            Observed::other(value.to_string()),
+        ));
     }
     let common_prefix = |other: &&String| {
         let pairs = other.bytes().zip(name.bytes());
@@ -276,5 +307,5 @@ async fn read_metric(
     let nearest = metrics.keys().max_by_key(common_prefix);
     let hint = nearest.map(|nearest| format!(" (the nearest name is {nearest})"));
     let observed = format!("no such metric in /metrics{}", hint.unwrap_or_default());
-    Ok(Reading::Unmet(observed))
+    Ok(Reading::Unmet(Observed::other(observed)))
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use api::errors::{is_member_not_found, is_member_not_learner};
+use api::errors::{is_member_not_found, is_member_not_learner, messages};
 use checker::history::{ClusterRequest, Purpose, Request, Response};
 use futures_util::future::{join_all, try_join_all};
 
@@ -130,7 +130,7 @@ impl Nemesis {
                 Request::Cluster(call),
                 STEP_LIMIT,
                 None,
-                |_, message| message.contains("Peer URLs already exists"),
+                |_, message| messages::is_peer_url_taken(message),
             )
             .await;
         let response = match response {

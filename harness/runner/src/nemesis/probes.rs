@@ -11,15 +11,15 @@ use anyhow::{Context as _, bail};
 use api::errors::{self, code};
 use checker::history::{
     Access, AccountsRequest, AuthRequest, Bytes, ClusterRequest, DeleteRequest, ErrorOrigin,
-    MaintenanceRequest, Member, Outcome, Purpose, PutRequest, RangeRequest, Request, Response,
-    TxnOp, TxnRequest,
+    ExpectationOutcome, MaintenanceRequest, Member, Outcome, Purpose, PutRequest, RangeRequest,
+    Request, Response, TxnOp, TxnRequest,
 };
 use checker::run::{Class, class_of, error_text, is_last_word};
 use client::rpc::Credentials;
 use failpoints::ports::{self, PortLease};
 use scenarios::plan::{RequestStep, Rpc};
 
-use super::expectations::{Claim, Reading};
+use super::expectations::{Claim, Observed, Reading};
 use super::{Nemesis, STEP_LIMIT};
 use crate::workload::setup::grant;
 
@@ -281,16 +281,20 @@ impl Nemesis {
 
 /// Compares an outcome with the expected error text, or with success if there is none.
 fn classify(request: &Request, outcome: &Outcome, rejected: Option<&str>) -> Reading {
+    let observed = match outcome {
+        Outcome::Ok { .. } => Observed::new(ExpectationOutcome::Success, "success".into()),
+        Outcome::Error { code, .. } => {
+            Observed::new(ExpectationOutcome::Code(*code), error_text(outcome))
+        }
+    };
     match outcome {
-        Outcome::Ok { .. } => Reading::of(rejected.is_none(), "success".into()),
+        Outcome::Ok { .. } => Reading::of(rejected.is_none(), observed),
         Outcome::Error {
             origin: ErrorOrigin::Server,
             message,
             ..
-        } if rejected.is_some_and(|text| message.contains(text)) => {
-            Reading::Met(error_text(outcome))
-        }
-        _ if is_decision(request, outcome) => Reading::Unmet(error_text(outcome)),
+        } if rejected.is_some_and(|text| message.contains(text)) => Reading::Met(observed),
+        _ if is_decision(request, outcome) => Reading::Unmet(observed),
         _ => Reading::Unknown(error_text(outcome)),
     }
 }
@@ -312,7 +316,7 @@ fn is_decision(request: &Request, outcome: &Outcome) -> bool {
         || errors::is_learner_not_ready(*code, message)
         || errors::is_member_not_learner(*code, message)
         // The error table treats this as transient, since it is for a version that a cluster is about to reach.
-        || message.contains("invalid downgrade target version")
+        || errors::messages::is_bad_downgrade_target(message)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use checker::run::error_text;
 use scenarios::plan::FirstReleases;
 
 use super::Nemesis;
-use super::expectations::Claim;
+use super::expectations::{Claim, Observed};
 use crate::workload::admin::Admin;
 
 /// How long after its TTL each idle token is tested, in milliseconds. etcd deletes expired tokens once a second.
@@ -62,7 +62,9 @@ impl Nemesis {
                     "the token in use expired, but a stall had left it idle for up to {pause:.1?}"
                 );
                 let observed = format!("its expiry within {pause:.1?} of its last use");
-                return self.record_claim(active_claim(), observed, false).await;
+                return self
+                    .record_claim(active_claim(), Observed::other(observed), false)
+                    .await;
             }
             last_use = sent;
         }
@@ -77,8 +79,10 @@ impl Nemesis {
             format!("a valid token after {age:.1?}")
         };
         let still_valid = format!("a valid token after {age:.1?}");
-        let active = self.record_claim(active_claim(), still_valid, true).await?;
-        let idle = self.record_claim(idle_claim(), observed, has_expired);
+        let active = self
+            .record_claim(active_claim(), Observed::other(still_valid), true)
+            .await?;
+        let idle = self.record_claim(idle_claim(), Observed::other(observed), has_expired);
         Ok(format!("{active}; {}", idle.await?))
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use checker::history::{FaultPhase, Purpose};
+use checker::history::{FaultAction, FaultPhase, Purpose};
 use deploy::{Reachability, accepts_connections, probe};
 use failpoints::network::Link;
 use tokio::sync::Mutex;
@@ -188,7 +188,13 @@ impl Nemesis {
         let task = tokio::spawn(async move {
             let was_hit = first_hit.await;
             if was_hit == Some(true) {
-                let recorded = recorder.fault(step, "hit", &members, FaultPhase::End, hit);
+                let recorded = recorder.fault(
+                    step,
+                    FaultAction::Hit.name(),
+                    &members,
+                    FaultPhase::End,
+                    hit,
+                );
                 // The run fails elsewhere if the recorder is gone.
                 let _ = recorded.await;
             }

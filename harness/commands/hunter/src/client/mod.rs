@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use api::errors::{ErrorClass, RequestKind, classify};
+use api::errors::{ErrorClass, RequestKind, classify, messages};
 use api::pb::etcdserverpb as pb;
 use checker::history::{ErrorOrigin, FaultPhase, Outcome, Request};
 use client::calls::{Call, GrpcService};
@@ -115,7 +115,7 @@ fn is_broken<T>(response: &Result<T, Status>) -> bool {
         return false;
     };
     let broken = origin != ErrorOrigin::Server || status.code() == Code::Unavailable;
-    broken && !status.message().starts_with("etcdserver: ")
+    broken && !messages::is_from_etcd(status.message())
 }
 
 /// Whether a membership change may take effect despite this error.

@@ -6,7 +6,7 @@ mod member;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::errors::is_auth_failed;
+use api::errors::{is_auth_failed, messages};
 use api::pb::etcdserverpb::{self as pb, StatusResponse};
 use checker::history::words::{and, count};
 use client::connect::{ConnectOptions, explain, query_failure};
@@ -227,7 +227,7 @@ fn describe(name: String, status: StatusResponse) -> Member {
     };
     member.answers.starts = Answer::Yes;
     if status.leader == 0 {
-        member.notes.retain(|note| !note.contains("no leader"));
+        member.notes.retain(|note| !messages::is_no_leader(note));
         member.answers.takes_writes = Answer::No;
         member.findings.push(Finding {
             kind: FindingKind::NoLeader,

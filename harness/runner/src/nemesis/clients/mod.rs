@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use checker::history::FaultPhase;
+use checker::history::{FaultAction, FaultPhase};
 use client::recorder::{Recorder, RecorderGone};
 use scenarios::plan::Action;
 use tokio::sync::{RwLock, watch};
@@ -134,7 +134,7 @@ impl Nemesis {
         let (name, phase, detail) = match &result {
             Ok(detail) => (name, FaultPhase::End, detail.clone()),
             Err(why) if why.is::<NothingToActOn>() => {
-                let detail = format!("{name}: {why}");
+                let detail = FaultAction::no_effect_detail(name, &why.to_string());
                 // Auth is optional in every scenario that does not enable it.
                 let is_optional = faults.has_external_clients.load(Ordering::Relaxed)
                     || matches!(action, Action::ExpireTokens) && !self.admin.auth_is_on();

@@ -207,12 +207,7 @@ fn is_unavailable(outcome: &Outcome) -> bool {
             origin: ErrorOrigin::Server,
             message,
             ..
-        } => {
-            !message.starts_with("etcdserver: ")
-                || message.contains("timed out")
-                || message.contains("no leader")
-                || message.contains("leader changed")
-        }
+        } => api::errors::messages::is_unavailable(message),
         Outcome::Error { .. } => true,
     }
 }

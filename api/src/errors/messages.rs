@@ -1,0 +1,61 @@
+//! Recognises errors by their message alone, for errors that are wrapped or have no code, such as a watch's
+//! `cancel_reason`. Only [`classify`](super::classify) tells whether a request may have taken effect.
+
+pub fn is_no_leader(message: &str) -> bool {
+    message.contains("no leader")
+}
+
+pub fn is_lease_not_found(message: &str) -> bool {
+    message.ends_with("requested lease not found")
+}
+
+pub fn is_compacted(message: &str) -> bool {
+    message.ends_with("required revision has been compacted")
+}
+
+pub fn is_permission_denied(message: &str) -> bool {
+    message.ends_with("permission denied")
+}
+
+pub fn is_peer_url_taken(message: &str) -> bool {
+    message.contains("Peer URLs already exists")
+}
+
+pub fn is_bad_downgrade_target(message: &str) -> bool {
+    message.contains("invalid downgrade target version")
+}
+
+pub fn is_from_etcd(message: &str) -> bool {
+    message.starts_with("etcdserver: ")
+}
+
+/// Whether the client must authenticate again.
+pub fn is_stale_token(message: &str) -> bool {
+    let errors = [
+        "invalid auth token",
+        "revision of auth store is old",
+        "user name is empty",
+    ];
+    errors.iter().any(|error| message.ends_with(error))
+}
+
+/// Whether the member seems unable to serve any request.
+pub fn is_unavailable(message: &str) -> bool {
+    !is_from_etcd(message)
+        || is_no_leader(message)
+        || message.contains("timed out")
+        || message.contains("leader changed")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejection_does_not_make_a_member_unavailable() {
+        assert!(is_unavailable("etcdserver: request timed out"));
+        assert!(is_unavailable("etcdserver: no leader"));
+        assert!(is_unavailable("transport is closing"));
+        assert!(!is_unavailable("etcdserver: permission denied"));
+    }
+}
