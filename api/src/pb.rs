@@ -1,4 +1,4 @@
-//! The wire types and the gRPC client and server code, generated from `proto/` at build time.
+//! The wire types and the gRPC client and server code, generated from `proto/` by `generate.rs`.
 //!
 //! Keys, values and other byte strings are `Vec<u8>`. Field names are snake case where etcd's
 //! are camel case (`peer_urls`, `raft_applied_index`): names never reach the wire.
@@ -21,35 +21,35 @@
 /// Package `etcdserverpb`: the services KV, Watch, Lease, Cluster, Maintenance and Auth.
 #[allow(unreachable_pub, clippy::all)]
 pub mod etcdserverpb {
-    tonic::include_proto!("etcdserverpb");
+    include!("../generated/etcdserverpb.rs");
 }
 
 #[allow(unreachable_pub, clippy::all)]
 pub mod v3lockpb {
-    tonic::include_proto!("v3lockpb");
+    include!("../generated/v3lockpb.rs");
 }
 
 #[allow(unreachable_pub, clippy::all)]
 pub mod v3electionpb {
-    tonic::include_proto!("v3electionpb");
+    include!("../generated/v3electionpb.rs");
 }
 
 /// Package `storagepb`: etcd's on-disk formats.
 #[allow(unreachable_pub, clippy::all)]
 pub mod storagepb {
-    tonic::include_proto!("storagepb");
+    include!("../generated/storagepb.rs");
 }
 
 /// Package `mvccpb`: stored pairs and change events.
 #[allow(unreachable_pub, clippy::all)]
 pub mod mvccpb {
-    tonic::include_proto!("mvccpb");
+    include!("../generated/mvccpb.rs");
 }
 
 /// Package `authpb`: users, roles and permissions.
 #[allow(unreachable_pub, clippy::all)]
 pub mod authpb {
-    tonic::include_proto!("authpb");
+    include!("../generated/authpb.rs");
 }
 
 /// Package `grpc.health.v1`: the standard health service.
@@ -57,8 +57,8 @@ pub mod authpb {
 /// etcd 3.4 and 3.5.1 always report SERVING, so this does not indicate readiness.
 #[allow(unreachable_pub, clippy::all)]
 pub mod health {
-    tonic::include_proto!("grpc.health.v1");
+    include!("../generated/grpc.health.v1.rs");
 }
 
 /// The compiled descriptors (an encoded `google.protobuf.FileDescriptorSet`).
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");

@@ -6,7 +6,10 @@ use super::{ConfChange, Peer};
 
 #[allow(unreachable_pub, clippy::all)]
 mod generated {
-    tonic::include_proto!("gauntlet.peer");
+    include!(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/generated/gauntlet.peer.rs"
+    ));
 }
 
 pub(super) use generated::change::Kind;
