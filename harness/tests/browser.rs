@@ -1,12 +1,9 @@
 //! Opens reports in a real browser, clicks through them, takes screenshots and prints them. The
 //! screenshots are left in `target/tmp/reports`.
 
-#[path = "browser/devtools.rs"]
 mod devtools;
-#[path = "serve/server.rs"]
-mod server;
-#[path = "../../reports/tests/synthetic/mod.rs"]
-mod synthetic;
+use crate::server;
+use crate::synthetic;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

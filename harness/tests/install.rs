@@ -1,8 +1,6 @@
 //! Installing etcd from a mock release server and from real package registries.
 
-#[path = "install/go.rs"]
 mod go;
-#[path = "install/release_server.rs"]
 mod release_server;
 
 use std::collections::HashMap;
@@ -48,7 +46,7 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 fn child(version: &str, cache_home: &Path, base_url: &str) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args([
-            "this_process_installs",
+            "install::this_process_installs",
             "--ignored",
             "--exact",
             "--nocapture",

@@ -1,10 +1,9 @@
 //! Checks recorded runs again, and compares their verdicts with `recorded/verdicts.snap`.
 //!
 //! A checker change that alters a line there needs a reason. To regenerate the snapshot:
-//! `INSTA_UPDATE=always cargo test -p gauntlet --test recorded`. To add a run (short, below 150
+//! `INSTA_UPDATE=always cargo test -p gauntlet --test cli recorded`. To add a run (short, below 150
 //! KB): `tar -C runs/latest -cz plan.toml {history,faults,observations}.jsonl > STORE/NAME.tar.gz`.
 
-#[path = "recorded/attribution.rs"]
 mod attribution;
 
 use std::fmt::Write as _;

@@ -2,16 +2,11 @@
 //! named after the releases' commits.
 #![allow(clippy::unwrap_used)]
 
-#[path = "released/output_files.rs"]
 mod output_files;
-#[path = "released/public_paths.rs"]
 mod public_paths;
-#[path = "released/release_214c2cc5.rs"]
 mod release_214c2cc5;
-#[path = "released/release_6a309f8.rs"]
 mod release_6a309f8;
-#[path = "serve/server.rs"]
-mod server;
+use crate::server;
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

@@ -1,8 +1,7 @@
 //! `gauntlet serve`, with ordinary and with malicious requests.
 #![allow(clippy::unwrap_used)]
 
-#[path = "serve/server.rs"]
-mod server;
+use crate::server;
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};

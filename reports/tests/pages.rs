@@ -1,6 +1,6 @@
 //! The HTML report: self-contained, bounded in size, and safe from markup in values.
 
-mod synthetic;
+use crate::synthetic;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

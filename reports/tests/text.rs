@@ -1,6 +1,6 @@
 //! Snapshot tests of `witness.txt`.
 
-mod synthetic;
+use crate::synthetic;
 
 use synthetic::Made;
 

@@ -4,7 +4,7 @@ use checker::history::{
 use checker::verdict::Guarantee::{AuthConsistent, Live, RefusedHasNoEffect};
 use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
-use crate::{expect, says};
+use crate::checks::{expect, says};
 use testkit::cluster::{ALL, BAD_TOKEN, DENIED, End, Sim, get, put, status};
 
 const BAD_PASSWORD: (i32, &str) = (

@@ -6,7 +6,7 @@ use checker::verdict::CheckReport;
 use checker::verdict::Guarantee::Converges;
 use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
-use crate::{expect, says};
+use crate::checks::{expect, says};
 use testkit::cluster::{ALL, DENIED, End, Sim, everything, put, status};
 
 fn drop_asked(records: &mut Recorded, purpose: Purpose, member: &str) {

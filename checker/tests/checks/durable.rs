@@ -5,7 +5,7 @@ use checker::history::{
 use checker::verdict::Guarantee::Durable;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 
-use crate::{cut, expect, says};
+use crate::checks::{cut, expect, says};
 use testkit::cluster::{ALL, End, NO_LEASE, Sim, delete, everything, put, put_lease, status};
 
 const NOBODY: &[&str] = &[];

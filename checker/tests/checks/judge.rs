@@ -5,7 +5,7 @@ use checker::judge::{Options, combine};
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Exit, Guarantee, Verdict};
 
-use crate::{cut, judge, report};
+use crate::checks::{cut, judge, report};
 use testkit::cluster::{ALL, BAD_TOKEN, DENIED, End, MS, Sim, delete, get, put};
 
 fn check(guarantee: Guarantee, verdict: Verdict) -> CheckReport {
@@ -125,11 +125,11 @@ pub(crate) fn everything_broken() -> Recorded {
     sim.client("m1", None, put("k", "lost"), &["m1", "m3"], End::Ok);
     sim.watch_that_goes_back("m3");
     sim.read_that_goes_back("m1");
-    for request in crate::lease::RENEWED_LATE {
+    for request in crate::checks::lease::RENEWED_LATE {
         sim.client("m1", None, request, ALL, End::Ok);
     }
-    crate::quota::put_when_full(&mut sim);
-    crate::permitted::read_without_log_in(&mut sim);
+    crate::checks::quota::put_when_full(&mut sim);
+    crate::checks::permitted::read_without_log_in(&mut sim);
     sim.process("m3", ProcessEventKind::Exited { code: 2 }, false);
     sim.phase(Phase::Liveness);
     for voter in ["m1", "m2"] {
@@ -163,7 +163,7 @@ pub(crate) fn everything_broken() -> Recorded {
         };
         sim.allowed(member, end);
     }
-    crate::membership::lists_that_differ(&mut sim);
+    crate::checks::membership::lists_that_differ(&mut sim);
     sim.judge_state();
     sim.records()
 }

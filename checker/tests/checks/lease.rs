@@ -8,7 +8,7 @@ use checker::run::{About, OperationId, Run};
 use checker::verdict::Guarantee::Lease;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use crate::{expect, judge, says};
+use crate::checks::{expect, judge, says};
 use testkit::cluster::{ALL, End, NO_LEASE, Sim, get, put_lease};
 
 const SECOND: u64 = 1_000_000_000;

@@ -7,7 +7,7 @@ use checker::verdict::CheckReport;
 use checker::verdict::Guarantee::Live;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 
-use crate::{expect, says};
+use crate::checks::{expect, says};
 use testkit::cluster::{ALL, End, Sim, get, put, status};
 
 /// A liveness phase in which `member` is probed once per second and responds only after `after_s`.

@@ -11,8 +11,8 @@ use checker::verdict::Verdict;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::judge;
-use crate::judge::everything_broken;
+use crate::checks::judge;
+use crate::checks::judge::everything_broken;
 use testkit::cluster::{End, Sim, put};
 
 fn directory(name: &str) -> PathBuf {

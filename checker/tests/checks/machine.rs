@@ -8,7 +8,7 @@ use checker::verdict::Guarantee::ProcessStaysUp;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 use checker::verdict::{FindingKind, Judgement};
 
-use crate::{expect, judge, says};
+use crate::checks::{expect, judge, says};
 use testkit::cluster::Sim;
 
 const EXITED: ProcessEventKind = ProcessEventKind::Exited { code: 2 };

@@ -4,7 +4,7 @@ use checker::history::{
 use checker::verdict::Guarantee::ProcessStaysUp;
 use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
-use crate::{expect, says};
+use crate::checks::{expect, says};
 use testkit::cluster::{Sim, put};
 
 const SIGKILL: ProcessEventKind = ProcessEventKind::Signalled { signal: 9 };

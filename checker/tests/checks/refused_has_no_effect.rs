@@ -5,7 +5,7 @@ use checker::history::{
 use checker::verdict::Guarantee::RefusedHasNoEffect;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use crate::{cut, expect, says};
+use crate::checks::{cut, expect, says};
 use testkit::cluster::{ALL, DENIED, End, Sim, delete, get, put};
 
 const NOBODY: &[&str] = &[];

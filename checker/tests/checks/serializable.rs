@@ -2,7 +2,7 @@ use checker::history::ProcessEventKind::{Signalled, Started};
 use checker::verdict::Guarantee::Serializable;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use crate::{expect, says};
+use crate::checks::{expect, says};
 use testkit::cluster::{ALL, End, Sim, everything};
 
 fn read(sim: &mut Sim, member: &str) {

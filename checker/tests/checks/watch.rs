@@ -13,7 +13,7 @@ use checker::history::{
 use checker::verdict::Guarantee::Watch;
 use checker::verdict::Verdict::{Inconclusive, NotRun, Violated};
 
-use crate::expect;
+use crate::checks::expect;
 use script::{Script, created, header, message, progress, since};
 
 #[test]
@@ -292,7 +292,7 @@ fn compacted_cancellation_needs_a_compaction_above_the_next_revision() {
         },
     });
     records.observations.list.push(asked);
-    assert_ne!(crate::report(&records, Watch).verdict, Violated);
+    assert_ne!(crate::checks::report(&records, Watch).verdict, Violated);
 }
 
 #[test]

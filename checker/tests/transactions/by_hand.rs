@@ -2,7 +2,7 @@
 
 use checker::transactions::{Model, Names, Options, Outcome, Transaction, check};
 
-use crate::text::history;
+use crate::transactions::text::history;
 
 fn names_of(transactions: &[Transaction]) -> Vec<&'static str> {
     match check(transactions, &Options::default()).outcome {

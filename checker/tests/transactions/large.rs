@@ -270,7 +270,7 @@ fn anomaly_limit_is_respected() {
             )
         })
         .collect();
-    let transactions = crate::text::history(&text);
+    let transactions = crate::transactions::text::history(&text);
     let options = Options {
         steps_max: 0,
         anomalies_max: 1,

@@ -6,8 +6,8 @@ use checker::transactions::{
 };
 use proptest::prelude::*;
 
-use crate::oracle::is_strictly_serializable;
-use crate::text::render;
+use crate::transactions::oracle::is_strictly_serializable;
+use crate::transactions::text::render;
 use testkit::Rng;
 use testkit::lists::{Shape, simulate};
 

@@ -9,7 +9,7 @@ use checker::verdict::Guarantee::Lease;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 
 use super::SECOND;
-use crate::{expect, says};
+use crate::checks::{expect, says};
 use testkit::cluster::{ALL, End, NO_LEASE, Sim, put, put_lease};
 
 const TTL: u64 = 4;

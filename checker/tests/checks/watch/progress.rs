@@ -5,7 +5,7 @@ use checker::verdict::Guarantee::Watch;
 use checker::verdict::Verdict::{Holds, Inconclusive};
 
 use super::script::{MS, Script, created, header, message, progress, since};
-use crate::expect;
+use crate::checks::expect;
 
 /// Adds a watch that requests progress before each of `writes` puts and never gets any. The header of each event is
 /// `lag` revisions ahead, as for a watch that is catching up.

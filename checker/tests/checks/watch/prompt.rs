@@ -8,7 +8,7 @@ use checker::verdict::Guarantee::Watch;
 use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
 use super::script::{MS, Script, created, message, progress, since};
-use crate::expect;
+use crate::checks::expect;
 
 #[test]
 fn events_must_be_prompt_while_the_member_serves_other_requests() {

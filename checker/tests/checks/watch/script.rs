@@ -13,7 +13,7 @@ use checker::verdict::CheckReport;
 use checker::verdict::Guarantee::Watch;
 use checker::verdict::Verdict::{Holds, Violated};
 
-use crate::expect;
+use crate::checks::expect;
 
 pub(super) const MS: u64 = 1_000_000;
 
@@ -374,7 +374,7 @@ impl Script {
     /// Asserts that nothing is violated, in a history that may have too few messages for the guarantee to hold.
     #[track_caller]
     pub(super) fn is_not_violated(&self) {
-        let report = crate::report(&self.records(), Watch);
+        let report = crate::checks::report(&self.records(), Watch);
         assert_ne!(report.verdict, Violated, "{report:#?}");
     }
 

@@ -1,0 +1,16 @@
+//! Tests of the command line. They share one executable, since each has to be compiled and linked.
+
+mod browser;
+mod check_file;
+mod console;
+mod docs;
+mod install;
+mod model;
+mod recorded;
+mod released;
+mod serve;
+mod server;
+mod stranger;
+mod symbols;
+#[path = "../../reports/tests/synthetic/mod.rs"]
+mod synthetic;

@@ -1,0 +1,8 @@
+//! Tests of the reports. They share one executable, since each has to be compiled and linked.
+
+mod browse;
+mod coverage;
+mod pages;
+mod suite;
+mod synthetic;
+mod text;
