@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use checker::history::MaintenanceRequest;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use scenarios::plan::Action;
 
 use super::Nemesis;
@@ -11,7 +11,18 @@ use super::events::InFlight;
 
 impl Nemesis {
     /// Performs a step's action, and returns a description for the step's record. Fails if the action had no effect.
-    pub(super) async fn act(
+    ///
+    /// The future is boxed, because every crate that runs steps would otherwise compile all actions again.
+    pub(super) fn act<'a>(
+        &'a self,
+        step: usize,
+        action: &'a Action,
+        targets: &'a [String],
+    ) -> BoxFuture<'a, anyhow::Result<String>> {
+        Box::pin(self.perform(step, action, targets))
+    }
+
+    async fn perform(
         &self,
         step: usize,
         action: &Action,

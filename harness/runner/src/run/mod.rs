@@ -19,7 +19,7 @@ use checker::verdict::{Judgement, Verdict};
 use client::clock::RunClock;
 use client::recorder::Recorder;
 use client::rpc::Endpoint;
-use futures_util::future::try_join;
+use futures_util::future::{BoxFuture, try_join};
 use reports::Story;
 use scenarios::plan::{Action, Plan, StepPhase};
 use scenarios::stores::{Feature, lacks};
@@ -220,7 +220,7 @@ async fn drive<T>(
         dir: dir.to_owned(),
         first_port: options.first_port,
     };
-    let cluster = Cluster::start_in(environment.clone(), cluster_options, recorder.clone()).await?;
+    let cluster = start_cluster(environment.clone(), cluster_options, recorder.clone()).await?;
     let admin = Admin::new(cluster.clone(), recorder);
     let result = phases(&admin).await;
     if cluster.planted_hits() == Some(0) {
@@ -236,6 +236,15 @@ async fn drive<T>(
     let result = result?;
     cluster.record_fatal_lines().await?;
     Ok(result)
+}
+
+/// Boxed, because every crate that calls the generic [`record`] would otherwise compile this future again.
+fn start_cluster(
+    environment: Environment,
+    options: cluster::Options,
+    recorder: Recorder,
+) -> BoxFuture<'static, anyhow::Result<Cluster>> {
+    Box::pin(Cluster::start_in(environment, options, recorder))
 }
 
 /// The users that need client certificates, if members require them. `""` stands for anonymous clients.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use checker::history::Phase;
 use checker::verdict::Guarantee;
+use futures_util::future::BoxFuture;
 use scenarios::plan::{Plan, StepPhase};
 
 use crate::nemesis::Nemesis;
@@ -71,18 +72,38 @@ pub async fn drive<T>(
     let plan = &plan;
     let progress = Progress::new("", true);
     let phases = async |admin: &Admin| {
-        let cluster = set_up(plan, admin, record_values).await?;
+        let cluster = boxed_set_up(plan, admin, record_values).await?;
         let sampler = Sampler::start(admin, plan).await?;
         let result = sampler
             .during(&Gate::default(), clients(&cluster))
             .await??;
-        tokio::time::sleep(DRAIN_TIME).await;
-        cluster.nemesis.disarm_all().await?;
-        come_to_rest(plan, admin, &progress, &cluster.tap.leases()).await?;
-        sampler.finish().await?;
+        finish(plan, &cluster, &progress, &sampler).await?;
         Ok(result)
     };
     record(plan, options, &progress, phases).await
+}
+
+/// Boxed, like [`finish`], because every crate that calls the generic [`drive`] would otherwise compile it again.
+fn boxed_set_up<'a>(
+    plan: &'a Plan,
+    admin: &'a Admin,
+    record_values: bool,
+) -> BoxFuture<'a, anyhow::Result<TestCluster>> {
+    Box::pin(set_up(plan, admin, record_values))
+}
+
+fn finish<'a>(
+    plan: &'a Plan,
+    cluster: &'a TestCluster,
+    progress: &'a Progress,
+    sampler: &'a Sampler<'a>,
+) -> BoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        tokio::time::sleep(DRAIN_TIME).await;
+        cluster.nemesis.disarm_all().await?;
+        come_to_rest(plan, &cluster.admin, progress, &cluster.tap.leases()).await?;
+        sampler.finish().await
+    })
 }
 
 async fn set_up(plan: &Plan, admin: &Admin, record_values: bool) -> anyhow::Result<TestCluster> {
