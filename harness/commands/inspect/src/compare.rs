@@ -72,10 +72,10 @@ pub(crate) fn compare(
     members: &mut [InspectedMember],
     cluster: &Cluster,
 ) -> Result<bool, Error> {
-    if let Some(index) = find_split(members)? {
+    if let Some(index) = find_split(members, cluster)? {
         found.split = true;
         found.missing.push(format!(
-            "Their WALs have different committed entries at index {index}, so each side may have acknowledged writes that the other lacks."
+            "Their WALs disagree on the committed entry at index {index}, so each side may have acknowledged writes that the other lacks."
         ));
     }
     let (mut participants, mut outsiders) = (Vec::new(), Vec::new());
@@ -215,11 +215,24 @@ fn choose_wal<'m>(
 }
 
 /// Records which members' WALs have different committed entries, and returns the index of the first such entry.
-fn find_split(members: &mut [InspectedMember]) -> Result<Option<u64>, Error> {
+fn find_split(members: &mut [InspectedMember], cluster: &Cluster) -> Result<Option<u64>, Error> {
     let in_cluster = members.iter().filter(|member| member.is_in_cluster);
     let wals = Vec::from_iter(in_cluster.filter_map(|member| Some((member, member.wal.as_ref()?))));
     let mut splits = Vec::new();
     for (number, (left, left_wal)) in wals.iter().enumerate() {
+        // Emptied members can form a new cluster with the old IDs. A quorum cannot lag by a whole purged WAL.
+        let has_started_over = |member: &InspectedMember| {
+            let is_new = |wal: &Wal| wal.first() == 1 && wal.last() < left_wal.files[0].index;
+            member.is_in_cluster && member.wal.as_ref().is_some_and(is_new)
+        };
+        if cluster.count_voters(members, |member| {
+            member.id != left.id && has_started_over(member)
+        }) >= cluster.quorum()
+        {
+            let new = wals.iter().filter(|(member, _)| has_started_over(member));
+            splits
+                .extend(new.map(|(member, wal)| (wal.last() + 1, left.position, member.position)));
+        }
         for (right, right_wal) in &wals[number + 1..] {
             let conflict =
                 left_wal.first_conflict(right_wal, left.committed().min(right.committed()))?;

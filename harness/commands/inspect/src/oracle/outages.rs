@@ -27,6 +27,7 @@ pub(super) enum Cause {
     OnlyLearnerLeft,
     /// A member was removed and added again, and has its old files or none.
     Readded,
+    /// Two volumes were emptied, and their members may have formed a new cluster with the old IDs.
     TwoVolumesEmptied,
     /// Only a backup from before the last writes is left.
     AllVolumesEmptied,
@@ -207,6 +208,10 @@ impl Operator<'_> {
             TwoVolumesEmptied => {
                 self.put_new_keys(first);
                 self.empty(others);
+                if self.rng.random() {
+                    self.stop(&[first]);
+                    self.start(others, &[]);
+                }
             }
             AllVolumesEmptied => {
                 self.outage.backups = vec![self.save_backup(first)];

@@ -183,3 +183,30 @@ fn the_separate_wal_of_an_emptied_member_is_used_and_moved_aside() {
         "{commands}"
     );
 }
+
+#[test]
+fn a_quorum_that_started_over_is_not_taken_for_laggards() {
+    let dir = tempfile::tempdir().unwrap();
+    let empty = Files {
+        writes: 0,
+        applied: 0,
+        ..HEALTHY
+    };
+    let paths = write_members(dir.path(), &[HEALTHY, empty, empty]);
+    for (id, path) in (0xa2..).zip(&paths[1..]) {
+        fs::remove_dir_all(path.join("member/wal")).unwrap();
+        let mut wal = WalWriter::create(&path.join("member/wal"), id, 0xc1, 0).unwrap();
+        wal.request(2, 1, InternalRequest::default()).unwrap();
+        wal.commit(2, 1).unwrap();
+        wal.finish().unwrap();
+    }
+    assert_eq!(
+        inspect(&paths[..2], None, false).unwrap().verdict,
+        Verdict::Same
+    );
+    let found = inspect(&paths, None, false).unwrap();
+    assert!(
+        found.advice[0].title.ends_with("new cluster from m1"),
+        "{found:?}"
+    );
+}
