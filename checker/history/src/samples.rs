@@ -84,7 +84,7 @@ pub struct Expectation {
     pub subject: String,
     pub expected: String,
     pub observed: String,
-    /// Absent in runs of earlier releases.
+    /// Absent before run directory 1.9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<ExpectationOutcome>,
     pub met: bool,
