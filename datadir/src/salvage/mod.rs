@@ -336,9 +336,10 @@ fn combine<'d>(
         let stored = &chosen.0;
         let mut rebuilt = Contents::new(None)?;
         let applied = replay(&mut rebuilt, wal, last, commit)?;
+        let has_lost_entries = wal.is_forced() && rebuilt.revision < stored.revision;
         let is_usable = (reaches_database || rebuilt.revision >= stored.revision)
             && (!is_intact || applied.ambiguities == 0)
-            && !(wal.is_forced() && rebuilt.revision < stored.revision)
+            && !has_lost_entries
             && rebuilt.has_written_most_keys_of(stored);
         match rebuilt.first_difference(stored)? {
             None if is_intact => {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use checker::history::Phase;
 use checker::verdict::Guarantee;
-use futures_util::future::BoxFuture;
+use futures_util::future::LocalBoxFuture;
 use scenarios::plan::{Plan, StepPhase};
 
 use crate::nemesis::Nemesis;
@@ -88,7 +88,7 @@ fn boxed_set_up<'a>(
     plan: &'a Plan,
     admin: &'a Admin,
     record_values: bool,
-) -> BoxFuture<'a, anyhow::Result<TestCluster>> {
+) -> LocalBoxFuture<'a, anyhow::Result<TestCluster>> {
     Box::pin(set_up(plan, admin, record_values))
 }
 
@@ -97,7 +97,7 @@ fn finish<'a>(
     cluster: &'a TestCluster,
     progress: &'a Progress,
     sampler: &'a Sampler<'a>,
-) -> BoxFuture<'a, anyhow::Result<()>> {
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         tokio::time::sleep(DRAIN_TIME).await;
         cluster.nemesis.disarm_all().await?;
