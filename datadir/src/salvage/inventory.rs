@@ -159,9 +159,18 @@ impl Inventory {
                 || write.revision > earlier.revision
                 || earlier.keys.get(key) == Some(write)
         };
+        // A compaction keeps the rows that are current at its revision.
+        let is_kept = |write: &LastWrite| {
+            let row = self
+                .rows
+                .binary_search_by_key(&write.revision, |row| row.0.main);
+            row.is_ok() || write.is_deletion || self.compacted > earlier.revision
+        };
+        let agrees_on_keys =
+            || self.keys.iter().all(agrees_on_key) && earlier.keys.values().all(is_kept);
         (is_later_in_log || has_later_rows)
             && self.rows.iter().all(agrees_on_row)
-            && (!self.is_intact || !earlier.is_intact || self.keys.iter().all(agrees_on_key))
+            && (!self.is_intact || !earlier.is_intact || agrees_on_keys())
     }
 
     /// Whether a key was written or deleted after the last revision of `earlier`, which this store continues.
