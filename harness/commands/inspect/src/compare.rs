@@ -220,9 +220,9 @@ fn find_split(members: &mut [InspectedMember], cluster: &Cluster) -> Result<Opti
     let wals = Vec::from_iter(in_cluster.filter_map(|member| Some((member, member.wal.as_ref()?))));
     let mut splits = Vec::new();
     for (number, (left, left_wal)) in wals.iter().enumerate() {
-        // Emptied members can form a new cluster with the old IDs. A quorum cannot lag by a whole purged WAL.
+        // Emptied members can form a new cluster with the old IDs. A quorum cannot lag by a whole WAL.
         let has_started_over = |member: &InspectedMember| {
-            let is_new = |wal: &Wal| wal.first() == 1 && wal.last() < left_wal.files[0].index;
+            let is_new = |wal: &Wal| wal.first() == 1 && wal.last() + 1 < left_wal.first();
             member.is_in_cluster && member.wal.as_ref().is_some_and(is_new)
         };
         if cluster.count_voters(members, |member| {

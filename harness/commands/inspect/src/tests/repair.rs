@@ -192,7 +192,11 @@ fn a_quorum_that_started_over_is_not_taken_for_laggards() {
         applied: 0,
         ..HEALTHY
     };
-    let paths = write_members(dir.path(), &[HEALTHY, empty, empty]);
+    let caught_up_by_snapshot = Files {
+        before_gap: 5,
+        ..HEALTHY
+    };
+    let paths = write_members(dir.path(), &[caught_up_by_snapshot, empty, empty]);
     for (id, path) in (0xa2..).zip(&paths[1..]) {
         fs::remove_dir_all(path.join("member/wal")).unwrap();
         let mut wal = WalWriter::create(&path.join("member/wal"), id, 0xc1, 0).unwrap();
