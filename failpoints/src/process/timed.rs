@@ -9,13 +9,15 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
+use super::Descendants;
+
 /// How long to retry starting a program that is still open for writing (`ETXTBSY`).
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(20);
 
 /// A command in its own process group, which Ctrl-C in a terminal does not reach. If the command is still running when
-/// this is dropped, the group is killed.
+/// this is dropped, the group and the command's other descendants are killed.
 #[derive(Debug)]
 pub struct TimedCommand {
     child: Child,
@@ -77,10 +79,12 @@ impl Drop for TimedCommand {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
             // The child has not been reaped, so its process group ID cannot have been reused.
-            let _ = killpg(
-                Pid::from_raw(self.child.id().cast_signed()),
-                Signal::SIGKILL,
-            );
+            let pid = self.child.id().cast_signed();
+            let _ = killpg(Pid::from_raw(pid), Signal::SIGSTOP);
+            let mut descendants = Descendants::default();
+            descendants.pause(pid);
+            descendants.kill();
+            let _ = killpg(Pid::from_raw(pid), Signal::SIGKILL);
             // The child may have left its group.
             let _ = self.child.kill();
             let _ = self.child.wait();
@@ -100,6 +104,23 @@ mod tests {
     fn returns_the_exit_status() {
         let status = sh("exit 7", Duration::MAX).wait().unwrap();
         assert_eq!(status.unwrap().code(), Some(7));
+    }
+
+    #[test]
+    fn kills_a_child_in_another_session() {
+        use std::io::{BufRead as _, BufReader};
+        let mut shell = Command::new("sh");
+        shell
+            .args([
+                "-c",
+                "setsid sh -c 'echo started; sleep 20; echo survived' & wait",
+            ])
+            .stdout(std::process::Stdio::piped());
+        let mut command = TimedCommand::spawn(&mut shell, Duration::ZERO).unwrap();
+        let mut lines = BufReader::new(command.take_output().0.unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "started");
+        drop(command);
+        assert!(lines.next().is_none());
     }
 
     #[test]
