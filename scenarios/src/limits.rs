@@ -197,6 +197,16 @@ mod tests {
                 "did you mean \"write_pause\"",
             ),
             ("measure = \"write_pause\"\nmax = 2", 8, "needs a time"),
+            (
+                "measure = \"write_pause\"\nmax = \"-1 s\"",
+                8,
+                "needs a time",
+            ),
+            (
+                "measure = \"write_pause\"\nmax = \"1M\"",
+                8,
+                "allowed units",
+            ),
             ("measure = \"watchers\"\nmax = \"2 s\"", 8, "needs a number"),
             ("measure = \"memory\"\nmax = \"2 MB\"", 8, "allowed units"),
             ("measure = \"error_ratio\"\nmax = 5", 8, "from 0 to 1"),

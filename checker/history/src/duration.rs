@@ -2,10 +2,17 @@
 
 use std::time::Duration;
 
+/// 100 years. A longer duration could overflow a deadline.
+const DURATION_MAX: Duration = Duration::from_secs(36_525 * 86_400);
+
 /// Parses a duration such as `250ms`, `2.5 s`, `1h` or `1m 30s`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .or_else(|error| parse_decimal(text).ok_or_else(|| error.to_string()))
+    let duration = humantime::parse_duration(text)
+        .or_else(|error| parse_decimal(text).ok_or_else(|| error.to_string()))?;
+    if duration > DURATION_MAX {
+        return Err("the longest duration is 100 years".into());
+    }
+    Ok(duration)
 }
 
 /// Parses the decimals that `humantime` rejects: `.5 s`, `1. s`, and fractions that need rounding.
@@ -38,7 +45,7 @@ mod tests {
         ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)));
         }
-        for wrong in ["", "5", "s", "-1 s", "1e3 ms", "1.2.3 s", "2 MB"] {
+        for wrong in ["", "5", "s", "-1 s", "1e3 ms", "1.2.3 s", "2 MB", "101y"] {
             assert!(parse_duration(wrong).is_err(), "{wrong}");
         }
     }

@@ -112,7 +112,9 @@ fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
             });
         } else if let Some(index) = running.remove(&key) {
             let window = &mut windows[index];
-            window.done = (*phase == FaultPhase::End).then_some(*at);
+            window.done = (*phase == FaultPhase::End
+                && crate::limits::reason_not_checked(record).is_none())
+            .then_some(*at);
             // A background step can outlast the start of the next step.
             window.interval.until = window.interval.until.max(*at);
         }

@@ -85,6 +85,11 @@ fn head(plan: &Plan) -> Vec<String> {
             "{name:?} is not a valid name; allowed: letters, digits, \"_\" and, except at the start, \"-\" and \".\""
         ));
     }
+    if ["latest", "latest-violated"].contains(&name.as_str()) {
+        flaws.push(format!(
+            "{name:?} is the name of a link in the output directory; choose another name"
+        ));
+    }
     if seed.parse::<u64>().is_err() {
         flaws.push(format!("seed {seed:?} is not a number"));
     }

@@ -44,6 +44,10 @@ const SUFFIXES: [(&str, Scale); 13] = [
 impl Bound {
     /// Converts a duration whose unit is not in [`SUFFIXES`], such as `1h` or `1m 30s`, to seconds.
     fn from_duration(text: &str) -> Option<Self> {
+        // `M` would mean months, and so a limit that cannot fail.
+        if text.contains('M') {
+            return None;
+        }
         Some(Self {
             number: parse_duration(text).ok()?.as_secs_f64(),
             suffix: SUFFIXES.iter().position(|(name, _)| *name == "s")?,
@@ -79,7 +83,12 @@ impl Bound {
             Scale::Of(own, _) => own == unit,
             Scale::ElectionTimeouts => unit == Unit::Seconds,
         };
-        if fits && (unit != Unit::Ratio || (0.0..=1.0).contains(&self.value(0))) {
+        let is_possible = match unit {
+            Unit::Ratio => (0.0..=1.0).contains(&self.value(0)),
+            Unit::Seconds => self.number >= 0.0,
+            _ => true,
+        };
+        if fits && is_possible {
             return Ok(());
         }
         Err(match unit {
@@ -109,7 +118,7 @@ impl FromStr for Bound {
             .map(|(number, suffix)| Self { number, suffix });
         bound.or_else(|| Self::from_duration(text)).ok_or_else(|| {
             let units = Vec::from_iter(SUFFIXES[1..].iter().map(|(name, _)| *name)).join(", ");
-            format!("{text:?} is not a number with an optional unit; allowed units: {units}")
+            format!("{text:?} is not a number with an optional unit; allowed units: h, {units}")
         })
     }
 }
