@@ -1,8 +1,8 @@
 // Live updates: refetches the page and replaces the parts that changed.
-const main = document.querySelector("main");
+const refreshSeconds = Number(document.querySelector("main")?.dataset.again);
 const refresh = async () => {
   if (document.hidden) return;
-  const response = await fetch(location, { redirect: "manual" }).catch(() => null);
+  const response = await fetch(location.href, { redirect: "manual" }).catch(() => null);
   // A run that has finished redirects to its report.
   if (response?.type === "opaqueredirect") return location.reload();
   if (!response?.ok) return;
@@ -10,10 +10,10 @@ const refresh = async () => {
   for (const part of document.querySelectorAll("[data-live]")) {
     const next = fresh.getElementById(part.id);
     if (!next || next.innerHTML === part.innerHTML) continue;
-    const picked = new Set([...part.querySelectorAll(":checked")].map((box) => box.value));
+    const picked = new Set([...part.querySelectorAll("input")].filter((box) => box.checked).map((box) => box.value));
     for (const box of next.querySelectorAll("input")) box.checked = picked.has(box.value);
     part.replaceWith(next);
   }
 };
-const scheduleRefresh = () => setTimeout(() => refresh().finally(scheduleRefresh), main.dataset.again * 1000);
-if (main.dataset.again) scheduleRefresh();
+const scheduleRefresh = () => setTimeout(() => refresh().finally(scheduleRefresh), refreshSeconds * 1000);
+if (refreshSeconds) scheduleRefresh();
