@@ -20,13 +20,18 @@ use crate::document::Document;
 use crate::figure::Figure;
 use crate::recorded::Recorded;
 use crate::story::{Part, Story};
-use crate::{Report, clock, figure as drawn, members};
+use crate::{MemberFiles, Report, clock, figure as drawn, members};
 
 /// No report is larger than this, whatever the run.
 pub const PAGE_BYTES_MAX: usize = 10_000_000;
 
 /// Renders `report.html` as a self-contained page of at most [`PAGE_BYTES_MAX`] bytes.
 pub fn html(report: &Report<'_>, story: &Story) -> String {
+    html_with(report, story, &MemberFiles::default())
+}
+
+/// Like [`html()`], with the members' logs and Raft entries.
+pub fn html_with(report: &Report<'_>, story: &Story, _files: &MemberFiles) -> String {
     let recorded = Recorded::new(report);
     let findings = report
         .judgement

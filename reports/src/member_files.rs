@@ -1,0 +1,99 @@
+//! The parts of the members' logs and data directories that a report shows.
+
+use serde::{Deserialize, Serialize};
+
+/// What the harness read from `members/` of a run directory. Secrets are already removed, but the text is unescaped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberFiles {
+    /// The log entries of all members, ordered by time.
+    pub logs: Vec<LogEntry>,
+    /// The number of log entries omitted because of the size limit. Those nearest to the findings are kept.
+    pub omitted_log_lines: usize,
+    /// The Raft entries around a divergence, ordered by index.
+    pub raft_entries: Vec<RaftEntry>,
+}
+
+/// A log line, with the lines without a timestamp that follow it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEntry {
+    /// Nanoseconds since the start of the run.
+    pub at: u64,
+    pub member: String,
+    pub level: LogLevel,
+    /// The source location, such as `mvcc/kvstore.go:393`.
+    pub caller: Option<String>,
+    pub message: String,
+    /// The structured fields as `name=value` on one line, followed by any further lines, such as a stack trace.
+    pub fields: String,
+    pub event: Option<LogEvent>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogLevel {
+    Debug,
+    #[default]
+    Info,
+    Warn,
+    Error,
+    /// A panic or a fatal error.
+    Fatal,
+}
+
+impl LogLevel {
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Debug => "debug",
+            Self::Info => "info",
+            Self::Warn => "warn",
+            Self::Error => "error",
+            Self::Fatal => "fatal",
+        }
+    }
+}
+
+/// A change of a member's state that a log entry reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LogEvent {
+    SnapshotSaved,
+    SnapshotSent,
+    SnapshotInstalled,
+    Compaction,
+    Defragmentation,
+    Election,
+    Alarm,
+    /// The member loaded its state from disk after a restart.
+    Recovery,
+}
+
+impl LogEvent {
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::SnapshotSaved => "snapshot saved",
+            Self::SnapshotSent => "snapshot sent",
+            Self::SnapshotInstalled => "snapshot installed",
+            Self::Compaction => "compaction",
+            Self::Defragmentation => "defragmentation",
+            Self::Election => "election",
+            Self::Alarm => "alarm",
+            Self::Recovery => "recovery",
+        }
+    }
+}
+
+/// An entry of the members' WALs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RaftEntry {
+    pub index: u64,
+    pub term: u64,
+    /// When the entry was applied, in nanoseconds since the start of the run, if the records show it.
+    pub at: Option<u64>,
+    /// The members whose WAL has the entry.
+    pub members: Vec<String>,
+    /// A description of the entry's request.
+    pub text: String,
+    /// Whether the members' data first differs at this entry.
+    pub is_divergent: bool,
+}
