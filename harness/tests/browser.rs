@@ -2,12 +2,12 @@
 //! screenshots are left in `target/tmp/reports`.
 
 mod devtools;
+mod explorer;
 use crate::server;
 use crate::synthetic;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use devtools::Browser;
@@ -64,7 +64,7 @@ fn look(browser: &mut Browser, page: &Path) {
         browser.shoot(&page.with_file_name(format!("{name}-{width}.png")));
         let printed = browser.run(CLICK_THROUGH);
         assert_eq!(
-            printed["note"], "Hover for details; drag to zoom.",
+            printed["note"], "Click for details; drag to zoom.",
             "{name}"
         );
         assert_eq!(
@@ -159,60 +159,7 @@ fn served_pages_fit_desktop_and_phone_widths() {
     }
     // The sandbox of a served report must still allow it to draw its figure.
     browser.visit(&format!("{place}{one}/report.html"));
+    browser.run("document.querySelector('[data-tab=fault]').click()");
+    browser.wait_for("location.hash === '#show=fault'");
     assert_eq!(browser.complaints(), [""; 0]);
-}
-
-/// Pans and zooms the figure, with one key press per frame.
-const MOVE: &str = r#"(async () => {
-    const figure = document.getElementById("figure");
-    for (let i = 0; i < 60; i++) {
-        const [key, shiftKey] = i < 8 ? ["+"] : i < 50 ? ["ArrowRight", true] : ["-"];
-        figure.dispatchEvent(new KeyboardEvent("keydown", { key, shiftKey }));
-        await new Promise(requestAnimationFrame);
-    }
-})()"#;
-
-/// Returns the page size in bytes, the milliseconds until the figure is drawn, the milliseconds per
-/// frame, and the heap size in bytes.
-fn measure(browser: &mut Browser, name: &str, requests: usize) -> [f64; 4] {
-    let made = synthetic::long(requests);
-    let began = Instant::now();
-    let html = made.html();
-    let wrote = began.elapsed().as_secs_f64();
-    let page = pictures().join(name.to_owned() + ".html");
-    std::fs::write(&page, &html).expect("written");
-    look(browser, &page);
-    browser.size(1_400, 900);
-    browser.open(&page);
-    let opened = browser.busy();
-    browser.run(MOVE);
-    let frame = (browser.busy() - opened) / 60.0;
-    let heap = browser.call("Runtime.getHeapUsage", json!({}));
-    let heap = ["usedSize", "backingStorageSize"].map(|part| heap[part].as_f64().unwrap_or(0.0));
-    let figures = [html.len() as f64, opened, frame, heap.iter().sum()];
-    let [bytes, ready, frame, heap] = figures;
-    println!(
-        "{name}: {requests} requests, written in {wrote:.1} s, {:.2} MB, drawn after {ready:.0} ms, \
-         {frame:.1} ms a frame, {:.0} MB of heap",
-        bytes / 1e6,
-        heap / 1e6
-    );
-    figures
-}
-
-#[test]
-#[ignore = "needs Chromium"]
-fn reports_of_long_runs_stay_within_size_and_time_limits() {
-    let mut browser = Browser::start();
-    let [bytes, ready, ..] = measure(&mut browser, "ten-thousand", 10_000);
-    assert!(
-        bytes <= 700e3 && ready <= 400.0,
-        "{bytes} bytes, {ready} ms"
-    );
-    let [bytes, ready, frame, heap] = measure(&mut browser, "million", 1_000_000);
-    assert!(
-        bytes <= 10e6 && ready <= 2_000.0,
-        "{bytes} bytes, {ready} ms"
-    );
-    assert!(frame <= 33.4 && heap <= 500e6, "{frame} ms, {heap} bytes");
 }

@@ -36,6 +36,7 @@ mod clock;
 mod commands;
 pub mod coverage;
 mod document;
+mod explorer;
 mod faults;
 mod figure;
 pub mod inspection;

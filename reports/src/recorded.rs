@@ -138,7 +138,7 @@ pub(crate) fn asked(op: &Op<'_>) -> String {
     }
 }
 
-fn purpose(purpose: Purpose) -> &'static str {
+pub(crate) fn purpose(purpose: Purpose) -> &'static str {
     match purpose {
         Purpose::Setup => "setup",
         Purpose::Ready => "ready",

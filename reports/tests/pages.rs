@@ -4,11 +4,13 @@ use crate::synthetic;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use checker::history::Record;
 use checker::run::Recorded;
 use checker::verdict::Verdict;
 use flate2::read::GzDecoder;
-use reports::PAGE_BYTES_MAX;
+use reports::{LogEntry, MemberFiles, PAGE_BYTES_MAX};
 use serde_json::Value;
+use sha2::{Digest as _, Sha512};
 
 /// The data that the script draws.
 fn figure(page: &str) -> Value {
@@ -19,9 +21,18 @@ fn figure(page: &str) -> Value {
     serde_json::from_reader(GzDecoder::new(packed.as_slice())).expect("JSON")
 }
 
-fn sum(column: &Value) -> u64 {
-    let column = column.as_array().expect("a column").iter();
-    column.map(|one| one.as_u64().expect("a number")).sum()
+/// The numbers of the explorer's rows of one kind, and their texts.
+fn rows(figure: &Value, wanted: &str) -> Vec<(i64, String)> {
+    let column = |name| figure["table"][name].as_array().expect("a column").iter();
+    let kinds = column("kinds").flat_map(|kind| (0..kind[1].as_u64().unwrap()).map(|_| &kind[0]));
+    let numbers = column("number").scan(0, |sum, delta| {
+        *sum += delta.as_i64()?;
+        Some(*sum)
+    });
+    let texts = column("text").map(|text| text.as_str().unwrap().to_owned());
+    let rows = kinds.zip(numbers.zip(texts));
+    rows.filter_map(|(kind, row)| (kind == wanted).then_some(row))
+        .collect()
 }
 
 #[test]
@@ -65,7 +76,7 @@ fn an_empty_directory_still_gives_a_report() {
     made.recorded = Recorded::default();
     let page = made.html();
     assert!(page.contains("The history has no requests."));
-    assert_eq!(figure(&page)["requests"], 0);
+    assert_eq!(rows(&figure(&page), "request"), []);
     assert!(made.text().contains("INCONCLUSIVE"));
 }
 
@@ -83,7 +94,7 @@ fn values_never_become_markup() {
     assert!(!page.contains(r#"href="javascript:"#));
     assert!(!page.contains('\u{1b}'));
     assert!(page.len() < 1_000_000, "{} bytes", page.len());
-    let words = figure(&page)["bars"]["words"].to_string();
+    let words = figure(&page)["table"]["text"].to_string();
     assert!(
         words.contains("</script><script>alert(1)"),
         "the data itself is kept"
@@ -114,32 +125,70 @@ fn long_run_keeps_the_requests_of_findings_and_aggregates_the_rest() {
     let page = made.html();
     assert!(page.len() <= PAGE_BYTES_MAX / 2, "{} bytes", page.len());
     let figure = figure(&page);
-    let (requests, whole) = (&figure["requests"], &figure["whole"]);
+    let listed = rows(&figure, "request");
+    let merged = rows(&figure, "merged").into_iter();
+    let merged: u64 = merged
+        .map(|(_, text)| text.split(' ').next().unwrap().parse::<u64>().unwrap())
+        .sum();
+    let records = made.recorded.history.list.iter();
+    let requests = records
+        .filter(|record| matches!(record, Record::Invoke(_)))
+        .count();
     assert_eq!(
-        sum(&figure["bars"]["count"]),
-        requests.as_u64().unwrap(),
+        listed.len() as u64 + merged,
+        requests as u64,
         "none is lost"
     );
-    assert!(requests.as_u64() >= Some(200_000) && whole.as_u64() < requests.as_u64());
+    assert!(merged > 0 && page.contains("this report omits"));
 
     let findings = made
         .judgement
         .checks
         .iter()
         .flat_map(|check| &check.findings);
-    let named: Vec<u64> = findings
-        .flat_map(|finding| finding.operations.iter().copied())
-        .collect();
-    let marked = figure["bars"]["named"].as_array().unwrap();
-    for id in &named {
-        let bar = marked
-            .iter()
-            .find(|one| one[1] == *id)
-            .expect("it is marked")[0]
-            .as_u64();
-        let bar = usize::try_from(bar.unwrap()).unwrap();
-        assert_eq!(figure["bars"]["count"][bar], 1);
-        assert_ne!(figure["bars"]["asked"][bar], 0, "it has its words");
+    let cited = Vec::from_iter(findings.flat_map(|finding| &finding.operations));
+    assert!(!cited.is_empty());
+    for id in cited {
+        assert!(
+            listed.iter().any(|(number, _)| *number == id.cast_signed()),
+            "{id}"
+        );
     }
-    assert!(!named.is_empty());
+}
+
+#[test]
+fn incompressible_logs_are_cut_to_the_time_around_the_finding() {
+    let mut made = synthetic::defrag_crash();
+    assert!(!made.html().contains("this report omits"));
+    for finding in made
+        .judgement
+        .checks
+        .iter_mut()
+        .flat_map(|check| &mut check.findings)
+    {
+        finding.at = Some(6_000_000_000);
+    }
+    let line = |number: u64| LogEntry {
+        at: number * 10_000_000,
+        member: "m1".into(),
+        fields: (0..80)
+            .map(|part| STANDARD.encode(Sha512::digest(format!("{number} {part}"))))
+            .collect(),
+        ..LogEntry::default()
+    };
+    let page = made.html_with(&MemberFiles {
+        logs: (0..900).map(line).collect(),
+        ..MemberFiles::default()
+    });
+    assert!(page.len() <= 5_000_000, "{} bytes", page.len());
+    let kept = Vec::from_iter(
+        rows(&figure(&page), "log")
+            .iter()
+            .map(|(number, _)| *number),
+    );
+    assert!(kept.contains(&600) && !kept.contains(&0));
+    assert!(page.contains(&format!(
+        "this report omits {} log lines.",
+        900 - kept.len()
+    )));
 }

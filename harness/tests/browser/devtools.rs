@@ -120,19 +120,20 @@ impl Browser {
     /// Opens a report by its URL.
     pub(crate) fn visit(&mut self, address: &str) {
         self.call("Page.navigate", json!({"url": address}));
-        self.run(
-            "new Promise((done) => { const look = () => document.getElementById('figure')?.dataset.ready \
-             ? done() : setTimeout(look, 20); look(); })",
-        );
+        self.wait_for("document.getElementById('figure')?.dataset.ready");
     }
 
     /// Opens any page by its URL, and waits until it has loaded.
     pub(crate) fn load(&mut self, address: &str) {
         self.call("Page.navigate", json!({"url": address}));
-        self.run(
-            "new Promise((done) => { const look = () => document.readyState === 'complete' \
-             ? done() : setTimeout(look, 20); look(); })",
-        );
+        self.wait_for("document.readyState === 'complete'");
+    }
+
+    /// Waits until a JavaScript expression is true.
+    pub(crate) fn wait_for(&mut self, condition: &str) {
+        self.run(&format!(
+            "new Promise((done) => {{ const look = () => ({condition}) ? done() : setTimeout(look, 20); look(); }})"
+        ));
     }
 
     pub(crate) fn size(&mut self, width: u32, height: u32) {
@@ -155,17 +156,6 @@ impl Browser {
             "{expression}: {answer}"
         );
         answer["result"]["value"].take()
-    }
-
-    /// Milliseconds for which the page's thread has been busy since it was opened. This is CPU
-    /// time, because tests share the machine.
-    pub(crate) fn busy(&mut self) -> f64 {
-        let answer = self.call("Performance.getMetrics", json!({}));
-        let mut metrics = answer["metrics"].as_array().expect("metrics").iter();
-        let busy = metrics.find(|metric| metric["name"] == "TaskDuration");
-        busy.and_then(|metric| metric["value"].as_f64())
-            .expect("seconds")
-            * 1e3
     }
 
     pub(crate) fn shoot(&mut self, picture: &Path) {

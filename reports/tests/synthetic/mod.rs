@@ -44,6 +44,10 @@ impl Made {
         self.reported(|report| reports::html(report, &Story::of(report)))
     }
 
+    pub fn html_with(&self, files: &reports::MemberFiles) -> String {
+        self.reported(|report| reports::html_with(report, &Story::of(report), files))
+    }
+
     pub fn text(&self) -> String {
         self.reported(|report| reports::witness_text(report, &Story::of(report)))
     }

@@ -1,8 +1,15 @@
 // Draws each member's revision over time. A member is highlighted from the time it diverged.
-function drawCurves(sheet, paint) {
-  const { run, from, until, floor, plot, left, right } = sheet, { ctx, colour } = paint;
+import { ROOM, round } from "./axes.js";
+import { above, revisionAt, run } from "./data.js";
+import { count, listed } from "./words.js";
+/** @import { Sheet } from "./axes.js" */
+/** @import { Paint } from "./paint.js" */
+
+/** @type {(sheet: Sheet, paint: Paint) => void} */
+export function drawCurves(sheet, paint) {
+  const { from, until, floor, plot, left, right } = sheet, { ctx, colour } = paint;
   let lowest = Infinity, highest = 0;
-  const shown = run.curves.filter(({ at }) => sheet.shows(at[0], at.at(-1)));
+  const shown = run.curves.filter(({ at }) => sheet.shows(at[0], at[at.length - 1]));
   for (const { at, revision } of shown) {
     const first = above(at, from), last = Math.max(above(at, until) - 1, 0);
     lowest = Math.min(lowest, revision[Math.min(first, last)]);
@@ -10,6 +17,7 @@ function drawCurves(sheet, paint) {
   }
   if (lowest > highest) return;
   const range = Math.max(highest - lowest, 4);
+  /** @param {number} revision */
   const y = (revision) => floor - ((revision - lowest) / range) * (plot - 16);
 
   const tick = round(range / 6);
@@ -24,8 +32,11 @@ function drawCurves(sheet, paint) {
   ctx.beginPath();
   ctx.rect(left, 0, right - left + ROOM.right, floor + 2);
   ctx.clip();
+  /** @param {number} time */
   const x = (time) => left + (time - from) * sheet.scale;
+  /** @type {(member: number, time: number) => boolean} */
   const differs = (member, time) => run.odd.includes(member) && time >= (run.since ?? 0);
+  /** @type {(odd: boolean, draw: () => void, dashed?: number[]) => void} */
   const stroke = (odd, draw, dashed = []) => {
     ctx.strokeStyle = odd ? colour.odd : colour.soft;
     ctx.lineWidth = odd ? 2.5 : 1.5;
@@ -35,13 +46,15 @@ function drawCurves(sheet, paint) {
     ctx.stroke();
   };
   // A dotted line bridges periods without data: a restart, or a revision that rose while the member did not respond.
-  const silence = Math.max(250e3, (run.view[1] - run.view[0]) / 1000);
+  const silence = Math.max(250e3, run.end / 1000);
+  /** @type {(member: number, from: number[], until: number[]) => void} */
   const dotted = (member, from, until) => stroke(differs(member, until[0]), () => {
     ctx.moveTo(x(from[0]), y(from[1]));
     ctx.lineTo(x(until[0]), y(until[1]));
   }, [1.5, 5]);
   for (const { member, at, revision } of shown) {
     const last = Math.min(above(at, until), at.length - 1);
+    /** @param {number} i */
     const isSilent = (i) => at[i + 1] - at[i] > silence && revision[i + 1] > revision[i];
     for (let i = Math.max(above(at, from) - 1, 0); i < last; ) {
       if (isSilent(i)) {
@@ -58,17 +71,22 @@ function drawCurves(sheet, paint) {
   }
   run.curves.forEach((next, i) => {
     const before = run.curves[i - 1];
-    if (before?.member !== next.member || !sheet.shows(before.at.at(-1), next.at[0])) return;
-    dotted(next.member, [before.at.at(-1), before.revision.at(-1)], [next.at[0], next.revision[0]]);
+    if (before?.member !== next.member) return;
+    const last = before.at.length - 1;
+    if (sheet.shows(before.at[last], next.at[0])) dotted(next.member, [before.at[last], before.revision[last]], [next.at[0], next.revision[0]]);
   });
   ctx.restore();
   nameCurves(sheet, paint, y);
 }
 
-// Labels each curve with its member and last revision. Curves that end close together share a label.
+/**
+ * Labels each curve with its member and last revision. Curves that end close together share a label.
+ * @type {(sheet: Sheet, paint: Paint, y: (revision: number) => number) => void}
+ */
 function nameCurves(sheet, paint, y) {
-  const { run, until, right } = sheet;
-  const ends = run.members.map((_, member) => ({ member, revision: revisionAt(run, member, until) }));
+  const { until, right } = sheet;
+  const ends = run.members.map((_, member) => ({ member, revision: revisionAt(member, until) ?? 0 }));
+  /** @type {(typeof ends)[]} */
   const groups = [];
   for (const end of ends.filter(({ revision }) => revision).sort((a, b) => a.revision - b.revision)) {
     const group = groups.at(-1);
@@ -78,12 +96,12 @@ function nameCurves(sheet, paint, y) {
   paint.ctx.textAlign = "right";
   groups.forEach((group, i) => {
     const names = group.map(({ member }) => member).sort((a, b) => a - b).map((member) => run.members[member]);
-    const [lowest, highest] = [group[0].revision, group.at(-1).revision];
+    const [lowest, highest] = [group[0].revision, group[group.length - 1].revision];
     const revisions = lowest === highest ? count(lowest) : `${count(lowest)} to ${count(highest)}`;
     const odd = group.every(({ member }) => run.odd.includes(member));
     // The label goes above its curve, or below if another curve is just above.
     const crowded = groups[i + 1] && y(highest) - y(groups[i + 1][0].revision) < 32;
-    paint.name(`${listed(names)} ${revisions}`, right, crowded ? y(lowest) + 17 : y(highest) - 8, odd);
+    paint.name(`${listed(names)} ${revisions}`, right, Math.min(crowded ? y(lowest) + 17 : y(highest) - 8, sheet.floor + 4), odd);
   });
   paint.ctx.textAlign = "left";
 }

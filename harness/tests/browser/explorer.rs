@@ -1,0 +1,239 @@
+//! Filters, selects and links in a report's explorer, with real mouse and key events.
+
+use checker::history::{Record, Request};
+use reports::{LogEntry, LogEvent, MemberFiles, RaftEntry};
+use serde_json::{Value, json};
+
+use super::devtools::Browser;
+use super::{judged, pictures};
+use crate::synthetic::{self, HOSTILE};
+
+struct Explorer(Browser);
+
+impl Explorer {
+    fn open(name: &str, html: &str) -> Self {
+        let page = pictures().join(format!("explorer-{name}.html"));
+        std::fs::write(&page, html).expect("written");
+        let mut browser = Browser::start();
+        browser.size(1_280, 1_400);
+        browser.open(&page);
+        Self(browser)
+    }
+
+    fn of_recorded(run: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        judged(run, dir.path());
+        let html = std::fs::read_to_string(dir.path().join("report.html"));
+        Self::open(&run.replace('/', "-"), &html.expect("a report"))
+    }
+
+    /// The text of every element that matches a selector.
+    fn texts(&mut self, selector: &str) -> Vec<String> {
+        let script =
+            format!("[...document.querySelectorAll({selector:?})].map((node) => node.textContent)");
+        serde_json::from_value(self.0.run(&script)).expect("texts")
+    }
+
+    fn text(&mut self, selector: &str) -> String {
+        self.texts(selector).join("\n")
+    }
+
+    fn count(&mut self, tab: &str) -> usize {
+        let count = self.text(&format!("[data-tab={tab}] span"));
+        count.replace(',', "").parse().expect("a count")
+    }
+
+    fn centre(&mut self, selector: &str) -> Value {
+        self.0.run(&format!(
+            "new Promise(requestAnimationFrame).then(() => {{
+                const node = document.querySelector({selector:?});
+                node.scrollIntoView({{ block: 'nearest' }});
+                const box = node.getBoundingClientRect();
+                return {{ x: box.x + box.width / 2, y: box.y + box.height / 2 }};
+            }})"
+        ))
+    }
+
+    fn click_at(&mut self, point: &Value) {
+        for kind in ["mouseMoved", "mousePressed", "mouseReleased"] {
+            let event = json!({"type": kind, "x": point["x"], "y": point["y"], "button": "left", "clickCount": 1});
+            self.0.call("Input.dispatchMouseEvent", event);
+        }
+    }
+
+    fn click(&mut self, selector: &str) {
+        let point = self.centre(selector);
+        self.click_at(&point);
+    }
+
+    fn press(&mut self, key: &str) {
+        self.0.call(
+            "Input.dispatchKeyEvent",
+            json!({"type": "keyDown", "key": key}),
+        );
+    }
+
+    /// Replaces all filters by one.
+    fn filter(&mut self, name: &str, value: &str) {
+        self.click("#clear");
+        let input = format!("document.querySelector('#filters [name={name}]')");
+        self.0.run(&format!(
+            "{input}.value = {value:?}; {input}.dispatchEvent(new Event('input'))"
+        ));
+    }
+
+    /// Loads the report afresh with a fragment.
+    fn follow(&mut self, fragment: &str) {
+        let address = self.0.run("location.href.split('#')[0]");
+        self.0.load("about:blank");
+        self.0
+            .visit(&format!("{}{fragment}", address.as_str().expect("a URL")));
+    }
+}
+
+fn member_files() -> MemberFiles {
+    let line = |seconds: u64, member: &str, message: &str, fields: &str| LogEntry {
+        at: seconds * 1_000_000_000,
+        member: member.into(),
+        message: message.into(),
+        fields: fields.into(),
+        event: Some(LogEvent::SnapshotInstalled),
+        ..LogEntry::default()
+    };
+    let entry = |text: &str| RaftEntry {
+        members: vec!["m1".into(), "m2".into()],
+        text: text.into(),
+        ..RaftEntry::default()
+    };
+    MemberFiles {
+        logs: vec![
+            line(1, "m1", HOSTILE, HOSTILE),
+            line(5, "m2", "Restored (mvcc) store", "current-rev=77000"),
+        ],
+        raft_entries: vec![entry("put only/1"), entry("put only/10")],
+        ..MemberFiles::default()
+    }
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn filters_and_zoom_choose_the_rows() {
+    let mut run = synthetic::defrag_crash();
+    let (mut of_client, mut of_member, mut leased) = (0, 0, 0);
+    for record in &mut run.recorded.history.list {
+        let Record::Invoke(invoke) = record else {
+            continue;
+        };
+        of_client += usize::from(invoke.client == 3);
+        of_member += usize::from(invoke.member == "m2");
+        if let (Request::Put(put), 4) = (&mut invoke.request, invoke.client) {
+            (put.key, put.lease) = ("only/1".into(), i64::MAX);
+            leased += 1;
+        }
+    }
+    assert!(of_client > 0 && leased > 0);
+    let mut page = Explorer::open("filters", &run.html_with(&member_files()));
+    assert!(page.count("request") > 500 && page.texts("#rows .line").len() < 60);
+    for (name, value, expected) in [
+        ("client", "3", [of_client, 0, 0]),
+        ("member", "m2", [of_member, 1, 2]),
+        ("key", "only/1", [leased, 0, 1]),
+        ("key", "only/*", [leased, 0, 2]),
+        ("lease", "7fffffffffffffff", [leased, 0, 0]),
+        ("lease", "9223372036854775807", [leased, 0, 0]),
+        ("revision", "76,999-77001", [0, 1, 0]),
+        ("revision", "soon", [0, 0, 0]),
+        ("text", "(mvcc restored", [0, 1, 0]),
+        ("text", "only/ -lease", [0, 0, 2]),
+    ] {
+        page.filter(name, value);
+        let counts = ["request", "log", "raft"].map(|tab| page.count(tab));
+        assert_eq!(counts, expected, "{name} {value}");
+    }
+
+    page.follow("#time=0.5-2&show=log");
+    assert_eq!(
+        page.texts("#status > *"),
+        ["1 row", "1 more outside the zoom"]
+    );
+    page.click("#rows .line");
+    let details = page.text("#details");
+    assert!(
+        details.contains("<img src=x") && details.contains("\\u{1b}"),
+        "{details}"
+    );
+    assert_eq!(page.texts("img"), [""; 0]);
+
+    page.follow("#time=x-&show=nothing&row=request-x&constructor=%");
+    assert_eq!(page.count("log"), 2);
+    assert_eq!(page.0.complaints(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn selecting_moves_nothing_and_a_link_restores_the_view() {
+    const BOXES: &str =
+        "JSON.stringify([...document.querySelectorAll('#figure, #tabs *, #rows, #details')]
+        .map((node) => [node.offsetLeft, node.offsetTop, node.offsetWidth, node.offsetHeight]))";
+    const VIEW: &str = "#details, #status, #tabs [aria-pressed=true], #rows [aria-selected=true]";
+    let mut page = Explorer::open("link", &synthetic::defrag_crash().html());
+    let boxes = page.0.run(BOXES);
+    page.click("[data-tab=request]");
+    page.filter("text", "put");
+    page.click("#rows .line:nth-child(12)");
+    let clicked = page.text("#details");
+    page.press("ArrowDown");
+    let details = page.text("#details");
+    assert!(
+        clicked.contains("Response") && details != clicked,
+        "{clicked}"
+    );
+
+    page.press("Enter");
+    let bar = page.centre("#figure .picked");
+    page.press("Escape");
+    assert_ne!(page.text("#details"), details);
+    page.click_at(&bar);
+    assert_eq!(page.text("#details"), details);
+    assert_eq!(page.0.run(BOXES), boxes);
+
+    page.click("[data-tab=fault]");
+    page.0.wait_for("location.hash.includes('fault')");
+    let (view, fragment) = (page.texts(VIEW), page.0.run("location.hash"));
+    page.follow(fragment.as_str().expect("a fragment"));
+    assert_eq!(page.texts(VIEW), view);
+    assert_eq!(page.0.complaints(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn wrong_response_is_beside_the_expected_one_and_leads_to_the_history_of_its_key() {
+    let mut page = Explorer::of_recorded("3.5.1/defrag-crash");
+    page.follow("#show=finding&text=converges+content");
+    page.click("#rows .line");
+    assert!(page.text(".expected h4").starts_with("Expected, as on m"));
+    assert_ne!(
+        page.text(".returned .kv.odd"),
+        page.text(".expected .kv.odd")
+    );
+    let key = page.texts(".returned .kv.odd button").remove(0);
+    page.click(".returned .kv.odd button");
+    assert_eq!(page.text("#status b"), format!("History of {key}"));
+    assert_eq!(page.texts("#columns span"), ["Revision", "m1", "m2", "m3"]);
+    page.click("#rows .line span:not(.quiet)");
+    assert!(page.texts("#details .kv button").contains(&key));
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn watch_finding_leads_to_its_message() {
+    let mut page = Explorer::of_recorded("3.5.1/watch-tombstone");
+    page.click("#details .related");
+    page.click("#details .related:last-of-type");
+    assert_eq!(page.text("#details h3"), "Watch message");
+    assert_ne!(page.text(".expected p"), "");
+    let all = page.count("watch");
+    page.click(".shortcuts button:last-child");
+    assert_eq!(page.count("request"), 1);
+    assert!((1..all).contains(&page.count("watch")));
+}

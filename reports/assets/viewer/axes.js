@@ -1,0 +1,86 @@
+// The figure's layout and time axis. From the top: curves, leaders, faults, findings, and each member's marks and lanes.
+import { run } from "./data.js";
+import { state } from "./state.js";
+import { moment, sourceOf } from "./words.js";
+/** @import { Row } from "./data.js" */
+/** @import { Paint } from "./paint.js" */
+
+/**
+ * @typedef {ReturnType<typeof layout>} Sheet
+ * @typedef {{ name: string, top: number, height: number, rows: Row[] }} Band A track of marks, or a lane of requests.
+ */
+
+export const ROOM = { axis: 22, top: 36, right: 8, track: 18, lane: 12, labelledLane: 10, lanes: 480 };
+
+/**
+ * The height depends on neither the zoom nor the filters, so nothing below the figure moves.
+ * @param {number} width
+ * @param {number} plot The height of the curves.
+ */
+export function layout(width, plot) {
+  const [from, until] = state.view, narrow = width < 600, left = narrow ? 54 : 64;
+  const scale = (width - left - ROOM.right) / (until - from), floor = ROOM.top + plot;
+  return {
+    from, until, plot, narrow, left, scale, floor,
+    ...stackBands(floor + 8 + ROOM.track),
+    right: width - ROOM.right,
+    x: (/** @type {number} */ time) => left + (Math.min(Math.max(time, from), until) - from) * scale,
+    timeAt: (/** @type {number} */ x) => Math.min(Math.max(from + (x - left) / scale, from), until),
+    shows: (/** @type {number} */ a, /** @type {number} */ b) => b >= from && a <= until,
+  };
+}
+
+/**
+ * If there are too many lanes to label, those without a matching row give their room to the others.
+ * @param {number} top
+ */
+function stackBands(top) {
+  const room = Math.min(run.lanes.length * ROOM.lane, ROOM.lanes);
+  const isCrowded = room < run.lanes.length * ROOM.labelledLane;
+  const lanes = run.lanes.filter(({ rows }) => !isCrowded || rows.some((row) => row.isMatch));
+  const laneHeight = Math.min(room / Math.max(lanes.length, 1), ROOM.lane);
+  /** @type {(name: string, rows: Row[], height: number) => Band} */
+  const band = (name, rows, height) => ({ name, rows, height, top: (top += height) - height });
+  const tracks = [["Faults", "fault"], ["Findings", "finding"]].flatMap(([name, kind]) => {
+    const marks = run.marks.filter((row) => row.kind === kind);
+    return marks.length ? [band(name, marks, ROOM.track)] : [];
+  });
+  const height = top + run.members.length * (ROOM.track + 4) + room + 4;
+  const members = run.members.map((name) => {
+    top += 4;
+    const marks = run.marks.filter(({ members, kind }) => members === name && kind !== "fault" && kind !== "finding");
+    return {
+      track: band(name, marks, ROOM.track),
+      lanes: lanes.filter(({ member }) => member === name).map(({ rows }) => band(sourceOf(rows[0]), rows, laneHeight)),
+      bottom: top,
+    };
+  });
+  return { tracks, members, height };
+}
+
+/**
+ * Rounds up to the next of 1, 2, 5, 10, 20, …
+ * @param {number} least
+ */
+export function round(least) {
+  const power = 10 ** Math.floor(Math.log10(least));
+  return power * ([1, 2, 5].find((factor) => factor * power >= least * 0.999) ?? 10);
+}
+
+const LONG_STEPS = [30, 60, 120, 300, 600, 1200, 1800, 3600].map((seconds) => seconds * 1e6);
+
+/** @param {number} least */
+const timeStep = (least) => (least <= 20e6 ? round(least) : LONG_STEPS.find((step) => step >= least) ?? 3600e6 * round(least / 3600e6));
+
+/** @type {(sheet: Sheet, paint: Paint) => void} */
+export function drawAxes(sheet, paint) {
+  const { ctx, colour } = paint, { from, until, scale, left, right, narrow } = sheet;
+  const step = timeStep((narrow ? 60 : 96) / scale);
+  ctx.textAlign = "center";
+  for (let time = Math.ceil(from / step) * step; time <= until; time += step) {
+    const x = sheet.x(time);
+    paint.fill(colour.line, x, ROOM.axis, 1, sheet.height);
+    if (x < right - 20 && x > left + 10) paint.text(moment(time, step), x, 12);
+  }
+  ctx.textAlign = "left";
+}

@@ -1,0 +1,163 @@
+// Decodes the run's data, which `reports::figure` and `reports::explorer` define. Times are in microseconds.
+
+/**
+ * @typedef {"request" | "harness" | "merged" | "watch" | "log" | "fault" | "raft" | "finding"} Kind
+ * @typedef {[Kind, number]} RowId
+ * @typedef {{ key?: string, range?: [string, string], revision?: number, lease?: string }} Tag
+ * @typedef {{ key: string, value: string | null, modified: number, created: number, version: number, lease: string | null }} Version
+ * @typedef {{ role: typeof ROLES[number], version: Version }} Shown
+ * @typedef {{ of: RowId, text: string, peer: RowId | null }} Expected
+ * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[] }} Extra
+ * @typedef {{ client: number | null, member: string, rows: Row[] }} Lane
+ * @typedef {(number | [number])[]} Deltas
+ */
+
+/**
+ * @typedef {object} Row
+ * @property {Kind} kind
+ * @property {number} number
+ * @property {number} at
+ * @property {number} until The end of the run, if the row's end was not recorded.
+ * @property {boolean} hasEnd
+ * @property {string} members Names, separated by spaces.
+ * @property {number | null} client
+ * @property {typeof SEVERITIES[number]} severity
+ * @property {string} text
+ * @property {string} result
+ * @property {number} revision
+ * @property {number | null} watch
+ * @property {Tag[]} tags
+ * @property {Shown[]} shown
+ * @property {Extra | null} extra
+ * @property {boolean} isCited
+ * @property {boolean} isMatch Whether the row passes the current filters.
+ */
+
+/**
+ * @template T
+ * @typedef {{ [Name in keyof T]: T[Name][] }} Columns
+ */
+
+/**
+ * @typedef {Columns<Pick<Row, "members" | "client" | "text" | "result" | "watch" | "tags" | "extra">> & {
+ *   kinds: [Kind, number][], number: Deltas, at: Deltas, took: (number | null)[], severity: number[], revision: Deltas,
+ *   shown: number[][], versions: Columns<Omit<Version, "modified">> & { modified: Deltas }, cited: RowId[] }} Table
+ */
+
+/**
+ * @typedef {object} Run
+ * @property {string[]} members
+ * @property {number[]} odd The indexes of the faulty members.
+ * @property {number | null} since When they diverged.
+ * @property {number | null} moment The time of the violation.
+ * @property {number} end
+ * @property {{ member: number, at: number[], revision: number[] }[]} curves
+ * @property {{ member: string, term: number, from: number, until: number }[]} leaders
+ * @property {{ members: number[], from: number, until: number, why: string }[]} away
+ * @property {Map<string, Row[]>} byKind Sorted by number.
+ * @property {Row[]} rows Sorted by time, as are `marks` and each lane.
+ * @property {Row[]} marks
+ * @property {Lane[]} lanes
+ */
+
+const ROLES = /** @type {const} */ (["read", "previous", "event", "written"]);
+const SEVERITIES = /** @type {const} */ (["normal", "warning", "error"]);
+
+/** Filled by `load`. */
+export const run = /** @type {Run} */ ({});
+
+/** @param {string} packed Gzipped JSON in base64. */
+export async function load(packed) {
+  const binary = atob(packed), bytes = new Uint8Array(binary.length);
+  for (let i = 0; i < binary.length; i++) bytes[i] = binary.charCodeAt(i);
+  const plain = new Blob([bytes]).stream().pipeThrough(new DecompressionStream("gzip"));
+  const { table, ...figure } = await new Response(plain).json();
+  Object.assign(run, figure);
+  for (const curve of run.curves) [curve.at, curve.revision] = [sums(curve.at), sums(curve.revision)];
+  run.byKind = decodeRows(table);
+  run.rows = [...run.byKind.values()].flat().sort((a, b) => a.at - b.at);
+  run.end = Math.max(run.end, run.rows.at(-1)?.at ?? 0, 1000);
+  run.marks = run.rows.filter(({ extra }) => extra?.mark);
+  run.lanes = groupLanes(run.rows);
+  for (const row of findRows(table.cited)) row.isCited = true;
+}
+
+/** @param {Deltas} deltas */
+function sums(deltas) {
+  let sum = 0;
+  return deltas.map((delta) => (typeof delta === "number" ? (sum += delta) : delta[0]));
+}
+
+/** @param {Table} table */
+function decodeRows(table) {
+  const { key, value, created, version, lease } = table.versions;
+  const versions = sums(table.versions.modified).map((modified, i) =>
+    ({ key: key[i], value: value[i], modified, created: created[i], version: version[i], lease: lease[i] }));
+  let nextVersion = 0, nextRow = 0;
+  /** @param {number} code */
+  const decodeShown = (code) => ({ role: ROLES[code & 3], version: versions[code < 4 ? nextVersion++ : nextVersion - (code >> 2)] });
+  const [number, at, revision] = [table.number, table.at, table.revision].map(sums);
+  /** @type {(kind: Kind, i: number) => Row} */
+  const decodeRow = (kind, i) => ({
+    kind, number: number[i], at: at[i], until: at[i] + (table.took[i] ?? run.end - at[i]), hasEnd: table.took[i] !== null,
+    members: table.members[i], client: table.client[i], severity: SEVERITIES[table.severity[i]],
+    text: table.text[i], result: table.result[i], revision: revision[i], watch: table.watch[i],
+    tags: table.tags[i], shown: table.shown[i].map(decodeShown), extra: table.extra[i], isCited: false, isMatch: true,
+  });
+  return new Map(table.kinds.map(([kind, length]) => [kind, Array.from({ length }, () => decodeRow(kind, nextRow++))]));
+}
+
+/**
+ * One lane per member and client, and another for its watches. The harness's requests share one lane per member.
+ * @param {Row[]} rows
+ */
+function groupLanes(rows) {
+  /** @type {Map<string, Lane>} */
+  const lanes = new Map();
+  for (const row of rows) {
+    if (row.client === null && row.kind !== "harness") continue;
+    const name = `${row.members} ${row.client} ${row.watch === null}`;
+    const lane = lanes.get(name);
+    if (lane) lane.rows.push(row);
+    else lanes.set(name, { client: row.client, member: row.members, rows: [row] });
+  }
+  return [...lanes.values()].sort((a, b) => (a.client ?? 2 ** 32) - (b.client ?? 2 ** 32));
+}
+
+/**
+ * Binary search: the index of the first item for which `isBefore` is false.
+ * @template T
+ * @param {T[]} items
+ * @param {(item: T) => boolean} isBefore
+ */
+export function partitionPoint(items, isBefore) {
+  let first = 0, end = items.length;
+  while (first < end) {
+    const middle = (first + end) >> 1;
+    if (isBefore(items[middle])) first = middle + 1;
+    else end = middle;
+  }
+  return first;
+}
+
+/** @type {(times: number[], limit: number) => number} */
+export const above = (times, limit) => partitionPoint(times, (time) => time <= limit);
+
+/** @param {[string, number]} id */
+export function findRow([kind, number]) {
+  const rows = run.byKind.get(kind) ?? [], row = rows[partitionPoint(rows, (row) => row.number < number)];
+  return row?.number === number ? row : null;
+}
+
+/** @param {RowId[]} ids */
+export const findRows = (ids) => ids.flatMap((id) => findRow(id) ?? []);
+
+/**
+ * The revision in a member's last response before `time`, or undefined if it had not responded yet.
+ * @param {number} member
+ * @param {number} time
+ */
+export function revisionAt(member, time) {
+  const curve = run.curves.findLast((curve) => curve.member === member && curve.at[0] <= time);
+  return curve?.revision[above(curve.at, time) - 1];
+}

@@ -1,0 +1,141 @@
+// The pane that shows the selected row in full.
+import { findRow, findRows, run } from "./data.js";
+import { button, byId, element } from "./dom.js";
+import { reveal, select, state, update } from "./state.js";
+import { count, countPadding, lasting, moment, sourceOf, unpadded, valueText } from "./words.js";
+/** @import { Kind, Row, Shown, Version } from "./data.js" */
+/** @import { Filters } from "./filter.js" */
+
+/** @type {Record<Kind, string>} */
+const TITLES = {
+  request: "Operation", harness: "Observation", merged: "Omitted requests", watch: "Watch message",
+  log: "Log line", fault: "Fault or process event", raft: "Raft entry", finding: "Finding",
+};
+/** The maximum number of shortcuts to keys, and of shortcuts to leases. */
+const SHORTCUTS_MAX = 3;
+
+const allFindings = () => run.byKind.get("finding") ?? [];
+
+/** @param {Row} row */
+const isRequest = ({ kind }) => kind === "request" || kind === "harness";
+
+/** @type {(title: string, nodes: Node[]) => Node[]} */
+const titled = (title, nodes) => (nodes.length ? [element("h4", "", title), ...nodes] : []);
+
+/** @param {Row} row */
+function rowLink(row) {
+  const origin = [row.extra?.untimed ? "" : moment(row.at), row.members, row.kind === "finding" ? row.extra?.mark : sourceOf(row)];
+  const text = row.kind === "watch" ? `${row.text}: ${row.result}` : row.text;
+  return button("related", () => select(row), element("span", "quiet", origin.filter(Boolean).join(" · ")), " ", unpadded(text));
+}
+
+/** @param {Row} row */
+function headline(row) {
+  const time = row.extra?.untimed ? "time unknown" : moment(row.at, 1);
+  const duration = !row.hasEnd ? "no end recorded" : row.until > row.at && `took ${lasting(row.until - row.at)}`;
+  const facts = [(isRequest(row) || row.client !== null) && sourceOf(row), row.members, time, duration];
+  return [
+    element("h3", "", TITLES[row.kind], isRequest(row) ? ` ${row.number}` : ""),
+    element("p", "quiet", facts.filter(Boolean).join(" · ")),
+  ];
+}
+
+/** @param {Row} row */
+function shortcuts(row) {
+  const subjects = [...row.tags, ...row.shown.map(({ version }) => version)];
+  /** @param {"key" | "lease"} field */
+  const distinct = (field) => [...new Set(subjects.flatMap((subject) => subject[field] ?? []))].slice(0, SHORTCUTS_MAX);
+  /** @type {(label: string, filters: Filters) => Node} */
+  const filterBy = (label, filters) => button("", () => update({ filters, tabs: [], historyKey: null, view: [0, run.end] }), label);
+  return element("p", "shortcuts",
+    button("", () => reveal(row), "Zoom here"),
+    ...distinct("key").map((key) => button("", () => update({ historyKey: key }), `History of ${key}`)),
+    ...distinct("lease").map((lease) => filterBy(`Lease ${lease}`, { lease })),
+    row.revision > 0 ? filterBy(`Revision ${row.revision}`, { revision: String(row.revision) }) : "",
+    row.watch === null ? "" : filterBy("This watch", { watch: String(row.watch) }));
+}
+
+/** @type {(shown: Shown, differs: boolean) => Node} */
+function keyValue({ role, version }, differs) {
+  const fields = { mod: version.modified, created: version.created, version: Math.max(version.version, 0), lease: version.lease };
+  const facts = Object.entries(fields).filter(([, value]) => value).map((field) => field.join(" "));
+  const key = button("link", () => update({ historyKey: version.key }), version.key);
+  key.title = "Show this key's history on each member";
+  return element("div", differs ? "kv odd" : "kv",
+    element("pre", "", key, " ", countPadding(valueText(version))), element("p", "quiet", [role, ...facts].join(" · ")));
+}
+
+/**
+ * A row's result and key-values, with the highlighted ones first. Watch events keep their order, which can be the fault.
+ * @type {(row: Row, isHighlighted?: (version: Version) => boolean) => Node[]}
+ */
+function response(row, isHighlighted = () => false) {
+  /** @param {Shown} shown */
+  const rank = ({ version }) => Number(row.kind === "watch" || !isHighlighted(version));
+  return [
+    element("pre", "", unpadded(row.result), row.revision > 0 ? `\nrevision ${row.revision}` : ""),
+    ...row.shown.toSorted((a, b) => rank(a) - rank(b)).map((shown) => keyValue(shown, isHighlighted(shown.version))),
+  ];
+}
+
+/** @type {(row: Row) => (version: Version) => boolean} */
+function isMissingFrom(row) {
+  const versions = new Set(row.shown.map(({ version }) => version));
+  return (version) => !versions.has(version);
+}
+
+/** @type {(findings: Row[]) => (version: Version) => boolean} */
+const isNamedBy = (findings) => ({ key, modified }) =>
+  findings.some(({ tags }) => tags.some((tag) => tag.key === key) && tags.some((tag) => tag.revision === modified));
+
+/**
+ * A response beside what the findings expected, or null if they do not blame it.
+ * @type {(row: Row, findings: Row[]) => Node | null}
+ */
+function comparison(row, findings) {
+  const expected = findings.flatMap(({ extra }) => extra?.expected ?? []).filter(({ of }) => findRow(of) === row);
+  if (!expected.length) return null;
+  const [peer] = findRows(expected.flatMap(({ peer }) => (peer ? [peer] : [])));
+  const texts = [...new Set(expected.map(({ text }) => text))].map((text) => element("p", "", text));
+  return element("div", "comparison",
+    element("div", "returned", ...titled(`Returned by ${row.members}`, response(row, peer ? isMissingFrom(peer) : isNamedBy(findings)))),
+    element("div", "expected", ...(peer ? titled(`Expected, as on ${peer.members}`, response(peer, isMissingFrom(row))) : titled("Expected", texts))));
+}
+
+/** @param {Row} finding */
+function findingDetails(finding) {
+  const { text, result, extra } = finding;
+  const [expected] = extra?.expected ?? [], wrong = expected && findRow(expected.of);
+  return [
+    element("p", "odd", result),
+    element("p", "", text),
+    element("ul", "quiet", ...(extra?.notes ?? []).map((note) => element("li", "", unpadded(note)))),
+    ...titled("Evidence", findRows(extra?.cites ?? []).map(rowLink)),
+    (wrong && comparison(wrong, [finding])) ?? "",
+  ];
+}
+
+/** @param {Row} row */
+function recordDetails(row) {
+  const citing = allFindings().filter(({ extra }) => findRows(extra?.cites ?? []).includes(row));
+  const compared = comparison(row, citing);
+  const request = (row.kind === "watch" && findRow(["request", row.watch ?? -1])) || row;
+  return [
+    element("pre", "subject", [countPadding(request.text), ...(row.extra?.notes ?? [])].join("\n")),
+    ...(compared ? [compared] : isRequest(row) ? titled("Response", response(row)) : response(row)),
+    ...titled("Cited by", citing.map(rowLink)),
+  ];
+}
+
+export function showDetails() {
+  const row = state.selected, pane = byId("details"), hadFocus = pane.contains(document.activeElement);
+  if (row) {
+    pane.replaceChildren(...headline(row), shortcuts(row), ...(row.kind === "finding" ? findingDetails(row) : recordDetails(row)));
+  } else {
+    const findings = allFindings().toSorted((a, b) => a.at - b.at);
+    const hint = element("p", "quiet", "Select a row, a bar or a mark to see it in full.");
+    pane.replaceChildren(hint, ...titled(`Findings (${count(findings.length)})`, findings.map(rowLink)));
+  }
+  pane.scrollTop = 0;
+  if (hadFocus) pane.focus({ preventScroll: true });
+}

@@ -1,0 +1,97 @@
+// The panel below the figure: tabs, filters, and the list of the rows in view.
+import { partitionPoint, run } from "./data.js";
+import { showDetails } from "./details.js";
+import { button, byId, element, onKeys, selectAll } from "./dom.js";
+import { hover } from "./figure.js";
+import { tabOf } from "./filter.js";
+import { historyListing } from "./history.js";
+import { VIEW_KEYS } from "./input.js";
+import { showListing, showSelection, startList, viewport } from "./list.js";
+import { isFiltered, isInTabs, isInView, observers, reveal, select, state, update } from "./state.js";
+import { count, moment, outcomeOf, sourceOf, unpadded } from "./words.js";
+/** @import { Row } from "./data.js" */
+/** @import { Listing } from "./list.js" */
+/** @import { State } from "./state.js" */
+
+const TABS = {
+  request: "Requests", watch: "Watch messages", log: "Logs", fault: "Faults",
+  finding: "Findings", raft: "Raft entries", harness: "gauntlet's requests",
+};
+const filterInputs = /** @type {HTMLInputElement[]} */ (selectAll("#filters [name]"));
+
+/** @param {Row} row */
+function recordLine(row) {
+  const line = element("div", `line record ${row.severity} ${row.isCited ? "cited" : ""}`,
+    element("span", "quiet", row.extra?.untimed ? "–" : moment(row.at)),
+    element("span", "", row.members),
+    element("span", "quiet", sourceOf(row)),
+    element("span", "text", unpadded(row.text.slice(0, 2000)), " ", element("span", "quiet", outcomeOf(row))),
+    element("span", "quiet", row.revision > 0 ? String(row.revision) : ""));
+  line.onclick = () => select(row);
+  line.ondblclick = () => reveal(row);
+  line.onpointerenter = () => hover(row.at);
+  return line;
+}
+
+/** @returns {Listing} */
+function recordListing() {
+  const matches = run.rows.filter((row) => row.isMatch && isInTabs(row));
+  const rows = matches.filter(isInView), outside = matches.length - rows.length;
+  const { view: [from, until], filters: { watch } } = state;
+  const start = run.moment !== null && run.moment >= from && run.moment <= until ? run.moment : from;
+  return {
+    head: element("div", "line record", ...["Time", "Member", "Source", "Record", "Revision"].map((name) => element("span", "", name))),
+    status: [
+      element("span", "", `${count(rows.length)} ${rows.length === 1 ? "row" : "rows"}`, watch ? ` of watch ${watch}` : ""),
+      outside ? button("link", VIEW_KEYS[0], `${count(outside)} more outside the zoom`) : "",
+    ],
+    length: rows.length,
+    start: partitionPoint(rows, ({ at }) => at < start),
+    render: (line) => recordLine(rows[line]),
+    rowOf: (line) => rows[line],
+    lineOf: (row) => rows.indexOf(row),
+  };
+}
+
+/**
+ * A tab is as wide as its total count needs, so that tabs stay in place while filters change the counts.
+ * @param {string[]} tab Its name, which is empty for all rows, and its label.
+ */
+function createTab([name, label]) {
+  const toggled = () => (state.tabs.includes(name) ? state.tabs.filter((other) => other !== name) : [...state.tabs, name]);
+  const rows = [...run.byKind.values()].filter(([first]) => !name || tabOf(first) === name).flat();
+  const counter = element("span", "quiet");
+  counter.style.width = count(rows.length).length + "ch";
+  const tab = button("", () => update({ tabs: name ? toggled() : [], historyKey: null }), label, counter);
+  tab.dataset.tab = name;
+  observers.push(({ view, filters }) => {
+    tab.ariaPressed = String(name ? state.tabs.includes(name) : !state.tabs.length);
+    if (view || filters) counter.textContent = count(rows.reduce((sum, row) => sum + Number(row.isMatch && isInView(row)), 0));
+  });
+  return tab;
+}
+
+/** @param {Partial<State>} changes */
+function refreshExplorer(changes) {
+  for (const input of filterInputs) input.value = state.filters[input.name] ?? "";
+  byId("clear").ariaDisabled = String(!isFiltered());
+  if ("selected" in changes) showDetails();
+  const { historyKey } = state, isRelisted = "historyKey" in changes || (historyKey === null && changes.view);
+  if (isRelisted) showListing(historyKey === null ? recordListing() : historyListing(historyKey));
+  else showSelection();
+}
+
+export function startExplorer() {
+  const tabs = Object.entries(TABS).filter(([name]) => run.byKind.has(name));
+  byId("tabs").append(...[["", "All"], ...tabs].map(createTab));
+  for (const input of filterInputs) {
+    if (input.name === "member") input.append(...run.members.map((name) => new Option(name)));
+    input.oninput = () => update({ filters: { ...state.filters, [input.name]: input.value }, historyKey: null });
+  }
+  byId("clear").onclick = () => update({ filters: {}, historyKey: null });
+  byId("explorer").hidden = false;
+  viewport.onpointerleave = () => hover(null);
+  onKeys(viewport, VIEW_KEYS);
+  startList();
+  observers.push(refreshExplorer);
+}

@@ -1,0 +1,129 @@
+// The figure's controls: the mouse selects and zooms, touch pans, and the keyboard does all three.
+import { findRow, run } from "./data.js";
+import { byId, onKeys, selectAll } from "./dom.js";
+import { drawn, figure, hover, overlays, place } from "./figure.js";
+import { rowAt } from "./lanes.js";
+import { clampView, isInTabs, observers, pan, reveal, select, state, update, viewSpan, zoom } from "./state.js";
+
+/** The keys that work in both the figure and the list. */
+export const VIEW_KEYS = {
+  "+": () => zoom(0.5),
+  "=": () => zoom(0.5),
+  "-": () => zoom(2),
+  0: () => update({ view: [0, run.end] }),
+  Enter: () => state.selected && reveal(state.selected),
+  Escape: () => select(null),
+};
+
+/** @param {MouseEvent} event */
+function pointOf(event) {
+  const box = figure.getBoundingClientRect(), x = event.clientX - box.left;
+  return { x, time: drawn.timeAt(x), row: rowAt(drawn, x, event.clientY - box.top) };
+}
+
+function listenToPointer() {
+  /** @type {{ x: number, time: number, view: number[], isTouch: boolean } | null} */
+  let drag = null;
+  const endDrag = () => {
+    drag = null;
+    place(overlays.range, null);
+  };
+  figure.onpointerdown = (event) => {
+    if (event.button !== 0) return;
+    drag = { ...pointOf(event), view: state.view, isTouch: event.pointerType === "touch" };
+    figure.setPointerCapture(event.pointerId);
+  };
+  figure.onpointermove = (event) => {
+    const { x, time, row } = pointOf(event);
+    if (drag?.isTouch) return pan(drag.view[0] - state.view[0] - (x - drag.x) / drawn.scale);
+    if (drag) place(overlays.range, { left: drawn.x(Math.min(time, drag.time)), width: Math.abs(time - drag.time) * drawn.scale });
+    hover(time, row);
+  };
+  figure.onpointerup = (event) => {
+    const { x, time, row } = pointOf(event);
+    if (drag && Math.abs(x - drag.x) < 8) select(row);
+    else if (drag && !drag.isTouch) update({ view: [Math.min(time, drag.time), Math.max(time, drag.time)] });
+    endDrag();
+  };
+  figure.onpointercancel = endDrag;
+  figure.onpointerleave = () => hover(null);
+}
+
+/**
+ * The wheel scrolls the page. With Ctrl (also sent by a pinch) it zooms; horizontal scrolling pans.
+ * @param {WheelEvent} event
+ */
+function onWheel(event) {
+  const aside = event.shiftKey ? event.deltaY || event.deltaX : event.deltaX;
+  if (event.ctrlKey) zoom(Math.exp(Math.sign(event.deltaY) * Math.min(Math.abs(event.deltaY), 50) / 100), pointOf(event).time);
+  else if (Math.abs(aside) > (event.shiftKey ? 0 : Math.abs(event.deltaY))) pan(aside / drawn.scale);
+  else return;
+  event.preventDefault();
+}
+
+/**
+ * Selects the next or previous row that passes the filters, even beyond the zoom.
+ * @param {number} direction
+ */
+function stepInTime(direction) {
+  const { selected, view } = state, rows = run.rows.filter((row) => row === selected || (row.isMatch && isInTabs(row)));
+  const next = selected ? rows[rows.indexOf(selected) + direction] : rows.find(({ at }) => at >= view[0]);
+  if (next) select(next);
+}
+
+/** @returns {Record<string, number[] | null>} */
+function presetViews() {
+  const requests = run.rows.filter(({ client }) => client !== null), last = requests.at(-1);
+  const margin = Math.min(Math.max(run.end / 16, 10_000), 2e6);
+  return {
+    whole: [0, run.end],
+    traffic: last ? [requests[0].at, last.until] : null,
+    near: run.moment === null ? null : [run.moment - margin, run.moment + margin],
+  };
+}
+
+function listenToViewControls() {
+  const presets = presetViews();
+  for (const control of selectAll("[data-view]")) {
+    const view = presets[control.dataset.view ?? ""];
+    control.hidden = !view;
+    if (!view) continue;
+    control.onclick = () => update({ view });
+    observers.push(() => (control.ariaPressed = String(clampView(view).join() === state.view.join())));
+  }
+  for (const control of selectAll("[data-zoom]")) control.onclick = () => zoom(Number(control.dataset.zoom));
+  const slider = /** @type {HTMLInputElement} */ (byId("place")), room = () => run.end - viewSpan();
+  slider.oninput = () => pan((slider.valueAsNumber / 1000) * room() - state.view[0]);
+  observers.push(() => {
+    slider.disabled = room() < 1;
+    if (!slider.disabled) slider.valueAsNumber = (state.view[0] / room()) * 1000;
+  });
+  byId("views").hidden = false;
+}
+
+/** Requests in the proof and in the checks link to their rows. */
+function listenToCitations() {
+  for (const kind of ["request", "harness"]) {
+    for (const citation of selectAll(`[data-${kind}]`)) {
+      const row = findRow([kind, Number(citation.dataset[kind])]);
+      if (!row) continue;
+      citation.onclick = () => {
+        reveal(row);
+        byId("explorer").scrollIntoView({ block: "end" });
+        byId("rows").focus({ preventScroll: true });
+      };
+    }
+  }
+}
+
+export function startInput() {
+  listenToPointer();
+  listenToViewControls();
+  listenToCitations();
+  figure.addEventListener("wheel", onWheel, { passive: false });
+  onKeys(figure, {
+    ...VIEW_KEYS,
+    ArrowRight: ({ shiftKey }) => (shiftKey ? pan(viewSpan() / 4) : stepInTime(1)),
+    ArrowLeft: ({ shiftKey }) => (shiftKey ? pan(-viewSpan() / 4) : stepInTime(-1)),
+  });
+}

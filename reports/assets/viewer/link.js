@@ -1,0 +1,48 @@
+// Keeps the state in the URL's fragment, such as `#time=4.5-4.7&show=log&member=m2&row=log-17`.
+import { findRow, run } from "./data.js";
+import { byId } from "./dom.js";
+import { FILTERS } from "./filter.js";
+import { observers, state, update, viewSpan } from "./state.js";
+
+/** Browsers limit how often a page may change its address. */
+const LINK_DELAY_MS = 150;
+let linkTimer = 0;
+
+/** Applies the fragment. Parts that are malformed, or name nothing in this run, are ignored. */
+function readLink() {
+  const params = new URLSearchParams(location.hash.slice(1));
+  const [from, until] = (params.get("time") ?? "").split("-").map((seconds) => Number(seconds) * 1e6);
+  const [kind, number] = (params.get("row") ?? "").split("-");
+  update({
+    view: from < until ? [from, until] : [0, run.end],
+    tabs: (params.get("show") ?? "").split(",").filter((tab) => run.byKind.has(tab)),
+    filters: Object.fromEntries([...params].filter(([name]) => Object.hasOwn(FILTERS, name))),
+    selected: findRow([kind, Number(number)]),
+    historyKey: params.get("history"),
+  });
+  if (isViewLink()) requestAnimationFrame(() => byId("explorer").scrollIntoView({ block: "end" }));
+}
+
+const isViewLink = () => location.hash.includes("=");
+
+function writeLink() {
+  const { view, tabs, filters, selected, historyKey } = state;
+  const parts = {
+    time: viewSpan() < run.end ? view.map((edge) => edge / 1e6).join("-") : "",
+    show: tabs.join(","),
+    ...filters,
+    history: historyKey ?? "",
+    row: selected ? `${selected.kind}-${selected.number}` : "",
+  };
+  const params = new URLSearchParams(Object.entries(parts).filter(([, value]) => value));
+  history.replaceState(null, "", "#" + String(params).replace(/%2[CF]/g, decodeURIComponent));
+}
+
+export function startLink() {
+  readLink();
+  addEventListener("hashchange", () => (isViewLink() || !location.hash) && readLink());
+  observers.push(() => {
+    clearTimeout(linkTimer);
+    linkTimer = setTimeout(writeLink, LINK_DELAY_MS);
+  });
+}

@@ -1,0 +1,81 @@
+// The view that the reader has chosen. All of it is in the URL, and every change goes through `update`.
+import { run } from "./data.js";
+import { applyFilters, tabOf } from "./filter.js";
+/** @import { Row } from "./data.js" */
+/** @import { Filters } from "./filter.js" */
+
+/**
+ * @typedef {object} State
+ * @property {number[]} view The visible time range.
+ * @property {string[]} tabs The listed kinds of rows; empty for all.
+ * @property {Filters} filters
+ * @property {Row | null} selected
+ * @property {string | null} historyKey The key whose history replaces the list.
+ */
+
+/** @type {State} */
+export const state = { view: [0, 1], tabs: [], filters: {}, selected: null, historyKey: null };
+
+/** @type {((changes: Partial<State>) => void)[]} */
+export const observers = [];
+
+/** @param {Partial<State>} changes */
+export function update(changes) {
+  Object.assign(state, changes);
+  if (changes.view) state.view = clampView(changes.view);
+  if (changes.filters) applyFilters(changes.filters);
+  for (const observe of observers) observe(changes);
+}
+
+/** @param {number[]} view */
+export function clampView([from, until]) {
+  const span = Math.round(Math.min(Math.max(until - from, 200), run.end));
+  const start = Math.round(Math.min(Math.max(from, 0), run.end - span));
+  return [start, start + span];
+}
+
+export const viewSpan = () => state.view[1] - state.view[0];
+export const isFiltered = () => Object.values(state.filters).some(Boolean);
+
+/** @param {Row} row */
+export const isInView = ({ at, until }) => until >= state.view[0] && at <= state.view[1];
+
+/** @param {Row} row */
+export const isInTabs = (row) => !state.tabs.length || state.tabs.includes(tabOf(row));
+
+/**
+ * @param {number} factor
+ * @param {number} [anchor] The time that stays in place.
+ */
+export function zoom(factor, anchor) {
+  const { selected, view } = state;
+  const at = anchor ?? (selected && isInView(selected) ? Math.max(selected.at, view[0]) : (view[0] + view[1]) / 2);
+  update({ view: view.map((edge) => at + (edge - at) * factor) });
+}
+
+/** @param {number} time */
+export const pan = (time) => update({ view: state.view.map((edge) => edge + time) });
+
+/**
+ * Selects a row, and pans to it if it is out of view.
+ * @param {Row | null} row
+ */
+export function select(row) {
+  if (row && !isInView(row)) pan(row.at - state.view[0] - viewSpan() / 2);
+  update({ selected: row });
+}
+
+/**
+ * Selects a row, zooms to it, and removes whatever hides it from the list.
+ * @param {Row} row
+ */
+export function reveal(row) {
+  const margin = Math.max((row.until - row.at) * 2, 60_000);
+  update({
+    selected: row,
+    view: [row.at - margin, row.until + margin],
+    historyKey: null,
+    filters: row.isMatch ? state.filters : {},
+    tabs: isInTabs(row) ? state.tabs : [],
+  });
+}

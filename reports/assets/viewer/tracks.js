@@ -1,0 +1,87 @@
+// Draws outages, leaders, and the marks of faults, findings and members' events.
+import { ROOM } from "./axes.js";
+import { run } from "./data.js";
+/** @import { Band, Sheet } from "./axes.js" */
+/** @import { Row } from "./data.js" */
+/** @import { Paint } from "./paint.js" */
+
+/**
+ * Shades the periods in which a member was unavailable; for a faulty member also behind the curves.
+ * @type {(sheet: Sheet, paint: Paint) => void}
+ */
+export function drawOutages(sheet, paint) {
+  for (const { members, from, until, why } of run.away) {
+    if (!sheet.shows(from, until)) continue;
+    const x = sheet.x(from), width = Math.max(sheet.x(until) - x, 1);
+    for (const { track, bottom } of members.map((member) => sheet.members[member])) {
+      paint.fill(paint.colour.fill, x, track.top, width, bottom - track.top);
+    }
+    const odd = members.find((member) => run.odd.includes(member));
+    if (odd === undefined) continue;
+    paint.fill(paint.colour.fill, x, ROOM.axis, width, sheet.floor - ROOM.axis);
+    if (width > 90) paint.text(`${run.members[odd]} ${why}`, x + 8, ROOM.top);
+  }
+}
+
+/**
+ * Draws each term as a line, and each period without a known leader as a dotted one.
+ * @type {(sheet: Sheet, paint: Paint) => void}
+ */
+export function drawLeaders(sheet, paint) {
+  const y = sheet.floor + ROOM.track, { colour } = paint;
+  /** @type {(labels: string[], from: number, until: number, fill: string) => void} */
+  const label = (labels, from, until, fill) => {
+    const fitting = labels.find((words) => paint.fits(words, sheet.x(until) - sheet.x(from) - 4));
+    if (fitting) paint.text(fitting, sheet.x(from), y, fill);
+  };
+  if (run.leaders.length) paint.text("Leader", 0, y);
+  run.leaders.forEach(({ member, term, from, until }, i) => {
+    if (sheet.shows(from, until)) paint.fill(colour.soft, sheet.x(from), y + 4, Math.max(sheet.x(until) - sheet.x(from) - 2, 1), 1.5);
+    label(term ? [`${member}, term ${term}`, member] : [member], from, until, colour.soft);
+    const next = run.leaders[i + 1]?.from ?? run.end;
+    for (let x = sheet.x(until); x < sheet.x(next) - 1; x += 4) paint.fill(colour.ink, x, y + 4, 1.5, 1.5);
+    label(["no known leader", "none"], until, next, colour.ink);
+  });
+}
+
+/** @type {(sheet: Sheet, paint: Paint) => void} */
+export function drawTracks(sheet, paint) {
+  for (const track of sheet.tracks) {
+    paint.text(track.name, 0, track.top + 13);
+    drawMarks(sheet, paint, track);
+  }
+  sheet.members.forEach(({ track }, member) => {
+    paint.name(track.name, 0, track.top + 13, run.odd.includes(member));
+    drawMarks(sheet, paint, track);
+  });
+}
+
+/**
+ * Adjacent marks share one label. A label that does not fit appears only on hover.
+ * @type {(sheet: Sheet, paint: Paint, track: Band) => void}
+ */
+function drawMarks(sheet, paint, { rows, top }) {
+  const { colour } = paint;
+  /** @type {{ x: number, end: number, rows: Row[] }[]} */
+  const groups = [];
+  for (const row of rows) {
+    if (!sheet.shows(row.at, row.at)) continue;
+    const x = sheet.x(row.at), last = groups.at(-1), isError = row.severity === "error";
+    paint.fill(isError ? colour.odd : colour.ink, x, top + 3, isError ? 2 : 1, 12);
+    if (last && x - last.end < 24) {
+      last.end = x;
+      last.rows.push(row);
+    } else groups.push({ x, end: x, rows: [row] });
+  }
+  let free = sheet.left;
+  groups.forEach(({ x, end, rows }, i) => {
+    const labels = [...new Set(rows.map(({ extra }) => extra?.mark))];
+    const after = (groups[i + 1]?.x ?? sheet.right + ROOM.right) - end - 10, before = x - free - 10;
+    const words = [labels.join(", "), `${labels[0]} +${labels.length - 1}`].find((words) => paint.fits(words, Math.max(after, before)));
+    free = end;
+    if (!words) return;
+    const { width } = paint.ctx.measureText(words), fill = rows.some((row) => row.severity === "error") ? colour.odd : colour.soft;
+    paint.text(words, width <= after ? end + 5 : x - width - 5, top + 13, fill);
+    if (width <= after) free += width + 5;
+  });
+}

@@ -1,0 +1,155 @@
+//! Converts findings to rows, and pairs each wrong response with what was expected.
+
+use checker::run::Op;
+use checker::verdict::{CheckReport, Finding, Verdict};
+use harm::ClientFinding;
+
+use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
+use super::watches::message_at;
+use crate::recorded::Recorded;
+use crate::{Story, capital, clip};
+
+/// The maximum number of lines, keys and revisions kept of one finding.
+const ITEMS_MAX: usize = 16;
+
+pub(super) fn rows<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Row<'a>> {
+    let mut rows = Vec::new();
+    let next_id = |rows: &[Row<'_>]| RowId(Kind::Finding, rows.len() as u64);
+    for check in &recorded.report.judgement.checks {
+        if matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
+            for finding in &check.findings {
+                rows.push(store_row(next_id(&rows), recorded, check, finding));
+            }
+        }
+    }
+    if let Some(test) = &story.test {
+        for (findings, severity) in [
+            (&test.run.findings, Severity::Error),
+            (&test.run.notes, Severity::Warning),
+        ] {
+            for finding in findings {
+                rows.push(Row {
+                    severity,
+                    ..client_row(next_id(&rows), finding)
+                });
+            }
+        }
+    }
+    rows
+}
+
+fn store_row<'a>(
+    id: RowId,
+    recorded: &Recorded<'a>,
+    check: &CheckReport,
+    finding: &Finding,
+) -> Row<'a> {
+    let (cited, _) = recorded.cited(finding);
+    let last_response = cited.iter().filter_map(|op| op.ret).max();
+    let at = finding.at.or(finding.since).or(last_response);
+    let members = if finding.odd.is_empty() {
+        &finding.members
+    } else {
+        &finding.odd
+    };
+    let mut row = Row::new(
+        id,
+        at.unwrap_or(recorded.end),
+        members.join(" "),
+        clip(&finding.title),
+    );
+    row.result = format!("{}: {}", check.guarantee.name(), check.verdict.name());
+    let keys = finding
+        .keys
+        .iter()
+        .take(ITEMS_MAX)
+        .map(|key| Tag::Key(clip(key)));
+    let revisions = finding
+        .revisions
+        .iter()
+        .take(ITEMS_MAX)
+        .copied()
+        .map(Tag::Revision);
+    row.tags = keys.chain(revisions).collect();
+    row.severity = Severity::Warning;
+    if check.verdict == Verdict::Violated {
+        row.severity = Severity::Error;
+        let expected = cited
+            .iter()
+            .filter_map(|op| expected(recorded, check, finding, &cited, op));
+        row.extra().expected = expected.collect();
+    }
+    let extra = row.extra();
+    extra.untimed = at.is_none();
+    extra.mark = Some(check.guarantee.name().into());
+    extra.notes = finding
+        .explanation
+        .iter()
+        .take(ITEMS_MAX)
+        .map(|line| clip(line))
+        .collect();
+    let messages = extra
+        .expected
+        .iter()
+        .map(|expected| expected.of)
+        .filter(|id| id.0 == Kind::Watch);
+    extra.cites = cited
+        .iter()
+        .map(|op| op.id.into())
+        .chain(messages)
+        .collect();
+    row
+}
+
+/// What was expected of `op`, if the finding blames its response or one of its watch messages.
+fn expected(
+    recorded: &Recorded<'_>,
+    check: &CheckReport,
+    finding: &Finding,
+    cited: &[&Op<'_>],
+    op: &Op<'_>,
+) -> Option<Expected> {
+    let is_faulty = |op: &Op<'_>| finding.odd.iter().any(|name| name == op.member);
+    if !finding.odd.is_empty() && !is_faulty(op) {
+        return None;
+    }
+    // Only the harness's probes are sent to members that must be in the same state.
+    let is_same_probe = |other: &Op<'_>| {
+        op.purpose.is_some() && (other.purpose, other.user) == (op.purpose, op.user)
+    };
+    let peer = cited
+        .iter()
+        .find(|other| is_faulty(op) && !is_faulty(other) && is_same_probe(other));
+    let of = if peer.is_some() || op.ret == Some(finding.at?) {
+        op.id.into()
+    } else {
+        message_at(recorded.run, op, finding.at?)?
+    };
+    let rule = finding
+        .facts
+        .rule
+        .and_then(|line| finding.explanation.get(line));
+    Some(Expected {
+        of,
+        text: rule.map_or_else(
+            || capital(check.guarantee.promise()) + ".",
+            |rule| clip(rule),
+        ),
+        peer: peer.map(|peer| peer.id.into()),
+    })
+}
+
+fn client_row(id: RowId, finding: &ClientFinding) -> Row<'_> {
+    let mut row = Row::new(id, finding.from, &finding.member, clip(&finding.title));
+    row.until = Some(finding.until);
+    row.result = clip(&finding.client);
+    let extra = row.extra();
+    extra.mark = Some("client".into());
+    extra.notes = vec![clip(&finding.detail), clip(&finding.advice)];
+    let operations = finding
+        .evidence
+        .iter()
+        .filter_map(|evidence| evidence.operation);
+    extra.cites = operations.map(RowId::request).collect();
+    row
+}

@@ -1,0 +1,143 @@
+//! The markup and script of the timeline, and of the explorer below it.
+
+use checker::history::words::{and, verb};
+use checker::verdict::Verdict;
+use maud::{Markup, html};
+
+use super::describe;
+use crate::figure::Packed;
+use crate::recorded::Recorded;
+use crate::{Story, clock, members};
+
+/// The script's modules, each after those that it imports.
+const MODULES: [&str; 19] = [
+    include_str!("../../assets/copy.js"),
+    include_str!("../../assets/viewer/words.js"),
+    include_str!("../../assets/viewer/dom.js"),
+    include_str!("../../assets/viewer/data.js"),
+    include_str!("../../assets/viewer/filter.js"),
+    include_str!("../../assets/viewer/state.js"),
+    include_str!("../../assets/viewer/link.js"),
+    include_str!("../../assets/viewer/paint.js"),
+    include_str!("../../assets/viewer/axes.js"),
+    include_str!("../../assets/viewer/tracks.js"),
+    include_str!("../../assets/viewer/curves.js"),
+    include_str!("../../assets/viewer/lanes.js"),
+    include_str!("../../assets/viewer/figure.js"),
+    include_str!("../../assets/viewer/input.js"),
+    include_str!("../../assets/viewer/list.js"),
+    include_str!("../../assets/viewer/history.js"),
+    include_str!("../../assets/viewer/details.js"),
+    include_str!("../../assets/viewer/explorer.js"),
+    include_str!("../../assets/viewer/page.js"),
+];
+
+/// The name and placeholder of each filter that is typed.
+const FILTERS: [(&str, &str); 5] = [
+    ("text", "Search"),
+    ("key", "Key or prefix*"),
+    ("revision", "Revision"),
+    ("lease", "Lease"),
+    ("client", "Client"),
+];
+
+/// Joins the modules in one block, since a page that opens from disk cannot import files. Each import must be on one
+/// line, and a top-level name that two modules declare is a syntax error.
+pub(super) fn script() -> String {
+    let lines = MODULES.iter().flat_map(|module| module.lines());
+    let lines =
+        lines.filter(|line| !line.starts_with("import ") && !line.starts_with("/** @import "));
+    let lines = Vec::from_iter(lines.map(|line| line.strip_prefix("export ").unwrap_or(line)));
+    format!("\"use strict\";\n{{\n{}\n}}\n", lines.join("\n"))
+}
+
+pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -> Markup {
+    html! {
+        section.figure aria-labelledby="figure-head" {
+            h2 #figure-head { (describe(story, &heading(recorded, story))) }
+            div.read {
+                span #note {}
+                span.views #views hidden {
+                    button type="button" data-view="whole" { "Whole run" }
+                    button type="button" data-view="traffic" { "Traffic" }
+                    button type="button" data-view="near" { "The moment" }
+                    button type="button" data-zoom="0.5" aria-label="Zoom in" { "+" }
+                    button type="button" data-zoom="2" aria-label="Zoom out" { "−" }
+                }
+            }
+            div #figure tabindex="0" role="application" aria-labelledby="figure-head" aria-describedby="figure-text" {}
+            input #place type="range" min="0" max="1000" aria-label="Visible part of the run" disabled;
+            (explorer())
+            (omissions(packed))
+            p.small #figure-text { (legend(recorded, story)) }
+            noscript { p.small { "The timeline and its list need JavaScript. Everything else on this page does not." } }
+        }
+    }
+}
+
+fn explorer() -> Markup {
+    html! {
+        div #explorer hidden {
+            div #tabs .scroll role="group" aria-label="Kinds of rows" {}
+            div #filters role="search" {
+                @for (name, hint) in FILTERS {
+                    input type="search" name=(name) placeholder=(hint) aria-label={ "Filter by " (name) }
+                        autocomplete="off" autocapitalize="off" spellcheck="false";
+                }
+                select name="member" aria-label="Filter by member" { option value="" { "All members" } }
+                button #clear type="button" { "Clear" }
+            }
+            div #listing {
+                div #columns {}
+                div #rows tabindex="0" role="listbox" aria-label="Records of the run" {}
+                div #status role="status" {}
+            }
+            div #details tabindex="0" role="region" aria-label="Details of the selection" {}
+        }
+    }
+}
+
+/// Says what the size limit excluded.
+fn omissions(packed: &Packed) -> Markup {
+    let omitted = packed.omitted.iter().filter(|(count, _)| *count > 0);
+    let omitted = omitted.map(|(count, noun)| {
+        format!(
+            "{} {noun}{}",
+            clock::grouped(*count as u64),
+            verb(*count, "", "s")
+        )
+    });
+    let omitted = Vec::from_iter(omitted);
+    html! {
+        @if !omitted.is_empty() {
+            p.small #omitted {
+                b { "To limit its size, this report omits " (and(&omitted)) "." }
+                " It keeps the time around the findings or, without any, around the faults or the end. The run directory has everything."
+            }
+        }
+    }
+}
+
+/// The timeline's heading. It names a member only if that member is still diverged at the end of the run.
+fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
+    let differs = |name: &String| {
+        let rows = members::rows(recorded);
+        rows.iter().any(|row| row.name == name && row.is_odd())
+    };
+    match (story.odd.as_slice(), story.since) {
+        ([odd], Some(at)) if differs(odd) => {
+            format!("{odd} diverged at {}", clock::moment(at))
+        }
+        (_, Some(at)) => format!("What happened at {}", clock::moment(at)),
+        _ => "The run".into(),
+    }
+}
+
+fn legend(recorded: &Recorded<'_>, story: &Story) -> Markup {
+    html! {
+        "Curves are the revision of each member, which every write raises. Below them are each client's requests: bars succeeded, thin lines did not, dotted lines are watches with their messages"
+        @if story.verdict != Verdict::Holds { ", and highlighted ones are cited by a check" } ". "
+        @if recorded.run.traffic().is_empty() { "The history has no requests. " }
+        span.keys { "Keys: arrows from row to row, Enter zooms to the selection, + − zoom, 0 the whole run, Esc deselects. The page's address links to the current view." }
+    }
+}
