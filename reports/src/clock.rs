@@ -39,6 +39,12 @@ pub(crate) fn span(ns: u64) -> String {
     }
 }
 
+/// Formats a time relative to `reference`: `60.0 ms before`.
+pub(crate) fn relative(ns: u64, reference: u64) -> String {
+    let side = if ns <= reference { "before" } else { "after" };
+    format!("{} {side}", span(ns.abs_diff(reference)))
+}
+
 /// Formats a duration, rounded up: `5 s`, `12 min`.
 pub(crate) fn about(ns: u64) -> String {
     let seconds = ns.div_ceil(1_000_000_000);

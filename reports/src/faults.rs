@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use checker::history::{FaultAction, FaultPhase, FaultRecord};
 use checker::run::Run;
-use scenarios::plan::{About, Act, Action, Plan, about};
+use scenarios::plan::{About, Act, Action, Arm, Binding, Edge, Place, Plan, about};
 
 /// The action name that is recorded for a skipped fault, such as a fault on watches when clients have none open.
 pub const NO_EFFECT: &str = FaultAction::NoEffect.name();
@@ -22,6 +22,8 @@ pub(crate) struct FaultSpan<'a> {
     pub(crate) until: u64,
     pub(crate) state: FaultState,
     pub(crate) details: Vec<&'a str>,
+    /// What an armed fault did when it fired, such as `killed in backend.defragdb`.
+    pub(crate) trigger: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +62,9 @@ impl FaultSpan<'_> {
 
     /// Describes the step briefly, for example `kill m2`.
     pub(crate) fn words(&self) -> String {
+        if let Some(trigger) = &self.trigger {
+            return format!("{} {trigger}", self.targets.join(" "));
+        }
         let words = format!("{} {}", self.action, self.targets.join(" "));
         words.replace('_', " ").trim_end().to_owned()
     }
@@ -82,7 +87,9 @@ pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
         };
         let open = spans
             .iter()
-            .rposition(|span| span.step == *step && span.state == FaultState::Open);
+            .rposition(|span| span.step == *step && span.state == FaultState::Open)
+            // A fault can fire before the step that arms it has ended.
+            .filter(|_| action != FaultAction::Hit.name());
         let index = open.unwrap_or_else(|| {
             spans.push(FaultSpan {
                 step: *step,
@@ -93,6 +100,7 @@ pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
                 until: *at,
                 state: FaultState::Open,
                 details: Vec::new(),
+                trigger: None,
             });
             spans.len() - 1
         });
@@ -119,6 +127,62 @@ pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
         spans[index].until = effect_end(&spans, index, healed);
     }
     spans
+}
+
+/// Sets [`FaultSpan::trigger`] for each armed fault that fired.
+pub(crate) fn describe_triggers(plan: &Plan, spans: &mut [FaultSpan<'_>]) {
+    for span in spans
+        .iter_mut()
+        .filter(|span| span.kind() == Some(FaultAction::Hit))
+    {
+        span.trigger = match plan.steps.get(span.step).map(|step| &step.action) {
+            Some(Action::Arm(arm)) => Some(describe_trigger(plan, arm)),
+            Some(Action::Gofail { failpoint, .. }) => {
+                Some(format!("reached failpoint {failpoint}"))
+            }
+            Some(Action::DiskFault(_)) => Some("had a disk fault".into()),
+            _ => None,
+        };
+    }
+}
+
+fn describe_trigger(plan: &Plan, arm: &Arm) -> String {
+    let is_failpoint = matches!(arm.binding(&plan.store), Ok(Binding::Point(_)));
+    let (preposition, place) = match arm.at.as_ref().filter(|_| !is_failpoint) {
+        Some(
+            Place::Symbol {
+                symbol: names,
+                edge,
+            }
+            | Place::Syscall {
+                call: names, edge, ..
+            },
+        ) => (
+            if *edge == Edge::Entry {
+                "in"
+            } else {
+                "at the end of"
+            },
+            names.join(" or "),
+        ),
+        None => (
+            "at",
+            format!("failpoint {}", arm.point.as_ref().unwrap_or(&arm.fault)),
+        ),
+    };
+    let caller = arm
+        .called_from
+        .iter()
+        .map(|caller| format!(", called from {caller}"));
+    let place = place + &String::from_iter(caller);
+    match &arm.act {
+        Act::Kill => format!("killed {preposition} {place}"),
+        Act::Hold { .. } => format!("held {preposition} {place}"),
+        Act::Skip { .. } => format!("skipped {place}"),
+        Act::Report => format!("reached {place}"),
+        Act::Fail { errno } => format!("got {errno} from {place}"),
+        Act::Short { .. } => format!("had a short {place}"),
+    }
 }
 
 /// The number of nemesis steps whose fault took effect. A fault that waits at a breakpoint or failpoint counts once it

@@ -54,9 +54,11 @@ pub use carried::{plan_in, shown_in, verdict_in};
 pub use clock::{grouped, moment};
 pub use commands::{quoted, typed};
 pub use faults::NO_EFFECT;
-pub use member_files::{LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry};
+pub use member_files::{
+    LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry, StackFrame, StackGroup,
+};
 pub use page::{PAGE_BYTES_MAX, html, html_with};
-pub use story::{Bug, Part, Proof, Request, Story, store_of};
+pub use story::{Bug, Context, ContextEvent, Part, Proof, Relevance, Request, Story, store_of};
 pub use text::{Text, wrap};
 pub use witness::{checks_text, terminal_text, witness_text};
 
@@ -81,6 +83,14 @@ fn clip(text: &str) -> String {
     let start = text.chars().take(CHARS_MAX).collect::<String>();
     let more = if start.len() < text.len() { "…" } else { "" };
     printable(&start) + more
+}
+
+/// Like [`clip`] for each line, but keeps line breaks and tabs.
+fn clip_lines(text: &str) -> String {
+    let lines = text
+        .lines()
+        .map(|line| Vec::from_iter(line.splitn(8, '\t').map(clip)).join("\t"));
+    Vec::from_iter(lines).join("\n")
 }
 
 /// Capitalizes the first word, unless it is a name such as `m1` or `k/5`.

@@ -11,6 +11,8 @@ pub struct MemberFiles {
     pub omitted_log_lines: usize,
     /// The Raft entries around a divergence, ordered by index.
     pub raft_entries: Vec<RaftEntry>,
+    /// The goroutines of hung members, ordered by member.
+    pub stacks: Vec<StackGroup>,
 }
 
 /// A log line, with the lines without a timestamp that follow it.
@@ -26,6 +28,26 @@ pub struct LogEntry {
     /// The structured fields as `name=value` on one line, followed by any further lines, such as a stack trace.
     pub fields: String,
     pub event: Option<LogEvent>,
+}
+
+impl LogEntry {
+    /// What repetitions of a message have in common: the start of its text and of its error, without numbers, IDs and
+    /// quoted text.
+    pub fn kind(&self) -> String {
+        let unquoted = self.message.split('"').next().unwrap_or_default();
+        let (_, error) = self.fields.split_once("error=").unwrap_or_default();
+        let error = error
+            .split_whitespace()
+            .take_while(|word| !word.contains(['=', '"']));
+        let words = unquoted.split_whitespace().chain(error);
+        let constant = words.filter(|word| !word.contains(|char: char| char.is_ascii_digit()));
+        constant.flat_map(str::chars).take(100).collect()
+    }
+
+    /// Splits `fields` into the structured fields and the further lines.
+    pub(crate) fn split_fields(&self) -> (&str, &str) {
+        self.fields.split_once('\n').unwrap_or((&self.fields, ""))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,7 +110,7 @@ impl LogEvent {
 pub struct RaftEntry {
     pub index: u64,
     pub term: u64,
-    /// When the entry was applied, in nanoseconds since the start of the run, if the records show it.
+    /// When a member first reported the entry as applied, in nanoseconds since the start of the run.
     pub at: Option<u64>,
     /// The members whose WAL has the entry.
     pub members: Vec<String>,
@@ -96,4 +118,32 @@ pub struct RaftEntry {
     pub text: String,
     /// Whether the members' data first differs at this entry.
     pub is_divergent: bool,
+}
+
+/// Goroutines of a hung member that have the same state and stack.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackGroup {
+    pub member: String,
+    pub count: usize,
+    /// Go's name for the state, such as `select`.
+    pub state: String,
+    pub is_blocked_on_lock: bool,
+    /// The innermost frames, without those of Go's runtime.
+    pub frames: Vec<StackFrame>,
+}
+
+impl StackGroup {
+    /// The innermost three functions outside package `sync`, each followed by its caller.
+    pub(crate) fn callers(&self) -> String {
+        let functions = self.frames.iter().map(|frame| frame.function.as_str());
+        let own = functions.filter(|function| !function.starts_with("sync."));
+        Vec::from_iter(own.take(3)).join(" ← ")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StackFrame {
+    pub function: String,
+    /// The source file and line.
+    pub location: String,
 }

@@ -53,6 +53,7 @@ impl<'a> Recorded<'a> {
         recorded.end = recorded.last_moment();
         let healed = run.phase_at(Phase::Heal).unwrap_or(recorded.end);
         recorded.faults = crate::faults::spans(&run.recorded.faults.list, healed);
+        crate::faults::describe_triggers(report.plan, &mut recorded.faults);
         recorded.members = recorded.member_names();
         recorded
     }

@@ -7,7 +7,7 @@ use scenarios::plan::{Expectation, ExpectedVerdict};
 
 use crate::recorded::{Recorded, asked, who};
 use crate::text::{Text, TextStyle};
-use crate::{Proof, Report, Story, clock, commands, members, test_result};
+use crate::{Context, Proof, Report, Story, clock, commands, members, test_result};
 
 const TERMINAL: usize = 80;
 const LOG: usize = 100;
@@ -70,6 +70,36 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
             text.paragraph("  ", &proof.lead);
         }
         proof_table(text, proof);
+    }
+    if let Some(context) = &story.context {
+        write_context(text, story, context);
+    }
+}
+
+/// Writes the short form of what was different about the faulty members.
+fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
+    let events = context.key_events().into_iter();
+    let mut rows = Vec::from_iter(events.map(|event| (clock::moment(event.at), event.summary())));
+    let blocked = context.stacks.iter().find(|group| group.is_blocked_on_lock);
+    rows.extend(blocked.map(|group| {
+        (
+            "Stacks".into(),
+            format!("{} waits for a lock in {}", group.member, group.callers()),
+        )
+    }));
+    // The first of several sentences only says which members are affected.
+    let diagnosis = story.files.get(1).or(story.files.first());
+    rows.extend(diagnosis.map(|diagnosis| ("Files".into(), diagnosis.clone())));
+    if !rows.is_empty() {
+        text.end();
+        text.paragraph("  ", &format!("{}:", context.heading));
+    }
+    for (label, row) in rows {
+        text.styled(
+            (TextStyle::Dim, &format!("  {label:<10} ")),
+            &row,
+            &TextStyle::Plain,
+        );
     }
 }
 

@@ -21,6 +21,21 @@ const ORDER: [(Verdict, &str); 4] = [
     (Verdict::NotRun, "did not apply"),
 ];
 
+/// Renders the violated checks, whose evidence needs the page's full width.
+pub(super) fn violations(recorded: &Recorded<'_>) -> Markup {
+    let checks = recorded.report.judgement.checks.iter();
+    let violated = Vec::from_iter(checks.filter(|check| check.verdict == Verdict::Violated));
+    html! {
+        @if !violated.is_empty() {
+            section.checks.violations aria-labelledby="violations-head" {
+                h2 #violations-head { "Violated guarantees" }
+                @for check in violated { (line(recorded, check)) }
+            }
+        }
+    }
+}
+
+/// Counts all checks, and renders those that were not violated.
 pub(super) fn section(recorded: &Recorded<'_>) -> Markup {
     let checks = &recorded.report.judgement.checks;
     let of = |verdict| checks.iter().filter(move |check| check.verdict == verdict);
@@ -35,7 +50,7 @@ pub(super) fn section(recorded: &Recorded<'_>) -> Markup {
         section.checks aria-labelledby="checks-head" {
             h2 #checks-head { "Checks" }
             p.small { @if checks.is_empty() { "No check ran." } @else { "Guarantees: " (counts) } }
-            @for check in ORDER.iter().flat_map(|(verdict, _)| of(*verdict)) { (line(recorded, check)) }
+            @for check in ORDER[1..].iter().flat_map(|(verdict, _)| of(*verdict)) { (line(recorded, check)) }
         }
     }
 }
@@ -53,10 +68,6 @@ fn line(recorded: &Recorded<'_>, check: &CheckReport) -> Markup {
                 p.small { "The guarantee: " (check.guarantee.promise()) "." }
                 @for found in check.findings.iter().take(FINDINGS_MAX) { (finding(recorded, found)) }
                 @if left > 0 { p.small { (clock::grouped(left)) " more: see " code { "verdict.json" } "." } }
-                p.small {
-                    "Decided by " (check.engine)
-                    @for (name, value) in &check.figures { ", " (name) " " (clock::grouped(*value)) } "."
-                }
             }
         }
     }

@@ -4,7 +4,7 @@ use checker::history::words::{Detail, printable};
 use checker::history::{Bytes, KeyValue};
 use maud::{Markup, html};
 
-use super::{describe, member};
+use super::member;
 use crate::clock;
 use crate::members::{self, Contents, Difference, MemberRow};
 use crate::recorded::Recorded;
@@ -43,10 +43,6 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 @for row in rows.iter().filter(|row| !row.note.is_empty()) {
                     p.small { (row.name) ": " (row.note) }
                 }
-            }
-            @if !story.files.is_empty() {
-                h3 { "In their files" }
-                @for part in &story.files { p { (describe(story, part)) } }
             }
         }
     }

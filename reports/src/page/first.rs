@@ -3,19 +3,23 @@
 use checker::history::words::printable;
 use checker::verdict::{Guarantee, Verdict};
 use maud::{Markup, html};
-use scenarios::plan::StoreKind;
+use scenarios::plan::{Act, Action, Plan, StoreKind};
 
-use super::{describe, member};
+use super::{context, describe, member};
 use crate::recorded::Recorded;
 use crate::story::{Proof, Request, Story};
-use crate::{clip, clock, document};
+use crate::witness::write_story;
+use crate::{Text, clip, clock, document};
 
 /// A headline with more characters than this uses a smaller font.
 const LONG: usize = 80;
+/// The limits on a new issue's title and body, in characters. GitHub rejects long URLs.
 const TITLE_MAX: usize = 200;
+const BODY_MAX: usize = 2_000;
+const FROM_REPORT: &str = "gauntlet reproduce report.html";
 
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
-    let beside = story.proof.as_ref().is_none_or(is_narrow);
+    let beside = story.proof.as_ref().is_some_and(is_narrow);
     html! {
         p.small { (describe_run(recorded, story)) }
         h1.long[story.sentence.chars().count() > LONG] {
@@ -32,6 +36,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             }
             @if let Some(proof) = &story.proof { (proof_table(proof, story)) }
         }
+        (context::section(story))
     }
 }
 
@@ -61,12 +66,12 @@ fn describe_run(recorded: &Recorded<'_>, story: &Story) -> String {
 
 /// Renders the command that reruns the scenario, with notes on what to expect.
 fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
-    let from_report = "gauntlet reproduce report.html";
+    let needs_consent = recorded.report.plan.needs_consent();
     html! {
-        (document::command(story.command.as_deref().unwrap_or(from_report)))
+        (document::command(story.command.as_deref().unwrap_or(FROM_REPORT)))
         p.small {
-            @if story.command.is_none() {
-                "The plan names " code { (clip(&recorded.report.plan.needs_consent().join(" "))) }
+            @if story.command.is_none() && !needs_consent.is_empty() {
+                "The plan names " code { (clip(&needs_consent.join(" "))) }
                 ", which gauntlet runs only with your consent. "
             }
             "Runs it again in " (clock::about(story.took)) ". "
@@ -100,17 +105,39 @@ fn has_diverged_member(recorded: &Recorded<'_>, story: &Story) -> bool {
     differ && of_release && story.odd.len() == 1
 }
 
+/// The URL of a prefilled issue, if the violation may be a new bug of etcd.
 fn new_issue(recorded: &Recorded<'_>, story: &Story) -> Option<String> {
-    let etcd = recorded.report.plan.store.kind == StoreKind::Etcd;
-    let new = story.verdict == Verdict::Violated && story.bugs.is_empty();
-    (etcd && new).then(|| {
-        let sentence = story.sentence.trim_end_matches('.');
-        let title = format!("{}: {sentence}", story.store);
+    let plan = recorded.report.plan;
+    let is_new = recorded.report.judgement.broken().next().is_some() && story.bugs.is_empty();
+    (plan.store.kind == StoreKind::Etcd && is_new && !alters_code(plan)).then(|| {
+        let encode =
+            |text: &str, max| document::url_encode(&String::from_iter(text.chars().take(max)));
+        let title = format!("{}: {}", story.store, story.sentence.trim_end_matches('.'));
         format!(
-            "https://github.com/etcd-io/etcd/issues/new?title={}",
-            document::url_encode(&title.chars().take(TITLE_MAX).collect::<String>())
+            "https://github.com/etcd-io/etcd/issues/new?title={}&body={}",
+            encode(&title, TITLE_MAX),
+            encode(&issue_body(recorded, story), BODY_MAX)
         )
     })
+}
+
+/// Whether the plan plants a bug or skips a call, so that the store does not run as it was written.
+fn alters_code(plan: &Plan) -> bool {
+    let skips =
+        |action: &Action| matches!(action, Action::Arm(arm) if matches!(arm.act, Act::Skip { .. }));
+    plan.planted.is_some() || plan.steps.iter().any(|step| skips(&step.action))
+}
+
+/// The command and the terminal's summary, as Markdown. Indentation keeps a store's text from becoming markup.
+fn issue_body(recorded: &Recorded<'_>, story: &Story) -> String {
+    let mut summary = Text::of(story, 100);
+    write_story(&mut summary, story);
+    format!(
+        "### How to reproduce it\n\n{}.\n\n    {}\n\n### What happened\n\n    {}",
+        describe_run(recorded, story),
+        printable(story.command.as_deref().unwrap_or(FROM_REPORT)),
+        summary.text(false).replace('\n', "\n    ")
+    )
 }
 
 /// The maximum width, in characters, at which the table of requests that prove the violation fits beside the summary.

@@ -11,7 +11,7 @@ use scenarios::plan::Network;
 use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
 use crate::story::Story;
-use crate::{carried, clip, clock};
+use crate::{carried, clip, clip_lines, clock};
 
 const ROWS_MAX: usize = 400;
 const LOG_LINES: usize = 60;
@@ -19,7 +19,7 @@ const LOG_LINES: usize = 60;
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
         section.more aria-label="More" {
-            (exit_logs(recorded))
+            (exit_logs(recorded, story))
             (fold("Faults and other steps", &done(recorded)))
             (fold("Measurements", &super::measurements::table(recorded)))
             (fold("Cluster, clients and seed", &settings(recorded, story)))
@@ -38,11 +38,14 @@ fn fold(title: &str, inside: &Markup) -> Markup {
     html! { details { summary { (title) } div { (inside) } } }
 }
 
-/// Renders the logs of processes that exited unexpectedly, and any fatal or panic log lines.
-fn exit_logs(recorded: &Recorded<'_>) -> Markup {
+/// Renders the last lines of processes that exited unexpectedly, unless the page has their stack trace, and any fatal
+/// log lines.
+fn exit_logs(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let fatal: Vec<_> = recorded.run.fatal_lines().collect();
+    let panics = story.context.iter().flat_map(|context| &context.panics);
+    let traced = Vec::from_iter(panics.map(|panic| &panic.member));
     html! {
-        @for end in recorded.unplanned_ends().take(5) {
+        @for end in recorded.unplanned_ends().filter(|end| !traced.contains(&&end.member)).take(5) {
             @let title = format!("{}'s log when it exited, at {}", printable(&end.member), clock::moment(end.at));
             (fold(&title, &html! {
                 @if end.last_lines.is_empty() { p.small { "It is empty." } }
@@ -56,7 +59,7 @@ fn exit_logs(recorded: &Recorded<'_>) -> Markup {
 }
 
 fn log<'a>(lines: impl DoubleEndedIterator<Item = &'a str>) -> Markup {
-    let mut lines: Vec<_> = lines.rev().take(LOG_LINES).map(clip).collect();
+    let mut lines: Vec<_> = lines.rev().take(LOG_LINES).map(clip_lines).collect();
     lines.reverse();
     html! { pre { (lines.join("\n")) } }
 }
@@ -88,15 +91,10 @@ fn done(recorded: &Recorded<'_>) -> Markup {
 }
 
 fn row(fault: &FaultSpan<'_>) -> Markup {
-    let what = format!(
-        "{} {}",
-        fault.action.replace('_', " "),
-        fault.targets.join(", ")
-    );
     html! {
         tr {
             td.time { (clock::moment(fault.from)) }
-            td { (printable(&what)) @if fault.state != FaultState::Done { ": " (fault.state.name()) } }
+            td { (clip(&fault.words())) @if fault.state != FaultState::Done { ": " (fault.state.name()) } }
             td { @if fault.until > fault.from { "for " (clock::span(fault.until - fault.from)) } }
             td.words { (clip(&fault.details.join("; "))) }
         }

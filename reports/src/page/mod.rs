@@ -6,6 +6,7 @@
 mod checks;
 mod clients;
 mod command;
+mod context;
 mod end;
 mod first;
 mod folded;
@@ -40,6 +41,7 @@ pub fn html_with(report: &Report<'_>, story: &Story, files: &MemberFiles) -> Str
             None => (first::section(&recorded, story)),
         }
         (viewer::section(&recorded, story, &packed))
+        (checks::violations(&recorded))
         (plots::section(&recorded))
         div.last {
             (end::section(&recorded, story))

@@ -8,11 +8,13 @@
 //! 2. [`fix`](Story::fix): whether the bug is known, and which release fixes it.
 //! 3. [`about`](Story::about): when it began, and how it affects clients; may be empty.
 //! 4. [`proof`](Story::proof): two to five requests, by member and time.
-//! 5. [`command`](Story::command): reproduces the run.
+//! 5. [`context`](Story::context) and [`files`](Story::files): what was different about the faulty members.
+//! 6. [`command`](Story::command): reproduces the run.
 //!
 //! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
 
 mod about;
+mod context;
 mod proof;
 mod sentence;
 
@@ -25,6 +27,7 @@ use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, 
 use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
 
+pub use context::{Context, ContextEvent, Relevance};
 pub use proof::{Proof, Request};
 
 use crate::recorded::Recorded;
@@ -64,6 +67,9 @@ pub struct Story {
     /// The findings from inspecting diverged members' files. Added by the harness.
     #[serde(default)]
     pub files: Vec<String>,
+    /// The circumstances of the violation. Added by [`Story::add_context`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<Context>,
     /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default)]
     pub command: Option<String>,

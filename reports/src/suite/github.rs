@@ -111,7 +111,7 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
         for store in &suite.stores {
             let _ = write!(text, " {} |", escape(&store.short));
         }
-        text.push_str(" Bug | Holds from |\n|:--|");
+        text.push_str(" Bug | Fixed in |\n|:--|");
         text.push_str(&":-:|".repeat(suite.stores.len()));
         text.push_str(":--|:--|\n");
     }

@@ -95,7 +95,7 @@ fn table(suite: &Suite, rows: &[Row<'_>]) -> Markup {
                     th {}
                     @for store in &suite.stores { th.release title=(store.name) { (store.short) } }
                     th.fix { "Bug" }
-                    th.fix { "Holds from" }
+                    th.fix { "Fixed in" }
                 }
             }
             tbody {

@@ -108,7 +108,7 @@ fn table(suite: &Suite, rows: &[Row<'_>]) -> String {
     let cells: Vec<Vec<String>> = cells.collect();
     let mut heads = vec![""];
     heads.extend(suite.stores.iter().map(|store| store.short.as_str()));
-    heads.extend(["Bug", "Holds from"]);
+    heads.extend(["Bug", "Fixed in"]);
     let mut text = Text::new(WIDTH);
     text.end();
     text.table(&heads, &cells, &[heads.len() - 2, heads.len() - 1]);

@@ -11,6 +11,7 @@ mod buckets;
 mod cluster;
 mod compare;
 mod diagnosis;
+mod entries;
 mod files;
 mod keys;
 mod known;
@@ -38,6 +39,7 @@ use semver::Version;
 
 pub use self::diagnosis::Options;
 use self::diagnosis::diagnose;
+pub use self::entries::entries_around_divergence;
 pub use self::files::{Files, MemberPath, remove_unpacked_files};
 pub use self::overview::{describe_wal_entry, inspect_files, inspect_for_repair};
 pub use self::running::inspect as inspect_running;

@@ -23,6 +23,11 @@ pub(crate) fn of(line: &str) -> Option<Stamp> {
         Some((_, rest)) => (rest.split('"').next()?, false),
         None => (line.get(..26)?, true),
     };
+    parse(text, local)
+}
+
+/// Parses a date and a time of day, followed by a time zone unless `local`.
+pub(crate) fn parse(text: &str, local: bool) -> Option<Stamp> {
     let zone = |at: usize| {
         let (sign, digits) = (text.get(at..=at)?, text.get(at + 1..)?.replace(':', ""));
         let sign = match sign {

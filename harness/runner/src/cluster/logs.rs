@@ -66,7 +66,7 @@ impl LogTail {
 
 /// Whether a log line reports a fatal error, a panic or a data race. Recognises both of etcd's loggers and the Go
 /// runtime: `"level":"fatal"`, `F | …`, `panic: …`, `fatal error: …`.
-pub(super) fn is_fatal(line: &str) -> bool {
+pub(crate) fn is_fatal(line: &str) -> bool {
     line.starts_with("panic:")
         || line.starts_with("fatal error:")
         || line.starts_with(RACE)
@@ -149,7 +149,7 @@ pub(super) fn fatal_lines(
 }
 
 /// Estimates the local time zone's offset, rounded to 15 minutes, from a timestamp `local` logged just after `start`.
-fn zone_of(local: u64, start: u64) -> i64 {
+pub(crate) fn zone_of(local: u64, start: u64) -> i64 {
     const QUARTER_NS: i64 = 900_000_000_000;
     let ahead = i64::try_from(i128::from(local) - i128::from(start)).unwrap_or(0);
     (ahead + QUARTER_NS / 2).div_euclid(QUARTER_NS) * QUARTER_NS

@@ -19,7 +19,7 @@ mod functions;
 pub mod launcher;
 mod links;
 pub(crate) mod log_time;
-mod logs;
+pub(crate) mod logs;
 mod member;
 mod membership;
 mod points;

@@ -1,8 +1,9 @@
 //! Checks a run directory, and writes its verdict, witness and report.
 
-pub(crate) mod excerpt;
 pub mod expiry;
 mod known_bugs;
+mod member_files;
+mod story;
 mod test_record;
 
 use std::io::ErrorKind;
@@ -12,12 +13,10 @@ use anyhow::Context as _;
 use checker::history::{Folder, read_text, text_of};
 use checker::linearizable;
 use checker::run::{About, Recorded, Run};
-use checker::verdict::{Finding, Guarantee, Judgement, Verdict};
+use checker::verdict::{Finding, Guarantee, Judgement};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
-use inspect;
 use measure::Measurements;
-use reports::inspection::{self, Inspection};
 use reports::test_result::{self, TestResult};
 use reports::{Report, Story};
 use scenarios::bugs;
@@ -98,7 +97,7 @@ fn judge_with_story(
         judgement: &judgement,
         dir: &dir.display().to_string(),
     };
-    let mut story = story_of(dir, &report);
+    let (mut story, _) = story::read(dir, &report, test.as_ref());
     if let Some(test) = test {
         story.lead_with(test);
     }
@@ -263,74 +262,6 @@ pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> 
     write_pages(dir, &plan, &run, &judgement, test, false)
 }
 
-/// Builds a run's summary, with an excerpt of the faulty member's log from the time of the violation.
-fn story_of(dir: &Path, report: &Report<'_>) -> Story {
-    let mut story = Story::of(report);
-    let started = report.run.recorded.started_unix_ns;
-    if let ([odd], Some(since), Some(started)) = (story.odd.as_slice(), story.since, started) {
-        story.log = excerpt::around(dir, odd, started, since);
-    }
-    if let Some(differ) = data_differ(report.judgement)
-        && let Some(found) = inspect::of_run(dir, &report.plan.store.version)
-    {
-        // If a member was blamed for being unavailable, its files must not override that.
-        let serve = !is_broken(report.judgement, Guarantee::Live)
-            && !is_broken(report.judgement, Guarantee::ProcessStaysUp);
-        read_files(&mut story, differ, serve, &found);
-    }
-    story
-}
-
-/// Inspects members' files and adds the findings to the run's summary. If replaying the WAL identifies the faulty
-/// member, that takes precedence over comparing members with the majority.
-fn read_files(story: &mut Story, differ: bool, serve: bool, found: &Inspection) {
-    match found.verdict {
-        inspection::Verdict::Differ => {
-            let names: Vec<_> = found
-                .members
-                .iter()
-                .filter(|member| member.wrong.is_some())
-                .map(|member| member.name.clone())
-                .collect();
-            if serve
-                && found.replayed > 0
-                && !story.odd.is_empty()
-                && !names.is_empty()
-                && names != story.odd
-            {
-                story.sentence = found.sentence();
-                story.odd = names;
-            }
-            story.files = found.findings();
-            story.files.insert(0, found.sentence());
-        }
-        inspection::Verdict::Same if differ => {
-            let what =
-                "The members' files hold the same data: only their in-memory state differed.";
-            story.files = vec![what.into()];
-        }
-        _ => {}
-    }
-}
-
-/// Whether members' data differs at the end of the run. `None` if the run has no violation that inspecting their data
-/// files could explain.
-fn data_differ(judgement: &Judgement) -> Option<bool> {
-    let data = [
-        Guarantee::Linearizable,
-        Guarantee::Durable,
-        Guarantee::Converges,
-    ];
-    data.into_iter()
-        .any(|guarantee| is_broken(judgement, guarantee))
-        .then(|| is_broken(judgement, Guarantee::Converges))
-}
-
-fn is_broken(judgement: &Judgement, guarantee: Guarantee) -> bool {
-    let mut checks = judgement.checks.iter();
-    checks.any(|check| check.guarantee == guarantee && check.verdict == Verdict::Violated)
-}
-
 const PAGES: [(&str, OutputKind); 3] = [
     ("story.json", OutputKind::RunStory),
     ("witness.txt", OutputKind::RunWitness),
@@ -351,7 +282,7 @@ fn write_pages(
         judgement,
         dir: &dir.display().to_string(),
     };
-    let mut story = story_of(dir, &report);
+    let (mut story, files) = story::read(dir, &report, test.as_ref());
     if typed {
         story.command = Some(reports::typed(plan));
     }
@@ -365,7 +296,7 @@ fn write_pages(
     let contents = [
         serde_json::to_string_pretty(&story)?,
         reports::witness_text(&report, &story),
-        reports::html(&report, &story),
+        reports::html_with(&report, &story, &files),
     ];
     for ((name, kind), content) in PAGES.into_iter().zip(contents) {
         output::write(&dir.join(name), kind, content.as_bytes())?;

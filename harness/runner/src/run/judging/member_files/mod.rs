@@ -1,0 +1,113 @@
+//! Reads the members' logs and goroutine dumps for a run's report.
+
+mod line;
+mod logs;
+mod secrets;
+mod stacks;
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+
+use checker::history::Response;
+use checker::run::Run;
+use reports::inspection::Inspection;
+use reports::{MemberFiles, RaftEntry, Report};
+use scenarios::plan::StoreKind;
+
+use self::logs::{LogReader, Selection};
+use self::secrets::Values;
+use super::test_record;
+
+/// The limit on the log entries of all members together.
+const LOG_BYTES_MAX: usize = 4_000_000;
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
+/// Reads the logs and goroutine dumps in the run directory `dir`. Files that cannot be read are skipped.
+/// Long logs are reduced to the entries around `finding_times`.
+pub(super) fn read(dir: &Path, report: &Report<'_>, finding_times: Vec<u64>) -> MemberFiles {
+    let mut selection = Selection::new(finding_times, LOG_BYTES_MAX);
+    let mut files = MemberFiles::default();
+    let values = logged_values(report);
+    for (member, path) in member_dirs(dir) {
+        if let Some(values) = values
+            && let Some(reader) = LogReader::new(report.run, &member, values)
+        {
+            reader.read(file_lines(&path.join("log")), |entry| selection.add(entry));
+        }
+        let dump = file_lines(&path.join("stacks"));
+        files.stacks.extend(stacks::group(&member, dump));
+    }
+    (files.logs, files.omitted_log_lines) = selection.finish();
+    files
+}
+
+/// How to treat values in the logs. `None` if the logs may hold a user's data in a form that cannot be recognised.
+fn logged_values(report: &Report<'_>) -> Option<Values> {
+    if report.run.shares_cluster() || report.plan.store.endpoints().is_some() {
+        None
+    } else if test_record::is_test(report.plan, report.run.recorded) {
+        (report.plan.store.kind != StoreKind::Command).then_some(Values::Hidden)
+    } else {
+        Some(Values::Shown)
+    }
+}
+
+fn member_dirs(dir: &Path) -> Vec<(String, PathBuf)> {
+    let entries = dir.join("members").read_dir().into_iter().flatten();
+    let mut dirs: Vec<_> = entries
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())))
+        .collect();
+    dirs.sort();
+    dirs
+}
+
+/// The lines of a regular file. The directory may be untrusted, and reading a pipe or a device might never finish.
+fn file_lines(path: &Path) -> impl Iterator<Item = String> + use<> {
+    let regular = path.symlink_metadata().ok().filter(|file| file.is_file());
+    let file = regular.and_then(|file| Some(File::open(path).ok()?.take(file.len())));
+    file.map(BufReader::new).into_iter().flat_map(lines)
+}
+
+/// Splits text into lines, each truncated to [`LINE_BYTES_MAX`].
+fn lines(mut reader: impl BufRead) -> impl Iterator<Item = String> {
+    std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        let mut start = reader.by_ref().take(LINE_BYTES_MAX);
+        start.read_until(b'\n', &mut line).ok()?;
+        if *line.last()? != b'\n' {
+            reader.skip_until(b'\n').ok()?;
+        }
+        Some(String::from_utf8_lossy(&line).trim_end().to_owned())
+    })
+}
+
+/// The Raft entries around a divergence, each dated by the first Status response that shows it as applied.
+pub(super) fn raft_entries(dir: &Path, run: &Run<'_>, found: &Inspection) -> Vec<RaftEntry> {
+    let mut entries = inspect::entries_around_divergence(dir, found);
+    for entry in &mut entries {
+        let applied = run.asked().filter(|asked| {
+            matches!(asked.outcome.response(), Some(Response::Status(status)) if status.raft_applied_index >= entry.index)
+        });
+        entry.at = applied.map(|asked| asked.until).min();
+    }
+    entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lines_are_truncated_and_links_are_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, link) = (dir.path().join("log"), dir.path().join("link"));
+        std::fs::write(&log, "x".repeat(100_000) + "\n\nlast").unwrap();
+        std::os::unix::fs::symlink(&log, &link).unwrap();
+        let lengths = Vec::from_iter(file_lines(&log).map(|line| line.len() as u64));
+        assert_eq!(lengths, [LINE_BYTES_MAX, 0, 4]);
+        assert_eq!(file_lines(&link).count(), 0);
+    }
+}

@@ -1,0 +1,114 @@
+//! Completes a run's summary with the evidence in its members' files.
+
+use std::path::Path;
+
+use checker::verdict::{Guarantee, Judgement, Verdict};
+use reports::inspection::{self, Answer, Inspection, Wrong};
+use reports::test_result::TestResult;
+use reports::{MemberFiles, Report, Story};
+
+use super::member_files;
+
+/// Builds the summary of the run in `dir`, and reads the parts of the members' files that its report shows.
+pub(super) fn read(
+    dir: &Path,
+    report: &Report<'_>,
+    test: Option<&TestResult>,
+) -> (Story, MemberFiles) {
+    let mut story = Story::of(report);
+    let findings = report
+        .judgement
+        .checks
+        .iter()
+        .flat_map(|check| &check.findings);
+    let of_clients = test.iter().flat_map(|test| &test.run.findings);
+    let times = findings
+        .filter_map(|finding| finding.at)
+        .chain(story.since)
+        .chain(of_clients.map(|finding| finding.from));
+    let mut files = member_files::read(dir, report, times.collect());
+    if let Some(found) = inspect_data(dir, report) {
+        correct_blame(&mut story, report.judgement, &found);
+        story.files = diagnosis(report.judgement, &found);
+        files.raft_entries = member_files::raft_entries(dir, report.run, &found);
+    }
+    story.add_context(report, &files);
+    (story, files)
+}
+
+const AVAILABILITY: [Guarantee; 2] = [Guarantee::Live, Guarantee::ProcessStaysUp];
+const CONSISTENCY: [Guarantee; 3] = [
+    Guarantee::Linearizable,
+    Guarantee::Durable,
+    Guarantee::Converges,
+];
+
+/// Inspects the members' data directories, if they could explain a violation.
+fn inspect_data(dir: &Path, report: &Report<'_>) -> Option<Inspection> {
+    if !violates(report.judgement, &CONSISTENCY) && !violates(report.judgement, &AVAILABILITY) {
+        return None;
+    }
+    let mut found = inspect::of_run(dir, &report.plan.store.version)?;
+    // If the start of a divergence was compacted, the first remaining difference is only a consequence.
+    if found
+        .members
+        .iter()
+        .any(|member| matches!(member.wrong, Some(Wrong::Behind { .. })))
+    {
+        found.since = None;
+    }
+    Some(found)
+}
+
+/// If replaying the WAL identifies the faulty member, that takes precedence over comparing members with the majority.
+/// It does not override the blame for being unavailable.
+fn correct_blame(story: &mut Story, judgement: &Judgement, found: &Inspection) {
+    let wrong = found.members.iter().filter(|member| member.wrong.is_some());
+    let names = Vec::from_iter(wrong.map(|member| member.name.clone()));
+    if found.verdict == inspection::Verdict::Differ
+        && !violates(judgement, &AVAILABILITY)
+        && found.replayed > 0
+        && !story.odd.is_empty()
+        && !names.is_empty()
+        && names != story.odd
+    {
+        story.sentence = found.sentence();
+        story.odd = names;
+    }
+}
+
+/// Describes what the inspection found, starting with its verdict.
+fn diagnosis(judgement: &Judgement, found: &Inspection) -> Vec<String> {
+    match found.verdict {
+        inspection::Verdict::Differ | inspection::Verdict::Damaged => {}
+        inspection::Verdict::Same if violates(judgement, &[Guarantee::Converges]) => {
+            return vec![
+                "The members' files hold the same data: only their in-memory state differed."
+                    .into(),
+            ];
+        }
+        _ => return Vec::new(),
+    }
+    let mut sentences = [vec![found.sentence()], found.findings()].concat();
+    for member in &found.members {
+        if matches!(member.wrong, Some(Wrong::Again { .. })) {
+            sentences.push(format!(
+                "{}'s consistent index is {}, and its WAL ends at entry {}.",
+                member.name, member.noted, member.last_entry
+            ));
+        }
+    }
+    if found
+        .members
+        .iter()
+        .all(|member| member.answers.right_data == Answer::Yes)
+    {
+        sentences.push("Every member's files hold the right data.".into());
+    }
+    sentences
+}
+
+fn violates(judgement: &Judgement, guarantees: &[Guarantee]) -> bool {
+    let mut checks = judgement.checks.iter();
+    checks.any(|check| guarantees.contains(&check.guarantee) && check.verdict == Verdict::Violated)
+}

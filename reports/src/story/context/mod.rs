@@ -1,0 +1,234 @@
+//! What was different about the faulty members: their faults, state and log messages around a violation.
+//!
+//! Everything here is an observation from the run's records and files. The known-bug list is not used.
+
+mod logged;
+mod records;
+
+use checker::history::LogLine;
+use checker::history::words::and;
+use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
+use serde::{Deserialize, Serialize};
+
+use super::{Story, sentence};
+use crate::recorded::Recorded;
+use crate::{LogEntry, LogLevel, MemberFiles, Report, StackGroup};
+
+const SECOND: u64 = 1_000_000_000;
+/// The number of events that the report shows without a click, and the number that it has in all.
+const PROMINENT_MAX: usize = 14;
+const EVENTS_MAX: usize = 40;
+const KEY_EVENTS_MAX: usize = 7;
+const STACK_GROUPS_MAX: usize = 150;
+
+/// The circumstances of a violation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Context {
+    pub heading: String,
+    /// When the violation was first observed, in nanoseconds since the start of the run.
+    pub at: u64,
+    /// What was observed at `at`, such as "the process failed".
+    pub symptom: String,
+    /// The events around `at`, most relevant first.
+    pub events: Vec<ContextEvent>,
+    /// Each member's role and apply lag near `at`, as sentences. The faulty members come first.
+    pub states: Vec<String>,
+    /// The fatal log entries that have a stack trace.
+    pub panics: Vec<LogEntry>,
+    pub stacks: Vec<StackGroup>,
+    /// The number of log entries that were not considered, because of the size limit.
+    pub omitted_log_lines: usize,
+}
+
+/// A fault, a process event or a log message.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ContextEvent {
+    pub at: u64,
+    /// Empty if the event concerns the whole cluster.
+    pub members: Vec<String>,
+    pub text: String,
+    /// The fields of a log message, or the result of a step.
+    pub detail: String,
+    /// The level and source location of a log message.
+    pub level: Option<LogLevel>,
+    pub caller: Option<String>,
+    /// Which members logged the message during the run, and how often: "only m4, 193 times".
+    pub logged_by: String,
+    pub relevance: Relevance,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Relevance {
+    /// An error, an alarm, or a fault inside a function.
+    Severe,
+    /// An event that sets a member apart from the others.
+    Distinctive,
+    #[default]
+    Ordinary,
+    /// An event that is also common in runs that pass.
+    Routine,
+}
+
+impl Context {
+    /// The events to show at once and the remaining events, both in the order of time.
+    pub(crate) fn split_events(&self) -> [Vec<&ContextEvent>; 2] {
+        let first = self.events.iter().take(PROMINENT_MAX);
+        let prominent = first.take_while(|event| event.relevance < Relevance::Routine);
+        let (prominent, rest) = self.events.split_at(prominent.count());
+        [by_time(prominent), by_time(rest)]
+    }
+
+    /// The few events of the short form, in the order of time.
+    pub(crate) fn key_events(&self) -> Vec<&ContextEvent> {
+        let mut warnings = 0;
+        let events = self.events.iter().filter(|event| match event.relevance {
+            Relevance::Distinctive if event.level == Some(LogLevel::Warn) => {
+                warnings += 1;
+                warnings == 1
+            }
+            relevance => relevance <= Relevance::Distinctive,
+        });
+        by_time(events.take(KEY_EVENTS_MAX))
+    }
+}
+
+fn by_time<'a>(events: impl IntoIterator<Item = &'a ContextEvent>) -> Vec<&'a ContextEvent> {
+    let mut events = Vec::from_iter(events);
+    events.sort_by_key(|event| event.at);
+    events
+}
+
+impl ContextEvent {
+    /// Describes the event in one line, without its time and detail.
+    pub(crate) fn summary(&self) -> String {
+        let (members, text) = (self.members.join(", "), &self.text);
+        let caller = self.caller.iter().map(|caller| format!(" ({caller})"));
+        if self.level.is_some() {
+            format!("{members} logged \"{text}\"{}", String::from_iter(caller))
+        } else {
+            format!("{members} {text}").trim_start().to_owned()
+        }
+    }
+}
+
+/// The members and the time that a context describes.
+struct Focus<'a> {
+    members: Vec<&'a str>,
+    at: u64,
+    /// When the trouble began. Earlier than `at` for unavailability, which is reported only after a long wait.
+    onset: u64,
+}
+
+impl Focus<'_> {
+    /// The latest time of a relevant event. An event can be recorded or logged shortly after its effect is visible.
+    fn end(&self) -> u64 {
+        self.at.saturating_add(SECOND / 4)
+    }
+
+    fn includes(&self, member: &str) -> bool {
+        self.members.contains(&member)
+    }
+}
+
+impl Story {
+    /// Fills [`context`](Self::context) and [`log`](Self::log), if the run has a violation.
+    pub fn add_context(&mut self, report: &Report<'_>, files: &MemberFiles) {
+        let leading = sentence::leading(report.judgement);
+        let violation = leading.filter(|(check, _)| check.verdict == Verdict::Violated);
+        self.context = violation
+            .map(|(check, finding)| describe(&Recorded::new(report), self, check, finding, files));
+        if let ([member], Some(since)) = (self.odd.as_slice(), self.since) {
+            self.log = lines_around(&files.logs, member, since);
+        }
+    }
+}
+
+fn describe(
+    recorded: &Recorded<'_>,
+    story: &Story,
+    check: &CheckReport,
+    finding: &Finding,
+    files: &MemberFiles,
+) -> Context {
+    let is_liveness = check.guarantee == Guarantee::Live;
+    // An unavailable majority has one finding for each member, so the first finding singles out none.
+    let named = if story.odd.is_empty() && !is_liveness {
+        &finding.members
+    } else {
+        &story.odd
+    };
+    let mut members = recorded.members.clone();
+    members.retain(|member| named.is_empty() || named.iter().any(|name| name == member));
+    let dated = story.since.or(finding.at);
+    let at = dated.unwrap_or(recorded.end);
+    let last_write = records::last_write(recorded, &members, at).filter(|_| is_liveness);
+    let onset = last_write.as_ref().map_or(at, |write| write.at);
+    let focus = Focus { members, at, onset };
+
+    let mut events = records::events(recorded, &focus);
+    events.extend(last_write);
+    events.extend(logged::events(recorded, &focus, &files.logs));
+    events.sort_by_key(|event| (event.relevance, event.at.abs_diff(onset)));
+    events.truncate(EVENTS_MAX);
+    let has_crash = recorded
+        .report
+        .judgement
+        .broken()
+        .any(|broken| broken == Guarantee::ProcessStaysUp);
+    Context {
+        heading: heading(recorded, story, &focus),
+        at,
+        symptom: dated
+            .map_or("the end of the run", |_| symptom(check.guarantee))
+            .into(),
+        events,
+        states: records::states(recorded, &focus),
+        panics: if has_crash {
+            logged::panics(&focus, &files.logs)
+        } else {
+            Vec::new()
+        },
+        stacks: Vec::from_iter(files.stacks.iter().take(STACK_GROUPS_MAX).cloned()),
+        omitted_log_lines: files.omitted_log_lines,
+    }
+}
+
+fn heading(recorded: &Recorded<'_>, story: &Story, focus: &Focus<'_>) -> String {
+    if focus.members.is_empty() || focus.members.len() == recorded.members.len() {
+        "What happened in the cluster".into()
+    } else if story.odd.is_empty() {
+        format!("What happened on {}", and(&focus.members))
+    } else {
+        format!("What was different about {}", and(&focus.members))
+    }
+}
+
+fn symptom(guarantee: Guarantee) -> &'static str {
+    match guarantee {
+        Guarantee::Live => "the liveness check failed",
+        Guarantee::ProcessStaysUp => "the process failed",
+        _ => "the violation was observed",
+    }
+}
+
+/// Up to 24 of a member's log lines before `at` and 8 after it, within 2 s.
+fn lines_around(logs: &[LogEntry], member: &str, at: u64) -> Vec<LogLine> {
+    let is_near = |entry: &&LogEntry| entry.member == member && entry.at.abs_diff(at) <= 2 * SECOND;
+    let near = Vec::from_iter(logs.iter().filter(is_near));
+    let before = near.partition_point(|entry| entry.at <= at);
+    let entries = near.iter().take(before + 8).skip(before.saturating_sub(24));
+    let lines = entries.map(|entry| LogLine {
+        at: entry.at,
+        since: None,
+        pid: None,
+        member: member.to_owned(),
+        line: crate::clip(format!("{} {}", entry.message, entry.split_fields().0).trim_end()),
+    });
+    lines.collect()
+}

@@ -1,0 +1,118 @@
+//! The first screen: what was different about the faulty member.
+
+use checker::run::{About, Run};
+use reports::{LogEntry, LogEvent, LogLevel, MemberFiles, Relevance, Report, Story};
+
+use crate::synthetic::{self, BACK, MS, Made};
+
+fn entry(member: &str, ms_before_restart: u64, level: LogLevel, message: &str) -> LogEntry {
+    LogEntry {
+        at: BACK - ms_before_restart * MS,
+        member: member.into(),
+        level,
+        caller: Some("lease/lessor.go:7".into()),
+        message: message.into(),
+        ..LogEntry::default()
+    }
+}
+
+/// The summary and the page of a run with these logs.
+fn report(made: &Made, mut logs: Vec<LogEntry>) -> (Story, String) {
+    logs.sort_by_key(|entry| entry.at);
+    let run = Run::of(&made.recorded, About::default());
+    let report = Report {
+        plan: &made.plan,
+        run: &run,
+        judgement: &made.judgement,
+        dir: &made.dir,
+    };
+    let mut story = Story::of(&report);
+    story.add_context(
+        &report,
+        &MemberFiles {
+            logs,
+            ..MemberFiles::default()
+        },
+    );
+    let page = reports::html(&report, &story);
+    (story, page)
+}
+
+#[test]
+fn noise_does_not_bury_what_only_the_faulty_member_logged() {
+    let noise = (1..100).map(|n| {
+        entry(
+            "m2",
+            1,
+            LogLevel::Warn,
+            &format!("{} rafthttp", "x".repeat(n)),
+        )
+    });
+    let mut logs = Vec::from_iter(noise);
+    logs.extend([
+        entry("m1", 9, LogLevel::Warn, "slow disk: 12 ms"),
+        entry("m2", 2, LogLevel::Warn, "slow disk: 345 ms"),
+        entry("m2", 900, LogLevel::Error, "<img> lease is gone"),
+        LogEntry {
+            event: Some(LogEvent::SnapshotInstalled),
+            ..entry("m2", 950, LogLevel::Info, "applied snapshot")
+        },
+    ]);
+    let (story, page) = report(&synthetic::defrag_crash(), logs);
+    let terminal = reports::terminal_text(&story, "", "").text(false);
+    let (visible, _) = page.split_once("<details").unwrap();
+    for text in [visible, &terminal] {
+        for expected in ["lease is gone", "lease/lessor.go:7", "applied snapshot"] {
+            assert!(text.contains(expected), "{expected}: {terminal}");
+        }
+        assert!(!text.contains("slow disk") && !text.contains("rafthttp"));
+    }
+    assert!(visible.contains("logged by only m2") && !page.contains("<img"));
+}
+
+#[test]
+fn an_alarm_is_shown_with_the_reason_that_another_member_logged() {
+    let alarm = |member| LogEntry {
+        event: Some(LogEvent::Alarm),
+        ..entry(member, 10, LogLevel::Warn, "alarm raised")
+    };
+    let reason = entry("m3", 20, LogLevel::Warn, "exceeded backend quota");
+    let (story, _) = report(
+        &synthetic::defrag_crash(),
+        vec![reason, alarm("m1"), alarm("m2")],
+    );
+    let events = story.context.unwrap().events.into_iter();
+    let severe = events.filter(|event| event.relevance == Relevance::Severe);
+    assert_eq!(
+        Vec::from_iter(severe.map(|event| event.logged_by)),
+        ["m1 and m2", "only m3"]
+    );
+}
+
+#[test]
+fn a_run_that_passes_has_no_context() {
+    let (story, _) = report(
+        &synthetic::holds(),
+        vec![entry("m2", 1, LogLevel::Error, "x")],
+    );
+    assert_eq!(story.context, None);
+}
+
+#[test]
+fn a_shrunk_plan_asks_for_no_consent() {
+    let mut made = synthetic::defrag_crash();
+    made.plan.drawn.push(("shrunk".into(), "yes".into()));
+    assert!(!made.html().contains("The plan names"));
+}
+
+#[test]
+fn a_failure_after_a_skipped_function_is_not_offered_to_etcd() {
+    let mut made = synthetic::defrag_crash();
+    assert!(made.html().contains("&amp;body="));
+    let arm = serde_json::json!({
+        "do": "arm", "fault": "f", "target": {"member": "m2"}, "point": "p", "hit": 1, "times": 1,
+        "act": {"do": "skip", "returns": "nothing"}, "optional": false,
+    });
+    made.plan.steps[0].action = serde_json::from_value(arm).unwrap();
+    assert!(!made.html().contains("Report it to etcd"));
+}
