@@ -37,7 +37,7 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
     }
     let flaws = check::cluster_fit::flaws(&plan);
     // Hunt directories hold scenarios that earlier versions composed. Like stored plans, they still run.
-    if flaws.is_empty() || plan.title == crate::compose::TITLE {
+    if flaws.is_empty() || plan.is_composed() {
         return Ok(plan);
     }
     let placed = read(file, text, |root| {

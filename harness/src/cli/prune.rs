@@ -99,7 +99,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 /// Whether a run has a verdict that is a violation or that cannot be read, such as one of a newer release.
 fn may_be_violated(dir: &Path) -> bool {
     match read_verdict(dir) {
-        Ok(judgement) => judgement.verdict == Verdict::Violated,
+        Ok(judgement) => {
+            judgement.verdict == Verdict::Violated || judgement.broken().next().is_some()
+        }
         Err(_) => dir.join("verdict.json").try_exists().unwrap_or(true),
     }
 }

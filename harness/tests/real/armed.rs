@@ -307,3 +307,34 @@ fn without_root_faults_at_functions_and_system_calls_work() {
     assert_eq!(output.status.code(), Some(4), "{printed}");
     assert!(printed.contains("power-loss is skipped"), "{printed}");
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_deadlocked_member_leaves_its_stacks_and_data() {
+    let gauntlet = Gauntlet::new();
+    let scenario = r#"
+name = "stuck"
+title = "A lock is never released"
+cluster = { members = 1 }
+traffic = { profile = "writes", time = "1 s", clients = 1 }
+[[step]]
+do = "arm"
+target = "m1"
+fault = "lost unlock"
+symbol = "backend.(*batchTx).Unlock"
+act = "skip"
+returns = "nothing"
+[[step]]
+do = "sleep"
+when = { hit = "lost unlock" }
+after = "10 ms"
+"#;
+    std::fs::write(gauntlet.out.path().join("stuck.toml"), scenario).unwrap();
+    let (lines, code) = gauntlet.run(&["stuck.toml", "--store", "etcd@3.5.16", "--seed", "1"]);
+    assert_eq!(code, 3, "{lines:?}");
+    assert_eq!(lines[0]["broken"], serde_json::json!(["live"]));
+    let member = gauntlet.out.path().join("runs/latest-violated/members/m1");
+    assert!(text(&member.join("stacks")).contains("sync.(*Mutex).Lock"));
+    assert!(!text(&member.join("log")).contains("SIGQUIT"));
+    assert!(member.join("data/member/snap/db").exists());
+}

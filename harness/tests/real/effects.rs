@@ -284,3 +284,29 @@ fn a_removed_etcd_member_on_a_stuck_disk_is_a_known_bug() {
         .run(cluster, steps)
         .expect(5, "story.json", &["did not exit within", "#14338"]);
 }
+
+#[test]
+#[ignore = "slow"]
+fn steps_that_change_nothing_are_inconclusive() {
+    let steps = r#"{ do = "pause", target = "follower", as = "x" }, { do = "resume", target = "all but x" },
+        { do = "resume", target = "all" },
+        { do = "cut", target = "x" }, { do = "heal_network", target = "all but x" },
+        { do = "heal_network", target = "all" },
+        { do = "kill", target = "x" }, { do = "restart", target = "leader" }, { do = "restart", target = "all" },
+        { do = "clients_pause" }, { do = "clients_pause" }, { do = "clients_resume" }"#;
+    let reasons = [
+        "is not paused",
+        "is not the target of an active network fault",
+        "is still running, so the step had no effect; to act on the member of an earlier step, add `as = ",
+        "clients are already paused",
+    ];
+    let store = WrappedStore::new("launcher=exec\nstore");
+    let run = store.run("peer_proxies = true", steps);
+    run.expect(2, "faults.jsonl", &reasons);
+    let faults = text(&run.dir.join("faults.jsonl"));
+    assert_eq!(
+        faults.matches("had no effect").count(),
+        reasons.len(),
+        "{faults}"
+    );
+}

@@ -188,7 +188,7 @@ impl<'p> StepValidator<'p> {
         }
         if let Some(done) = row.after {
             let any = self.lasting.entry(row.name).or_default().undo(&reach);
-            // Healing all links is always allowed, as a precaution.
+            // Whether healing all links has an effect is checked during the run.
             let sure = matches!(
                 action,
                 Action::HealNetwork {

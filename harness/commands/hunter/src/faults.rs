@@ -224,6 +224,7 @@ impl LiveSession<'_> {
         let cluster = self.admin.cluster();
         let is_late = !serves && !peer_url_changed && waits.starved().is_empty();
         if is_late && cluster.is_running(member).await && cluster.has_quorum().await {
+            cluster.mark_hung(member).await;
             let title = format!("{member} does not serve after a restart");
             let kind = Kind::new(FindingKind::Unserved);
             self.add_violation(Guarantee::Live, kind, title, Vec::new());

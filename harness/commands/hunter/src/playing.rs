@@ -360,6 +360,9 @@ impl<'a> LiveSession<'a> {
                 options: Vec::from_iter(follows_change.then(|| AFTER_MEMBERSHIP_CHANGE.to_owned())),
                 ..Kind::new(kind)
             };
+            for member in &members {
+                self.admin.cluster().mark_hung(member).await;
+            }
             self.add_violation(Guarantee::Live, kind, title, Vec::new());
         }
         Ok(())

@@ -9,7 +9,7 @@ use client::rpc::Credentials;
 use reports::Story;
 use reports::test_result::{TestRecord, TestResult};
 use runner::nemesis::ClientUsage;
-use runner::run::{RunOptions, judging, put_away, runtime};
+use runner::run::{RunOptions, judging, put_away_judged, runtime};
 use runner::tap::drive::{TestCluster, drive};
 use scenarios::plan::{Plan, StepPhase};
 use tokio::sync::Notify;
@@ -215,7 +215,7 @@ pub(crate) fn judge(
 ) -> anyhow::Result<JudgedRun> {
     judging::write_test_record(dir, record)?;
     let (judgement, story) = judging::judge_and_write(dir, true)?;
-    put_away(dir, options, judgement.verdict)?;
+    put_away_judged(dir, options, &judgement)?;
     Ok(JudgedRun {
         dir: dir.to_owned(),
         result: story.test.clone().with_context(|| {

@@ -39,6 +39,7 @@ pub(super) struct InjectedFaults {
     list: Mutex<Vec<Injection>>,
     injecting: AsyncMutex<()>,
     has_armed_fault: AtomicBool,
+    has_fatal_fault: AtomicBool,
     end: watch::Sender<Option<ProcessEvent>>,
 }
 
@@ -63,6 +64,7 @@ impl InjectedFaults {
             list: Mutex::default(),
             injecting: AsyncMutex::default(),
             has_armed_fault: AtomicBool::default(),
+            has_fatal_fault: AtomicBool::default(),
             end: watch::Sender::new(None),
         }
     }
@@ -96,6 +98,17 @@ impl InjectedFaults {
     /// Notes that a breakpoint or failpoint was set in the process, which may hold one of its threads.
     pub(super) fn note_armed_fault(&self) {
         self.has_armed_fault.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that a breakpoint or failpoint was set that can terminate the process.
+    pub(super) fn note_fatal_fault(&self) {
+        self.has_fatal_fault.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a fault can terminate the process, whether or not it has been triggered.
+    pub(super) fn may_be_fatal(&self) -> bool {
+        let is_fault = |injection: &Injection| !matches!(injection, Injection::Done(cause) if matches!(cause.how, How::Unheard | How::Stopped));
+        self.has_fatal_fault.load(Ordering::Relaxed) || self.list().iter().any(is_fault)
     }
 
     pub(super) fn has_armed_fault(&self) -> bool {

@@ -166,6 +166,14 @@ impl Cluster {
         Ok(())
     }
 
+    /// Whether [`Cluster::heal_network`] has anything to undo for a member.
+    pub(crate) async fn has_link_fault(&self, name: &String) -> bool {
+        self.of(name, |member| member.cut).await == Some(true)
+            || self
+                .broken_links()
+                .is_ok_and(|broken| broken.iter().any(|fault| fault.subjects.contains(name)))
+    }
+
     /// Whether a link has a fault, or a member is paused.
     pub(crate) async fn has_unreachable_member(&self) -> anyhow::Result<bool> {
         let is_unreachable = |member: &Member| member.is_present() && (member.cut || member.paused);

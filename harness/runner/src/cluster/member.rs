@@ -68,6 +68,8 @@ pub(super) struct Member {
     /// Whether an injected fault may have torn one of the member's disk writes.
     pub(super) cut_short: bool,
     pub(super) has_served: bool,
+    /// Whether the member's current process has missed a time limit, and has not served since.
+    pub(super) is_hung: bool,
     /// The `slow_fsync` faults injected into the member's disk, with their delays.
     pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
     /// Whether the member is joining while some peers have not applied its MemberAdd yet.

@@ -30,6 +30,7 @@ mod remote;
 mod removal;
 mod services;
 pub mod sparse;
+mod stacks;
 mod starved;
 mod template;
 pub(crate) mod tls;
@@ -328,6 +329,21 @@ impl Cluster {
         self.of(name, Member::is_running).await == Some(true)
     }
 
+    /// Whether a step has stopped the member, and none has started it since.
+    pub(crate) async fn was_stopped(&self, name: &str) -> bool {
+        self.of(name, |member| {
+            member.life == Life::Down && !member.is_running()
+        })
+        .await
+            == Some(true)
+    }
+
+    /// Whether the member's current process has had a fault that can make it exit.
+    pub(crate) async fn may_exit(&self, name: &str) -> bool {
+        let may_exit = |member: &Member| Some(member.running.as_ref()?.injected.may_be_fatal());
+        self.of(name, may_exit).await.flatten() == Some(true)
+    }
+
     pub async fn is_paused(&self, name: &str) -> bool {
         self.of(name, |member| member.paused).await == Some(true)
     }
@@ -355,6 +371,7 @@ impl Cluster {
     pub(crate) async fn mark_served(&self, name: &str) {
         if let Some(member) = self.inner.members.lock().await.get_mut(name) {
             member.has_served = true;
+            member.is_hung = false;
         }
     }
 
@@ -428,6 +445,7 @@ fn new_member(
         damaged: false,
         cut_short: false,
         has_served: false,
+        is_hung: false,
         slow_fsyncs: Vec::new(),
         unknown_to_some: false,
         processes: Vec::new(),

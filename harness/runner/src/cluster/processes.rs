@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use checker::history::{Hang, HangStage, How, ObservationRecord, ProcessEvent, ProcessEventKind};
 use failpoints::process::{Handle, SpawnSpec};
+use futures_util::future::join_all;
 use scenarios::plan::{Planted, PlantedBy, StoreKind};
 
 use super::ends::InjectedFaults;
@@ -151,6 +152,7 @@ impl Cluster {
         member.processes.push((log_from, injected.clone()));
         member.life = Life::Up;
         member.paused = false;
+        member.is_hung = false;
         let (log, is_service) = (member.log(), member.is_service());
         drop(members);
 
@@ -195,8 +197,9 @@ impl Cluster {
                 .map(|()| 0);
         }
         let handle = self.plan_end(name, How::Killed, "kill").await?;
+        let has_quit = self.quit_if_hung(name, "kill").await;
         let signalled = handle.kill();
-        if signalled.is_err() && !self.exited_after_disk_error(name).await? {
+        if signalled.is_err() && !has_quit && !self.exited_after_disk_error(name).await? {
             signalled?;
         }
         handle.exit().await;
@@ -257,7 +260,10 @@ impl Cluster {
             member: name.to_owned(),
             during: HangStage::Shutdown,
         });
-        handle.kill()?;
+        self.mark_hung(name).await;
+        if !self.quit_if_hung(name, "terminate").await {
+            handle.kill()?;
+        }
         handle.exit().await;
         let message = format!("{name} did not exit within {seconds} s of SIGTERM, and was killed");
         if is_excused {
@@ -426,6 +432,12 @@ impl Cluster {
         self.wait_for_removals().await?;
         self.stop_remote_members().await?;
         let names = self.names_where(|member| !member.is_service()).await;
+        join_all(
+            names
+                .iter()
+                .map(|name| self.quit_if_hung(name, "the end of the run")),
+        )
+        .await;
         let mut ends = Vec::new();
         {
             let members = self.inner.members.lock().await;

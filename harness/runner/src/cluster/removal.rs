@@ -105,13 +105,18 @@ impl Removal {
             Some(obstacle) => Some(obstacle),
             None => self.wait().await?,
         };
-        if let (true, Some(inner)) = (self.process.is_running(), self.cluster.upgrade()) {
+        if let (true, Some(cluster)) = (self.process.is_running(), self.cluster()) {
+            let inner = &cluster.inner;
             let no_exit = ObservationRecord::NoExit(NoExit {
                 at: inner.recorder.clock().now(),
-                member: self.member,
+                member: self.member.clone(),
                 removed_at: self.removed_at,
                 obstacle,
             });
+            if obstacle.is_none() {
+                cluster.mark_hung(&self.member).await;
+                cluster.quit_if_hung(&self.member, "member_remove").await;
+            }
             self.injected.record(How::Killed, "member_remove");
             // It may have exited in the meantime.
             let _ = self.process.kill();

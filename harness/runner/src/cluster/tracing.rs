@@ -347,6 +347,9 @@ impl Cluster {
             let (process, binary) = (running.process.handle(), running.binary.clone());
             let injected = running.injected.clone();
             injected.note_armed_fault();
+            if ends::how(&arm.act).is_some() {
+                injected.note_fatal_fault();
+            }
             member.cut_short |= matches!(arm.act, Act::Short { .. });
             let points = points::endpoint_of(member);
             (process, binary, points, injected, member.paused)

@@ -43,14 +43,15 @@ struct Fault {
     step: usize,
     /// Whether the plan requires this fault to trigger at least once.
     needed: bool,
+    /// Whether a step has armed the fault, even in no process, and none has disarmed it.
+    is_armed: bool,
     armed: Vec<WatchedFault>,
+    /// How many threads that the fault held have resumed or exited.
+    released: u64,
     /// Hits that triggered the fault in the whole run.
     acted: u64,
     /// Hits that triggered the fault since it was last armed.
     acted_since: u64,
-    /// How often the fault paused a thread, and how often other threads kept running meanwhile.
-    holds: u64,
-    advanced: u64,
     /// The processes that this fault has killed.
     killed: Vec<Handle>,
 }
@@ -68,6 +69,7 @@ impl Nemesis {
             let mut table = self.faults.table.lock().await;
             let fault = table.entry(arm.fault.clone()).or_default();
             fault.step = step;
+            fault.is_armed = true;
             fault.needed |= !arm.optional && arm.act != Act::Report;
             fault.acted_since = 0;
             fault.killed.clear();
@@ -111,10 +113,24 @@ impl Nemesis {
             let fault = table
                 .get_mut(name)
                 .ok_or_else(|| anyhow!("{name:?} was not armed"))?;
+            fault.is_armed = false;
             (std::mem::take(&mut fault.armed), fault.acted_since)
         };
         self.disarm_and_drain(armed).await?;
         Ok(format!("the fault fired {acted} times"))
+    }
+
+    pub(super) async fn is_armed(&self, name: &str) -> bool {
+        let table = self.faults.table.lock().await;
+        table.get(name).is_some_and(|fault| fault.is_armed)
+    }
+
+    /// Whether an armed fault holds a thread, or is optional and so need not.
+    pub(super) async fn may_hold_thread(&self, name: &str) -> bool {
+        let table = self.faults.table.lock().await;
+        table
+            .get(name)
+            .is_some_and(|fault| fault.is_armed && (!fault.needed || fault.acted > fault.released))
     }
 
     /// Disarms the faults and waits until all their events are recorded.
@@ -249,9 +265,7 @@ impl FaultWatcher {
                 }) => {
                     // After a process has exited, its CPU time can no longer show whether it ran.
                     let unknown = !advanced && why == ReleasedBy::Death;
-                    if !unknown {
-                        self.count_hold(advanced).await;
-                    }
+                    self.count_release().await;
                     let others = match (advanced, unknown) {
                         (true, _) => "while other threads ran",
                         (false, true) => "until its process exited",
@@ -277,10 +291,9 @@ impl FaultWatcher {
         }
     }
 
-    async fn count_hold(&self, advanced: bool) {
+    async fn count_release(&self) {
         if let Some(fault) = self.faults.table.lock().await.get_mut(&self.fault) {
-            fault.holds += 1;
-            fault.advanced += u64::from(advanced);
+            fault.released += 1;
         }
     }
 

@@ -57,9 +57,12 @@ impl Nemesis {
     /// Replaces the cluster with a new one that starts from a snapshot of `source`. Clients are paused meanwhile, so
     /// the new cluster must have every acknowledged write.
     pub(super) async fn restore(&self, step: usize, source: &str) -> anyhow::Result<String> {
+        let was_open = self.clients.is_open();
         self.clients.shut().await;
         let restored = self.restore_while_paused(step, source).await;
-        self.clients.open().await;
+        if was_open {
+            self.clients.open().await;
+        }
         restored
     }
 

@@ -101,6 +101,21 @@ impl Nemesis {
         self.disk_faults.0.lock().await.contains_key(name)
     }
 
+    pub(super) async fn is_on_a_disk(&self, fault: &str) -> bool {
+        let table = self.disk_faults.0.lock().await;
+        table
+            .get(fault)
+            .is_some_and(|armed| !armed.rules.is_empty())
+    }
+
+    pub(super) async fn has_faulty_disk(&self, member: &str) -> bool {
+        let table = self.disk_faults.0.lock().await;
+        table
+            .values()
+            .flat_map(|armed| &armed.rules)
+            .any(|(name, _)| name == member)
+    }
+
     pub(super) async fn has_disk_faults(&self) -> bool {
         !self.disk_faults.0.lock().await.is_empty()
     }

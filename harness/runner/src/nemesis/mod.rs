@@ -8,6 +8,7 @@ mod data;
 mod disk;
 mod events;
 mod expectations;
+mod ineffective;
 mod inspect;
 mod members;
 mod network;
@@ -19,7 +20,7 @@ mod targets;
 mod tokens;
 mod verify;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -59,6 +60,10 @@ pub struct Nemesis {
     last_join: Option<usize>,
     /// Whether the plan has a single round. With many rounds, a failure to arm a fault is tolerated.
     one_round: bool,
+    /// Whether the steps were composed at random, so that some are expected to have no effect.
+    is_composed: bool,
+    /// The members whose NOSPACE alarm a step has raised, and none has cleared.
+    alarmed: Arc<Mutex<HashSet<String>>>,
     given_up: Arc<AtomicBool>,
     stopped: watch::Sender<bool>,
     client_faults: clients::ClientFaults,
@@ -102,6 +107,8 @@ impl Nemesis {
             last_join: last_join(plan),
             store: plan.store.kind,
             one_round: plan.rounds.is_empty(),
+            is_composed: plan.is_composed(),
+            alarmed: Arc::default(),
             given_up: Arc::default(),
             stopped: watch::Sender::default(),
             client_faults,
@@ -207,6 +214,12 @@ impl Nemesis {
                 return Ok(false);
             }
         };
+        if !self.is_composed
+            && let Err(error) = self.ensure_effect(action, &targets).await
+        {
+            self.record(index, action, &[], failed(error)).await?;
+            return Ok(false);
+        }
         let begin = (FaultPhase::Begin, String::new());
         self.record(index, action, &targets, begin).await?;
         let done = self.act(index, action, &targets).await;

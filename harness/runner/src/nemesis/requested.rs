@@ -37,7 +37,14 @@ impl Nemesis {
         action: &Action,
     ) -> anyhow::Result<(Vec<String>, String)> {
         let members = self.targets(action).await?;
-        self.ensure_applies(action, &members).await?;
+        // Other actions may have no effect, since tests also heal as a precaution.
+        if matches!(
+            action,
+            Action::Restart { .. } | Action::Pause { .. } | Action::Resume { .. }
+        ) && let Some(why) = self.why_all_unaffected(action, &members).await
+        {
+            anyhow::bail!("{why}, so {} would have no effect", action.name());
+        }
         let begin = (FaultPhase::Begin, String::new());
         self.record(step, action, &members, begin).await?;
         let result = self.act(step, action, &members).await;
@@ -47,25 +54,6 @@ impl Nemesis {
         };
         self.record(step, action, &members, outcome).await?;
         Ok((members, result?))
-    }
-
-    /// Fails if all members are already in the state that the action would put them in.
-    async fn ensure_applies(&self, action: &Action, members: &[String]) -> anyhow::Result<()> {
-        let cluster = self.admin.cluster();
-        let mut reasons = Vec::new();
-        for member in members {
-            let state = match action {
-                Action::Restart { .. } if cluster.runs_on(member).await? => {
-                    "still running: kill or terminate it first"
-                }
-                Action::Pause { .. } if cluster.is_paused(member).await => "already paused",
-                Action::Resume { .. } if !cluster.is_paused(member).await => "not paused",
-                _ => return Ok(()),
-            };
-            reasons.push(format!("{member} is {state}"));
-        }
-        anyhow::ensure!(reasons.is_empty(), reasons.join("; "));
-        Ok(())
     }
 
     async fn inject_client_fault(

@@ -106,6 +106,11 @@ impl Nemesis {
             .admin
             .insist(Purpose::Nemesis, request, STEP_LIMIT)
             .await?;
+        if raise && !corrupt {
+            self.alarmed.lock().await.insert(name.to_owned());
+        } else if !corrupt {
+            self.alarmed.lock().await.remove(name);
+        }
         Ok(match response {
             Response::Alarms { alarms, .. } if raise && alarms.is_empty() => {
                 bail!("the store acknowledged the request, but raised no alarm")

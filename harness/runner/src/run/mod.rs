@@ -107,7 +107,7 @@ pub async fn run(
         ?time_to_verdict,
         "judged the run"
     );
-    put_away(&dir, options, judgement.verdict)?;
+    put_away_judged(&dir, options, &judgement)?;
     Ok(RunSummary {
         dir,
         judgement,
@@ -116,6 +116,16 @@ pub async fn run(
         faults,
         time_to_verdict,
     })
+}
+
+/// Like [`put_away`], but also keeps a liveness failure, whose verdict is `inconclusive`.
+pub fn put_away_judged(
+    dir: &Path,
+    options: &RunOptions,
+    judgement: &Judgement,
+) -> anyhow::Result<()> {
+    let violated = judgement.broken().next().map(|_| Verdict::Violated);
+    put_away(dir, options, violated.unwrap_or(judgement.verdict))
 }
 
 /// Deletes members' data, unless there is a violation or `keep_data` is set. After a violation, points the

@@ -104,6 +104,10 @@ pub(crate) async fn record_failed_start(
     waits: &Waits,
     error: anyhow::Error,
 ) -> anyhow::Result<()> {
+    if let Some(Unresponsive { member, .. }) = error.downcast_ref() {
+        admin.cluster().mark_hung(member).await;
+        admin.cluster().mark_unserved_hung().await;
+    }
     // A store given as a command more often has a wrong command than a bug.
     if plan.store.kind == StoreKind::Command {
         return Err(error);

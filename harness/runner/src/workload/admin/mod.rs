@@ -376,6 +376,7 @@ impl Admin {
                 return Err(end.into());
             }
             if start.elapsed() > limit {
+                self.cluster.mark_hung(member).await;
                 bail!(
                     "{member} did not serve within {} s; last error: {last}",
                     limit.as_secs()

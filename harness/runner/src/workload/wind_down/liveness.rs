@@ -50,7 +50,8 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         caught_up.unwrap_or(Ok(false))
     });
     let classified = failed.iter().map(|probe| classify(admin, probe));
-    let (_, classified) = tokio::try_join!(try_join_all(catch_up), try_join_all(classified))?;
+    let (caught_up, classified) =
+        tokio::try_join!(try_join_all(catch_up), try_join_all(classified))?;
     if !classified.is_empty() {
         admin.set_failed_liveness(BTreeMap::from_iter(classified));
     }
@@ -58,6 +59,9 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     if start.elapsed() > LIVENESS_LIMIT / 2 {
         if start.elapsed() > LIVENESS_LIMIT {
             admin.cluster().record_exhaustion().await?;
+            for member in hung_members(&failed, &members, &caught_up) {
+                admin.cluster().mark_hung(member).await;
+            }
         }
         let (at, members) = (admin.recorder().clock().now(), waits.starved());
         if !members.is_empty() {
@@ -66,6 +70,22 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The voters that did not serve, unless an alarm explains it. If all served, the members that did not catch up:
+/// otherwise they had no time left for it.
+fn hung_members<'a>(
+    failed: &'a [Probe],
+    members: &'a [String],
+    caught_up: &[bool],
+) -> Vec<&'a String> {
+    if failed.is_empty() {
+        let behind = members.iter().zip(caught_up).filter(|(_, done)| !**done);
+        return behind.map(|(member, _)| member).collect();
+    }
+    let is_alarm = |write| is_rejection(write, is_no_space) || is_rejection(write, is_corrupt);
+    let hung = failed.iter().filter(|probe| !is_alarm(&probe.write));
+    hung.map(|probe| &probe.voter).collect()
 }
 
 /// Probes all voters at once until each has served or time is up. Returns the last probes of the running voters that

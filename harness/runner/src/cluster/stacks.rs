@@ -1,0 +1,139 @@
+//! Takes the goroutine stacks of a hung member before it is killed.
+//!
+//! On SIGQUIT, Go's runtime prints all stacks to standard error and exits without running the program's code. Unlike
+//! a request to pprof, this needs no flag, and works before the member listens and after it has closed its ports.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+use std::time::Duration;
+
+use checker::history::How;
+use failpoints::process::{Handle, descendants};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::member::Member;
+use super::{Cluster, functions};
+
+/// The first line of a dump.
+const HEADER: &[u8] = b"SIGQUIT: quit\n";
+
+/// How long a process may take to print its stacks, and again to exit if it then has to be killed.
+const DUMP_LIMIT: Duration = Duration::from_secs(5);
+
+/// Enough for about 10,000 goroutines. The oldest, which run the server's loops, are printed first.
+const DUMP_BYTES_MAX: u64 = 32 << 20;
+
+impl Cluster {
+    /// Notes that a member's current process has missed a time limit. Unless it serves again, its goroutine stacks are
+    /// written to `members/<name>/stacks` before it is killed.
+    pub async fn mark_hung(&self, name: &str) {
+        if let Some(member) = self.inner.members.lock().await.get_mut(name) {
+            member.is_hung = true;
+        }
+    }
+
+    /// Marks the members that have never served as hung.
+    pub(crate) async fn mark_unserved_hung(&self) {
+        for member in self.inner.members.lock().await.values_mut() {
+            member.is_hung |= member.is_present() && !member.has_served;
+        }
+    }
+
+    /// If a member is a hung Go program, makes it exit and saves its stacks. `by` is recorded as the cause of the
+    /// exit. Returns whether the member was stopped.
+    pub(super) async fn quit_if_hung(&self, name: &str, by: &str) -> bool {
+        let hung = |member: &Member| {
+            let running = member.running.as_ref()?;
+            let parts = (
+                running.process.handle(),
+                running.injected.clone(),
+                member.log(),
+            );
+            (member.is_hung && !member.paused).then_some(parts)
+        };
+        let Some((process, injected, log)) = self.of(name, hung).await.flatten() else {
+            return false;
+        };
+        let Some(pid) = find_go_process(&process).await else {
+            return false;
+        };
+        let from = std::fs::metadata(&log).map_or(0, |log| log.len());
+        injected.record(How::Stopped, by);
+        // The process may exit by itself before either signal.
+        let _ = kill(pid, Signal::SIGQUIT);
+        if timeout(DUMP_LIMIT, process.exit()).await.is_err() {
+            let _ = process.kill();
+            let _ = timeout(DUMP_LIMIT, process.exit()).await;
+        }
+        if let Ok(Err(error)) = spawn_blocking(move || move_dump(&log, from, DUMP_BYTES_MAX)).await
+        {
+            let note = format!("the goroutine stacks of {name} were not saved: {error}");
+            // The run fails elsewhere if the recorder is gone.
+            let _ = self.inner.recorder.note(note).await;
+        }
+        true
+    }
+}
+
+/// The innermost Go program among a running process and its descendants, since a wrapper may have started the store.
+/// Other programs would dump core on SIGQUIT.
+async fn find_go_process(process: &Handle) -> Option<Pid> {
+    let root = process.pid();
+    let is_go = |pid: &i32| {
+        let binary = std::fs::read_link(format!("/proc/{pid}/exe"));
+        binary.is_ok_and(|binary| functions::of(&binary).is_ok())
+    };
+    let search = move || {
+        let inner = descendants(root, |_| true).into_iter().rev();
+        inner.map(|child| child.pid()).chain([root]).find(is_go)
+    };
+    let pid = spawn_blocking(search).await.ok()??;
+    process.is_running().then_some(Pid::from_raw(pid))
+}
+
+/// Moves the dump that follows the offset `from` out of a log and into the file `stacks` beside it. In the log, its
+/// function names could match a limit or the signature of a known bug.
+fn move_dump(log: &Path, from: u64, bytes_max: u64) -> io::Result<()> {
+    let mut file = File::options().read(true).write(true).open(log)?;
+    file.seek(SeekFrom::Start(from))?;
+    let mut tail = Vec::new();
+    (&file).take(bytes_max).read_to_end(&mut tail)?;
+    let start = tail.windows(HEADER.len()).position(|bytes| bytes == HEADER);
+    let start = start.ok_or_else(|| io::Error::other("it printed none after SIGQUIT"))?;
+    file.set_len(from + start as u64)?;
+    std::fs::write(log.with_file_name("stacks"), &tail[start..])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{read_to_string, write};
+
+    use super::*;
+
+    #[test]
+    fn only_the_dump_leaves_the_log_and_it_is_bounded() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, stacks) = (dir.path().join("log"), dir.path().join("stacks"));
+        let lines = "SIGQUIT: quit\nlate\n";
+        write(&log, lines).unwrap();
+        move_dump(&log, 14, 31).unwrap_err();
+        assert_eq!(read_to_string(&log).unwrap(), lines);
+        assert!(!stacks.exists());
+
+        write(
+            &log,
+            format!("{lines}SIGQUIT: quit\ngoroutine 1\ngoroutine 2\n"),
+        )
+        .unwrap();
+        move_dump(&log, 14, 31).unwrap();
+        assert_eq!(read_to_string(&log).unwrap(), lines);
+        assert_eq!(
+            read_to_string(&stacks).unwrap(),
+            "SIGQUIT: quit\ngoroutine 1\n"
+        );
+    }
+}
