@@ -57,6 +57,7 @@ mod compose;
 mod consent;
 mod draft;
 mod draw;
+mod edit;
 mod error;
 mod expect;
 mod field;
@@ -98,10 +99,13 @@ mod tests {
     const README: &str = include_str!("../../docs/scenarios.md");
 
     #[test]
-    fn the_worked_example_is_valid() {
-        let (_, rest) = README.split_once("```toml\n").unwrap();
-        let (example, _) = rest.split_once("```").unwrap();
-        let scenario = Scenario::parse("README.md", example).unwrap();
+    fn the_examples_are_valid() {
+        let mut examples = README.split("```toml\n").skip(1).map(|rest| {
+            let (example, _) = rest.split_once("```").unwrap();
+            Scenario::parse("README.md", example).unwrap()
+        });
+        assert_eq!(examples.next().unwrap().name, "kill-leader");
+        let scenario = examples.next().unwrap();
         assert_eq!(scenario.name, "cut-and-kill");
         let plan = plan(&scenario, 1, &Overrides::default()).unwrap();
         assert_eq!(plan.steps.len(), 10);

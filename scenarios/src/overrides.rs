@@ -24,8 +24,13 @@ const FIXED: [&str; 12] = [
     "issue",
 ];
 
-pub(crate) fn apply(mut plan: Plan, overrides: &Overrides) -> Result<Plan, Error> {
-    let mut given = Vec::new();
+/// `edits` are the `--set` flags that have already been applied to the scenario. They are only noted.
+pub(crate) fn apply(
+    mut plan: Plan,
+    overrides: &Overrides,
+    edits: &[(String, String)],
+) -> Result<Plan, Error> {
+    let mut given = edits.to_vec();
     given.extend(
         overrides
             .time_ms
@@ -46,7 +51,7 @@ pub(crate) fn apply(mut plan: Plan, overrides: &Overrides) -> Result<Plan, Error
         plan.cluster.flags.push(flag.clone());
         given.push(("cluster.flags".into(), flag.clone()));
     }
-    for (path, text) in &overrides.set {
+    for (path, text) in overrides.set.iter().filter(|set| !edits.contains(set)) {
         plan = set(&plan, path, text).map_err(|message| Error::Set {
             path: path.clone(),
             value: text.clone(),

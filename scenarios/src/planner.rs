@@ -12,7 +12,7 @@ use crate::field::{Source, Table};
 use crate::fields::Fields;
 use crate::plan::{PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
 use crate::stores::pin::StorePin;
-use crate::{Overrides, Scenario, bugs, check, cluster, library, overrides, steps, traffic};
+use crate::{Overrides, Scenario, bugs, check, cluster, edit, library, overrides, steps, traffic};
 
 /// The number of seeds with which a scenario file is validated: enough to sample every option of a field that has only
 /// a few.
@@ -25,12 +25,48 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
         cluster::members(members)
             .map_err(|message| Error::Plan(vec![format!("--members: {message}")]))?;
     }
+    // A `--set` that does not fit the plan is tried as a field of the scenario.
+    let mut edits = Vec::new();
+    let mut result = generate(scenario, seed, overrides, &edits);
+    while let Err(Error::Set {
+        path,
+        value,
+        message,
+    }) = &mut result
+        && edit::is_editable(path)
+    {
+        edits.push((path.clone(), value.clone()));
+        match generate(scenario, seed, overrides, &edits) {
+            Err(Error::File { problems, .. }) => {
+                let problems = problems.iter();
+                message.extend(
+                    problems.map(|problem| {
+                        format!("\n  as a field of the scenario: {}", problem.message)
+                    }),
+                );
+                break;
+            }
+            edited => result = edited,
+        }
+    }
+    result
+}
+
+/// Generates a plan. `edits` are those of `overrides.set` that apply to the scenario.
+fn generate(
+    scenario: &Scenario,
+    seed: u64,
+    overrides: &Overrides,
+    edits: &[(String, String)],
+) -> Result<Plan, Error> {
     let Scenario { file, text, .. } = scenario;
-    let drawn = read(file, text, |root| GeneratedPlan::new(root, seed, overrides))?;
+    let drawn = read_edited(file, text, edits, |root| {
+        GeneratedPlan::new(root, seed, overrides)
+    })?;
     if !drawn.draft.flaws.is_empty() {
         return Err(check::refuse(&drawn.plan, &drawn.draft.flaws));
     }
-    let plan = overrides::apply(drawn.plan, overrides)?;
+    let plan = overrides::apply(drawn.plan, overrides, edits)?;
     let flaws = check::flaws(&plan);
     if !flaws.is_empty() {
         return Err(check::refuse(&plan, &flaws));
@@ -40,7 +76,7 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
     if flaws.is_empty() || plan.is_composed() {
         return Ok(plan);
     }
-    let placed = read(file, text, |root| {
+    let placed = read_edited(file, text, edits, |root| {
         GeneratedPlan::new(root, seed, overrides).report(root.source, &flaws);
     });
     Err(placed.err().unwrap_or_else(|| check::refuse(&plan, &flaws)))
@@ -108,6 +144,16 @@ pub(crate) fn read<T>(
     text: &str,
     with: impl FnOnce(&Table<'_>) -> T,
 ) -> Result<T, Error> {
+    read_edited(file, text, &[], with)
+}
+
+/// Like [`read`], after setting the fields at these paths to these values.
+fn read_edited<T>(
+    file: &str,
+    text: &str,
+    edits: &[(String, String)],
+    with: impl FnOnce(&Table<'_>) -> T,
+) -> Result<T, Error> {
     let refuse = |mut problems: Vec<Problem>| {
         problems.sort();
         problems.dedup();
@@ -116,8 +162,12 @@ pub(crate) fn read<T>(
             problems,
         }
     };
-    let content =
+    let mut content =
         DeTable::parse(text).map_err(|error| refuse(vec![Problem::from_toml(text, &error)]))?;
+    for (path, value) in edits {
+        edit::set(content.get_mut(), path, value)
+            .map_err(|message| refuse(vec![Problem::at(text, 0..0, message)]))?;
+    }
     let source = Source {
         text,
         problems: RefCell::default(),

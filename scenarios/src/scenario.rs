@@ -45,5 +45,7 @@ pub struct Overrides {
     ///
     /// Array elements count from 1 (`steps.2.after_us`), and `*` selects all (`traffic.clients.*.rate`). A value must
     /// have the type of the one it replaces: strings need no quotes, and anything else is TOML.
+    ///
+    /// If the plan has no such field, or one of another type, the field of the scenario is set before sampling.
     pub set: Vec<(String, String)>,
 }

@@ -111,7 +111,7 @@ fn set_refused(path: &str, value: &str, expected: &str) {
         ..Overrides::default()
     };
     let error = plan(&scenario, 7, &overrides).unwrap_err();
-    assert_eq!(error.to_string(), expected);
+    assert_eq!(error.to_string().lines().next(), Some(expected));
 }
 
 #[test]

@@ -3,32 +3,83 @@
 use clap::Args as ClapArgs;
 use reports::wrap;
 use runner::system::console::outln;
+use scenarios::Scenario;
 use scenarios::bugs::{self, Bug, Severity};
+use serde_json::{Value, json};
 
 use crate::cli::conclusion::Conclusion;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
+    /// Print this scenario's file, which can be saved and edited.
+    #[arg(conflicts_with = "bugs")]
+    name: Option<String>,
     /// List the known bugs, most severe first, with the affected releases, the scenarios that reproduce them, and whether
     /// `run --bug` can plant them.
     #[arg(long)]
     bugs: bool,
+    /// Print one JSON object per scenario or bug.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
-    if args.bugs {
-        list_bugs();
-    } else {
-        list_scenarios();
+    let named = args.name.as_deref().map(super::scenario).transpose()?;
+    match named {
+        Some(scenario) if args.json => {
+            let mut object = scenario_json(&scenario);
+            object["text"] = scenario.text.into();
+            outln!("{object}");
+        }
+        Some(scenario) => scenario.text.lines().for_each(|line| outln!("{line}")),
+        None if args.bugs && args.json => bugs::record()
+            .iter()
+            .for_each(|bug| outln!("{}", bug_json(bug))),
+        None if args.bugs => list_bugs(),
+        None if args.json => built_in().for_each(|scenario| outln!("{}", scenario_json(scenario))),
+        None => list_scenarios(),
     }
     Ok(Conclusion::DONE)
 }
 
-fn list_scenarios() {
-    for scenario in scenarios::library()
+fn built_in() -> impl Iterator<Item = &'static Scenario> {
+    scenarios::library()
         .iter()
         .chain(scenarios::client_scenarios())
-    {
+}
+
+fn scenario_json(scenario: &Scenario) -> Value {
+    let ids = |scenarios_of: fn(&Bug) -> &[String]| {
+        let listed = bugs::record()
+            .iter()
+            .filter(|bug| scenarios_of(bug).contains(&scenario.name));
+        Vec::from_iter(listed.map(|bug| &bug.id))
+    };
+    json!({
+        "name": scenario.name,
+        "title": scenario.title,
+        "issue": scenario.issue,
+        "about": scenario.about,
+        "reproduces": ids(shown_in),
+        "sometimes": ids(|bug| &bug.sometimes),
+    })
+}
+
+fn bug_json(bug: &Bug) -> Value {
+    json!({
+        "id": bug.id,
+        "title": bug.title,
+        "severity": bug.severity.name(),
+        "costs": bug.costs,
+        "workaround": bug.workaround,
+        "releases": affected_releases(bug),
+        "scenarios": shown_in(bug),
+        "sometimes": bug.sometimes,
+    })
+}
+
+fn list_scenarios() {
+    for scenario in built_in() {
         outln!("{}", scenario.name);
         outln!("    {}", scenario.title);
         if !scenario.issue.is_empty() {

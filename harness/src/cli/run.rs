@@ -1,13 +1,15 @@
 //! `gauntlet run`.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use checker::verdict::{Exit, Guarantee, Verdict};
 use clap::Args as ClapArgs;
 use runner::campaign::{
-    Cell, Jobs, Outcome, create_output_dir, median, random_seed, resolve, run, typed_time,
+    Cell, Jobs, Outcome, PreparedRun, create_output_dir, median, random_seed, resolve, run,
+    typed_time,
 };
 use runner::run::measurements;
 use runner::run::progress::Progress;
@@ -17,9 +19,9 @@ use runner::subject::{CLUSTER_WIDE, EMBEDDED, Subject, running_cluster_with_budg
 use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::output::OutputKind;
 use runner::system::{output, signals};
-use scenarios::Overrides;
 use scenarios::plan::ExpectedVerdict;
 use scenarios::stores::Feature;
+use scenarios::{Overrides, Scenario};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -37,6 +39,7 @@ Examples:
   gauntlet run defrag-crash --store etcd@3.5.16 --bug 14685
   gauntlet run upgrade --store etcd@3.5.37 --releases etcd@3.6.17,etcd@3.7.4
   gauntlet run ./my-scenario.toml --store /usr/bin/etcd --seed 7 --json
+  gauntlet run ./my-scenario.toml --set traffic.clients=1 --dry-run
   gauntlet run partitions --store cmd-file:examples/ssh/store.toml
   gauntlet run steady --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379 --cacert ca.crt
 
@@ -46,7 +49,7 @@ deterministic, so the interleaving may differ between runs of the same plan.";
 #[derive(Debug, ClapArgs)]
 #[command(mut_arg("endpoints", |arg| arg
     .help("Test a cluster that is already running, through these client URLs (docs/stores.md)")
-    .conflicts_with_all(["store", "members", "etcd_args", "releases", "tls", "bug", "keep_data"])))]
+    .conflicts_with_all(["store", "members", "etcd_args", "releases", "tls", "bug", "keep_data", "jobs", "dry_run"])))]
 pub(super) struct Args {
     /// Scenarios by name (see `gauntlet list`), or paths of scenario files.
     #[arg(required = true)]
@@ -64,6 +67,12 @@ pub(super) struct Args {
     /// Number of runs per scenario.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     runs: u64,
+    /// Number of parallel runs, or auto for as many as the CPUs can sustain.
+    #[arg(long, default_value = "1", conflicts_with = "first_port")]
+    jobs: Jobs,
+    /// Check that each scenario is valid and fits the store, and print its first plan instead of running it.
+    #[arg(long)]
+    dry_run: bool,
     /// Minimum duration of the traffic, for example 5s or 1500ms.
     #[arg(long, value_parser = duration)]
     time: Option<Duration>,
@@ -82,7 +91,7 @@ pub(super) struct Args {
     /// An extra flag for every member, for example --etcd-arg=--quota-backend-bytes=1000000.
     #[arg(long = "etcd-arg", allow_hyphen_values = true)]
     etcd_args: Vec<String>,
-    /// Change a field of the plan, for example --set traffic.request_timeout_ms=500.
+    /// Change a field of the scenario or of its plan, for example --set traffic.clients=1.
     #[arg(long = "set", value_name = "PATH=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
     /// Releases that members switch to, in order, instead of the scenario's own, for example etcd@3.6.17,etcd@3.7.4.
@@ -203,51 +212,59 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         scenarios::plan(scenario, first, &overrides)?;
     }
     let subject = args.subject()?;
+    if args.dry_run {
+        return dry_run(args, &scenarios, &subject, first);
+    }
     let out_dir = create_output_dir(&args.out)?;
     output::check(&args.out.join(SUMMARY), OutputKind::Summary)?;
 
-    let first_runs = (0..scenarios.len()).map(|scenario| Next {
-        scenario,
-        number: 0,
-        held: None,
+    // The number of unfinished runs of each scenario. A skipped scenario has none.
+    let unfinished = &RefCell::new(vec![args.runs; scenarios.len()]);
+    let runs = (0..scenarios.len()).flat_map(|scenario| {
+        let numbers = (0..args.runs).take_while(move |_| unfinished.borrow()[scenario] > 0);
+        numbers.map(move |number| Next {
+            scenario,
+            number,
+            held: None,
+        })
     });
     let make = |next: &mut Next| {
         let (scenario, seed) = (&scenarios[next.scenario], first.wrapping_add(next.number));
-        let mut cell = Cell::new(scenario, &subject, seed, &out_dir);
-        cell.bug = args.bug.as_deref();
-        cell.overrides = overrides.clone();
-        let mut ready = cell.prepare()?;
-        next.held.get_or_insert_with(signals::held);
-        if let (true, Some(bug)) = (ready.already_present, &args.bug) {
-            let version = &ready.plan.store.version;
-            errln!(
-                "gauntlet: {version} already has #{bug}, so --bug does not need to reintroduce it"
-            );
-        }
-        ready.options.keep_data = args.keep_data;
-        ready.options.first_port = args.first_port;
-        ready.plan.typed = args.typed(&args.scenarios[next.scenario]);
+        let cell = Cell::new(scenario, &subject, seed, &out_dir);
+        let ready = args.prepare(cell, &args.scenarios[next.scenario])?;
+        next.held = Some(signals::held());
         let label = match args.all_runs() {
             1 => String::new(),
             _ => format!("{} {}/{}", ready.plan.scenario, next.number + 1, args.runs),
         };
-        ready.run(&Progress::new(&label, args.json))
+        let is_quiet = args.json || args.jobs != Jobs::These(1);
+        ready.run(&Progress::new(&label, is_quiet))
     };
     let mut outcomes = Vec::new();
     let mut summed_up = 0;
-    let done = |next: Next, outcome| {
+    let mut held = BTreeMap::new();
+    let done = |next: Next, outcome: Outcome| {
+        let left = &mut unfinished.borrow_mut()[next.scenario];
+        if *left == 0 && outcome.is_skipped() {
+            return Ok(None);
+        }
+        *left = if outcome.is_skipped() {
+            0
+        } else {
+            left.saturating_sub(1)
+        };
+        held.insert(next.scenario, next.held);
         let outcome = args.compared(outcome);
         args.print(&outcome);
-        let number = next.number + 1;
-        let is_last = outcome.is_skipped() || number == args.runs;
         outcomes.push(outcome.in_brief());
-        if is_last {
+        if *left == 0 {
             summarize(&out_dir, began, &lines(&outcomes[summed_up..]))?;
             summed_up = outcomes.len();
+            held.remove(&next.scenario);
         }
-        Ok((!is_last).then_some(Next { number, ..next }))
+        Ok(None)
     };
-    let end = run(Jobs::These(1), &out_dir, first_runs, make, done);
+    let end = run(args.jobs, &out_dir, runs, make, done);
     // Include an interrupted run in the summary.
     if let Err(error) = &end
         && let Some(Interrupted { dir, .. }) = error.downcast_ref()
@@ -266,17 +283,56 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         summarize(&out_dir, began, &lines(&outcomes[summed_up..]))?;
     }
     if !args.json {
+        outcomes.sort_by_key(|run| {
+            scenarios
+                .iter()
+                .position(|scenario| scenario.name == run.scenario)
+        });
         out(format_args!("{}", tally(&outcomes)));
     }
     end?;
     Ok(conclude(&outcomes, args.all_runs()).json(args.json))
 }
 
+/// Prints the plan of each scenario, or why it would be skipped. Starts no member, and writes no run directory.
+fn dry_run(
+    args: &Args,
+    scenarios: &[Scenario],
+    subject: &Subject,
+    seed: u64,
+) -> anyhow::Result<Conclusion> {
+    let mut planned = 0;
+    for (scenario, argument) in scenarios.iter().zip(&args.scenarios) {
+        let ready = args.prepare(Cell::new(scenario, subject, seed, Path::new(".")), argument)?;
+        if !ready.missing.is_empty() {
+            errln!(
+                "gauntlet: {} would be skipped: {}",
+                scenario.name,
+                ready.missing.join("; ")
+            );
+            continue;
+        }
+        planned += 1;
+        if args.json {
+            outln!("{}", serde_json::to_string(&ready.plan)?);
+        } else {
+            outln!("{}", ready.plan.to_toml());
+        }
+    }
+    if planned == scenarios.len() {
+        return Ok(Conclusion::DONE);
+    }
+    let plans = Coverage::all_of(planned, scenarios.len(), "plan(s)");
+    Ok(Conclusion::new(Exit::NothingRan, plans).json(args.json))
+}
+
 fn conclude(outcomes: &[Outcome], requested_runs: u64) -> Conclusion {
     let exits = outcomes.iter().map(Outcome::exit);
     let exit = exits.fold(Exit::Holds, Exit::merge);
-    // A known bug that keeps the cluster from recovering leaves the other checks inconclusive.
-    let is_judged = |outcome: &&Outcome| outcome.is_decided() || outcome.exit() == Exit::Known;
+    // A cluster that does not recover leaves the other checks inconclusive.
+    let is_judged = |outcome: &&Outcome| {
+        outcome.is_decided() || outcome.exit() == Exit::Known || !outcome.broken.is_empty()
+    };
     let judged = outcomes.iter().filter(is_judged);
     let runs = Coverage::all_of(judged.count() as u64, requested_runs, "run(s)");
     let requests: u64 = outcomes.iter().map(|outcome| outcome.ops).sum();
@@ -301,6 +357,23 @@ impl Args {
             &self.without,
             self.write_budget,
         )
+    }
+
+    /// Generates the plan of a run with these flags. `argument` is its scenario as the user named it.
+    fn prepare<'a>(&'a self, mut cell: Cell<'a>, argument: &str) -> anyhow::Result<PreparedRun> {
+        cell.bug = self.bug.as_deref();
+        cell.overrides = self.overrides();
+        let mut ready = cell.prepare()?;
+        if let (true, Some(bug)) = (ready.already_present, &self.bug) {
+            let version = &ready.plan.store.version;
+            errln!(
+                "gauntlet: {version} already has #{bug}, so --bug does not need to reintroduce it"
+            );
+        }
+        ready.options.keep_data = self.keep_data;
+        ready.options.first_port = self.first_port;
+        ready.plan.typed = self.typed(argument);
+        Ok(ready)
     }
 
     fn all_runs(&self) -> u64 {

@@ -183,3 +183,35 @@ fn selftest_detects_a_planted_bug_and_passes_a_healthy_store() {
     let reported = text(&gauntlet.out.path().join("runs/selftest.json"));
     assert!(reported.contains("\"sound\""), "{reported}");
 }
+
+#[test]
+fn a_listed_scenario_can_be_saved_and_planned_without_a_run() {
+    let gauntlet = Gauntlet::new();
+    let listed = String::from_utf8(gauntlet.call(&["list", "--json"]).stdout).unwrap();
+    let first: serde_json::Value = serde_json::from_str(listed.lines().next().unwrap()).unwrap();
+    let file = gauntlet
+        .call(&["list", first["name"].as_str().unwrap()])
+        .stdout;
+    std::fs::write(gauntlet.out.path().join("mine.toml"), file).unwrap();
+    let (plans, code) = gauntlet.run(&["mine.toml", "--dry-run", "--set=traffic.time=2m"]);
+    assert_eq!(code, 0);
+    assert_eq!(plans[0]["scenario"], first["name"]);
+    assert_eq!(plans[0]["traffic"]["time_ms"], 120_000);
+    assert_eq!(
+        gauntlet.run(&["accounts", "--dry-run", "--without=auth"]).1,
+        4
+    );
+    assert!(!gauntlet.out.path().join("runs").exists());
+}
+
+#[test]
+#[ignore = "slow"]
+fn parallel_runs_use_each_seed_once_and_report_a_skip_once() {
+    let args = "accounts steady --without=auth --members=1 --time=1s --seed=5 --runs=3 --jobs=2";
+    let (lines, _) = Gauntlet::new().run(&Vec::from_iter(args.split(' ')));
+    let (ran, skipped): (Vec<_>, Vec<_>) =
+        lines.iter().partition(|line| line["scenario"] == "steady");
+    let mut seeds = Vec::from_iter(ran.iter().filter_map(|line| line["seed"].as_str()));
+    seeds.sort_unstable();
+    assert_eq!((seeds, skipped.len()), (vec!["5", "6", "7"], 1));
+}
