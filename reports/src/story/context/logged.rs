@@ -162,6 +162,9 @@ impl<'a> Group<'a> {
             1 => format!("only {}", entry.member),
             _ => and(&self.members),
         };
+        if entry.fields.contains("error=") {
+            logged_by += " with this error";
+        }
         if self.entries.len() > self.members.len() {
             let (count, first) = (self.entries.len(), clock::moment(self.entries[0].at));
             logged_by += &format!(", {count} times from {first}");
