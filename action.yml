@@ -66,6 +66,7 @@ runs:
         AGAINST: ${{ inputs.against }}
         SUITE: ${{ inputs.suite }}
         ARGS: ${{ inputs.args }}
+        ARTIFACT: gauntlet-${{ github.job }}-${{ strategy.job-index }}.zip
         OUT: ${{ inputs.out }}
       run: |
         stores=()
@@ -83,7 +84,7 @@ runs:
           echo "sudo=true" >> "$GITHUB_OUTPUT"
         fi
         # shellcheck disable=SC2086
-        "${as_root[@]}" gauntlet ci --suite "$SUITE" "${stores[@]}" --out "$OUT" $ARGS
+        "${as_root[@]}" gauntlet ci --suite "$SUITE" "${stores[@]}" --out "$OUT" --artifact "$ARTIFACT" $ARGS
     - if: always() && steps.suite.outputs.sudo == 'true'
       shell: bash
       env:

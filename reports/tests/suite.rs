@@ -38,6 +38,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         missing: Vec::new(),
         unchecked_limits: false,
         time_to_verdict_ms: 4000,
+        planted: None,
         command: Some(format!(
             "gauntlet run defrag-crash --store etcd@3.5.1 --seed {seed}"
         )),

@@ -56,7 +56,7 @@ fn ci_fails_on_a_new_violation_and_writes_every_report() {
         reported.contains("::error title=defrag-crash on the embedded store::"),
         "{reported}"
     );
-    assert!(reported.contains("One surprise in 1 run."), "{reported}");
+    assert!(reported.contains("1 failed in 1 run."), "{reported}");
 
     let results: serde_json::Value =
         serde_json::from_str(&text(&out.join("runs/results.json"))).unwrap();
@@ -65,8 +65,8 @@ fn ci_fails_on_a_new_violation_and_writes_every_report() {
     let dir = out.join("runs").join(run["dir"].as_str().unwrap());
     assert!(dir.join("report.html").is_file(), "{run}");
     assert!(text(&out.join("runs/junit_gauntlet.xml")).contains("<failure"));
-    assert!(text(&out.join("runs/index.html")).contains("One surprise"));
-    assert!(text(&out.join("summary.md")).contains("One surprise"));
+    assert!(text(&out.join("runs/index.html")).contains("1 failed"));
+    assert!(text(&out.join("summary.md")).contains("1 failed"));
 }
 
 /// Writes scenarios of one member and brief traffic, as `NAME.toml`.
@@ -137,7 +137,7 @@ fn a_known_bug_does_not_stand_in_for_an_expected_one() {
         "ci watch-tombstone --store etcd@3.5.1 --known bugs.toml",
         1,
     );
-    assert!(printed.starts_with("✕ One surprise in 3 runs"), "{printed}");
+    assert!(printed.starts_with("✕ 1 failed in 3 runs"), "{printed}");
     assert!(printed.contains("did not reproduce: imagined"), "{printed}");
     assert!(printed.contains("#18089"), "{printed}");
 }

@@ -32,6 +32,7 @@ pub fn summary(suite: &Suite) -> String {
         let _ = writeln!(text, "### New finding of the hunt: {}\n", escape(title));
         if let Some(dir) = dir {
             let _ = writeln!(text, "Steps to reproduce it: {}/README.md\n", escape(dir));
+            let _ = writeln!(text, "{}", code_block(&suite.reproduce_finding(dir)));
         }
     }
 
@@ -65,7 +66,7 @@ fn surprise(suite: &Suite, cell: &Cell) -> String {
     if !more.is_empty() {
         let _ = writeln!(text, "{more}\n");
     }
-    if let Some(command) = &run.command {
+    if let Some(command) = &suite.command_for(cell) {
         let _ = writeln!(text, "{}", code_block(command));
     }
     text
@@ -157,7 +158,12 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
         command("error", &title, &truncate(&problem.message))
     });
     let findings = suite.findings().map(|(title, dir)| {
-        let steps = dir.map(|dir| format!("\nSteps to reproduce it: {dir}/README.md"));
+        let steps = dir.map(|dir| {
+            format!(
+                "\nSteps to reproduce it: {dir}/README.md\n{}",
+                suite.reproduce_finding(dir)
+            )
+        });
         let message = truncate(title) + &steps.unwrap_or_default();
         command("error", "New finding of the hunt", &message)
     });
@@ -171,7 +177,7 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
         let (sentence, fix) = rows::describe(run);
         let title = format!("{} on {}", cell.scenario, suite.stores[cell.store].name);
         let mut message = truncate(sentence);
-        for more in fix.into_iter().chain(run.command.as_deref()) {
+        for more in fix.into_iter().chain(suite.command_for(cell).as_deref()) {
             let _ = write!(message, "\n{}", truncate(more));
         }
         lines.push(command("error", &title, &message));

@@ -55,13 +55,13 @@ fn of_store(suite: &Suite, store: &Store, cells: &[&Cell]) -> Markup {
             errors=(count(&[Outcome::Failed, Outcome::Undecided]))
             skipped=(count(&[Outcome::NotRun, Outcome::Known]))
             time=(seconds(took)) timestamp=(suite.began.trim_end_matches('Z')) {
-            @for cell in cells { (case(cell, &class)) }
+            @for cell in cells { (case(suite, cell, &class)) }
         }
         "\n"
     }
 }
 
-fn case(cell: &Cell, class: &str) -> Markup {
+fn case(suite: &Suite, cell: &Cell, class: &str) -> Markup {
     let took: u64 = cell.runs.iter().map(|run| run.time_to_verdict_ms).sum();
     let run = cell.deciding();
     let message = match run {
@@ -70,6 +70,9 @@ fn case(cell: &Cell, class: &str) -> Markup {
         None => "the expected bugs reproduced in separate runs",
     };
     let message = sanitize(message);
+    let details = run.map_or(String::new(), |run| {
+        details(run, suite.reproduce_cell(cell))
+    });
     html! {
         "\n"
         testcase classname={ "gauntlet." (class) } name=(sanitize(&cell.scenario)) time=(seconds(took)) {
@@ -80,16 +83,16 @@ fn case(cell: &Cell, class: &str) -> Markup {
                 }
                 // Pipelines match on the types, so they keep their released wording.
                 Outcome::New => {
-                    failure type="broke a promise" message=(message) { (run.map_or(String::new(), details)) }
+                    failure type="broke a promise" message=(message) { (details) }
                 }
                 Outcome::Absent => {
-                    failure type="did not show its known bug" message=(message) { (run.map_or(String::new(), details)) }
+                    failure type="did not show its known bug" message=(message) { (details) }
                 }
                 Outcome::Failed => {
-                    error type="failed in the harness" message=(message) { (run.map_or(String::new(), details)) }
+                    error type="failed in the harness" message=(message) { (details) }
                 }
                 Outcome::Undecided => {
-                    error type="decided nothing" message=(message) { (run.map_or(String::new(), details)) }
+                    error type="decided nothing" message=(message) { (details) }
                 }
             }
             @if let Some(run) = run {
@@ -114,7 +117,10 @@ fn hunt(suite: &Suite) -> Markup {
                     testcase classname="gauntlet.hunt" name={ "finding " (number) ": " (sanitize(title)) } {
                         failure type="new finding" message=(sanitize(title)) {
                             (sanitize(title)) "\n"
-                            @if let Some(dir) = dir { "Steps to reproduce it: " (sanitize(dir)) "/README.md\n" }
+                            @if let Some(dir) = dir {
+                                "Steps to reproduce it: " (sanitize(dir)) "/README.md\n"
+                                "Reproduce: " (sanitize(&suite.reproduce_finding(dir))) "\n"
+                            }
                         }
                     }
                 }
@@ -151,14 +157,18 @@ fn own_checks(suite: &Suite) -> Markup {
     }
 }
 
-fn details(run: &Run) -> String {
+fn details(run: &Run, reproduce: Option<String>) -> String {
     let (sentence, fix) = describe(run);
     let mut text = format!("{}\n", sanitize(sentence));
     let about = run.story.as_ref().map(|story| story.about.as_str());
     for more in fix.into_iter().chain(about) {
         let _ = writeln!(text, "{}", sanitize(more));
     }
-    for (label, value) in [("Report", &run.dir), ("Run again", &run.command)] {
+    for (label, value) in [
+        ("Report", &run.dir),
+        ("Reproduce", &reproduce),
+        ("Run again", &run.command),
+    ] {
         if let Some(value) = value {
             let _ = writeln!(text, "{label}: {}", sanitize(value));
         }

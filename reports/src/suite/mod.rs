@@ -6,6 +6,7 @@ pub mod comparison;
 pub mod github;
 pub(crate) mod junit;
 mod page;
+mod reproduce;
 mod rows;
 mod text;
 
@@ -22,7 +23,7 @@ pub use text::text;
 
 /// The format version of `results.json`. Readers reject a newer `major` and ignore unknown fields.
 pub const MAJOR: u32 = 1;
-pub const MINOR: u32 = 1;
+pub const MINOR: u32 = 2;
 
 /// A suite of runs: `results.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -71,6 +72,9 @@ pub struct Scope {
     /// The duration requested with `--for`, in milliseconds.
     pub time_ms: Option<u64>,
     pub strict: bool,
+    /// The name under which users get the job's output, such as `artifacts.zip`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub artifact: Option<String>,
 }
 
 /// A reason why a suite does not pass, other than the outcome of a run.
@@ -145,6 +149,9 @@ pub struct Run {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchecked_limits: bool,
     pub time_to_verdict_ms: u64,
+    /// The ID of the bug that was planted in the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub planted: Option<String>,
     /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,

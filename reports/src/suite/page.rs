@@ -34,7 +34,7 @@ pub fn html(suite: &Suite) -> String {
             }
             p.note { (rows::coverage(suite)) }
             @for problem in suite.all_problems() { p.note { (problem.message) } }
-            @for (title, dir) in suite.findings() { (finding(title, dir)) }
+            @for (title, dir) in suite.findings() { (finding(suite, title, dir)) }
             @for cell in suite.surprises() { (surprise(suite, cell)) }
             @for outcome in [Outcome::Undecided, Outcome::NotRun] {
                 @for (why, names) in rows::reasons(suite, outcome) {
@@ -46,7 +46,7 @@ pub fn html(suite: &Suite) -> String {
     })
 }
 
-fn finding(title: &str, dir: Option<&str>) -> Markup {
+fn finding(suite: &Suite, title: &str, dir: Option<&str>) -> Markup {
     html! {
         section.surprise {
             h2 {
@@ -56,7 +56,10 @@ fn finding(title: &str, dir: Option<&str>) -> Markup {
                     None => { (title) }
                 }
             }
-            @if let Some(dir) = dir { p { "Steps to reproduce it: " code { (dir) "/README.md" } } }
+            @if let Some(dir) = dir {
+                p { "Steps to reproduce it: " code { (dir) "/README.md" } }
+                (document::command(&suite.reproduce_finding(dir)))
+            }
         }
     }
 }
@@ -80,7 +83,7 @@ fn surprise(suite: &Suite, cell: &Cell) -> Markup {
             @if let Some(story) = &run.story {
                 p { (describe(story, &story.fix)) " " (describe(story, &story.about)) }
             }
-            @if let Some(command) = &run.command { (document::command(command)) }
+            @if let Some(command) = &suite.command_for(cell) { (document::command(command)) }
             @if let Some(often) = cell.often() { p.small { "This happened in " (often) "." } }
         }
     }
@@ -113,7 +116,7 @@ fn table(suite: &Suite, rows: &[Row<'_>]) -> Markup {
 
 fn group(outcome: Outcome) -> &'static str {
     match outcome {
-        Outcome::New | Outcome::Failed | Outcome::Absent => "Surprises",
+        Outcome::New | Outcome::Failed | Outcome::Absent => "Failed",
         Outcome::Undecided => "Inconclusive",
         Outcome::NotRun => "Could not run here",
         Outcome::Known => "Known bugs",

@@ -81,8 +81,7 @@ pub(super) fn headline(suite: &Suite) -> (char, String, String) {
     let surprises = suite.surprises().len() + suite.finds.len();
     let (result, preposition) = match (exit, surprises) {
         (Exit::Holds, _) => ("No new violations".into(), "in"),
-        (_, 1) => ("One surprise".into(), "in"),
-        (_, 2..) => (format!("{surprises} surprises"), "in"),
+        (_, 1..) => (format!("{surprises} failed"), "in"),
         (Exit::NothingRan, _) if all == 0 => return ('✕', "Nothing ran".into(), ".".into()),
         (Exit::NothingRan, _) => ("Incomplete".into(), "after"),
         (Exit::Inconclusive, _) => ("Inconclusive".into(), "after"),

@@ -28,6 +28,7 @@ pub fn text(suite: &Suite, place: &str) -> String {
         head.paragraph("  ", &format!("New finding of the hunt: {title}"));
         if let Some(dir) = dir {
             head.line(&format!("  Report     {place}/{dir}/README.md"));
+            head.command("  Reproduce  ", &suite.reproduce_finding(dir));
         }
     }
     let mut text = head.text(false);
@@ -86,7 +87,9 @@ fn surprise(suite: &Suite, cell: &Cell, place: &str) -> String {
     if let Some(dir) = &run.dir {
         text.line(&format!("  Report     {place}/{dir}/report.html"));
     }
-    if let Some(command) = &run.command {
+    if let Some(command) = suite.reproduce_cell(cell) {
+        text.command("  Reproduce  ", &command);
+    } else if let Some(command) = &run.command {
         text.command("  Run again  ", command);
     }
     text.text(false)

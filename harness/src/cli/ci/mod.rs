@@ -85,6 +85,10 @@ pub(super) struct Args {
     /// Directory for results.json, and for runs with a new violation, an internal error or an inconclusive result.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
+    /// The name under which the pipeline offers --out for download, for the `gauntlet reproduce` command in summaries
+    /// [default: --out].
+    #[arg(long, value_name = "NAME")]
+    artifact: Option<PathBuf>,
     /// Print results.json instead of the summary.
     #[arg(long)]
     json: bool,
@@ -188,11 +192,13 @@ fn empty_suite(args: &Args, began: SystemTime) -> Suite {
 
 fn scope(args: &Args, cells: usize) -> Scope {
     let shard = args.shard;
+    let artifact = args.artifact.as_ref().unwrap_or(&args.out);
     Scope {
         shard: shard.map(|shard| format!("{}/{}", shard.part, shard.parts)),
         cells,
         time_ms: args.time.map(millis),
         strict: args.strict,
+        artifact: Some(artifact.display().to_string()),
     }
 }
 

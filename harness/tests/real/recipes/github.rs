@@ -176,6 +176,8 @@ impl Runner {
         for (name, value) in [
             ("github.action_repository", "OWNER/gauntlet"),
             ("github.action_ref", self.action_ref),
+            ("github.job", "test"),
+            ("strategy.job-index", "0"),
             ("runner.os", "Linux"),
             ("runner.arch", "X64"),
         ] {

@@ -148,6 +148,14 @@ impl Difference {
         (self.status, self.effect) == (Status::Confirmed, Effect::Worse)
     }
 
+    /// The directory of the new build's run, if that run alone shows the difference: a violation that is not accepted.
+    pub fn failed_run(&self) -> Option<&str> {
+        let is_violation = (self.kind, self.effect) == (DifferenceKind::Violation, Effect::Worse);
+        self.new_dir
+            .as_deref()
+            .filter(|_| is_violation && self.status != Status::Accepted)
+    }
+
     fn label(&self) -> &'static str {
         match (self.status, self.effect) {
             (Status::Confirmed, Effect::Worse) => "Worse",
@@ -223,6 +231,16 @@ impl Results {
     fn regressions(&self) -> impl Iterator<Item = &Difference> {
         let differences = self.comparison.differences.iter();
         differences.filter(|difference| difference.is_regression())
+    }
+
+    /// The command that reproduces the new build's violation from the job's artifact, if it had one.
+    fn reproduce_command(&self) -> Option<String> {
+        let dir = self
+            .comparison
+            .differences
+            .iter()
+            .find_map(Difference::failed_run)?;
+        Some(self.suite.reproduce_run(self.suite.stores.first(), dir))
     }
 
     fn store_name(&self, index: usize) -> &str {

@@ -30,6 +30,7 @@ pub fn html(results: &Results) -> String {
             h1 { span.odd[suite.exit != 0] { (headline) } }
             p.note { (results.coverage()) }
             @for problem in &suite.problems { p.note { (problem.message) } }
+            @if let Some(command) = results.reproduce_command() { (document::command(&command)) }
             @for difference in &comparison.differences { (section(difference)) }
             section.surprise {
                 h2 { (comparison.functions.sentence()) }

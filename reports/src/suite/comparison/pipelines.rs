@@ -9,10 +9,16 @@ use crate::suite::github::{ANNOTATIONS_MAX, LISTED_MAX, code_block, command, esc
 use crate::suite::junit::{sanitize, seconds};
 
 /// Formats a difference's value on each build and the command that reproduces it, one per line.
-fn details(difference: &Difference) -> String {
+fn details(results: &Results, difference: &Difference) -> String {
     let mut text = format!("{}\n", difference.summary);
     for (name, value) in difference.facts() {
         let _ = writeln!(text, "{name}: {value}");
+    }
+    if let Some(command) = results
+        .reproduce_command()
+        .filter(|_| difference.is_regression())
+    {
+        let _ = writeln!(text, "Reproduce: {command}");
     }
     text + "Run again: " + &difference.command
 }
@@ -40,7 +46,7 @@ pub fn junit(results: &Results) -> String {
                 skipped=(skipped + coverage.skipped.len())
                 time=(seconds(suite.took_ms)) timestamp=(suite.began.trim_end_matches('Z')) {
                 @for difference in differences {
-                    @let (summary, details) = (sanitize(&difference.summary), sanitize(&details(difference)));
+                    @let (summary, details) = (sanitize(&difference.summary), sanitize(&details(results, difference)));
                     "\n"
                     testcase classname="gauntlet.difference" name=(sanitize(&difference.id)) {
                         @if difference.is_regression() {
@@ -78,6 +84,9 @@ pub fn github_summary(results: &Results) -> String {
     for problem in results.suite.problems.iter().take(LISTED_MAX) {
         let _ = writeln!(text, "**{}**\n", escape(&problem.message));
     }
+    if let Some(command) = results.reproduce_command() {
+        let _ = writeln!(text, "{}", code_block(&command));
+    }
     for difference in comparison.differences.iter().take(LISTED_MAX) {
         let (label, summary) = (difference.label(), escape(&difference.summary));
         let _ = writeln!(text, "### {label}: {summary}\n");
@@ -107,7 +116,11 @@ pub fn github_summary(results: &Results) -> String {
 pub fn github_annotations(results: &Results) -> Vec<String> {
     let annotate = |level, difference: &Difference| {
         let title = format!("{}: {}", difference.label(), difference.id);
-        command(level, &truncate(&title), &truncate(&details(difference)))
+        command(
+            level,
+            &truncate(&title),
+            &truncate(&details(results, difference)),
+        )
     };
     let problems = results.suite.problems.iter().map(|problem| {
         let title = format!("gauntlet: {}", problem.title);

@@ -61,6 +61,9 @@ pub fn text(results: &Results, place: &str) -> String {
         let names = first_names(skipped.map(|(name, _)| name.as_str()).collect());
         text.paragraph(&label("Not compared"), &names);
     }
+    if let Some(command) = results.reproduce_command() {
+        text.command(&label("Reproduce"), &command);
+    }
     text.line(&format!("{}{place}/index.html", label("Summary")));
     text.text(false)
 }

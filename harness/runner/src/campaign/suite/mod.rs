@@ -374,6 +374,7 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
             .is_some_and(|story| story.unchecked_limits),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
+        planted: cell.bug.map(str::to_owned),
         dir: None,
         story: outcome.story.clone().filter(|_| result == Rating::New),
     }
@@ -405,8 +406,7 @@ impl ProgressDisplay {
         let surprises = cells.iter().filter(|cell| is_final_surprise(cell.outcome));
         let surprises = match surprises.count() {
             0 => String::new(),
-            1 => "   1 surprise".to_owned(),
-            many => format!("   {many} surprises"),
+            failed => format!("   {failed} failed"),
         };
         let (finished, all, scenario) = (self.finished, self.all, &cells[index].scenario);
         let store = store(subject).name;
