@@ -172,3 +172,35 @@ fn thousands_of_runs_are_listed_quickly() {
     // CPU.
     assert!(took < Duration::from_secs(5), "{took:?}");
 }
+
+#[test]
+fn an_archive_is_served_and_planted_runs_have_their_own_store() {
+    let place = tempfile::tempdir().unwrap();
+    let runs = place.path().join("runs");
+    let [stock, planted] = [1, 2].map(|number| judged(&runs, "steady", number));
+    let mut plan =
+        scenarios::plan(&scenarios::find("steady").unwrap(), 2, &Default::default()).unwrap();
+    plan.store.kind = scenarios::plan::StoreKind::Embedded;
+    runner::campaign::planting::plant(&mut plan, "14685").unwrap();
+    fs::write(runs.join(&planted).join("plan.toml"), plan.to_toml()).unwrap();
+    symlink(&planted, runs.join("latest")).unwrap();
+    let archive = place.path().join("artifact.tar");
+    let mut builder = tar::Builder::new(File::create(&archive).unwrap());
+    builder.append_dir_all(".", &runs).unwrap();
+    builder.finish().unwrap();
+
+    let server = Server::over(&archive);
+    let list = server.get("/");
+    for part in [
+        "2 runs",
+        "<td>etcd 3.5.1</td>",
+        "<td>etcd 3.5.1 with 14685 planted</td>",
+    ] {
+        assert!(list.contains(part), "{part}: {list}");
+    }
+    assert!(
+        server
+            .get(&format!("/{stock}/report.html"))
+            .contains("the report")
+    );
+}

@@ -5,16 +5,18 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use runner::campaign::runtime;
+use runner::run::archive;
 use runner::system::console::outln;
 use runner::system::usage::usage;
 use tokio::net::TcpListener;
 
 use crate::cli::conclusion::Conclusion;
-use crate::serve::{RunIndex, serve};
+use crate::serve::{ARCHIVE_FILES, RunIndex, serve};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet serve                       every run below runs/
+  gauntlet serve artifact.zip          the runs of a CI job
   gauntlet serve nights --port 8080    results that were collected from pipelines
 
 The page lists and searches runs and suites, shows how often each scenario violated a guarantee, compares two \
@@ -22,7 +24,7 @@ runs side by side, and follows a run in progress. The server listens on loopback
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Directory to search recursively for run directories.
+    /// Directory or archive to search recursively for run directories.
     #[arg(value_name = "DIR", default_value = "runs")]
     dir: PathBuf,
     /// Port to listen on [default: a free port].
@@ -32,9 +34,17 @@ pub(super) struct Args {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (dir, port) = (args.dir.display(), args.port);
-    if !args.dir.is_dir() {
+    let extracted = if args.dir.is_file() {
+        archive::extract(&args.dir, &ARCHIVE_FILES)?
+    } else {
+        None
+    };
+    let root = extracted
+        .as_ref()
+        .map_or(args.dir.as_path(), |dir| dir.path());
+    if !root.is_dir() {
         return Err(usage(format!(
-            "{dir} is not a directory: pass one that contains runs, or create a run with gauntlet run steady"
+            "{dir} is not a directory or an archive: pass one that contains runs, or create a run with gauntlet run steady"
         )));
     }
     if args.dir.join("plan.toml").exists() {
@@ -42,7 +52,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             "{dir} is one run: open its report.html, or pass its parent directory"
         )));
     }
-    let shelf = RunIndex::new(&args.dir)?;
+    let shelf = RunIndex::new(root, dir.to_string())?;
     runtime()?.block_on(async {
         let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = bound.map_err(|error| match error.kind() {

@@ -38,10 +38,26 @@ const HEAD_MAX: usize = 1 << 14;
 const CHUNK: u64 = 1 << 16;
 
 /// The files that are served from a run directory: path suffix and content type.
-const FILES: [(&str, &str); 3] = [
+const FILES: [(&str, &str); 4] = [
     ("/report.html", "text/html; charset=utf-8"),
     ("/index.html", "text/html; charset=utf-8"),
     ("/log", "text/plain; charset=utf-8"),
+    ("/stacks", "text/plain; charset=utf-8"),
+];
+
+/// The files that are extracted from an archive: those that are served, and those that the index reads.
+pub(crate) const ARCHIVE_FILES: [&str; 11] = [
+    "report.html",
+    "index.html",
+    "log",
+    "stacks",
+    "plan.toml",
+    "verdict.json",
+    "story.json",
+    "faults.jsonl",
+    "results.json",
+    "find.json",
+    hunter::progress::FILE,
 ];
 
 /// The content security policy for files: a report's inline script may draw its figure, but not use the network.

@@ -81,10 +81,11 @@ pub(crate) enum RunPage {
 }
 
 impl RunIndex {
-    pub(crate) fn new(dir: &Path) -> io::Result<Self> {
+    /// Indexes `dir`, which pages call `place`.
+    pub(crate) fn new(dir: &Path, place: String) -> io::Result<Self> {
         Ok(Self {
             root: std::fs::canonicalize(dir)?,
-            place: dir.display().to_string(),
+            place,
             known: Mutex::default(),
         })
     }
@@ -306,6 +307,7 @@ impl RunIndex {
                     began: seconds(began),
                     dir: path,
                 }),
+                None if run_dir::is_copied_link(&entry.path()) => {}
                 None if depth < DEPTH_MAX && !name.starts_with('.') => {
                     self.walk(&path, depth + 1, found);
                 }
@@ -374,16 +376,17 @@ impl RunIndex {
             outcome = Outcome::Known;
             bugs.push("planted".into());
         }
+        let plan = self.plan(&place.dir);
+        let store = store_label(&story.store, plan.as_ref().and_then(planted_bug));
         let seed = if place.seed.is_empty() {
-            self.plan(&place.dir)
-                .map_or(String::new(), |plan| plan.seed)
+            plan.map_or(String::new(), |plan| plan.seed)
         } else {
             place.seed.clone()
         };
         Entry {
             judged: self.open(&join_path(&place.dir, "report.html")).is_some(),
             scenario: truncate_text(&story.scenario),
-            store: truncate_text(&story.store),
+            store,
             seed: truncate_text(&seed),
             outcome: Some(outcome),
             bugs,
@@ -408,7 +411,7 @@ impl RunIndex {
         let mut entry = place.entry(sentence);
         entry.outcome = outcome;
         if let Some(plan) = self.plan(&place.dir) {
-            entry.store = truncate_text(&reports::store_of(&plan));
+            entry.store = store_label(&reports::store_of(&plan), planted_bug(&plan));
             entry.scenario = truncate_text(&plan.scenario);
             entry.seed = truncate_text(&plan.seed);
         }
@@ -456,7 +459,7 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         judged: run.dir.is_some(),
         began,
         scenario: truncate_text(&cell.scenario),
-        store: truncate_text(store),
+        store: store_label(store, run.planted.as_deref()),
         seed: truncate_text(&run.seed),
         outcome: Some(run.outcome),
         sentence: truncate_text(&run.summary),
@@ -471,6 +474,18 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         took_ms: run.time_to_verdict_ms,
     });
     entries.map(Arc::new).collect()
+}
+
+/// Names a run's store. A store with a planted bug has its own name, so that it is counted apart from the stock release.
+fn store_label(store: &str, planted: Option<&str>) -> String {
+    match planted {
+        Some(bug) => truncate_text(&format!("{store} with {bug} planted")),
+        None => truncate_text(store),
+    }
+}
+
+fn planted_bug(plan: &Plan) -> Option<&str> {
+    plan.planted.as_ref().map(|planted| planted.issue.as_str())
 }
 
 fn join_path(dir: &str, name: &str) -> String {

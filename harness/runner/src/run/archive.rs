@@ -1,16 +1,25 @@
-//! Reads a run's files from an archive into memory, without extracting anything to disk.
+//! Reads chosen files from an archive: those of one run into memory, or those of many into a temporary directory.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufReader, ErrorKind, Read as _};
-use std::path::Path;
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Component, Path, PathBuf};
 
 use checker::history::archive::{
     Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
 };
+use checker::history::words::printable;
 use checker::history::{is_tar, open, open_lines};
+use failpoints::process::Temporary;
+use tempfile::TempDir;
+
+use crate::system::usage::usage;
 
 /// Maximum bytes extracted from an archive.
 const EXTRACTED_MAX: u64 = 1 << 30;
+/// The disk space that a file or directory takes besides its content. Counting it limits their number.
+const BLOCK_BYTES: u64 = 4096;
 
 /// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
@@ -37,25 +46,8 @@ impl Archive {
     /// if its end is missing.
     pub fn read(path: &Path, names: &[&str]) -> anyhow::Result<Option<Self>> {
         let mut found = Self::default();
-        let take = &mut |entry: Entry<'_>| found.take(entry, names);
-        // This rejects unsupported formats by name.
-        let contains_tar = || io::Result::Ok(is_tar(&peek(open_lines(path)?, HEAD_BYTES)?.0));
-        let file = open(path)?;
-        let (head, mut input) = peek(BufReader::new(&file), HEAD_BYTES)?;
-        let result = match Packing::detect(&head) {
-            Some(Packing::Zip) => read_zip(&file, take),
-            Some(Packing::Tar) => read_tar(&mut input, take),
-            _ if !contains_tar()? => return Ok(None),
-            Some(Packing::Compressed(codec)) => {
-                read_tar(&mut codec.decode(input, FREE_BYTES), take)
-            }
-            _ => return Ok(None),
-        };
-        match result {
-            Ok(()) => Ok(Some(found)),
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(TruncatedArchive.into()),
-            Err(error) => Err(error.into()),
-        }
+        let is_archive = visit_entries(path, &mut |entry| found.take(entry, names))?;
+        Ok(is_archive.then_some(found))
     }
 
     /// Keeps a file if `names` contains it or is empty. The only file of a zip archive may have any name. Fails if
@@ -64,8 +56,7 @@ impl Archive {
         let reject = |reason: &str| Err(io::Error::other(reason));
         let name = entry.name.to_string_lossy();
         let (dir, file) = name.rsplit_once('/').unwrap_or(("", &name));
-        let is_named =
-            names.is_empty() || names.contains(&file.strip_suffix(".gz").unwrap_or(file));
+        let is_named = names.is_empty() || is_among(file, names);
         if !(is_named || entry.is_only) || entry.kind == EntryKind::Directory {
             return Ok(());
         }
@@ -80,25 +71,102 @@ impl Archive {
             ));
         }
         if entry.size > EXTRACTED_MAX - self.bytes {
-            let limit = EXTRACTED_MAX >> 20;
-            return reject(&format!(
-                "its records exceed {limit} MiB: unpack it and pass the directory"
-            ));
+            return Err(too_large());
         }
         let mut bytes = Vec::with_capacity(entry.size as usize);
-        // Only a read beyond the end verifies a zip entry's checksum.
-        if entry.content.take(entry.size + 1).read_to_end(&mut bytes)? as u64 != entry.size {
-            return reject(&format!("it is damaged: {name} has the wrong size"));
-        }
         self.bytes += entry.size;
+        copy_content(entry.content, entry.size, &name, &mut bytes)?;
         self.files.insert(file.to_owned(), bytes);
         Ok(())
     }
 }
 
+/// Extracts the regular files with these names, at any depth, into a temporary directory. Returns `None` if the file
+/// is not an archive.
+pub fn extract(path: &Path, names: &[&str]) -> anyhow::Result<Option<Temporary<TempDir>>> {
+    let dir = Temporary::create(|| {
+        let private = fs::Permissions::from_mode(0o700);
+        tempfile::Builder::new().permissions(private).tempdir()
+    })?;
+    let mut room = EXTRACTED_MAX;
+    let result = visit_entries(path, &mut |entry| {
+        let file = entry.name.file_name().unwrap_or_default().to_string_lossy();
+        if entry.kind == EntryKind::File && is_among(&file, names) {
+            extract_file(entry, dir.path(), &mut room)?;
+        }
+        Ok(())
+    });
+    let is_archive =
+        result.map_err(|error| usage(printable(&format!("{}: {error:#}", path.display()))))?;
+    Ok(is_archive.then_some(dir))
+}
+
+/// Writes an entry below `root`, whatever its name, and subtracts the space that it takes from `room`.
+fn extract_file(entry: Entry<'_>, root: &Path, room: &mut u64) -> io::Result<()> {
+    let parts = entry.name.components();
+    let path = root.join(PathBuf::from_iter(
+        parts.filter(|part| matches!(part, Component::Normal(_))),
+    ));
+    let created = path.ancestors().take_while(|path| !path.exists()).count() as u64;
+    let bytes = entry.size.saturating_add(created * BLOCK_BYTES);
+    *room = room.checked_sub(bytes).ok_or_else(too_large)?;
+    fs::create_dir_all(path.parent().unwrap_or(root))?;
+    let name = entry.name.to_string_lossy();
+    copy_content(entry.content, entry.size, &name, &mut File::create(path)?)
+}
+
+fn is_among(file: &str, names: &[&str]) -> bool {
+    names.contains(&file.strip_suffix(".gz").unwrap_or(file))
+}
+
+fn too_large() -> io::Error {
+    let limit = EXTRACTED_MAX >> 20;
+    io::Error::other(format!(
+        "its records exceed {limit} MiB: unpack it and pass the directory"
+    ))
+}
+
+fn copy_content(
+    content: &mut dyn Read,
+    size: u64,
+    name: &str,
+    to: &mut impl Write,
+) -> io::Result<()> {
+    // Only a read beyond the end verifies a zip entry's checksum.
+    if io::copy(&mut content.take(size + 1), to)? != size {
+        return Err(io::Error::other(format!(
+            "it is damaged: {name} has the wrong size"
+        )));
+    }
+    Ok(())
+}
+
+/// Passes each entry of an archive to `visit`. Returns whether the file is an archive.
+fn visit_entries(
+    path: &Path,
+    visit: &mut dyn FnMut(Entry<'_>) -> io::Result<()>,
+) -> anyhow::Result<bool> {
+    // This rejects unsupported formats by name.
+    let contains_tar = || io::Result::Ok(is_tar(&peek(open_lines(path)?, HEAD_BYTES)?.0));
+    let file = open(path)?;
+    let (head, mut input) = peek(BufReader::new(&file), HEAD_BYTES)?;
+    let result = match Packing::detect(&head) {
+        Some(Packing::Zip) => read_zip(&file, visit),
+        Some(Packing::Tar) => read_tar(&mut input, visit),
+        _ if !contains_tar()? => return Ok(false),
+        Some(Packing::Compressed(codec)) => read_tar(&mut codec.decode(input, FREE_BYTES), visit),
+        _ => return Ok(false),
+    };
+    match result {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(TruncatedArchive.into()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::io::{Cursor, Write as _};
+    use std::io::Cursor;
 
     use super::*;
 

@@ -100,6 +100,18 @@ pub(crate) fn is_run_link(link: &Path) -> bool {
     std::fs::read_link(link).is_ok_and(|target| has_run_name(&target))
 }
 
+/// Whether `dir` is a `latest` link that an archiver replaced with a copy of a run that is also present.
+pub fn is_copied_link(dir: &Path) -> bool {
+    if !(dir.ends_with("latest") || dir.ends_with("latest-violated")) {
+        return false;
+    }
+    let plan_of = |run: &Path| checker::history::read_text(&run.join("plan.toml")).ok();
+    let plan = plan_of(dir);
+    let scenarios = dir.parent().into_iter().flat_map(entries);
+    let mut runs = scenarios.flat_map(|scenario| entries(&scenario));
+    runs.any(|run| is_run(&run) && plan_of(&run) == plan)
+}
+
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.path())
