@@ -83,7 +83,7 @@ fn command_from_a_plan_runs_only_if_allowed_verbatim() {
 #[test]
 fn environment_variables_and_unknown_flags_from_a_plan_are_rejected() {
     let given = Given::new(|plan| plan.cluster.env.push("LD_PRELOAD=/tmp/x.so".into()));
-    given.refused(&["--anyway"], &["\n  LD_PRELOAD=/tmp/x.so\n"]);
+    given.refused(&["--store", "embedded"], &["\n  LD_PRELOAD=/tmp/x.so\n"]);
     let given = Given::new(|plan| plan.cluster.flags.push("--discovery=http://x.y".into()));
     given.refused(&["--anyway"], &["\n  --discovery=http://x.y\n"]);
 }

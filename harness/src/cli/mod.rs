@@ -236,6 +236,9 @@ pub fn main() -> ExitCode {
 }
 
 fn run_verb(verb: Verb) -> ExitCode {
+    if reproduce::git_bisect::applies() {
+        signals::set_exit_code(reproduce::git_bisect::INTERRUPTED);
+    }
     // A member of the embedded store handles signals as etcd does.
     if !matches!(verb, Verb::Store { .. }) {
         signals::install_handlers();
@@ -275,7 +278,16 @@ fn run_verb(verb: Verb) -> ExitCode {
 }
 
 fn exit_code(exit: Exit) -> ExitCode {
-    ExitCode::from(exit.code())
+    ExitCode::from(exit_status(exit))
+}
+
+/// The number with which this process reports `exit`.
+fn exit_status(exit: Exit) -> u8 {
+    if reproduce::git_bisect::applies() {
+        reproduce::git_bisect::exit_code(exit)
+    } else {
+        exit.code()
+    }
 }
 
 #[cfg(test)]

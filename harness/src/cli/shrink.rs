@@ -40,7 +40,7 @@ pub(super) struct Args {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
-    let Some((ready, before)) = args.again.rerun().prepare()? else {
+    let Some((ready, before)) = args.again.prepare()? else {
         return Ok(Conclusion::failure(Exit::NothingRan));
     };
     let (exit, reproductions) = shrink(ready, &before, args.time, args.jobs)?;

@@ -106,7 +106,7 @@ fn planted_bug_is_found_shrunk_and_replayed() {
         ("hunt --list".into(), 1),
         (format!("{replay} --bug hash-skips"), 1),
         (replay, 0),
-        (format!("reproduce {}/run", find.display()), 64),
+        (format!("reproduce {}/run", find.display()), 0),
         // The finding does not apply to another build, and a hunt that runs no session does not
         // pass.
         ("hunt --store embedded --for 0s".into(), 4),

@@ -27,6 +27,7 @@ mod limits;
 mod links;
 mod mistakes;
 mod recipes;
+mod reproduce;
 mod test;
 mod together;
 mod verdicts;

@@ -165,10 +165,9 @@ fn a_violation_is_reproduced_from_its_directory() {
     assert_eq!(output.status.code(), Some(0), "{printed}");
     assert!(printed.contains("reproduced in 1 of"), "{printed}");
 
-    let other = ["reproduce", dir, "--store", "etcd@3.5.16"];
-    let refused = gauntlet.call(&other);
-    assert_eq!(refused.status.code(), Some(64));
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("--anyway"));
+    let fixed = gauntlet.call(&["reproduce", dir, "--store=etcd@3.5.16", "--attempts=1"]);
+    assert_eq!(fixed.status.code(), Some(1), "{fixed:?}");
+    assert!(String::from_utf8_lossy(&fixed.stderr).contains("The binary differs"));
 }
 
 #[test]

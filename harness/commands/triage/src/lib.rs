@@ -4,6 +4,8 @@
 
 pub mod bisect;
 pub mod ledger;
+pub mod original;
+pub mod proof;
 pub mod replay;
 pub mod rerun;
 pub mod shrink;

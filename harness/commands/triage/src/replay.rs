@@ -9,7 +9,6 @@ use hunter::session::{HuntRunner, PlayResult};
 use runner::campaign::Outcome;
 use runner::campaign::exit_code::exit_of;
 use runner::run::judging;
-use runner::subject::Subject;
 use runner::system::console::causes;
 use runner::system::usage::usage;
 
@@ -43,12 +42,10 @@ pub fn verdict(played: &PlayResult) -> (Verdict, Exit) {
 /// Like [`Cell::run`](runner::campaign::Cell::run), but for a request sequence.
 pub(crate) fn outcome(
     sequence: &Sequence,
-    subject: &Subject,
+    runner: &HuntRunner,
     seed: u64,
-    out: &Path,
 ) -> anyhow::Result<Outcome> {
     let began = Instant::now();
-    let runner = HuntRunner::new(subject.clone(), out.to_owned());
     let plan = runner.plan(sequence, seed)?;
     let played = match runner.play(sequence, seed) {
         Ok(played) => played,
@@ -60,7 +57,8 @@ pub(crate) fn outcome(
     let (verdict, exit) = verdict(&played);
     let found = match verdict {
         Verdict::Violated => Outcome {
-            sentence: story.sentence,
+            sentence: story.sentence.clone(),
+            story: Some(story),
             ..Outcome::of_judgement(&plan, &judgement)
         },
         _ => Outcome::of(&plan),

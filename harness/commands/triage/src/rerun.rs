@@ -1,27 +1,29 @@
 //! Prepares a stored plan for a rerun. Executes nothing except etcd releases unless the user allows it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use checker::history::words::printable;
-use checker::history::{Folder, read_text, text_of};
 use checker::known::Failure;
-use checker::verdict::{Judgement, Verdict};
+use checker::verdict::Verdict;
+use hunter::sequence::Sequence;
+use hunter::session::HuntRunner;
 use reports::quoted;
 use runner::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps, resolve};
-use runner::run::archive::Archive;
-use runner::run::judging;
+use runner::run::progress::Progress;
 use runner::subject::{Subject, fit_flags};
 use runner::system::console::errln;
 use runner::system::usage::usage;
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
-use crate::replay::is_sequence;
+use crate::original::{Original, Selector};
+use crate::replay;
 
 /// The plan to rerun, and what it may execute.
 pub struct Rerun<'a> {
-    /// A run directory, an archive of one, a `plan.toml` or a `report.html`.
+    /// A job's output, a run directory, an archive of either, a `plan.toml` or a `report.html`.
     pub path: &'a Path,
-    /// The store to use instead of the plan's.
+    /// The store to use instead of the plan's. Naming it is consent to run it, whatever its checksum.
     pub store: Option<&'a String>,
     /// Whether the store's binary may differ from the one that the plan is pinned to.
     pub anyway: bool,
@@ -31,17 +33,89 @@ pub struct Rerun<'a> {
     pub out: &'a Path,
 }
 
+/// A stored run that is ready to be repeated.
+pub struct Repetition {
+    ready: PreparedRun,
+    /// The generated requests that replace the plan's traffic, if any.
+    replay: Option<(HuntRunner, Sequence)>,
+}
+
+impl Repetition {
+    /// Prints why and returns `None` if the store or the machine lacks something that the plan needs.
+    pub fn if_runnable(self) -> Option<Self> {
+        if self.ready.missing.is_empty() {
+            return Some(self);
+        }
+        errln!(
+            "gauntlet: the plan cannot be run here: {}",
+            self.ready.missing.join("; ")
+        );
+        None
+    }
+
+    pub fn run(&self, progress: &Progress) -> anyhow::Result<Outcome> {
+        match &self.replay {
+            Some((runner, requests)) => {
+                replay::outcome(requests, runner, self.ready.plan.seed.parse().unwrap_or(1))
+            }
+            None => self.ready.run(progress),
+        }
+    }
+}
+
 impl Rerun<'_> {
     /// Reads the plan, resolves its store, and returns them with the original outcome. If the plan cannot run on this
     /// machine, prints why and returns `None`.
     pub fn prepare(&self) -> anyhow::Result<Option<(PreparedRun, Outcome)>> {
-        let (mut plan, outcome) = read(self.path)?;
-        if plan.is_hunt() {
-            return Err(usage(format!(
-                "{} was written by gauntlet hunt, so its plan.toml does not contain the requests: pass its requests.jsonl to gauntlet hunt --replay",
-                self.path.display()
-            )));
+        self.prepare_run(None)
+    }
+
+    /// Like [`prepare`](Self::prepare), for the run of an artifact that `run` names.
+    pub fn prepare_run(&self, run: Option<&str>) -> anyhow::Result<Option<(PreparedRun, Outcome)>> {
+        let Some(original) = self.load(run)? else {
+            return Ok(None);
+        };
+        if original.plan.is_hunt() {
+            return Err(needs_replay(
+                &original,
+                "has generated requests, which are not in its plan.toml",
+            ));
         }
+        let repetition = self.repetition(&original)?.if_runnable();
+        Ok(repetition.map(|repetition| (repetition.ready, original.outcome)))
+    }
+
+    /// Loads the run, as [`Original::load`] does.
+    pub fn load(&self, run: Option<&str>) -> anyhow::Result<Option<Original>> {
+        let store = self.store.map(String::as_str);
+        Original::load(self.path, Selector { run, store })
+    }
+
+    /// Checks what the run would execute, and resolves its stores.
+    pub fn repetition(&self, original: &Original) -> anyhow::Result<Repetition> {
+        let requests = original.requests.as_ref();
+        if original.plan.is_hunt() && requests.is_none() {
+            return Err(needs_replay(original, "lacks the run's generated requests"));
+        }
+        if requests.is_some_and(|requests| requests.setup.other_store().is_some()) {
+            return Err(needs_replay(original, "needs two stores"));
+        }
+        let mut plan = original.plan.clone();
+        if let Some(requests) = requests {
+            plan.cluster.flags.clone_from(&requests.setup.flags);
+        }
+        let (ready, subject) = self.bind(plan, &requests.map_or(Vec::new(), remote_urls))?;
+        let replay = requests.map(|requests| {
+            let mut runner = HuntRunner::new(subject, ready.options.out.clone());
+            runner.planted.clone_from(&ready.plan.planted);
+            (runner, requests.clone())
+        });
+        Ok(Repetition { ready, replay })
+    }
+
+    /// Pins a plan to the stores on this machine. `urls` need consent in addition to the plan.
+    fn bind(&self, mut plan: Plan, urls: &[String]) -> anyhow::Result<(PreparedRun, Subject)> {
+        let tested = plan.tested_store().clone();
         let pinned = plan.store.clone();
         if let Some(store) = self.store {
             plan.replace_tested_store(store);
@@ -52,17 +126,26 @@ impl Rerun<'_> {
         } else {
             &pinned.without
         };
-        self.check_consent(&plan)?;
-        let Subject {
-            mut pin, program, ..
-        } = resolve(&plan.store.spec, without)?;
+        self.check_consent(&plan, urls)?;
+        let subject = resolve(&plan.store.spec, without)?;
+        let (mut pin, program) = (subject.pin.clone(), subject.program.clone());
         let pinned_swaps = plan.swaps.clone();
         let (swaps, _) = pin_swaps(&mut plan, None)?;
         if !self.anyway {
-            compare(Some(&pinned), &pin)?;
+            if is_replaced {
+                note_other_binary(&tested, &pin);
+            } else {
+                compare(Some(&pinned), &pin)?;
+            }
             for swap in &plan.swaps {
-                let pinned = pinned_swaps.iter().find(|pinned| pinned.spec == swap.spec);
-                compare(pinned, swap)?;
+                if self.store == Some(&swap.spec) {
+                    note_other_binary(&tested, swap);
+                } else {
+                    compare(
+                        pinned_swaps.iter().find(|pinned| pinned.spec == swap.spec),
+                        swap,
+                    )?;
+                }
             }
         }
         if pin.version.is_empty() {
@@ -75,22 +158,18 @@ impl Rerun<'_> {
         let mut ready = PreparedRun::new(plan, program, swaps, &create_output_dir(self.out)?)?;
         ready.missing.extend(missing_flags.map(|flag| flag.message));
         ready.options.typed = false;
-        if !ready.missing.is_empty() {
-            let missing = ready.missing.join("; ");
-            errln!("gauntlet: the plan cannot be run here: {missing}");
-            return Ok(None);
-        }
-        Ok(Some((ready, outcome)))
+        Ok((ready, subject))
     }
 
     /// Rejects a plan that executes anything but etcd releases, unless the user explicitly allowed it. Plans may be
     /// untrusted.
-    fn check_consent(&self, plan: &Plan) -> anyhow::Result<()> {
+    fn check_consent(&self, plan: &Plan, urls: &[String]) -> anyhow::Result<()> {
         let given = |text: &&str| {
             let mut given = self.allowed.iter().chain(self.store);
             given.any(|given| given == text)
         };
         let mut texts = plan.needs_consent();
+        texts.extend(urls.iter().map(String::as_str));
         texts.retain(|text| !given(text));
         if texts.is_empty() {
             return Ok(());
@@ -99,8 +178,13 @@ impl Rerun<'_> {
             .iter()
             .map(|text| format!("\n  {}", printable(text)))
             .collect();
+        let own_store = if texts.contains(&plan.tested_store().spec.as_str()) {
+            " Pass --store to use your own build."
+        } else {
+            ""
+        };
         Err(usage(format!(
-            "the plan would run or load the following, which is not an etcd release:{lines}\nNothing was run. If you trust each, add{}",
+            "the plan would run or load the following, which is not an etcd release:{lines}\nNothing was run.{own_store} If you trust each, add{}",
             allow_flags(&texts)
         )))
     }
@@ -123,7 +207,7 @@ pub fn verdict_with_guarantees(outcome: &Outcome) -> String {
     if names.is_empty() {
         outcome.verdict_name().to_owned()
     } else {
-        format!("{} ({})", outcome.verdict_name(), names.join(", "))
+        format!("violated ({})", names.join(", "))
     }
 }
 
@@ -149,11 +233,47 @@ fn allow_flags(texts: &[&str]) -> String {
     texts.iter().map(flag).collect()
 }
 
+fn needs_replay(original: &Original, reason: &str) -> anyhow::Error {
+    let name = &original.name;
+    usage(format!(
+        "{name} {reason}: pass its requests.jsonl to gauntlet hunt --replay"
+    ))
+}
+
+/// The URLs in a sequence, except placeholders for the run's own ports. A request that adds a member makes the store
+/// connect to its URL.
+fn remote_urls(sequence: &Sequence) -> Vec<String> {
+    const OWN: [&str; 3] = [
+        "http://127.0.0.1:$port",
+        "http://127.0.0.1:$peer",
+        "http://localhost:$port",
+    ];
+    let is_remote = |text: &&str| {
+        let stem = text.trim_end_matches(|char: char| char == '/' || char.is_ascii_digit());
+        text.contains("://") && !OWN.contains(&stem)
+    };
+    let text = sequence.text();
+    let urls = BTreeSet::from_iter(text.split('"').filter(is_remote));
+    urls.into_iter().map(str::to_owned).collect()
+}
+
+fn describe(pin: &StorePin) -> String {
+    printable(&format!(
+        "{} ({}, sha256 {})",
+        pin.spec, pin.version, pin.sha256
+    ))
+}
+
+fn note_other_binary(pinned: &StorePin, found: &StorePin) {
+    if pinned.sha256 != found.sha256 {
+        let (pinned, found) = (describe(pinned), describe(found));
+        errln!("The binary differs from the original run's:\n  then {pinned}\n  now  {found}");
+    }
+}
+
 /// Rejects a store that differs from the one that the plan is pinned to. Releases are compared by version only, because
 /// machines install them from different sources and build the embedded store themselves.
 fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
-    let describe =
-        |pin: &StorePin| format!("{} ({}, sha256 {})", pin.spec, pin.version, pin.sha256);
     let Some(pinned) = pinned else {
         return Err(usage(format!(
             "the plan does not record which binary it ran on: pass --anyway to run it on {}",
@@ -178,160 +298,30 @@ fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
     )))
 }
 
-/// Reads a plan and its outcome from a run directory, an archive of one, a `plan.toml`, or a report that embeds the plan.
-/// If there is no stored verdict, the outcome matches any violation.
-fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
-    let any_violation = |plan: &Plan| Outcome {
-        verdict: Some(Verdict::Violated),
-        ..Outcome::of(plan)
-    };
-    if path.is_dir() {
-        let dir = run_directory(path)?;
-        let today = || judging::judge(&dir).map(|(judgement, _)| judgement);
-        let mut judgement = judging::read_verdict(&dir).or_else(|_| today())?;
-        // A violation that was new at the time may be a known bug now, and a rerun would report it as known.
-        if judgement.new > 0
-            && let Ok(today) = today()
-            && today.verdict == judgement.verdict
-        {
-            judgement = today;
-        }
-        let plan = judging::read_plan(&dir)?;
-        let outcome = Outcome::of_judgement(&plan, &judgement);
-        return Ok((plan, outcome));
-    }
-    let name = path.display().to_string();
-    if is_sequence(&name) {
-        return Err(usage(format!(
-            "{name} is a file of requests, not a plan; run it with gauntlet hunt --replay"
-        )));
-    }
-    let archive = Archive::read(path, &["plan.toml", "verdict.json"])
-        .map_err(|error| usage(format!("{name}: {error:#}")))?;
-    if let Some(Archive { files, .. }) = archive {
-        let plan = Folder::Files(&files).open("plan.toml").and_then(text_of);
-        let plan = plan.map_err(|error| {
-            usage(format!(
-                "{name} contains no plan.toml: {error}; pass an archive of a run directory"
-            ))
-        })?;
-        let plan = Plan::from_toml(&format!("{name}: plan.toml"), &plan)?;
-        let Some(bytes) = files.get("verdict.json") else {
-            let outcome = any_violation(&plan);
-            return Ok((plan, outcome));
-        };
-        let judgement = Judgement::read(bytes);
-        let malformed = |error| usage(format!("{name}: verdict.json is malformed: {error:#}"));
-        let outcome = Outcome::of_judgement(&plan, &judgement.map_err(malformed)?);
-        return Ok((plan, outcome));
-    }
-    let text = read_text(path).map_err(|error| usage(format!("cannot read {name}: {error}")))?;
-    let plan = reports::plan_in(&text);
-    if plan.is_none() && (text.trim_start().starts_with('<') || !text.contains('=')) {
-        return Err(usage(format!(
-            "{name} contains no plan: pass a report.html that gauntlet wrote, its run directory, or the plan.toml there"
-        )));
-    }
-    let plan = Plan::from_toml(&name, plan.as_deref().unwrap_or(&text))?;
-    let outcome = match reports::verdict_in(&text) {
-        None => any_violation(&plan),
-        Some((verdict, broken)) => Outcome {
-            verdict: Some(verdict),
-            broken,
-            shown: reports::shown_in(&text),
-            ..Outcome::of(&plan)
-        },
-    };
-    Ok((plan, outcome))
+/// Whether a run violated a guarantee. That includes liveness, although the run's verdict is then inconclusive.
+pub fn is_failure(outcome: &Outcome) -> bool {
+    outcome.verdict == Some(Verdict::Violated) || !outcome.broken.is_empty()
 }
 
-/// Whether a rerun has the original run's verdict and one of its failures. If the original had failures that no known
+/// The failures that a rerun looks for: the new ones or, if there are none, the known ones.
+pub(crate) fn wanted_failures(before: &Outcome) -> impl Iterator<Item = &Failure> {
+    let has_new = before.shown.iter().any(Failure::is_new);
+    before
+        .shown
+        .iter()
+        .filter(move |failure| failure.is_new() || !has_new)
+}
+
+/// Whether a rerun has one of the original's failures, or its verdict if it had none.
+/// If the original had failures that no known
 /// bug explains, only those count. If only the original's violated guarantees are known, violating any of them counts.
 pub fn is_reproduced(before: &Outcome, now: &Outcome) -> bool {
-    let new = before.shown.iter().any(Failure::is_new);
-    let mut wanted = before.shown.iter().filter(|f| f.is_new() || !new);
     let found = |failure: &Failure| now.shown.iter().any(|other| failure.is(other));
-    now.verdict == before.verdict
+    (now.verdict == before.verdict || is_failure(before) && is_failure(now))
         && if before.shown.is_empty() {
             let mut broken = before.broken.iter();
             before.broken.is_empty() || broken.any(|guarantee| now.broken.contains(guarantee))
         } else {
-            wanted.any(found)
+            wanted_failures(before).any(found)
         }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{self, Write as _};
-
-    use flate2::Compression;
-    use flate2::write::GzEncoder;
-    use scenarios::{Overrides, find, plan};
-
-    use super::*;
-
-    fn text() -> String {
-        plan(&find("steady").unwrap(), 1, &Overrides::default())
-            .unwrap()
-            .to_toml()
-    }
-
-    fn given(name: &str, content: &[u8]) -> anyhow::Result<(Plan, Outcome)> {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(name);
-        std::fs::write(&path, content).unwrap();
-        read(&path)
-    }
-
-    fn tar_of(files: &[(&str, &str)]) -> Vec<u8> {
-        let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
-        for (name, content) in files {
-            let mut header = tar::Header::new_gnu();
-            header.set_size(content.len() as u64);
-            header.set_mode(0o644);
-            archive
-                .append_data(&mut header, name, content.as_bytes())
-                .unwrap();
-        }
-        archive.into_inner().unwrap().finish().unwrap()
-    }
-
-    #[test]
-    fn a_plan_is_found_wherever_it_is_stored() {
-        let text = text();
-        let long = format!("{}/plan.toml", "runs/".repeat(40));
-        for name in ["plan.toml", "runs/steady/1/plan.toml", &long] {
-            let archive = tar_of(&[("a/history.jsonl.gz", "x"), (name, &text)]);
-            let (plan, outcome) = given("run.tar.gz", &archive).unwrap();
-            assert_eq!(plan.to_toml(), text);
-            assert_eq!(outcome.verdict, Some(Verdict::Violated), "any violation");
-            assert_eq!(outcome.broken, []);
-        }
-        let mut zip = zip::ZipWriter::new(io::Cursor::new(Vec::new()));
-        zip.start_file("run/plan.toml", zip::write::SimpleFileOptions::default())
-            .unwrap();
-        zip.write_all(text.as_bytes()).unwrap();
-        let zip = zip.finish().unwrap().into_inner();
-        assert_eq!(given("x", &zip).unwrap().0.to_toml(), text);
-        let alone = given("mine.toml", text.as_bytes()).unwrap();
-        assert_eq!(alone.0.to_toml(), text);
-    }
-
-    #[test]
-    fn a_source_without_a_plan_is_reported() {
-        let text = text();
-        let refused = |content: &[u8], says: &str| {
-            let error = format!("{:#}", given("given", content).unwrap_err());
-            assert!(error.contains(says), "{error}");
-        };
-        refused(
-            &tar_of(&[("a/plan.toml", &text), ("b/plan.toml", &text)]),
-            "more than one run",
-        );
-        refused(&tar_of(&[("a/log", "x")]), "no plan.toml");
-        refused(b"<!DOCTYPE html><p>hello", "contains no plan");
-        refused(b"PK\x03\x04 and no more", "given: ");
-        let cut = tar_of(&[("a/plan.toml", &text)]);
-        refused(&cut[..cut.len() / 2], "given: ");
-    }
 }

@@ -4,7 +4,7 @@
 //! results to save gets five seconds first ([`held`], [`ended`]), and clean-up gets longer ([`defer_exit`]). A second
 //! signal exits at once.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -113,6 +113,13 @@ pub(crate) async fn abandon_on_signal<T: Send + 'static>(
     Ok(result.unwrap_or_else(|_| Err(anyhow::anyhow!("the check panicked"))))
 }
 
+static EXIT_CODE: AtomicU8 = AtomicU8::new(Exit::Inconclusive as u8);
+
+/// Makes a signal exit the process with this code, instead of as inconclusive.
+pub fn set_exit_code(code: u8) {
+    EXIT_CODE.store(code, Ordering::Relaxed);
+}
+
 /// Exits as inconclusive because of this signal. Kills all children and removes temporary files.
 pub fn exit(signal: &'static str) -> ! {
     // Standard error may be a pipe that nobody reads.
@@ -122,7 +129,7 @@ pub fn exit(signal: &'static str) -> ! {
         sender.send(())
     });
     let _ = printed.recv_timeout(Duration::from_secs(1));
-    CLEAN_EXIT.exit(Exit::Inconclusive.code())
+    CLEAN_EXIT.exit(EXIT_CODE.load(Ordering::Relaxed))
 }
 
 /// Signals within this time count as one, because `timeout` signals both the process and its group.

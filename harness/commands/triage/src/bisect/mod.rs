@@ -8,8 +8,10 @@ use std::path::Path;
 
 use checker::verdict::Exit;
 use hunter::sequence::Sequence;
+use hunter::session::HuntRunner;
 use install::{self, InstallError, Options};
 use runner::campaign::{Cell, Outcome, create_output_dir};
+use runner::run::progress::Progress;
 use runner::subject::{self, Subject, SubjectError};
 use runner::system::console::errln;
 use runner::system::usage::usage;
@@ -20,7 +22,9 @@ pub use self::result::BisectResult;
 use self::result::{Boundary, changes, row};
 pub use self::search::ReleaseRuns;
 use self::search::{Classification, FailureDiff, NO_VERDICT, Priority, Search, count, next_end};
+use crate::original::Original;
 use crate::replay;
+use crate::rerun::Rerun;
 
 /// The scenario or request sequence that each release is tested with.
 pub enum Test {
@@ -49,7 +53,11 @@ impl Test {
     fn run(&self, subject: &Subject, seed: u64, out: &Path) -> anyhow::Result<Outcome> {
         match self {
             Self::Scenario(scenario) => Cell::new(scenario, subject, seed, out).run(),
-            Self::Requests(sequence) => replay::outcome(sequence, subject, seed, out),
+            Self::Requests(sequence) => replay::outcome(
+                sequence,
+                &HuntRunner::new(subject.clone(), out.to_owned()),
+                seed,
+            ),
         }
     }
 }
@@ -75,71 +83,111 @@ impl Bisection<'_> {
         on_release: impl Fn(&str),
     ) -> anyhow::Result<BisectResult> {
         let out = create_output_dir(self.out)?;
-        let run = |tested: &mut ReleaseRuns, subject: &Subject| {
-            let seed = self.seed.wrapping_add(tested.runs.len() as u64);
-            let outcome = self.test.run(subject, seed, &out)?;
-            errln!("etcd {}: {}", tested.version, summary_line(&outcome));
-            tested.add(outcome);
-            anyhow::Ok(())
+        let name = match &self.test {
+            Test::Scenario(scenario) => &scenario.name,
+            Test::Requests(_) => self.name,
         };
-        let report =
-            |tested: &ReleaseRuns, diff: Option<&FailureDiff>| on_release(&row(tested, diff));
-        let subjects = [store(ends[0])?, store(ends[1])?];
-        let mut releases = ends.map(ReleaseRuns::new);
-        while let Some(end) = next_end(&releases, self.runs) {
-            run(&mut releases[end], &subjects[end])?;
-        }
-        let diff = FailureDiff::between(&releases);
-        for tested in &releases {
-            report(tested, diff.as_ref());
-        }
-        let is_known = releases.iter().all(|end| end.passed_over.is_none());
-        let mut result = BisectResult {
-            scenario: match &self.test {
-                Test::Scenario(scenario) => scenario.name.clone(),
-                Test::Requests(_) => self.name.to_owned(),
-            },
-            found: None,
-            releases: releases.into(),
-            exit: Exit::NothingRan.code(),
+        let run = |subject: &Subject, number| {
+            self.test.run(subject, self.seed.wrapping_add(number), &out)
         };
-        let Some(diff) = diff.filter(|_| is_known) else {
-            return Ok(result);
-        };
-
-        let mut search = search(&result.scenario, options, ends)?;
-        while let Some(at) = search.next() {
-            let mut tested = ReleaseRuns::new(search.version(at));
-            match store(&tested.version) {
-                Ok(subject) => {
-                    let seen = count(&result.releases, &diff);
-                    while tested.is_open(&diff, seen, self.runs) {
-                        run(&mut tested, &subject)?;
-                    }
-                    if tested.shown(&diff) + tested.held(&diff) == 0 {
-                        tested.passed_over.get_or_insert(NO_VERDICT.into());
-                    }
-                }
-                Err(SubjectError::Install(
-                    InstallError::NoSource { .. } | InstallError::NoRelease { .. },
-                )) => {
-                    tested.passed_over = Some("it could not be installed".to_owned());
-                }
-                Err(error) => return Err(error.into()),
-            }
-            report(&tested, Some(&diff));
-            let found = match &tested.passed_over {
-                Some(_) => Classification::Nothing,
-                None if (tested.shown(&diff) > 0) == diff.fixed => Classification::LikeOlder,
-                None => Classification::LikeNewer,
-            };
-            search.learn(at, found);
-            result.releases.push(tested);
-        }
-        let found = Boundary::new(&result.scenario, &result.releases, &diff, &search);
-        (result.found, result.exit) = (Some(found), Exit::Holds.code());
-        Ok(result)
+        bisect(name, run, self.runs, options, ends, on_release)
     }
+}
+
+/// Like [`Bisection::run`], but repeats a stored run's plan up to `runs` times on each release.
+pub fn bisect_stored(
+    rerun: &Rerun<'_>,
+    original: &Original,
+    runs: u64,
+    options: &Options,
+    ends: [&Version; 2],
+    on_release: impl Fn(&str),
+) -> anyhow::Result<BisectResult> {
+    let run = |subject: &Subject, _| {
+        let rerun = Rerun {
+            store: Some(&subject.pin.spec),
+            ..*rerun
+        };
+        rerun.repetition(original)?.run(&Progress::new("", true))
+    };
+    bisect(
+        &original.plan.scenario,
+        run,
+        runs,
+        options,
+        ends,
+        on_release,
+    )
+}
+
+/// Bisects with `run_once`, which gets a release and the number of its earlier runs.
+fn bisect(
+    name: &str,
+    run_once: impl Fn(&Subject, u64) -> anyhow::Result<Outcome>,
+    runs: u64,
+    options: &Options,
+    ends: [&Version; 2],
+    on_release: impl Fn(&str),
+) -> anyhow::Result<BisectResult> {
+    let run = |tested: &mut ReleaseRuns, subject: &Subject| {
+        let outcome = run_once(subject, tested.runs.len() as u64)?;
+        errln!("etcd {}: {}", tested.version, summary_line(&outcome));
+        tested.add(outcome);
+        anyhow::Ok(())
+    };
+    let report = |tested: &ReleaseRuns, diff: Option<&FailureDiff>| on_release(&row(tested, diff));
+    let subjects = [store(ends[0])?, store(ends[1])?];
+    let mut releases = ends.map(ReleaseRuns::new);
+    while let Some(end) = next_end(&releases, runs) {
+        run(&mut releases[end], &subjects[end])?;
+    }
+    let diff = FailureDiff::between(&releases);
+    for tested in &releases {
+        report(tested, diff.as_ref());
+    }
+    let is_known = releases.iter().all(|end| end.passed_over.is_none());
+    let mut result = BisectResult {
+        scenario: name.to_owned(),
+        found: None,
+        releases: releases.into(),
+        exit: Exit::NothingRan.code(),
+    };
+    let Some(diff) = diff.filter(|_| is_known) else {
+        return Ok(result);
+    };
+
+    let mut search = search(&result.scenario, options, ends)?;
+    while let Some(at) = search.next() {
+        let mut tested = ReleaseRuns::new(search.version(at));
+        match store(&tested.version) {
+            Ok(subject) => {
+                let seen = count(&result.releases, &diff);
+                while tested.is_open(&diff, seen, runs) {
+                    run(&mut tested, &subject)?;
+                }
+                if tested.shown(&diff) + tested.held(&diff) == 0 {
+                    tested.passed_over.get_or_insert(NO_VERDICT.into());
+                }
+            }
+            Err(SubjectError::Install(
+                InstallError::NoSource { .. } | InstallError::NoRelease { .. },
+            )) => {
+                tested.passed_over = Some("it could not be installed".to_owned());
+            }
+            Err(error) => return Err(error.into()),
+        }
+        report(&tested, Some(&diff));
+        let found = match &tested.passed_over {
+            Some(_) => Classification::Nothing,
+            None if (tested.shown(&diff) > 0) == diff.fixed => Classification::LikeOlder,
+            None => Classification::LikeNewer,
+        };
+        search.learn(at, found);
+        result.releases.push(tested);
+    }
+    let found = Boundary::new(&result.scenario, &result.releases, &diff, &search);
+    (result.found, result.exit) = (Some(found), Exit::Holds.code());
+    Ok(result)
 }
 
 /// Builds the search over the releases between the oldest and the newest of the range, with a priority for each.

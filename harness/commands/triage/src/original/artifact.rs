@@ -1,0 +1,342 @@
+//! Finds the failed runs in the output of one or more jobs, and chooses one.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use checker::history::read_text;
+use checker::history::words::printable;
+use checker::known::Failure;
+use checker::verdict::{Exit, Verdict};
+use reports::quoted;
+use reports::suite::comparison::{Comparison, Difference};
+use reports::suite::{self, Suite};
+use runner::campaign::Outcome;
+use runner::campaign::odds::HitCount;
+use runner::run::{judging, run_dir};
+use runner::system::usage::usage;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::{Selector, is_run};
+use crate::rerun::{is_failure, verdict_with_guarantees};
+
+pub(super) const RESULTS: &str = "results.json";
+const DIRS_MAX: usize = 200_000;
+/// The maximum number of other runs that a message lists.
+const LISTED_MAX: usize = 8;
+
+/// Why a run might be chosen, from the strongest reason to the weakest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    /// A new failure, or a confirmed regression.
+    New,
+    /// A violation of the new build that the comparison did not confirm.
+    Unconfirmed,
+    Known,
+    /// The run is inconclusive, or is not why its job failed. Only `--run` chooses it.
+    OnRequest,
+    /// The run passed, or is of a comparison's base build.
+    Never,
+}
+
+#[derive(Debug)]
+pub(super) struct Candidate {
+    /// The run directory, relative to the artifact.
+    pub(super) dir: PathBuf,
+    /// How often the job saw the failure.
+    pub(super) hits: Option<HitCount>,
+    /// The failures of the base build in the same pair of runs.
+    pub(super) base_failures: Vec<Failure>,
+    /// `None` if the plan or the verdict cannot be read.
+    outcome: Option<Outcome>,
+    priority: Priority,
+}
+
+pub(super) struct Artifact<'a> {
+    pub(super) root: &'a Path,
+    /// The path that the user passed.
+    pub(super) name: &'a str,
+    /// Whether `root` has only some files of an archive.
+    pub(super) is_extracted: bool,
+    runs: BTreeMap<PathBuf, Candidate>,
+    has_comparison: bool,
+    /// The first regression that is not a violation.
+    difference: Option<Difference>,
+}
+
+pub(super) struct Choice<'a> {
+    /// `None` if only a comparison of two builds can show the failure.
+    pub(super) run: Option<&'a Candidate>,
+    /// Lines that explain the choice.
+    pub(super) notes: Vec<String>,
+}
+
+impl Candidate {
+    /// Reads a run's verdict. If the run is in a job's directory, only the job's results can make it the default.
+    fn read(root: &Path, dir: PathBuf, is_in_job: bool) -> Self {
+        let path = root.join(&dir);
+        let stored = judging::read_plan(&path)
+            .ok()
+            .zip(judging::read_verdict(&path).ok());
+        let outcome = stored.map(|(plan, judgement)| Outcome::of_judgement(&plan, &judgement));
+        let priority = match &outcome {
+            Some(outcome) if outcome.verdict == Some(Verdict::Holds) => Priority::Never,
+            Some(outcome) if is_failure(outcome) && !is_in_job => match outcome.exit() {
+                Exit::Violated | Exit::Liveness => Priority::New,
+                _ => Priority::Known,
+            },
+            _ => Priority::OnRequest,
+        };
+        Self {
+            dir,
+            hits: None,
+            base_failures: Vec::new(),
+            outcome,
+            priority,
+        }
+    }
+
+    fn is_named(&self, name: &str) -> bool {
+        self.dir.ends_with(name)
+            || self
+                .outcome
+                .as_ref()
+                .is_some_and(|run| run.scenario == name)
+    }
+
+    fn describe(&self) -> String {
+        let dir = quoted(&self.dir.to_string_lossy());
+        match &self.outcome {
+            Some(run) => format!("{dir} on {}: {}", run.store, verdict_with_guarantees(run)),
+            None => format!("{dir}: no readable verdict"),
+        }
+    }
+}
+
+impl<'a> Artifact<'a> {
+    pub(super) fn scan(root: &'a Path, name: &'a str, is_extracted: bool) -> anyhow::Result<Self> {
+        let (run_dirs, job_dirs) = find_dirs(root)?;
+        if run_dirs.is_empty() && job_dirs.is_empty() {
+            return Err(usage(format!(
+                "{name} contains no plan.toml: pass a run directory, the --out directory of a job, or an archive of either"
+            )));
+        }
+        let runs = run_dirs.into_iter().map(|dir| {
+            let is_in_job = job_dirs.iter().any(|job| dir.starts_with(job));
+            (dir.clone(), Candidate::read(root, dir, is_in_job))
+        });
+        let mut artifact = Self {
+            root,
+            name,
+            is_extracted,
+            runs: runs.collect(),
+            has_comparison: false,
+            difference: None,
+        };
+        for job in &job_dirs {
+            let file = root.join(job).join(RESULTS);
+            artifact.add_results(job, &file).map_err(|error| {
+                let file = printable(&file.to_string_lossy());
+                usage(format!(
+                    "cannot read {file}: {error}; pass the directory of one run"
+                ))
+            })?;
+        }
+        Ok(artifact)
+    }
+
+    fn add_results(&mut self, job: &Path, file: &Path) -> anyhow::Result<()> {
+        let results: Value = serde_json::from_str(&read_text(file)?)?;
+        if results.get("cells").is_none() {
+            // Another tool's file.
+            return Ok(());
+        }
+        let suite = Suite::deserialize(&results)?;
+        anyhow::ensure!(suite.major <= suite::MAJOR, "a newer gauntlet wrote it");
+        match results.get("comparison") {
+            Some(comparison) => self.add_comparison(job, &Comparison::deserialize(comparison)?),
+            None => self.add_suite(job, &suite),
+        }
+        Ok(())
+    }
+
+    fn run_mut(&mut self, job: &Path, dir: Option<&str>) -> Option<&mut Candidate> {
+        self.runs.get_mut(&job.join(dir?))
+    }
+
+    fn add_suite(&mut self, job: &Path, suite: &Suite) {
+        use suite::Outcome::{Absent, Known, New, Passed};
+        for cell in &suite.cells {
+            let failed = || cell.runs.iter().filter(|run| run.outcome == New);
+            let judged = cell
+                .runs
+                .iter()
+                .filter(|run| matches!(run.outcome, New | Absent | Known | Passed));
+            let runs = judged.count() as u64;
+            for run in failed() {
+                let Some(candidate) = self.run_mut(job, run.dir.as_deref()) else {
+                    continue;
+                };
+                let alike = failed().filter(|other| other.broken.first() == run.broken.first());
+                let shown = alike.count() as u64;
+                candidate.hits = Some(HitCount { shown, runs });
+                candidate.priority = Priority::New;
+            }
+        }
+        for dir in &suite.find_dirs {
+            if let Some(candidate) = self.run_mut(&job.join(dir), Some("run")) {
+                candidate.priority = Priority::New;
+            }
+        }
+    }
+
+    fn add_comparison(&mut self, job: &Path, comparison: &Comparison) {
+        self.has_comparison = true;
+        for difference in &comparison.differences {
+            let base = self.run_mut(job, difference.base_dir.as_deref());
+            let base_failures = base.and_then(|base| {
+                base.priority = Priority::Never;
+                Some(base.outcome.as_ref()?.shown.clone())
+            });
+            let priority = if difference.is_regression() {
+                Priority::New
+            } else {
+                Priority::Unconfirmed
+            };
+            if difference.is_regression() && difference.failed_run().is_none() {
+                self.difference.get_or_insert_with(|| difference.clone());
+            }
+            if let Some(run) = self.run_mut(job, difference.failed_run())
+                && priority < run.priority
+            {
+                run.priority = priority;
+                run.base_failures = base_failures.unwrap_or_default();
+                run.hits = Some(HitCount {
+                    shown: difference.pairs_differing.into(),
+                    runs: difference.pairs.into(),
+                });
+            }
+        }
+    }
+
+    /// The runs that can be chosen: by priority, then those on `store`, then the newest.
+    fn ranked(&self, store: Option<&str>) -> Vec<&Candidate> {
+        let mut runs = Vec::from_iter(
+            self.runs
+                .values()
+                .filter(|run| run.priority < Priority::Never),
+        );
+        runs.sort_by_key(|&run| {
+            let own_store = run.outcome.as_ref().map(|outcome| outcome.store.as_str());
+            (
+                run.priority,
+                own_store != store,
+                Reverse(run.dir.file_name()),
+            )
+        });
+        runs
+    }
+
+    pub(super) fn choose(&self, selector: Selector<'_>) -> anyhow::Result<Choice<'_>> {
+        let mut others = self.ranked(selector.store);
+        let position = others.iter().position(|run| match selector.run {
+            Some(name) => run.is_named(name),
+            None => run.priority < Priority::OnRequest,
+        });
+        let run = position.map(|position| others.remove(position));
+        let mut notes = Vec::new();
+        if selector.run.is_none() {
+            if run.is_none() && self.is_extracted && self.runs.len() == 1 && !self.has_comparison {
+                // An archive of one run stands for that run, whatever its verdict.
+                return Ok(Choice {
+                    run: self.runs.values().next(),
+                    notes,
+                });
+            }
+            if run.is_none_or(|run| run.priority > Priority::New) {
+                notes.extend(self.difference.iter().flat_map(explain_difference));
+            }
+        }
+        if run.is_none() && notes.is_empty() {
+            return Err(self.no_failed_run(selector, &others));
+        }
+        notes.extend(run.map(|run| format!("Selected {}", run.describe())));
+        if selector.run.is_none() {
+            notes.extend(list_alternatives(&others));
+        }
+        Ok(Choice { run, notes })
+    }
+
+    fn no_failed_run(&self, selector: Selector<'_>, others: &[&Candidate]) -> anyhow::Error {
+        let name = self.name;
+        let problem = match selector.run {
+            Some(run) => format!("--run {run}: {name} has no such failed run of the tested build"),
+            None => format!(
+                "{name} has no failed run to reproduce; gauntlet serve {} shows its results",
+                quoted(name)
+            ),
+        };
+        let lines = std::iter::once(problem).chain(list_alternatives(others));
+        usage(Vec::from_iter(lines.map(|line| printable(&line))).join("\n"))
+    }
+}
+
+fn explain_difference(difference: &Difference) -> [String; 5] {
+    [
+        "The job failed for a difference between two builds, which a run of one build cannot show:".into(),
+        format!("  {}", difference.summary),
+        format!("  New: {}. Base: {}.", difference.new, difference.base),
+        "The artifact suggests this command to compare them again. Check its stores and paths first:".into(),
+        format!("  {}", difference.command),
+    ]
+}
+
+fn list_alternatives(runs: &[&Candidate]) -> Vec<String> {
+    let mut lines = Vec::from_iter(
+        runs.first()
+            .map(|_| "To choose another run, pass:".to_owned()),
+    );
+    lines.extend(
+        runs.iter()
+            .take(LISTED_MAX)
+            .map(|run| format!("  --run {}", run.describe())),
+    );
+    if runs.len() > LISTED_MAX {
+        lines.push(format!(
+            "  or --run SCENARIO for one of {} more",
+            runs.len() - LISTED_MAX
+        ));
+    }
+    lines
+}
+
+/// Finds the run directories, and the directories with a job's results, relative to `root`. Links are not followed.
+fn find_dirs(root: &Path) -> anyhow::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
+    let (mut runs, mut jobs) = (Vec::new(), Vec::new());
+    let (mut pending, mut found) = (vec![PathBuf::new()], 0);
+    while let Some(dir) = pending.pop() {
+        let path = root.join(&dir);
+        if is_run(&path) {
+            runs.push(dir);
+            continue;
+        }
+        let entries = std::fs::read_dir(&path).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
+            pending.push(dir.join(entry.file_name()));
+            found += 1;
+            if found > DIRS_MAX {
+                return Err(usage(format!(
+                    "{} has more than {DIRS_MAX} directories: pass the --out directory of a job",
+                    root.display()
+                )));
+            }
+        }
+        if path.join(RESULTS).is_file() {
+            jobs.push(dir);
+        }
+    }
+    runs.retain(|dir| !run_dir::is_copied_link(&root.join(dir)));
+    jobs.sort();
+    Ok((runs, jobs))
+}

@@ -1,0 +1,179 @@
+//! Loads the run that is to be repeated, from a job's artifact, a run directory, a plan or a report.
+
+mod artifact;
+
+use std::path::Path;
+
+use checker::history::read_text;
+use checker::history::words::printable;
+use checker::verdict::{Judgement, Verdict};
+use hunter::sequence::Sequence;
+use runner::campaign::Outcome;
+use runner::campaign::odds::HitCount;
+use runner::run::{archive, judging};
+use runner::system::console::{causes, errln};
+use runner::system::usage::usage;
+use scenarios::plan::Plan;
+
+use self::artifact::{Artifact, RESULTS};
+use crate::replay;
+
+const PLAN: &str = "plan.toml";
+const VERDICT: &str = "verdict.json";
+const REQUESTS: &str = "requests.jsonl";
+
+/// A stored run. Its content is untrusted.
+#[derive(Debug)]
+pub struct Original {
+    /// The run's path. For an archive, its path within the archive is appended.
+    pub name: String,
+    pub plan: Plan,
+    /// The run's outcome. If no verdict is stored, it matches any violation.
+    pub outcome: Outcome,
+    /// How often the job saw the failure, including this run.
+    pub hits: HitCount,
+    /// The requests, if they were generated and so are not part of the plan.
+    pub(crate) requests: Option<Sequence>,
+}
+
+/// Chooses among the runs of an artifact.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Selector<'a> {
+    /// A scenario's name, or the end of a run directory's path.
+    pub run: Option<&'a str>,
+    /// The store whose runs are preferred.
+    pub store: Option<&'a str>,
+}
+
+impl Original {
+    /// Loads a run, and says which if there is a choice. If the artifact is a comparison that failed without a failed
+    /// run, prints why and returns `None`.
+    pub fn load(path: &Path, selector: Selector<'_>) -> anyhow::Result<Option<Self>> {
+        let name = path.display().to_string();
+        if replay::is_sequence(&name) {
+            return Err(usage(format!(
+                "{name} is a file of requests, not a plan; run it with gauntlet hunt --replay"
+            )));
+        }
+        if path.is_dir() && !is_run(path) {
+            return Self::from_artifact(&Artifact::scan(path, &name, false)?, selector);
+        }
+        if !path.is_dir()
+            && let Some(dir) = archive::extract(path, &[PLAN, VERDICT, REQUESTS, RESULTS])?
+        {
+            let temporary = dir.path().display().to_string();
+            return Artifact::scan(dir.path(), &name, true)
+                .and_then(|artifact| Self::from_artifact(&artifact, selector))
+                .map_err(|error| usage(causes(&error).replace(&temporary, &name)));
+        }
+        if selector.run.is_some() {
+            return Err(usage(format!("{name} is a single run: omit --run")));
+        }
+        if path.is_dir() {
+            return Self::from_dir(path, name, Some(current_judgement(path)?)).map(Some);
+        }
+        Self::from_file(path, name).map(Some)
+    }
+
+    fn new(name: String, plan: Plan) -> Self {
+        Self {
+            name: printable(&name),
+            outcome: Outcome {
+                verdict: Some(Verdict::Violated),
+                ..Outcome::of(&plan)
+            },
+            plan,
+            hits: HitCount { shown: 1, runs: 1 },
+            requests: None,
+        }
+    }
+
+    fn from_artifact(
+        artifact: &Artifact<'_>,
+        selector: Selector<'_>,
+    ) -> anyhow::Result<Option<Self>> {
+        let choice = artifact.choose(selector)?;
+        for note in &choice.notes {
+            errln!("{}", printable(note));
+        }
+        let Some(run) = choice.run else {
+            return Ok(None);
+        };
+        let dir = artifact.root.join(&run.dir);
+        let judgement = if artifact.is_extracted {
+            let has_verdict = dir.join(VERDICT).exists();
+            has_verdict
+                .then(|| judging::read_verdict(&dir))
+                .transpose()?
+        } else {
+            Some(current_judgement(&dir)?)
+        };
+        let name = Path::new(artifact.name).join(&run.dir);
+        let mut original = Self::from_dir(&dir, name.display().to_string(), judgement)?;
+        original.hits = run.hits.unwrap_or(original.hits);
+        // A failure that the base build has too is not the regression.
+        let mut own = original.outcome.shown.clone();
+        own.retain(|failure| {
+            !run.base_failures
+                .iter()
+                .any(|base| base.is_across_releases(failure))
+        });
+        if !own.is_empty() {
+            original.outcome.shown = own;
+        }
+        Ok(Some(original))
+    }
+
+    fn from_dir(dir: &Path, name: String, judgement: Option<Judgement>) -> anyhow::Result<Self> {
+        let mut original = Self::new(name, judging::read_plan(dir)?);
+        if let Some(judgement) = judgement {
+            original.outcome = Outcome::of_judgement(&original.plan, &judgement);
+        }
+        if original.plan.is_hunt() {
+            original.requests = Some(replay::read(&dir.join(REQUESTS))?);
+        }
+        Ok(original)
+    }
+
+    /// Reads a `plan.toml`, or a report that embeds one.
+    fn from_file(path: &Path, name: String) -> anyhow::Result<Self> {
+        let text =
+            read_text(path).map_err(|error| usage(format!("cannot read {name}: {error}")))?;
+        let plan = reports::plan_in(&text);
+        if plan.is_none() && (text.trim_start().starts_with(['<', '{']) || !text.contains('=')) {
+            return Err(usage(format!(
+                "{name} contains no plan: pass a job's whole artifact, a run directory, or the report.html or plan.toml of a run"
+            )));
+        }
+        let plan = Plan::from_toml(&name, plan.as_deref().unwrap_or(&text))?;
+        let mut original = Self::new(name, plan);
+        if let Some((verdict, broken)) = reports::verdict_in(&text) {
+            original.outcome.verdict = Some(verdict);
+            original.outcome.broken = broken;
+            original.outcome.shown = reports::shown_in(&text);
+        }
+        Ok(original)
+    }
+}
+
+fn is_run(dir: &Path) -> bool {
+    dir.join(PLAN).is_file() || dir.join(format!("{PLAN}.gz")).is_file()
+}
+
+/// A run's stored verdict, updated with the current known-bug list.
+fn current_judgement(dir: &Path) -> anyhow::Result<Judgement> {
+    let today = || judging::judge(dir).map(|(judgement, _)| judgement);
+    let stored = judging::read_verdict(dir).or_else(|_| today())?;
+    // A violation that was new at the time may be a known bug now, and a rerun would report it as known.
+    if stored.new > 0
+        && let Ok(today) = today()
+        && today.verdict == stored.verdict
+        && today.broken().next().is_some()
+    {
+        return Ok(today);
+    }
+    Ok(stored)
+}
+
+#[cfg(test)]
+mod tests;

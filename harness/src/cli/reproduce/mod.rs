@@ -1,0 +1,257 @@
+//! `gauntlet reproduce`.
+
+pub(super) mod git_bisect;
+mod tally;
+
+use std::cell::RefCell;
+use std::path::Path;
+
+use checker::history::words::{count, printable};
+use checker::verdict::Exit;
+use clap::Args as ClapArgs;
+use runner::campaign::{Jobs, Outcome, resolve, run, tidy};
+use runner::run::progress::Progress;
+use runner::system::console::{causes, errln, out_painted, outln};
+use runner::system::usage::usage;
+use serde::Serialize;
+use triage::original::Original;
+use triage::proof::{Evidence, FailureRate, parse_percentage, percentage};
+use triage::rerun::{Repetition, is_failure, verdict_with_guarantees};
+
+use self::tally::{Expected, Goal, Tally};
+use super::KnownBugs;
+use super::rerun::RerunArgs;
+use crate::cli::conclusion::{Conclusion, Coverage};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  gauntlet reproduce artifact.zip --store bin/etcd
+  gauntlet reproduce runs/latest-violated --attempts 20 --all
+  gauntlet reproduce artifact.zip --store bin/etcd --expect holds --rate 18/20
+  gauntlet reproduce ~/Downloads/report.html
+
+Exit codes: 0 an attempt had one of the original's findings, 1 no attempt did, 4 the failure cannot be rerun. \
+If the original had a new violation, a known bug that violates the same guarantee does not count. A bare \
+plan.toml has no verdict, so any violation counts. Real processes are not deterministic: the plan is the same, \
+but the interleaving may differ.
+
+With --expect, they suit `git bisect run`: 0 as expected, 1 not as expected, 125 the build cannot be judged, \
+128 invalid flags or files, 130 interrupted. See docs/reproducing.md.";
+
+const ATTEMPTS_DEFAULT: u64 = 5;
+const ATTEMPTS_MAX: u64 = 100_000;
+const MISS_CHANCE_DEFAULT: f64 = 0.01;
+
+#[derive(Debug, ClapArgs)]
+pub(super) struct Args {
+    #[command(flatten)]
+    again: RerunArgs,
+    /// Maximum number of runs [default: 5]. With --expect, the number of passes that rule out the failure.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=ATTEMPTS_MAX))]
+    attempts: Option<u64>,
+    /// Run all attempts, to measure the reproduction rate.
+    #[arg(long, conflicts_with = "expect")]
+    all: bool,
+    /// Run until the failure reproduces or is ruled out, and exit with 0 if that is the expected result.
+    #[arg(long, value_name = "VERDICT")]
+    expect: Option<Expected>,
+    /// How often a build with the bug fails: as --all measured it (6/20), or as a percentage (30%) [default: the rate
+    /// in the job].
+    #[arg(long, requires = "expect")]
+    rate: Option<FailureRate>,
+    /// The acceptable chance that a build with the bug passes every run [default: 1%].
+    #[arg(long, value_name = "PERCENT", requires = "expect", conflicts_with = "attempts", value_parser = parse_percentage)]
+    miss_chance: Option<f64>,
+    /// Number of parallel attempts, or auto for as many as the CPUs can sustain.
+    #[arg(long, default_value = "1")]
+    jobs: Jobs,
+    /// Print only JSON on standard output, as one object.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    known: KnownBugs,
+}
+
+/// The object that `--json` prints.
+#[derive(Default, Serialize)]
+struct Report {
+    run: Option<String>,
+    #[serde(flatten)]
+    tally: Tally,
+    miss_chance: Option<f64>,
+    exit: u8,
+    attempts: Vec<Attempt>,
+}
+
+#[derive(Serialize)]
+struct Attempt {
+    result: Evidence,
+    #[serde(flatten)]
+    outcome: Outcome,
+}
+
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
+    args.known.read()?;
+    let mut report = Report::default();
+    let exit = reproduce(args, &mut report)?;
+    let conclusion = Conclusion::new(exit, Coverage::some(report.tally.runs(), "attempt(s)"));
+    if args.json {
+        report.exit = super::exit_status(conclusion.exit());
+        outln!("{}", serde_json::to_string(&report)?);
+    }
+    Ok(conclusion.json(args.json))
+}
+
+fn reproduce(args: &Args, report: &mut Report) -> anyhow::Result<Exit> {
+    let Some(original) = args.again.load()? else {
+        return Ok(Exit::NothingRan);
+    };
+    report.run = Some(original.name.clone());
+    let (goal, rerun) = (args.goal(&original)?, args.again.rerun());
+    // In a bisection, a missing or broken binary is the commit's fault, and not a usage error.
+    if let (Some(_), Some(store)) = (args.expect, rerun.store)
+        && let Err(error) = resolve(store, &[])
+    {
+        errln!("gauntlet: this build cannot be judged: {}", causes(&error));
+        return Ok(Exit::NothingRan);
+    }
+    let Some(repetition) = rerun.repetition(&original)?.if_runnable() else {
+        return Ok(Exit::NothingRan);
+    };
+    args.announce(goal, &original);
+    (report.tally, report.attempts) = run_attempts(args, goal, &repetition, &original.outcome)?;
+    report.miss_chance = report.tally.miss_chance(goal);
+    if !args.json {
+        outln!("{}", report.tally.summary(goal, &original.outcome));
+    }
+    Ok(report.tally.exit(goal))
+}
+
+fn run_attempts(
+    args: &Args,
+    goal: Goal,
+    repetition: &Repetition,
+    before: &Outcome,
+) -> anyhow::Result<(Tally, Vec<Attempt>)> {
+    let out = args.again.rerun().out;
+    let (tally, mut attempts, mut started) = (RefCell::new(Tally::default()), Vec::new(), 0);
+    // This iterator resumes after `None` if an attempt in progress turns out inconclusive.
+    let numbers = std::iter::from_fn(|| {
+        let needs_more = tally.borrow().needs_more(goal, started);
+        started += u64::from(needs_more);
+        needs_more.then_some(started)
+    });
+    let is_quiet = args.json || args.jobs != Jobs::These(1);
+    let execute =
+        |number: &mut u64| repetition.run(&Progress::new(&format!("attempt {number}"), is_quiet));
+    run(args.jobs, out, numbers, execute, |number, mut outcome| {
+        let result = match args.expect {
+            Some(_) => Evidence::by_guarantee(before, &outcome),
+            None => Evidence::by_finding(before, &outcome),
+        };
+        if args.expect.is_some() && result == Evidence::Passed {
+            outcome.remove()?;
+            tidy(out, &[]);
+        }
+        let is_first = tally.borrow_mut().add(result, &outcome);
+        if !args.json {
+            print_attempt(
+                number,
+                &outcome,
+                is_first && result != Evidence::Passed,
+                out,
+            );
+        }
+        let outcome = outcome.in_brief();
+        attempts.push(Attempt { result, outcome });
+        Ok(None)
+    })?;
+    Ok((tally.into_inner(), attempts))
+}
+
+impl Args {
+    fn goal(&self, original: &Original) -> anyhow::Result<Goal> {
+        let Some(expected) = self.expect else {
+            let attempts = self.attempts.unwrap_or(ATTEMPTS_DEFAULT);
+            return Ok(if self.all {
+                Goal::Measure(attempts)
+            } else {
+                Goal::Reproduce(attempts)
+            });
+        };
+        if !is_failure(&original.outcome) {
+            return Err(usage(format!(
+                "--expect: {} did not fail; pass a failed run",
+                original.name
+            )));
+        }
+        let rate = self.rate.unwrap_or(FailureRate::of_job(original.hits));
+        let chance = self.miss_chance.unwrap_or(MISS_CHANCE_DEFAULT);
+        let passes = self
+            .attempts
+            .or_else(|| rate.passes_needed(chance, ATTEMPTS_MAX));
+        let passes = passes.ok_or_else(|| {
+            usage(format!("{rate} needs more than {ATTEMPTS_MAX} runs: raise --miss-chance, or pass --rate or --attempts"))
+        })?;
+        Ok(Goal::Decide {
+            expected,
+            passes,
+            rate,
+        })
+    }
+
+    fn announce(&self, goal: Goal, original: &Original) {
+        if let Some(planted) = &original.plan.planted {
+            errln!(
+                "The plan plants bug {} in every attempt.",
+                printable(&planted.issue)
+            );
+        }
+        let Goal::Decide { passes, rate, .. } = goal else {
+            return;
+        };
+        let (runs, chance) = (
+            count(passes as usize, "run"),
+            percentage(rate.miss_chance(passes)),
+        );
+        errln!("{runs} must pass for a chance of a miss of {chance}, given {rate}.");
+        if self.rate.is_none() {
+            errln!(
+                "The selected run is not counted in that rate. To measure it on this machine, run the faulty build with --all --attempts 20, and pass the result as --rate."
+            );
+        }
+    }
+}
+
+/// Prints an attempt's verdict and, if `in_full`, what `run` prints.
+fn print_attempt(number: u64, outcome: &Outcome, in_full: bool, out: &Path) {
+    let report = outcome.dir.as_ref().map_or(String::new(), |dir| {
+        let inner = dir.strip_prefix(std::fs::canonicalize(out).unwrap_or_default());
+        out.join(inner.unwrap_or(dir))
+            .join("report.html")
+            .display()
+            .to_string()
+    });
+    let line = format!("attempt {number}: {}", describe(outcome));
+    match outcome.story.as_ref().filter(|_| in_full) {
+        Some(story) => {
+            outln!("{line}\n");
+            let again = story.command.as_deref().unwrap_or_default();
+            out_painted(&reports::terminal_text(story, &report, again));
+            outln!("");
+        }
+        None => outln!("{}", format!("{line} {report}").trim_end()),
+    }
+}
+
+fn describe(outcome: &Outcome) -> String {
+    if outcome.verdict.is_none() {
+        return format!("no verdict: {}", outcome.why.as_deref().unwrap_or_default());
+    }
+    let known = match outcome.known.as_slice() {
+        [] => String::new(),
+        names if outcome.new > 0 => format!(", {} among it", names.join(", ")),
+        names => format!(", known: {}", names.join(", ")),
+    };
+    verdict_with_guarantees(outcome) + &known
+}

@@ -1,0 +1,211 @@
+//! From a failed job's artifact to the reproduction and the commit.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use crate::support::{Gauntlet, text};
+
+const SCENARIO: &str = "name = 'brief'\ntitle = 'Brief traffic'\n[cluster]\nmembers = 1\nheartbeat = '10 ms'\n\
+                        election = '100 ms'\n[traffic]\ntime = '1 s'\nclients = 8\n";
+const REQUESTS: &str = r#"{"members":1,"clients":1}
+{"call":"KV/Put","request":{"key":"YQ==","value":"MQ=="}}
+{"call":"KV/DeleteRange","request":{"key":"YQ=="}}
+{"call":"KV/Put","request":{"key":"YQ==","value":"Mg=="}}
+{"call":"KV/Compact","request":{"revision":"3","physical":true}}
+{"call":"Watch/Watch","request":{"createRequest":{"key":"YQ==","startRevision":"3"}}}
+{"call":"wait"}
+"#;
+/// The scenario reproduces the first bug, and the requests always reproduce the second.
+const BUG: &str = "--bug=prev-kv --bug=18089";
+
+/// Writes a build of etcd: a script that starts the embedded store with these flags. Its checksum depends on its path.
+fn write_build(path: &Path, flags: &str) {
+    let script = format!(
+        "#!/bin/sh\n# {}\nexec '{}' store {flags} \"$@\"\n",
+        path.display(),
+        env!("CARGO_BIN_EXE_gauntlet")
+    );
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, script).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// Runs a script with gauntlet on the `PATH`, checks its exit code, and returns its output.
+fn shell(dir: &Path, script: &str, code: i32) -> String {
+    let bin = Path::new(env!("CARGO_BIN_EXE_gauntlet")).parent().unwrap();
+    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
+    let mut command = Command::new("sh");
+    command
+        .args(["-ec", script])
+        .current_dir(dir)
+        .env("PATH", path);
+    let output = command
+        .env("GITHUB_STEP_SUMMARY", dir.join("summary.md"))
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{script}\n{printed}");
+    printed
+}
+
+/// Adds a directory as GitHub does: links are followed. Members' data is omitted, to save time.
+fn add_to_zip(zip: &mut zip::ZipWriter<fs::File>, root: &Path, dir: &Path) {
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_file() {
+            let name = path.strip_prefix(root).unwrap().to_str().unwrap();
+            zip.start_file(name, zip::write::SimpleFileOptions::default())
+                .unwrap();
+            zip.write_all(&fs::read(path).unwrap()).unwrap();
+        } else if path.is_dir() && !path.ends_with("data") {
+            add_to_zip(zip, root, &path);
+        }
+    }
+}
+
+/// Fails a job on this input, and runs the command of its summaries in another directory, which is returned.
+fn reproduce_job(file: &str, content: &str, flags: &str) -> Gauntlet {
+    let (job, laptop) = (Gauntlet::new(), Gauntlet::new());
+    let (job_dir, dir) = (job.out.path(), laptop.out.path());
+    fs::write(job_dir.join(file), content).unwrap();
+    write_build(&job_dir.join("bin/etcd"), BUG);
+    write_build(&job_dir.join("base/etcd"), "");
+    let ci =
+        format!("gauntlet ci {file} --store bin/etcd --seed 1 --artifact artifact.zip {flags}");
+    let terminal = shell(job_dir, &ci, 1);
+    let command = terminal
+        .lines()
+        .find_map(|line| line.strip_prefix("  Reproduce "));
+    let command = command.expect(&terminal).trim();
+    assert_eq!(command, "gauntlet reproduce artifact.zip --store bin/etcd");
+    for file in ["summary.md", "runs/junit_gauntlet.xml", "runs/index.html"] {
+        assert!(
+            text(&job_dir.join(file))
+                .replace("<span>", "")
+                .contains(command),
+            "{file}"
+        );
+    }
+    let mut zip = zip::ZipWriter::new(fs::File::create(dir.join("artifact.zip")).unwrap());
+    add_to_zip(&mut zip, &job_dir.join("runs"), &job_dir.join("runs"));
+    zip.finish().unwrap();
+    drop(job);
+
+    write_build(&dir.join("bin/etcd"), BUG);
+    let rejection = shell(dir, "gauntlet reproduce artifact.zip", 64);
+    assert!(
+        rejection.contains("Pass --store") && !dir.join("runs").exists(),
+        "{rejection}"
+    );
+    let printed = shell(dir, command, 0);
+    for part in [
+        "on bin/etcd: violated",
+        "The binary differs",
+        "✕ ",
+        "failure was reproduced in 1 of",
+    ] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+    laptop
+}
+
+#[test]
+fn a_failed_suite_is_reproduced_from_its_zip() {
+    reproduce_job("brief.toml", SCENARIO, "");
+}
+
+#[test]
+#[ignore = "needs git and make"]
+fn a_failed_comparison_is_reproduced_from_its_zip_and_the_manual_finds_the_commit() {
+    let laptop = reproduce_job("watch.jsonl", REQUESTS, "--against base/etcd");
+
+    let repository = laptop.out.path().join("etcd");
+    shell(laptop.out.path(), "git init etcd", 0);
+    fs::write(
+        repository.join("Makefile"),
+        "build:\n\tmkdir -p bin && cp source bin/etcd\n",
+    )
+    .unwrap();
+    // The first commit to be tested does not start. Marking it bad would blame it.
+    for (name, flags) in [
+        ("GOOD_COMMIT", ""),
+        ("a", ""),
+        ("b", "--bug=none"),
+        ("c", "--bug=none"),
+        ("d", ""),
+        ("culprit", BUG),
+        ("BAD_COMMIT", BUG),
+    ] {
+        write_build(&repository.join("source"), flags);
+        let commit = "git -c user.name=test -c user.email=test@localhost commit --allow-empty";
+        shell(
+            &repository,
+            &format!("git add .; {commit} -m {name}; git tag {name}"),
+            0,
+        );
+    }
+    let mut blocks = include_str!("../../../docs/reproducing.md").split("```");
+    let recipe = blocks
+        .find(|block| block.starts_with("sh\ngit bisect"))
+        .unwrap();
+    let printed = shell(&repository, recipe.trim_start_matches("sh"), 0);
+    let culprit = shell(&repository, "git rev-parse culprit", 0);
+    for part in [
+        &format!("{} is the first", culprit.trim()),
+        "cannot be judged",
+        "The chance of a miss is 0.49 %",
+    ] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+}
+
+#[test]
+fn mistakes_and_signals_do_not_mark_a_commit_bad() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    let scenario = scenarios::Scenario::parse("brief.toml", SCENARIO).unwrap();
+    let plan = scenarios::plan(&scenario, 1, &scenarios::Overrides::default()).unwrap();
+    fs::write(dir.join("plan.toml"), plan.to_toml()).unwrap();
+    for args in ["missing.zip", "plan.toml --typo", "plan.toml --rate 0/9"] {
+        shell(
+            dir,
+            &format!("gauntlet -v reproduce {args} --expect=holds"),
+            128,
+        );
+    }
+    let args = [
+        "reproduce",
+        "plan.toml",
+        "--expect",
+        "holds",
+        "--json",
+        "--store",
+    ];
+    let output = gauntlet.command(&args).arg("bin/missing").output().unwrap();
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(
+        (output.status.code(), &report["exit"]),
+        (Some(125), &json!(125))
+    );
+
+    let mut child = gauntlet
+        .command(&args)
+        .arg("embedded")
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    let has_started = lines.any(|line| line.unwrap().starts_with("99 runs must pass"));
+    kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).unwrap();
+    assert_eq!(
+        (has_started, child.wait().unwrap().code()),
+        (true, Some(130))
+    );
+}
