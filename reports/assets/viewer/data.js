@@ -29,6 +29,7 @@
  * @property {Tag[]} tags
  * @property {Shown[]} shown
  * @property {Extra | null} extra
+ * @property {number} lane The index of its lane, or −1.
  * @property {boolean} isCited
  * @property {boolean} isMatch Whether the row passes the current filters.
  */
@@ -79,6 +80,7 @@ export async function load(packed) {
   run.end = Math.max(run.end, run.rows.at(-1)?.at ?? 0, 1000);
   run.marks = run.rows.filter(({ extra }) => extra?.mark);
   run.lanes = groupLanes(run.rows);
+  run.lanes.forEach(({ rows }, lane) => rows.forEach((row) => (row.lane = lane)));
   for (const row of findRows(table.cited)) row.isCited = true;
 }
 
@@ -102,7 +104,7 @@ function decodeRows(table) {
     kind, number: number[i], at: at[i], until: at[i] + (table.took[i] ?? run.end - at[i]), hasEnd: table.took[i] !== null,
     members: table.members[i], client: table.client[i], severity: SEVERITIES[table.severity[i]],
     text: table.text[i], result: table.result[i], revision: revision[i], watch: table.watch[i],
-    tags: table.tags[i], shown: table.shown[i].map(decodeShown), extra: table.extra[i], isCited: false, isMatch: true,
+    tags: table.tags[i], shown: table.shown[i].map(decodeShown), extra: table.extra[i], lane: -1, isCited: false, isMatch: true,
   });
   return new Map(table.kinds.map(([kind, length]) => [kind, Array.from({ length }, () => decodeRow(kind, nextRow++))]));
 }

@@ -62,7 +62,7 @@ function keyValue({ role, version }, differs) {
   const key = button("link", () => update({ historyKey: version.key }), version.key);
   key.title = "Show this key's history on each member";
   return element("div", differs ? "kv odd" : "kv",
-    element("pre", "", key, " ", countPadding(valueText(version))), element("p", "quiet", [role, ...facts].join(" · ")));
+    element("pre", "", key, " ", countPadding(valueText(version))), element("p", "quiet", (role === "read" ? "" : role + ": ") + facts.join(", ")));
 }
 
 /**

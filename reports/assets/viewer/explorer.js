@@ -35,8 +35,14 @@ function recordLine(row) {
 
 /** @returns {Listing} */
 function recordListing() {
-  const matches = run.rows.filter((row) => row.isMatch && isInTabs(row));
-  const rows = matches.filter(isInView), outside = matches.length - rows.length;
+  /** @type {Row[]} */
+  const rows = [];
+  let outside = 0;
+  for (const row of run.rows) {
+    if (!row.isMatch || !isInTabs(row)) continue;
+    if (isInView(row)) rows.push(row);
+    else outside++;
+  }
   const { view: [from, until], filters: { watch } } = state;
   const start = run.moment !== null && run.moment >= from && run.moment <= until ? run.moment : from;
   return {
@@ -59,10 +65,10 @@ function recordListing() {
  */
 function createTab([name, label]) {
   const toggled = () => (state.tabs.includes(name) ? state.tabs.filter((other) => other !== name) : [...state.tabs, name]);
-  const rows = [...run.byKind.values()].filter(([first]) => !name || tabOf(first) === name).flat();
+  const rows = [...run.byKind.values()].filter(([first]) => tabOf(first) === name).flat();
   const counter = element("span", "quiet");
   counter.style.width = count(rows.length).length + "ch";
-  const tab = button("", () => update({ tabs: name ? toggled() : [], historyKey: null }), label, counter);
+  const tab = button("", () => update({ tabs: name ? toggled() : [], historyKey: null }), label, name && counter);
   tab.dataset.tab = name;
   observers.push(({ view, filters }) => {
     tab.ariaPressed = String(name ? state.tabs.includes(name) : !state.tabs.length);

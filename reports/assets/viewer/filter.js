@@ -73,7 +73,8 @@ function byText(query) {
   const terms = [...query.matchAll(/(-?)(?:"([^"]+)"|(\S+))/g)].map(([, minus, phrase, word]) =>
     ({ isWanted: !minus, pattern: new RegExp(escapePattern(phrase ?? word), "i") }));
   /** @type {(row: Row, pattern: RegExp) => boolean} */
-  const contains = ({ text, result, shown, extra }, pattern) => pattern.test(text) || pattern.test(result)
+  const contains = ({ text, result, tags, shown, extra }, pattern) => pattern.test(text) || pattern.test(result)
+    || tags.some(({ key }) => key && pattern.test(key))
     || shown.some(({ version }) => pattern.test(version.key) || pattern.test(version.value ?? ""))
     || (extra !== null && pattern.test([extra.mark, ...extra.notes].join("\n")));
   return (row) => terms.every(({ isWanted, pattern }) => contains(row, pattern) === isWanted);

@@ -1,5 +1,6 @@
 // Draws every client's requests and watch messages. Rows that the filters exclude are faded.
 import { ROOM } from "./axes.js";
+import { run } from "./data.js";
 import { isInView } from "./state.js";
 import { unpadded } from "./words.js";
 /** @import { Band, Sheet } from "./axes.js" */
@@ -12,35 +13,65 @@ const LABELLED_BAR = 36;
 /** @param {Row} row */
 const isWatchRequest = (row) => row.watch !== null && row.kind !== "watch";
 
+/**
+ * The part of a lane that has one colour. `thick` and `thin` hold the left and right edges of unlabelled bars.
+ * @typedef {{ thick: number[], thin: number[], watches: Row[], labelled: Row[] }} Layer
+ */
+
+/** @returns {Layer} */
+const emptyLayer = () => ({ thick: [], thin: [], watches: [], labelled: [] });
+
 /** @type {(sheet: Sheet, paint: Paint) => void} */
 export function drawLanes(sheet, paint) {
+  const bands = sheet.members.flatMap(({ lanes }) => lanes), hasLabels = bands.every(({ height }) => height >= ROOM.labelledLane);
+  const layers = run.lanes.map(() => ({ faded: emptyLayer(), plain: emptyLayer(), cited: emptyLayer() }));
+  // One pass over all rows is several times faster than one per lane, whose rows are scattered in memory.
+  for (const row of run.rows) {
+    if (row.lane < 0 || !isInView(row)) continue;
+    const { faded, plain, cited } = layers[row.lane], layer = !row.isMatch ? faded : row.isCited ? cited : plain;
+    const a = sheet.x(row.at), b = sheet.x(row.until);
+    if (isWatchRequest(row)) layer.watches.push(row);
+    else if (hasLabels && b - a >= LABELLED_BAR) layer.labelled.push(row);
+    else addSpan(row.severity === "normal" || row.kind === "watch" ? layer.thick : layer.thin, a, b - a > 2.5 ? b - 0.8 : b);
+  }
   paint.setFont("10px");
-  for (const lane of sheet.members.flatMap(({ lanes }) => lanes)) {
-    const rows = lane.rows.filter(isInView);
+  for (const band of bands) {
+    const { faded, plain, cited } = layers[band.rows[0].lane];
     paint.ctx.globalAlpha = 0.25;
-    drawBars(sheet, paint, lane, rows.filter((row) => !row.isMatch), false);
+    drawLayer(sheet, paint, band, faded, false);
     paint.ctx.globalAlpha = 1;
-    drawBars(sheet, paint, lane, rows.filter((row) => row.isMatch && !row.isCited), false);
-    drawBars(sheet, paint, lane, rows.filter((row) => row.isMatch && row.isCited), true);
-    if (lane.height >= ROOM.labelledLane) paint.text(lane.name, 6, lane.top + lane.height / 2 + 3.5);
+    drawLayer(sheet, paint, band, plain, false);
+    drawLayer(sheet, paint, band, cited, true);
+    if (hasLabels) paint.text(band.name, 6, band.top + band.height / 2 + 3.5);
   }
   paint.setFont();
 }
 
-/** @type {(sheet: Sheet, paint: Paint, lane: Band, rows: Row[], isCited: boolean) => void} */
-function drawBars(sheet, paint, lane, rows, isCited) {
-  const { colour } = paint, y = lane.top + lane.height / 2, fill = isCited ? colour.odd : colour.faint;
-  const thick = pen(paint, fill, y, Math.max(lane.height * (isCited ? 0.9 : 0.55), 1)), thin = pen(paint, fill, y, isCited ? 3 : 1);
-  const labelled = [];
-  for (const row of rows) {
-    const a = sheet.x(row.at), b = sheet.x(row.until), width = Math.max(b - a > 2.5 ? b - a - 0.8 : b - a, isCited ? 3 : 0);
-    if (isWatchRequest(row)) for (let x = a; x <= b; x += 4) paint.fill(fill, x, y - 0.5, 1.5, 1);
-    else if (width >= LABELLED_BAR && lane.height >= ROOM.labelledLane) labelled.push({ row, a, width });
-    else (row.severity === "normal" || row.kind === "watch" ? thick : thin).add(a, a + width);
+/**
+ * Appends a span of at least one pixel, or extends the last span if they touch.
+ * @type {(edges: number[], from: number, until: number) => void}
+ */
+function addSpan(edges, from, until) {
+  const last = edges.length - 1, end = Math.max(until, from + 1);
+  if (last > 0 && from <= edges[last] + 0.5) edges[last] = Math.max(edges[last], end);
+  else edges.push(from, end);
+}
+
+/** @type {(sheet: Sheet, paint: Paint, lane: Band, layer: Layer, isCited: boolean) => void} */
+function drawLayer(sheet, paint, lane, layer, isCited) {
+  const { ctx, colour } = paint, y = lane.top + lane.height / 2, least = isCited ? 3 : 1;
+  /** @type {(edges: number[], height: number) => void} */
+  const drawSpans = (edges, height) => {
+    for (let i = 0; i < edges.length; i += 2) ctx.fillRect(edges[i], y - height / 2, Math.max(edges[i + 1] - edges[i], least), height);
+  };
+  ctx.fillStyle = isCited ? colour.odd : colour.faint;
+  let x = 0;
+  for (const { at, until } of layer.watches) {
+    for (x = Math.max(x, sheet.x(at)); x <= sheet.x(until); x += 4) ctx.fillRect(x, y - 0.5, 1.5, 1);
   }
-  thick.flush();
-  thin.flush();
-  for (const { row, a, width } of labelled) drawLabelledBar(paint, lane, row, a, width);
+  drawSpans(layer.thin, least);
+  drawSpans(layer.thick, Math.max(lane.height * (isCited ? 0.9 : 0.55), 1));
+  for (const row of layer.labelled) drawLabelledBar(paint, lane, row, sheet.x(row.at), sheet.x(row.until) - sheet.x(row.at) - 0.8);
 }
 
 /** @type {(paint: Paint, lane: Band, row: Row, x: number, width: number) => void} */
@@ -58,26 +89,6 @@ function drawLabelledBar(paint, { top, height }, row, x, width) {
     paint.text(words, x + 3, y + 2.5, row.isCited ? colour.odd : colour.soft);
   }
   ctx.restore();
-}
-
-/**
- * Draws spans from left to right, and merges those that touch, so that a long run draws quickly.
- * @type {(paint: Paint, fill: string, y: number, height: number) => { add(from: number, until: number): void, flush(): void }}
- */
-function pen(paint, fill, y, height) {
-  let a = 0, b = -1;
-  return {
-    add(from, until) {
-      if (from > b + 0.5) {
-        this.flush();
-        a = from;
-      }
-      b = Math.max(b, until);
-    },
-    flush() {
-      if (b >= a) paint.fill(fill, a, y - height / 2, Math.max(b - a, 1), height);
-    },
-  };
 }
 
 /** @param {Sheet} sheet */

@@ -97,7 +97,7 @@ fn request(op: &Op<'_>) -> Markup {
             td.time {
                 @match op.client {
                     Some(_) => button type="button" data-request=(op.id.number()) title="Show it in the figure" { (clock::moment(op.call)) },
-                    None => (clock::moment(op.call)),
+                    None => button type="button" data-harness=(op.id.number()) title="Show it in the figure" { (clock::moment(op.call)) },
                 }
             }
             td { (who(op)) }
