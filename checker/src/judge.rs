@@ -111,6 +111,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     if attribution.new > 0 && planned::discount_bit_flips(&mut checks, run) {
         attribution = known::attribute(run, &mut checks, &options.bugs);
     }
+    date_violations(run, &mut checks);
     let (verdict, guarantee, mut exit) = combine(&checks, complete, harness_fault.is_some());
     let broken = matches!(exit, Exit::Violated | Exit::Liveness);
     if broken && attribution.explains_all() && options.planted.is_empty() {
@@ -167,6 +168,14 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     };
     judgement.summary = summary::sentence(&judgement, &attribution.tainted);
     judgement
+}
+
+/// Dates each violation that has no time by the last response that it cites.
+fn date_violations(run: &Run<'_>, checks: &mut [CheckReport]) {
+    let findings = checks.iter_mut().flat_map(|check| &mut check.findings);
+    for finding in findings.filter(|finding| finding.kind.is_some() && finding.at.is_none()) {
+        finding.at = finding.cited().filter_map(|id| run.op(id)?.ret).max();
+    }
 }
 
 /// Counts client operations by kind and result, such as `put ok` or `txn unknown`, in name order. A watch without a

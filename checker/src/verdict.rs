@@ -137,7 +137,7 @@ pub struct Finding {
     /// The role of the faulty members: `voter`, `learner` or `newcomer`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: String,
-    /// When the faulty members' responses began to differ from the others', in nanoseconds since the run's start.
+    /// When the first wrong message arrived, if that may be before `at`, in nanoseconds since the run's start.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]

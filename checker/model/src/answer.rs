@@ -140,15 +140,15 @@ fn delete_agrees(
     shown: &[KeyValue],
     partial: bool,
 ) -> Result<(), Difference> {
-    for i in 0..previous.len().max(shown.len()) {
-        previous_agrees(previous.get(i).map(|kv| &**kv), shown.get(i), partial)?;
-    }
     if expected != answered {
         return differ(
             DifferenceKind::Deleted,
             Side::Number(expected),
             Side::Number(answered),
         );
+    }
+    for i in 0..previous.len().max(shown.len()) {
+        previous_agrees(previous.get(i).map(|kv| &**kv), shown.get(i), partial)?;
     }
     Ok(())
 }

@@ -24,7 +24,7 @@ use api::errors::{
 
 use super::at_rest::{CatchUp, catch_up, last_start};
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{Detail, and, answer, count, ms, request, verb};
+use crate::history::words::{Detail, and, answer, count, request, timestamp, verb};
 use crate::history::{Asked, AuthRequest, Bytes, Outcome, Phase, Purpose, Request, Response};
 use crate::run::{Class, Roster, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
@@ -183,7 +183,7 @@ fn disagreement(
     let found = Finding::new(title, Vec::new())
         .because(format!(
             "{member} was queried at {} and responded with {}.",
-            ms(asked.at),
+            timestamp(asked.at),
             response_text(asked)
         ))
         .because(format!(
@@ -287,11 +287,11 @@ fn check_rejected_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Fi
                 let explanation = vec![
                     format!(
                         "{user} logged in at {}, after {voter} had started and the faults had been healed.",
-                        ms(login.until)
+                        timestamp(login.until)
                     ),
                     format!(
                         "{other} served {user}; {voter}, which had caught up, rejected the user until {}.",
-                        ms(last.until)
+                        timestamp(last.until)
                     ),
                 ];
                 let first = accepted.get(..1).unwrap_or_default();

@@ -32,6 +32,10 @@ impl Findings {
         self.broken.push(finding);
     }
 
+    pub(super) fn violations(&self) -> &[Finding] {
+        &self.broken
+    }
+
     pub(super) fn has_violation(&self) -> bool {
         !self.broken.is_empty()
     }

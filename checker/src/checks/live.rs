@@ -14,7 +14,7 @@ use api::errors::{is_corrupt, is_no_space};
 
 use super::at_rest::{CatchUp, catch_up};
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{and, count, ms};
+use crate::history::words::{and, count, moment, ms};
 use crate::history::{
     Asked, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind,
     Purpose, Request, Response,
@@ -161,8 +161,8 @@ fn serves(
     let asked = format!(
         "was asked {} between {} and {}; the last result was {answer}.",
         count(asks.len(), "time"),
-        ms(began),
-        ms(last.until)
+        moment(began),
+        moment(last.until)
     );
     let limit = LIMIT_NS / 1_000_000_000;
     let ordered = if is_left_down(run, voter) {
@@ -188,7 +188,7 @@ fn serves(
             "the first arrived after {}",
             ms(late.until.saturating_sub(began))
         ),
-        (None, Some(at)) => format!("its process exited unexpectedly at {}", ms(at)),
+        (None, Some(at)) => format!("its process exited unexpectedly at {}", moment(at)),
         (None, None) if lost => "most voters had exited unexpectedly".into(),
         (None, None) => format!("the last result was {answer}"),
     };
@@ -199,10 +199,16 @@ fn serves(
         "Every fault was healed"
     };
     let explanation = vec![
-        format!("{healed} by {}.", ms(began)),
+        format!("{healed} by {}.", moment(began)),
         format!("{voter} {asked}"),
     ];
-    let unserved = found(title, explanation);
+    let unserved = Finding {
+        since: gone
+            .into_iter()
+            .chain(asks.iter().map(|asked| asked.until))
+            .min(),
+        ..found(title, explanation)
+    };
     let is_alarm = matches!(&last.outcome, Outcome::Error { code, message, .. }
         if is_no_space(*code, message) || is_corrupt(*code, message));
     if gone.is_some() || lost || is_alarm {
@@ -295,7 +301,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
             };
             let title = format!(
                 "{member} had not caught up at {}: it had applied up to {applied}, the leader up to {target}{watched}",
-                ms(at)
+                moment(at)
             );
             let behind = Finding::new(title, vec![]).accusing(&[member]);
             let behind = behind.observed([observation]).seen(at);

@@ -21,6 +21,7 @@ mod findings;
 mod served;
 
 use self::findings::CheckResult;
+pub(crate) use self::permitted::Roles;
 use crate::run::Run;
 use crate::verdict::CheckReport;
 pub use crate::verdict::Guarantee;

@@ -9,7 +9,7 @@
 //! planned if the member was terminated shortly before or after logging it.
 
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{count, ms, quote};
+use crate::history::words::{count, moment, quote};
 use crate::history::{
     Cause, ExitObstacle, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
     ProcessEventKind,
@@ -58,7 +58,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             }
         } else if run.has_external_clients() && event.is_termination_request() {
             let (member, how) = (&event.member, how_it_ended(event));
-            let title = format!("{member} {how} at {}, from outside gauntlet", ms(event.at));
+            let title = format!(
+                "{member} {how} at {}, from outside gauntlet",
+                moment(event.at)
+            );
             findings.remark(Finding::new(title, vec![]).about(&[member]).seen(event.at));
         } else if !is_exhausted(event.pid) {
             findings.add_violation(FindingKind::Exit, unplanned_exit(event, &lines));
@@ -143,8 +146,8 @@ fn did_not_exit(no_exit: &NoExit) -> Finding {
     let title = format!("{member} did not exit within {seconds} s of its removal from the cluster");
     let explanation = format!(
         "It was removed at {}, and logged its removal. The harness killed it at {}.",
-        ms(no_exit.removed_at),
-        ms(*at)
+        moment(no_exit.removed_at),
+        moment(*at)
     );
     let finding = Finding::new(title, vec![explanation]);
     finding.accusing(&[member]).seen(*at)
@@ -152,7 +155,7 @@ fn did_not_exit(no_exit: &NoExit) -> Finding {
 
 fn crashed_after_removal(event: &ProcessEvent) -> Finding {
     let (member, how) = (&event.member, how_it_ended(event));
-    let title = format!("{member} {how} at {}, after its removal", ms(event.at));
+    let title = format!("{member} {how} at {}, after its removal", moment(event.at));
     let lines = event.last_lines.iter().take(LINES_MAX).cloned();
     let finding = Finding::new(title, lines.collect());
     finding.about(&[member]).seen(event.at)
@@ -264,7 +267,7 @@ fn excused(event: &ProcessEvent, cause: &Cause) -> Option<Finding> {
         "{} {} at {}, as the plan {}",
         event.member,
         how_it_ended(event),
-        ms(event.at),
+        moment(event.at),
         describe(cause)?
     );
     let lines = event.last_lines.iter().take(LINES_MAX);
@@ -287,7 +290,7 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
     let mut title = format!(
         "{} {how} at {}, which the plan did not cause",
         event.member,
-        ms(event.at)
+        moment(event.at)
     );
     if let Some(cause) = cause {
         title = format!("{title}: {}", quote(&fatal_message(cause)));
@@ -300,7 +303,7 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
         let cause_text = describe(cause)?;
         Some(format!(
             "By then the plan {cause_text}, at {}. That does not explain the exit.",
-            ms(cause.at)
+            moment(cause.at)
         ))
     }));
     let shown = fatal.iter().take(LINES_MAX);
@@ -355,7 +358,7 @@ fn logged(line: &LogLine) -> Finding {
     let title = format!(
         "{} logged a fatal line at {}, and no planned exit explains it: {}",
         line.member,
-        ms(line.at),
+        moment(line.at),
         quote(&says)
     );
     let mut found = Finding::new(title, vec![line.line.clone()]);

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use api::errors::is_no_space;
 
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{count, ms};
+use crate::history::words::{count, timestamp};
 use crate::history::{
     MaintenanceRequest, Outcome, Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
@@ -121,7 +121,11 @@ fn describe(full: &OutOfSpaceProof<'_>, op: &Op<'_>, more: usize) -> Finding {
         ),
     };
     let (member, kind, shown) = (op.member, op.request.kind(), full.shown());
-    let (name, sent, answered) = (op.name(), ms(op.call), ms(op.ret.unwrap_or(u64::MAX)));
+    let (name, sent, answered) = (
+        op.name(),
+        timestamp(op.call),
+        timestamp(op.ret.unwrap_or(u64::MAX)),
+    );
     let mut members = vec![shown.member, member];
     members.dedup();
     let title = format!("{member} {did} a {kind} while {}", full.when());
@@ -170,7 +174,7 @@ impl<'a> OutOfSpaceProof<'a> {
                 format!("its database had {size} bytes, and the quota is {quota}")
             }
         };
-        let (name, member, at) = (shown.name(), shown.member, ms(shown.latest()));
+        let (name, member, at) = (shown.name(), shown.member, timestamp(shown.latest()));
         format!("The {name} got a response from {member} at {at}: {why}.")
     }
 }

@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{and, count, ms, quote};
+use crate::history::words::{and, count, quote, timestamp};
 use crate::history::{Bytes, KeyValue, Response, TxnOpResponse, TxnResponse};
 use crate::run::{Class, Op, OperationId, Run, error_text, rule_of};
 use crate::verdict::{Finding, FindingKind};
@@ -182,13 +182,13 @@ fn took_effect(value: &Bytes, traced: &RejectedWrite<'_>, values: usize) -> Find
         "The {}{as_user} was sent to {} at {} and rejected at {} with {error}.",
         op.name(),
         op.member,
-        ms(op.call),
-        ms(op.ret.unwrap_or(op.call)),
+        timestamp(op.call),
+        timestamp(op.ret.unwrap_or(op.call)),
     )];
     for seen in seen.iter().take(SHOWN_MAX) {
         explanation.push(format!(
             "At {} {} showed the value on {} with mod revision {}, in {} {}.",
-            ms(seen.at),
+            timestamp(seen.at),
             seen.member,
             seen.kv.key,
             seen.kv.mod_revision,

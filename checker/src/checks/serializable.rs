@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{count, ms};
+use crate::history::words::{count, timestamp};
 use crate::history::{Request, Response};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, Run};
@@ -123,7 +123,7 @@ fn went_back(newest: &TimedResponse<'_>, read: &TimedResponse<'_>, more: usize) 
     let (before, after) = (newest.revision, read.revision);
     let title =
         format!("{member} went back from revision {before} to {after} while its process ran");
-    let (name, at) = (newest.op.name(), ms(newest.ret));
+    let (name, at) = (newest.op.name(), timestamp(newest.ret));
     Finding::new(title, Vec::new())
         .because(format!(
             "{member} had responded to the {name} at {at} with revision {before}."
@@ -131,7 +131,7 @@ fn went_back(newest: &TimedResponse<'_>, read: &TimedResponse<'_>, more: usize) 
         .because(format!(
             "The local read {} was sent to it later, at {}, and returned revision {after}.",
             read.op.name(),
-            ms(read.op.call),
+            timestamp(read.op.call),
         ))
         .by_rule("The revision of a running member never decreases.")
         .citing([newest.op.id, read.op.id])

@@ -5,7 +5,7 @@
 //! reports only violations that occurred before the request, and otherwise does not apply.
 
 use crate::checks;
-use crate::history::words::ms;
+use crate::history::words::moment;
 use crate::history::{ClientEventKind, ReadError, UnmodelledEffect};
 use crate::run::Run;
 use crate::verdict::{CheckReport, Coverage, Finding, Guarantee, Verdict};
@@ -68,7 +68,7 @@ impl<'a> Limit<'a> {
         report.summary = format!(
             "not judged: a client used {} at {}, which gauntlet does not model",
             self.what,
-            ms(self.at)
+            moment(self.at)
         );
         report.findings = vec![Finding::new(&report.summary, vec![])];
         report.findings_omitted = 0;

@@ -10,7 +10,8 @@ use api::errors::{self, Stage};
 
 use self::emptied::emptied;
 use super::releases;
-use crate::history::words::{and, ms};
+use crate::checks::Roles;
+use crate::history::words::{and, moment};
 use crate::history::{
     Event, FaultAction, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response,
     TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
@@ -27,6 +28,9 @@ pub(super) struct Trigger {
 }
 
 const SECOND_NS: u64 = 1_000_000_000;
+
+/// The gRPC status code.
+const PERMISSION_DENIED: i32 = 7;
 
 /// Defines [`Precondition`]. A row is a variant, its name in files, its meaning, and the function that finds it.
 macro_rules! preconditions {
@@ -55,7 +59,7 @@ preconditions! {
         = compacted_rewrite;
     CompactedDelete "compacted-delete" "a compaction at the revision of a delete, which is one of the finding's revisions"
         = compacted_delete;
-    RejectedReadInTxn "refused-read-in-txn" "a faulty member rejected a transaction with a read and a write while applying it"
+    RejectedReadInTxn "refused-read-in-txn" "a faulty member rejected a transaction with a write while applying it, and its read was forbidden or named a revision"
         = rejected_read_in_txn;
     NegativeLease "negative-lease" "a lease with a negative ID was granted"
         = negative_lease;
@@ -162,7 +166,7 @@ fn step(name: &str, targets: &[String], at: u64) -> Trigger {
     };
     Trigger {
         at,
-        text: format!("the step {name}{of} at {}", ms(at)),
+        text: format!("the step {name}{of} at {}", moment(at)),
     }
 }
 
@@ -407,6 +411,21 @@ fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
         let rule = op.outcome.and_then(|outcome| rule_of(op.request, outcome));
         op.class == Class::Refused && rule.is_some_and(|rule| rule.stage != Stage::BeforeProposal)
     };
+    let roles = Roles::of(run);
+    let is_read_at_fault = |op: &Op<'_>| {
+        let is_denied = matches!(
+            op.outcome,
+            Some(Outcome::Error {
+                code: PERMISSION_DENIED,
+                ..
+            })
+        );
+        if is_denied {
+            roles.may_forbid_only_reads(op)
+        } else {
+            writes_with_rejectable_read(op.request, false)
+        }
+    };
     // In a mixed cluster, members with the fix also reject it, so the responder may be in the majority.
     let is_on_faulty_member = |op: &Op<'_>| {
         finding.odd.is_empty()
@@ -426,6 +445,7 @@ fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
         op.call >= since
             && was_rejected_at_apply(op)
             && writes_with_rejectable_read(op.request, true)
+            && is_read_at_fault(op)
             && is_on_faulty_member(op)
             && can_be_applied(op)
     })?;
@@ -510,7 +530,7 @@ fn killed(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let (member, at) = kills(run, finding).find(|(_, at)| *at >= since)?;
     Some(Trigger {
         at,
-        text: format!("{member} was killed at {}", ms(at)),
+        text: format!("{member} was killed at {}", moment(at)),
     })
 }
 
@@ -528,7 +548,7 @@ fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
                 at,
                 text: format!(
                     "{member} was killed at {}, right after a compaction ({})",
-                    ms(at),
+                    moment(at),
                     compaction.id
                 ),
             })
@@ -549,7 +569,7 @@ fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trig
         let (member, at, id) = (&stop.member, stop.at, compaction.id);
         let text = format!(
             "{member} was stopped at {}, soon after a compaction ({id})",
-            ms(at)
+            moment(at)
         );
         Some(Trigger { at, text })
     })

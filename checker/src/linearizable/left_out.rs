@@ -46,6 +46,20 @@ impl LeftOut {
         }
     }
 
+    /// Like [`Self::writes`], for writes whose revisions are wrong. If there are too many, all later revisions are
+    /// disputed too.
+    pub(super) fn misordered_writes(&mut self, operations: &Operations, writes: &[Op], last: i64) {
+        self.writes(operations, writes);
+        let revision = |op: &Op| operations.all[*op].proves_revision();
+        self.disputed.extend(writes.iter().filter_map(revision));
+        if let Some(from) = self.from.filter(|_| self.writes > WRITES_MAX) {
+            self.disputed.extend(from.max(1)..=last);
+            let all = operations.all.iter().filter_map(Operation::proves_revision);
+            self.disputed
+                .extend(all.filter(|revision| *revision > last));
+        }
+    }
+
     /// Excludes the first response that shows a revision that no request can have produced or, if there are too many
     /// such responses, everything from that revision on.
     pub(super) fn phantom(&mut self, operations: &Operations, proof: Op, revision: i64) {
@@ -57,6 +71,8 @@ impl LeftOut {
         }
     }
 
+    /// Ends the history at the first response that shows `revision` or a later one. Writes in progress at that time
+    /// stay, with an unknown result: on a diverged member, they may have produced an earlier revision.
     pub(super) fn end_at(&mut self, operations: &Operations, revision: i64) {
         let is_beyond = |op: &&Operation| match op.role {
             Role::SawFuture(future) => future >= revision,
@@ -68,7 +84,13 @@ impl LeftOut {
         };
         let beyond = operations.all.iter().filter(is_beyond).map(|op| op.id);
         self.beyond.extend(beyond);
-        self.from = Some(revision);
+        let all = || operations.all.iter();
+        let proofs = all().filter(|op| op.proves_revision() >= Some(revision));
+        self.unchecked_since = proofs.map(|op| op.ret).chain(self.unchecked_since).min();
+        let unchecked =
+            all().filter(|op| matches!(op.role, Role::Write(_)) && self.is_unchecked(op.ret));
+        let revisions = unchecked.filter_map(Operation::proves_revision);
+        self.from = revisions.chain([revision]).chain(self.from).min();
     }
 
     /// A copy of the history and the observations without the excluded parts.
@@ -78,13 +100,17 @@ impl LeftOut {
         observations: &[ObservationRecord],
     ) -> (Vec<Record>, Vec<ObservationRecord>) {
         let partly = |id| self.answers.get(&id) == Some(&ExcludedPart::ReturnedData);
-        let wholly = |id| self.answers.get(&id) == Some(&ExcludedPart::Whole);
+        let wholly = |id, returned| {
+            self.answers.get(&id) == Some(&ExcludedPart::Whole)
+                || self.beyond.contains(&id)
+                || self.is_unchecked(returned)
+        };
         let keep = |record: &Record| {
             let mut record = record.clone();
             match &mut record {
                 Record::Invoke(invoke) => {
                     let id = OperationId::History(invoke.id);
-                    if self.beyond.contains(&id) {
+                    if self.is_unchecked(invoke.at) {
                         return None;
                     }
                     if partly(id) {
@@ -93,13 +119,14 @@ impl LeftOut {
                 }
                 Record::Return(end) => {
                     let id = OperationId::History(end.id);
-                    if self.beyond.contains(&id) || wholly(id) {
+                    if wholly(id, end.at) {
                         return None;
                     }
                     if partly(id) {
                         strip_response(&mut end.outcome);
                     }
                 }
+                Record::Watch(message) if self.is_unchecked(message.at) => return None,
                 _ => {}
             }
             Some(record)
@@ -108,14 +135,14 @@ impl LeftOut {
             let mut record = record.clone();
             if let ObservationRecord::Asked(asked) = &mut record {
                 let id = OperationId::Observation(asked.id);
-                if self.beyond.contains(&id) {
+                if self.is_unchecked(asked.at) {
                     return None;
                 }
-                if partly(id) {
+                if wholly(id, asked.until) {
+                    make_unknown(asked);
+                } else if partly(id) {
                     strip_request(&mut asked.request);
                     strip_response(&mut asked.outcome);
-                } else if wholly(id) {
-                    make_unknown(asked);
                 }
             }
             Some(record)

@@ -1,13 +1,13 @@
 //! Finds a member whose revisions diverge from the other members', and by how much.
 
-use super::explain::millis;
 use super::operation::{Operation, Operations, Role};
+use crate::history::words::timestamp;
 
 /// A member whose revisions are offset from those of all other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RevisionOffset {
     pub member: String,
-    /// The time from which the offset is seen, in nanoseconds.
+    /// When the first response that proves the offset arrived, in nanoseconds.
     pub since: u64,
     /// The lower bound of the offset, in revisions; negative if the member is behind. The next field is the upper
     /// bound.
@@ -25,7 +25,7 @@ impl RevisionOffset {
         format!(
             "Every response of {} from {} on ({} of them) is {} {} those of the other members.",
             self.member,
-            millis(self.since),
+            timestamp(self.since),
             self.responses,
             self.revisions(),
             if self.least > 0 { "ahead of" } else { "behind" },
@@ -59,7 +59,7 @@ fn shift_of(operations: &Operations, member: &str) -> Option<RevisionOffset> {
         .iter()
         .filter(ordered)
         .partition(|op| op.member == member);
-    own.sort_by_key(|op| op.call);
+    own.sort_by_key(|op| op.ret);
     let mut returned: Vec<(u64, i64)> = others.iter().map(|op| (op.ret, of(op))).collect();
     // The input is nearly sorted, which a stable sort exploits.
     returned.sort();
@@ -75,9 +75,8 @@ fn shift_of(operations: &Operations, member: &str) -> Option<RevisionOffset> {
     }
 
     let (mut least, mut most) = (i64::MIN, i64::MAX);
-    let mut since = None;
-    let mut responses = 0;
-    for op in own.iter().rev() {
+    let mut first_proof = None;
+    for (later, op) in own.iter().rev().enumerate() {
         let before = returned
             .partition_point(|(ret, _)| *ret < op.call)
             .checked_sub(1);
@@ -88,11 +87,14 @@ fn shift_of(operations: &Operations, member: &str) -> Option<RevisionOffset> {
             break;
         }
         (least, most) = (least.max(at_least), most.min(at_most));
-        since = Some(op.call);
-        responses += 1;
+        // With concurrent writes, a correct response fits a small offset too.
+        if at_least > 0 || at_most < 0 {
+            first_proof = Some((op.ret, later + 1));
+        }
     }
     let bounded = least > 0 && most < i64::MAX || most < 0 && least > i64::MIN;
-    let since = since.filter(|_| bounded && responses >= RESPONSES_MIN)?;
+    let (since, responses) =
+        first_proof.filter(|(_, responses)| bounded && *responses >= RESPONSES_MIN)?;
     Some(RevisionOffset {
         member: member.to_owned(),
         since,

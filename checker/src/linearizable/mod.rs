@@ -42,6 +42,7 @@ mod statics;
 mod tolerance;
 mod unnamed;
 mod verify;
+mod wrong_writes;
 
 pub use crate::run::LeftOut;
 pub use dense::{Dense, Ordered};

@@ -16,6 +16,7 @@ use super::search::{
     Mismatch, Placement, Reason, Search, SearchInput, SearchOutcome, SearchResult, is_data_only,
 };
 use super::tolerance::{Declared, SKIPPED_MAX, Tolerance, required_versions};
+use super::wrong_writes::WrongWrite;
 use super::{Options, OrderStep, Outcome, Progress, Rest, statics, verify};
 use crate::history::{ObservationRecord, Record, Request};
 use crate::model::DifferenceKind;
@@ -55,6 +56,7 @@ pub(super) fn judge(
 ) -> Outcome {
     let declared = Declared::of(history, observations, options.differences);
     let mut left_out = LeftOut::default();
+    let mut wrong_writes = Vec::new();
     let (mut witness, mut malformed) = (Vec::new(), Vec::new());
     let mut rest: Option<(Vec<Record>, Vec<ObservationRecord>)> = None;
     let mut order = Err((1, format!("more than {ROUNDS_MAX} rounds were needed")));
@@ -77,7 +79,20 @@ pub(super) fn judge(
         };
         let mut now = Progress::default();
         let before = left_out.size();
-        let round = round(result, &declared, &options, &mut now, &mut left_out);
+        // A revision may lack its write because of a violation that is already reported.
+        let lacks_writes = left_out.writes > 0
+            || witness.iter().any(|finding: &Finding| {
+                declared.differences.revision_gaps
+                    || finding.finding_kind() == Some(FindingKind::NobodyWrote)
+            });
+        let round = round(
+            result,
+            &declared,
+            &options,
+            &mut now,
+            &mut left_out,
+            &mut wrong_writes,
+        );
         now.steps += progress.steps;
         *progress = if rest.is_none() {
             now
@@ -89,14 +104,13 @@ pub(super) fn judge(
         };
         let (list, found) = match round {
             Round::Violated(mut found) => {
-                // If revisions may be skipped, these kinds blame no response, and follow from an earlier violation.
                 let is_consequence = |finding: &Finding| {
                     matches!(
                         finding.finding_kind(),
                         Some(FindingKind::PhantomRevision | FindingKind::NoEffect)
                     )
                 };
-                if declared.differences.revision_gaps && !witness.is_empty() {
+                if lacks_writes {
                     found.retain(|finding| !is_consequence(finding));
                 }
                 (&mut witness, found)
@@ -130,6 +144,9 @@ pub(super) fn judge(
                 why: first.title.clone(),
             },
         };
+    }
+    if order.is_err() {
+        left_out.unchecked_since = Some(0);
     }
     // Malformed responses prove no violation, but the rest cannot be said to hold without them.
     if let Some(first) = malformed.first() {
@@ -180,6 +197,7 @@ fn round<'a>(
     options: &Options,
     progress: &mut Progress,
     out: &mut LeftOut,
+    wrong_writes: &mut Vec<WrongWrite>,
 ) -> Round {
     let mut placed = Vec::with_capacity(result.history.len() / 2);
     let mut hints = RevisionHints::up_to(result.history.len());
@@ -229,7 +247,15 @@ fn round<'a>(
     if !operations.malformed.is_empty() {
         return Round::Malformed(malformed(&operations, out));
     }
-    by_search(&calls, &operations, declared, options, progress, out)
+    by_search(
+        &calls,
+        &operations,
+        declared,
+        options,
+        progress,
+        out,
+        wrong_writes,
+    )
 }
 
 fn malformed(operations: &Operations, out: &mut LeftOut) -> Vec<Finding> {
@@ -255,6 +281,7 @@ fn by_search<'a>(
     options: &Options,
     progress: &mut Progress,
     out: &mut LeftOut,
+    wrong_writes: &mut Vec<WrongWrite>,
 ) -> Round {
     let revisions = Revisions::of(operations);
     progress.operations = operations.all.len() as u64;
@@ -342,19 +369,34 @@ fn by_search<'a>(
     if let Some(finding) = noted
         .iter()
         .chain(last)
+        .filter(|mismatch| {
+            !wrong_writes
+                .iter()
+                .any(|write| write.may_explain(mismatch, &facts))
+        })
         .find_map(|mismatch| blame_outdated(mismatch, known, &explainer, out))
     {
         return Round::Violated(vec![finding]);
     }
-    let mut note = |mismatch: &Mismatch, choices: usize| {
+    let certain = noted.iter().map(|mismatch| (mismatch, 0));
+    for (mismatch, choices) in certain.chain(last.map(|mismatch| (mismatch, choices))) {
+        let finding = explainer.mismatch(mismatch, choices);
+        let cause = wrong_writes
+            .iter()
+            .find(|write| write.may_explain(mismatch, &facts));
+        if cause.is_some_and(|write| write.kind != finding.kind) {
+            // It may also be another bug, so the rest of the history must not count as holding.
+            out.end_at(operations, mismatch.revision);
+            break;
+        }
+        let is_independent = cause.is_none();
         exclude_mismatch(mismatch, operations, out);
-        add(&mut witness, explainer.mismatch(mismatch, choices));
-    };
-    noted.iter().for_each(|mismatch| note(mismatch, 0));
-    if let SearchOutcome::Contradiction(mismatch) = &found {
-        note(mismatch, choices);
+        wrong_writes.extend(WrongWrite::of(mismatch, operations, finding.kind.as_ref()));
+        if is_independent {
+            add(&mut witness, finding);
+        }
     }
-    if !witness.is_empty() {
+    if !noted.is_empty() || last.is_some() {
         return Round::Violated(witness);
     }
     match found {

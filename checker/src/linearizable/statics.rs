@@ -4,6 +4,7 @@ use std::collections::BinaryHeap;
 
 use super::candidates::MaybeWrites;
 use super::explain::{Explainer, push_once};
+use super::facts::ObservedKv;
 use super::leases::time_to_live;
 use super::members::shift;
 use super::operation::{Op, Role};
@@ -95,7 +96,7 @@ pub(super) fn contradictions<'a>(
         found, out, writes, ..
     } = statics;
     if !writes.is_empty() {
-        out.writes(explainer.operations, &writes);
+        out.misordered_writes(explainer.operations, &writes, explainer.revisions.last);
     }
     describe(explainer, found)
 }
@@ -124,7 +125,7 @@ fn describe(explainer: &Explainer, mut found: Vec<Group>) -> Vec<Finding> {
         {
             first.explanation.push(shift.sentence());
             first.odd = vec![shift.member.clone()];
-            first.since = Some(shift.since);
+            first.since = first.at.into_iter().chain([shift.since]).min();
         }
         findings.push(first);
     }
@@ -152,6 +153,24 @@ impl DirectChecks<'_, '_> {
             }
             None => self.add_named(kind, ops, general, explain),
         }
+    }
+
+    /// Adds a finding about a key-value that `witness` proves to be outdated.
+    fn add_outdated(
+        &mut self,
+        shown: ObservedKv,
+        witness: Op,
+        explain: impl FnOnce(&Explainer) -> Finding,
+    ) {
+        let Some(previous) = self.explainer.stale_previous(shown) else {
+            return self.add_stale(Kind::Unseen, &[shown.op, witness], explain);
+        };
+        self.add_named(Kind::Unseen, &[shown.op], previous, |explainer| {
+            let mut finding = explain(explainer);
+            finding.members = vec![explainer.op(shown.op).member.to_owned()];
+            finding.facts.general_kind = Some(verdict::Kind::new(FindingKind::LostWrite));
+            finding
+        });
     }
 
     fn add_named(
@@ -398,7 +417,7 @@ impl DirectChecks<'_, '_> {
     /// Finds acknowledged puts that responses at the same or later revisions do not reflect.
     fn lost_writes(&mut self) {
         let facts = self.explainer.facts;
-        let mut unseen: Vec<(i64, Op, super::facts::ObservedKv)> = Vec::new();
+        let mut unseen: Vec<(i64, Op, ObservedKv)> = Vec::new();
         for (key, key_facts) in &facts.keys {
             for (revision, op) in &key_facts.puts {
                 if let Some(shown) = facts.unchanged(key, *revision)
@@ -411,9 +430,7 @@ impl DirectChecks<'_, '_> {
         }
         unseen.sort_by_key(|(revision, op, _)| (*revision, *op));
         for (revision, op, shown) in unseen {
-            self.add_stale(Kind::Unseen, &[shown.op, op], |t| {
-                t.unseen_write(shown, op, revision)
-            });
+            self.add_outdated(shown, op, |t| t.unseen_write(shown, op, revision));
             self.blame_key_values(shown.op);
         }
     }
@@ -431,7 +448,7 @@ impl DirectChecks<'_, '_> {
                 && !self.blamed[older.op]
                 && !self.blamed[newer.op]
             {
-                self.add_stale(Kind::Unseen, &[older.op, newer.op], |t| {
+                self.add_outdated(older, newer.op, |t| {
                     t.unseen_change(older, newer.op, revision, "was put")
                 });
                 self.blame_key_values(older.op);

@@ -1,7 +1,8 @@
 //! The responses that the linearizability check excluded, which the other checks must not use as evidence.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use super::Op;
 use crate::history::OperationId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +24,10 @@ pub struct LeftOut {
     pub(crate) from: Option<i64>,
     /// Operations at or after revision [`LeftOut::from`].
     pub(crate) beyond: HashSet<OperationId>,
+    /// The time from which responses were not checked, if the check stopped early.
+    pub(crate) unchecked_since: Option<u64>,
+    /// Revisions that do not identify one write, because the responses of writes contradict each other.
+    pub(crate) disputed: BTreeSet<i64>,
 }
 
 impl LeftOut {
@@ -38,6 +43,15 @@ impl LeftOut {
     /// Whether an operation's response was wholly or partly excluded.
     pub fn contains(&self, id: OperationId) -> bool {
         self.answers.contains_key(&id)
+    }
+
+    /// Whether the key-values that an operation returned were found wrong, or were left unchecked after a violation.
+    pub(crate) fn distrusts(&self, op: &Op<'_>) -> bool {
+        self.contains(op.id) || self.is_unchecked(op.latest())
+    }
+
+    pub(crate) fn is_unchecked(&self, at: u64) -> bool {
+        self.unchecked_since.is_some_and(|since| at >= since)
     }
 
     /// The revision from which nothing was checked, if contradictions made the rest of the history unusable.

@@ -90,7 +90,7 @@ fn timed_out_write_may_take_effect_last_but_a_failed_write_may_not() {
         End::Error(NO_LEASE),
     );
     let report = expect(&sim.finish(), Durable, Violated);
-    says(&report, &["a value that no request can have written"]);
+    says(&report, &["a value that no successful put wrote"]);
     assert!(report.findings[0].explanation[0].contains("requested lease not found"));
 }
 
@@ -214,7 +214,7 @@ fn value_that_no_request_wrote_is_a_violation() {
     let report = expect(&sim.finish(), Durable, Violated);
     says(
         &report,
-        &["2 keys on m2 have a value that no request can have written"],
+        &["2 keys on m2 have a value that no successful put wrote"],
     );
 }
 
@@ -271,7 +271,7 @@ fn a_transaction_writes_the_branch_it_took() {
     txn(true, &mut sim);
     sim.apply(&put("k", "else"), ALL);
     let report = expect(&sim.finish(), Durable, Violated);
-    says(&report, &["no request can have written"]);
+    says(&report, &["no successful put wrote"]);
     assert!(
         report.findings[0].explanation[0].contains("its other branch"),
         "{report:#?}"

@@ -565,3 +565,36 @@ fn many_keys_take_more_of_the_budget() {
     };
     assert_eq!(steps(400), steps(4) + 99);
 }
+
+#[test]
+fn an_outdated_previous_value_is_blamed_on_the_put_that_returned_it() {
+    let mut history = Builder::default();
+    history.op((0, 10), 1, put("a", "1"), put_at(2));
+    history.op((11, 20), 1, put("a", "2"), put_at(3));
+    history.op(
+        (21, 30),
+        2,
+        put_prev("a", "3"),
+        put_at_prev(4, kv("a", "1", 2, 2, 1)),
+    );
+    assert_eq!(rest(&history).0, ["put previous "]);
+    let finding = history.violated();
+    assert_eq!(finding.members, ["m2"]);
+    assert_eq!(finding.facts.general_kind.unwrap().what, "lost-write");
+}
+
+#[test]
+fn a_value_of_the_branch_not_taken_is_traced_to_its_transaction() {
+    let mut history = Builder::default();
+    history.op((0, 10), 1, put("a", "1"), put_at(2));
+    let txn = history.op(
+        (11, 20),
+        1,
+        swap("a", 9, "2"),
+        not_swapped(2, &[kv("a", "1", 2, 2, 1)]),
+    );
+    let read = history.op((21, 30), 2, get("a"), got(3, &[kv("a", "2", 2, 3, 2)]));
+    let finding = history.violated();
+    assert_eq!(finding.operations, [txn, read]);
+    assert!(finding.title.contains("not executed"), "{finding:?}");
+}

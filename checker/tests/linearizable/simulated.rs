@@ -286,7 +286,7 @@ fn a_member_that_replays_puts_is_named() {
         };
         let printed = witness[0].explanation.join(" ");
         assert!(
-            printed.contains("Every response of m2 from 1020.000 ms on"),
+            printed.contains("Every response of m2 from 1.025000 s on"),
             "{printed}"
         );
         assert!(printed.contains(&format!("{ahead} revision")), "{printed}");

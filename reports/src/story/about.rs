@@ -39,9 +39,9 @@ pub(super) fn of(
         _ => {}
     }
     if let (Some(member), Some(since)) = (member, since)
-        && !matches!(
+        && matches!(
             check.guarantee,
-            Guarantee::ProcessStaysUp | Guarantee::AuthConsistent
+            Guarantee::Converges | Guarantee::Durable | Guarantee::Linearizable
         )
     {
         let others = others(recorded, &finding.odd);
@@ -74,7 +74,7 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
         .processes()
         .filter(|event| event.member == member && event.at <= since);
     let end = ends
-        .filter(|event| event.event != ProcessEventKind::Started)
+        .filter(|event| event.event != ProcessEventKind::Started && event.is_planned())
         .last();
     let last = spans
         .iter()
@@ -83,7 +83,7 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
     let at = |ns| clock::moment(ns);
     let (sentences, from) = match (end, last) {
         // An armed fault kills without a step of its own.
-        (Some(end), last) if end.is_planned() && last.is_none_or(|last| last.from < end.at) => {
+        (Some(end), last) if last.is_none_or(|last| last.from < end.at) => {
             let by_step = last.filter(|last| {
                 last.until >= end.at && last.kind() != Some(FaultAction::Defragment)
             });
@@ -214,7 +214,7 @@ fn describe_lost_writes(recorded: &Recorded<'_>) -> Option<String> {
         }
         FindingKind::FromNowhere => {
             let has = is("has", "have");
-            format!("{keys} on {members} {has} a value that no request can have written.")
+            format!("{keys} on {members} {has} a value that no successful put wrote.")
         }
         _ => return None,
     })

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use checker::history::words::count;
 use checker::history::{Asked, LogLine, Response};
 use checker::run::Run;
-use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
+use checker::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ pub struct Story {
     /// The diverged members. Empty if there is no majority to compare with.
     #[serde(default)]
     pub odd: Vec<String>,
-    /// When the faulty members diverged, in nanoseconds since the start of the run.
+    /// When the first wrong message arrived, in nanoseconds since the start of the run.
     #[serde(default)]
     pub since: Option<u64>,
     /// The known bugs that `fix` names.
@@ -118,7 +118,7 @@ impl Story {
         {
             story.sentence = sentence::broken(&recorded, check, finding);
             story.odd = odd(&recorded, check, finding);
-            story.since = since(&recorded, finding, &story.odd);
+            story.since = since(&recorded, check, finding, &story.odd);
             story.about = about::of(&recorded, check, finding, story.since);
             story.proof = proof::of(&recorded, check.guarantee, finding);
             if check.guarantee == Guarantee::Limits && check.findings.len() > 1 {
@@ -242,19 +242,61 @@ fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<S
     if most { Vec::new() } else { odd }
 }
 
-fn since(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<u64> {
-    if finding.finding_kind() == Some(FindingKind::Exit) {
+/// When the first wrong message of the leading finding's failure arrived.
+fn since(
+    recorded: &Recorded<'_>,
+    leading: &CheckReport,
+    finding: &Finding,
+    odd: &[String],
+) -> Option<u64> {
+    if leading.guarantee == Guarantee::ProcessStaysUp {
         return finding.at;
     }
-    let checks = &recorded.report.judgement.checks;
-    let findings = checks.iter().flat_map(|check| &check.findings);
-    let same = findings.filter(|finding| !finding.odd.is_empty() && finding.odd == odd);
-    let answered = same.filter_map(|finding| finding.since).min();
+    let is_divergence = is_divergence(leading.guarantee);
+    let checks = recorded.report.judgement.checks.iter().filter(|check| {
+        check.guarantee == leading.guarantee || is_divergence && shows_divergence(check.guarantee)
+    });
+    let related = checks.flat_map(|check| &check.findings).filter(|other| {
+        other.kind.is_some()
+            && other.issue == finding.issue
+            && other.is_harmless() == finding.is_harmless()
+            && (odd.is_empty() || involves(other, odd))
+    });
     let diverged_at = match odd {
-        [only] => diverged_at(recorded, only),
+        [only] if is_divergence => diverged_at(recorded, only),
         _ => None,
     };
-    answered.into_iter().chain(diverged_at).min()
+    let times = related.flat_map(|other| [other.since, other.at]);
+    times.chain([diverged_at]).flatten().min()
+}
+
+/// Whether a member that violates this guarantee has a different state from the others.
+fn is_divergence(guarantee: Guarantee) -> bool {
+    use Guarantee as G;
+    matches!(
+        guarantee,
+        G::Converges | G::Durable | G::Linearizable | G::AuthConsistent
+    )
+}
+
+/// Whether a violation of this guarantee can be the first sign of a divergence.
+fn shows_divergence(guarantee: Guarantee) -> bool {
+    use Guarantee as G;
+    is_divergence(guarantee)
+        || matches!(
+            guarantee,
+            G::Watch | G::Serializable | G::RefusedHasNoEffect
+        )
+}
+
+/// Whether a finding blames one of `members` or, if it blames no member, concerns one.
+fn involves(finding: &Finding, members: &[String]) -> bool {
+    let named = if finding.odd.is_empty() {
+        &finding.members
+    } else {
+        &finding.odd
+    };
+    named.iter().any(|member| members.contains(member))
 }
 
 /// A copy of the run's plan whose list of upgrade and downgrade targets keeps only the stores that a member was
@@ -351,7 +393,7 @@ pub(super) fn diverged_at(recorded: &Recorded<'_>, member: &str) -> Option<u64> 
     for asked in recorded.run.asked() {
         match point(asked) {
             Some((applied, revision)) if asked.member == member => {
-                own.push((asked.at, applied, revision))
+                own.push((asked.until, applied, revision))
             }
             Some((applied, revision)) => {
                 others.insert(applied, revision);

@@ -253,8 +253,10 @@ fn lost(finding: &Finding, kind: FindingKind) -> Option<String> {
         (FindingKind::Undeleted, 0, 1) => "A deleted key is back.".into(),
         (FindingKind::Undeleted, 0, _) => "Deleted keys are back.".into(),
         (FindingKind::Undeleted, ..) => format!("Deleted keys are back on {odd}."),
-        (FindingKind::FromNowhere, 0, _) => "Keys hold values that were never written.".into(),
-        (FindingKind::FromNowhere, 1, _) => format!("{odd} holds a value that was never written."),
+        (FindingKind::FromNowhere, 0, _) => "Keys hold values that no successful put wrote.".into(),
+        (FindingKind::FromNowhere, 1, _) => {
+            format!("{odd} holds a value that no successful put wrote.")
+        }
         _ => return None,
     })
 }
@@ -287,8 +289,12 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
         FindingKind::WriteRevision => "A write returned a wrong revision.".into(),
         FindingKind::StaleList => "A list lacks a write below its revision.".into(),
         FindingKind::StaleTxn => "A failed conditional write returned an outdated state.".into(),
-        FindingKind::NobodyWrote => "A read returned a value that was never written.".into(),
+        // A second operation is the request that had the value.
+        FindingKind::NobodyWrote if finding.cited().count() == 1 => {
+            "A read returned a value that was never written.".into()
+        }
         FindingKind::PhantomRevision => "The revision increased without a write.".into(),
+        FindingKind::Deleted => "A delete returned a wrong number of deleted keys.".into(),
         FindingKind::Previous => "A response has a wrong previous value.".into(),
         FindingKind::Content if field == "lease" => "Responses report the wrong lease.".into(),
         _ => return None,

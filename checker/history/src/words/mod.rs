@@ -5,9 +5,11 @@
 
 mod answers;
 mod requests;
+mod time;
 
 pub use answers::answer;
 pub use requests::request;
+pub use time::{moment, moment_to, timestamp};
 
 use crate::Bytes;
 
@@ -97,7 +99,7 @@ pub fn printable(text: &str) -> String {
     plain
 }
 
-/// Formats a time as milliseconds since the run's start.
+/// Formats a duration in milliseconds.
 pub fn ms(at: u64) -> String {
     format!("{}.{} ms", at / 1_000_000, at / 100_000 % 10)
 }

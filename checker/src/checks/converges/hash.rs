@@ -8,7 +8,7 @@ use api::errors::is_future_revision;
 use super::{DivergedGroup, diverged_groups};
 use crate::checks::at_rest::{FinalRead, FinalReads, StatusRounds};
 use crate::checks::findings::Findings;
-use crate::history::words::{and, ms, verb};
+use crate::history::words::{and, timestamp, verb};
 use crate::history::{Asked, MaintenanceRequest, Outcome, Purpose, Request, Response};
 use crate::run::{Roster, Run, error_text};
 
@@ -258,7 +258,7 @@ fn missing(
         }
         let answer = error_text(&asked.outcome);
         let title = format!("{voter}'s hash could not be judged: it returned {answer}");
-        let when = format!("It was last requested at {}.", ms(asked.at));
+        let when = format!("It was last requested at {}.", timestamp(asked.at));
         let inconclusive = Finding::new(title, vec![when]).about(&[voter]);
         findings.inconclusive(inconclusive.observed([asked.id]));
     }

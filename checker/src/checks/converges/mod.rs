@@ -10,11 +10,11 @@
 mod content;
 mod hash;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::at_rest::{FinalReads, SettledMember, StatusRounds};
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{and, count, ms, verb};
+use crate::history::words::{and, count, ms, timestamp, verb};
 use crate::history::{Phase, Purpose, Response};
 use crate::run::Run;
 use crate::verdict::{Finding, FindingKind};
@@ -79,6 +79,20 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         ("keys", keys.unwrap_or(0) as u64),
     ];
     findings.finish(holds, &figures)
+}
+
+/// The members whose final revision or keys differ from those of the largest group of members.
+pub(super) fn diverged_members(run: &Run<'_>) -> BTreeSet<String> {
+    let CheckResult::Judged { findings, .. } = judge(run) else {
+        return BTreeSet::new();
+    };
+    let of_data = findings.violations().iter().filter(|finding| {
+        matches!(
+            finding.finding_kind(),
+            Some(FindingKind::Revision | FindingKind::Content)
+        )
+    });
+    of_data.flat_map(|finding| &finding.odd).cloned().collect()
 }
 
 /// A remark on whether the store's own corruption checks noticed the divergence. It does not affect the verdict.
@@ -271,7 +285,7 @@ fn diverged_revision(applied: u64, groups: &DivergedGroup<'_, i64, &SettledMembe
         .name_faulty(found, &names)
         .because(format!(
             "The last of these responses arrived at {}.",
-            ms(at)
+            timestamp(at)
         ))
         .observed(both().map(|settled| settled.observation))
         .of_revisions(&[revision, other])

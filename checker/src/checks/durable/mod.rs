@@ -20,7 +20,7 @@ use self::events::{KeyChanges, Removal, Write};
 use super::at_rest::{FinalRead, FinalReads, StatusRounds, describe};
 use super::findings::{CheckResult, Findings};
 use crate::history::Bytes;
-use crate::history::words::{and, count, ms, quote, verb};
+use crate::history::words::{and, count, quote, timestamp, verb};
 use crate::run::{Class, Op, OperationId, Run, error_text};
 use crate::verdict::{Finding, FindingKind};
 
@@ -82,6 +82,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             }
         }
     }
+    // A correct member also lacks the writes that only a diverged member applied, so blame needs a majority that agrees.
+    let sizes = || by_loss.values().map(|(members, _)| members.len());
+    let intact = judged - sizes().sum::<usize>();
+    let has_majority = sizes().chain([intact]).any(|size| 2 * size > judged);
     for (members, losses) in by_loss.into_values() {
         for kind in [
             FindingKind::Lost,
@@ -91,7 +95,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             let of_kind: Vec<_> = losses.iter().filter(|loss| loss.kind() == kind).collect();
             if !of_kind.is_empty() {
                 let mut found = report(kind, &members, &of_kind);
-                if 2 * members.len() < judged {
+                if has_majority && 2 * members.len() < judged {
                     found.odd.clone_from(&found.members);
                 }
                 findings.add_violation(kind, found);
@@ -276,7 +280,7 @@ fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Find
             verb(losses.len(), "is", "are"),
         ),
         _ => format!(
-            "{} on {names} {} a value that no request can have written, first {key}",
+            "{} on {names} {} a value that no successful put wrote, first {key}",
             count(losses.len(), "key"),
             verb(losses.len(), "has", "have"),
         ),
@@ -313,26 +317,26 @@ fn explain(loss: &Loss<'_, '_>) -> String {
     let read = format!(
         "{} read at {} holds {}",
         content.member,
-        ms(content.read_of(Some(key)).at),
+        timestamp(content.read_of(Some(key)).at),
         describe(content.keys.get(key).copied()),
     );
     let since = loss.stale_since.map_or_else(
         || ", and no delete or lease expiry can have followed".to_owned(),
-        |latest| format!(", whose last put was acknowledged at {}", ms(latest)),
+        |latest| format!(", whose last put was acknowledged at {}", timestamp(latest)),
     );
     let through = |op: &Op<'_>| format!("{} through {}", op.name(), op.member);
     match loss.how {
         LossKind::Lost(write, _) => {
             let value = write.value.map(|value| quote(&value.to_string()));
             let (op, value) = (through(&write.op), value.unwrap_or_default());
-            let (sent, done) = (ms(write.op.call), ms(write.latest));
+            let (sent, done) = (timestamp(write.op.call), timestamp(write.latest));
             format!(
                 "{key}: {op} put {value}, sent at {sent}, acknowledged at {done}; {read}{since}."
             )
         }
         LossKind::Undeleted(removal) => {
             let op = through(&removal.op);
-            let (sent, done) = (ms(removal.op.call), ms(removal.latest));
+            let (sent, done) = (timestamp(removal.op.call), timestamp(removal.latest));
             format!("{key}: {op} was sent at {sent} and acknowledged at {done}; {read}{since}.")
         }
         LossKind::FromNowhere(None) => {

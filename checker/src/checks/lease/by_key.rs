@@ -11,7 +11,7 @@ use super::expiry::Deadlines;
 use super::{finding, response_time};
 use crate::checks::at_rest::in_range;
 use crate::checks::findings::{CheckResult, Findings};
-use crate::history::words::{count, ms};
+use crate::history::words::{count, ms, timestamp};
 use crate::history::{Bytes, EventKind, Request, Response};
 use crate::run::{Class, LeasedPut, Op, Run, deletes, leased_puts};
 use crate::verdict::FindingKind;
@@ -86,7 +86,7 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
         lines.push(format!(
             "The {} received a delete of the key at {}, with revision {revision}.",
             watch.name(),
-            ms(*at)
+            timestamp(*at)
         ));
         let found = finding(title, lines, &[&leased.put, watch], early.len() - 1)
             .by_rule("No request deleted the key or revoked its lease.")
@@ -140,7 +140,7 @@ fn judge_reads<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings
         let seconds = count(*seconds as usize, "second");
         let title = format!("{key} still existed {seconds} after it should have expired");
         let mut lines = Vec::from_iter(describe_lease(leased));
-        let (name, at) = (op.name(), ms(op.call));
+        let (name, at) = (op.name(), timestamp(op.call));
         lines.push(format!("The {name}, sent at {at}, returned the key."));
         let found = finding(title, lines, &[&leased.put, op], late.len() - 1)
             .by_rule("In those seconds the store acknowledged writes, and no other key expired.")
@@ -170,9 +170,9 @@ fn describe_lease(leased: &LeasedPut<'_>) -> Option<String> {
     Some(format!(
         "The {}, sent at {}, granted a TTL of {}. The {}, sent at {}, put the key with that lease.",
         grant.name(),
-        ms(grant.call),
+        timestamp(grant.call),
         count((ttl / super::SECOND) as usize, "second"),
         leased.put.name(),
-        ms(leased.put.call),
+        timestamp(leased.put.call),
     ))
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread};
 use crate::checks::served::ServedSeconds;
-use crate::history::words::{count, ms};
+use crate::history::words::{count, timestamp};
 use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
 use crate::run::{Class, Op, Run};
 use crate::verdict::Finding;
@@ -144,12 +144,12 @@ impl Deadlines {
             "lease {} still existed {seconds} after it should have expired",
             id(refresh)
         );
-        let (name, at) = (refresh.name(), ms(response_time(refresh)));
+        let (name, at) = (refresh.name(), timestamp(response_time(refresh)));
         let mut explanation = vec![format!(
             "The {name} started its TTL, at {at} at the latest."
         )];
         explanation.extend(late.restarted_at.map(|at| {
-            let at = ms(at);
+            let at = timestamp(at);
             format!("An election or a restart may have reset the TTL, at {at} at the latest.")
         }));
         let op = sighting.op;
@@ -162,10 +162,10 @@ impl Deadlines {
         };
         explanation.push(format!(
             "The lease should have expired at {}, but the {}, sent to {} at {}, {evidence}.",
-            ms(late.deadline),
+            timestamp(late.deadline),
             op.name(),
             op.member,
-            ms(op.call),
+            timestamp(op.call),
         ));
         super::finding(title, explanation, &[refresh, op], 0)
             .by_rule(format!(

@@ -18,7 +18,7 @@ use api::errors::is_lease_not_found;
 
 use self::expiry::{Deadlines, Expiry, Sighting};
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{count, ms};
+use crate::history::words::{count, ms, timestamp};
 use crate::history::{Bytes, Outcome, Purpose, Request, Response};
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
@@ -446,13 +446,13 @@ fn ended_early_finding(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding 
             "The {} was sent to {} at {}, and the response granted a TTL of {}.",
             renewal.name(),
             renewal.member,
-            ms(renewal.call),
+            timestamp(renewal.call),
             count(seconds as usize, "second"),
         ),
         format!(
             "The {} got a response from {member} at {}: lease not found.",
             gone.name(),
-            ms(response_time(gone)),
+            timestamp(response_time(gone)),
         ),
     ];
     finding(title, explanation, &[renewal, gone], more).by_rule(
@@ -466,7 +466,7 @@ fn invalid_ttl_finding(asked: &Op<'_>, why: &str, more: usize) -> Finding {
         asked.member,
         id(asked)
     );
-    let (name, at) = (asked.name(), ms(response_time(asked)));
+    let (name, at) = (asked.name(), timestamp(response_time(asked)));
     let explanation = vec![format!("The {name} returned this at {at}.")];
     finding(title, explanation, &[asked], more)
 }
@@ -492,14 +492,14 @@ fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
         format!(
             "The {} was sent to {other} at {} and {reply} at {}: the lease was gone.",
             gone.name(),
-            ms(gone.call),
-            ms(response_time(gone)),
+            timestamp(gone.call),
+            timestamp(response_time(gone)),
         ),
         format!(
             "The {} was sent to {member} {} later, at {}, and the response gave the lease {}.",
             op.name(),
             ms(op.call - response_time(gone)),
-            ms(op.call),
+            timestamp(op.call),
             count(left as usize, "second"),
         ),
     ];

@@ -14,9 +14,10 @@ mod roles;
 use std::collections::BTreeMap;
 
 use self::needs::{AccessPath, AttachedKeys, NO_RANGE_END, RequiredPermission};
-use self::roles::{CheckWindow, Roles};
+use self::roles::CheckWindow;
+pub(crate) use self::roles::Roles;
 use super::findings::{CheckResult, Findings};
-use crate::history::words::{Detail, count, ms, range};
+use crate::history::words::{Detail, count, range, timestamp};
 use crate::history::{Access, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, Run};
@@ -287,8 +288,8 @@ impl Violation<'_> {
         let sent = |who: &str| {
             format!(
                 "The {name} was sent to {member} {who} at {} and returned at {}.",
-                ms(op.call),
-                ms(*at)
+                timestamp(op.call),
+                timestamp(*at)
             )
         };
         let (title, sent, rule) = match (need, op.user) {

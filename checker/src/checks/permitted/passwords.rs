@@ -9,7 +9,7 @@ use api::errors::is_auth_failed;
 
 use super::roles::Roles;
 use crate::checks::findings::Findings;
-use crate::history::words::ms;
+use crate::history::words::timestamp;
 use crate::history::{AuthRequest, ErrorOrigin, Outcome, Request};
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
@@ -125,10 +125,14 @@ pub(super) fn wrong_log_ins(
         };
         let first = || {
             let title = format!("{member} {did} password of user {name}");
-            let sent = format!("The {} was sent to {member} at {}.", op.name(), ms(op.call));
+            let sent = format!(
+                "The {} was sent to {member} at {}.",
+                op.name(),
+                timestamp(op.call)
+            );
             let rule = format!(
                 "{member} had acknowledged the current password at {} ({}), and it has not changed since.",
-                ms(change.op.latest()),
+                timestamp(change.op.latest()),
                 change.op.id
             );
             let found = Finding::new(title, vec![sent]).by_rule(rule);

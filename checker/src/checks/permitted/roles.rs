@@ -2,15 +2,16 @@
 
 use std::collections::HashMap;
 
+use super::needs::NO_RANGE_END;
 use crate::history::words::{Detail, range};
-use crate::history::{Access, AuthRequest, Bytes, Request};
-use crate::run::{Class, Run};
+use crate::history::{Access, AuthRequest, Bytes, Request, TxnOp};
+use crate::run::{Class, Op, Run};
 
 const ROOT: &str = "root";
 
 /// The roles of each user and the permissions of each role. If in doubt, a permission counts as granted.
 #[derive(Default)]
-pub(super) struct Roles<'a> {
+pub(crate) struct Roles<'a> {
     roles_of: HashMap<&'a str, Vec<&'a str>>,
     permissions: HashMap<&'a str, Vec<Permission<'a>>>,
     /// Each member's successful logins, as (response time, request time). A login proves that the member had auth
@@ -20,6 +21,8 @@ pub(super) struct Roles<'a> {
     changes: HashMap<&'a str, Vec<u64>>,
     /// The time spans in which auth may have been disabled.
     off: Vec<(u64, u64)>,
+    /// Whether a user may have lost a permission in a way that `permissions` does not track.
+    has_untracked_losses: bool,
 }
 
 struct Permission<'a> {
@@ -44,7 +47,7 @@ pub(super) struct CheckWindow {
 }
 
 impl<'a> Roles<'a> {
-    pub(super) fn of(run: &Run<'a>) -> Self {
+    pub(crate) fn of(run: &Run<'a>) -> Self {
         let mut roles = Self::default();
         for event in run.processes() {
             let changes = roles.changes.entry(&event.member).or_default();
@@ -75,13 +78,24 @@ impl<'a> Roles<'a> {
                         granted: (op.call, op.latest()),
                         until: u64::MAX,
                     };
-                    roles.permissions.entry(role).or_default().push(permission);
+                    let of_role = roles.permissions.entry(role).or_default();
+                    // A grant replaces an earlier one for the same keys.
+                    roles.has_untracked_losses |= of_role
+                        .iter()
+                        .any(|earlier| earlier.key == key && earlier.access != *access);
+                    of_role.push(permission);
                 }
                 Request::Auth(AuthRequest::RoleRevokePermission {
                     role,
                     key,
                     range_end,
                 }) if op.class == Class::Ok => revoked.push((op, role, key, range_end)),
+                Request::Auth(
+                    AuthRequest::RoleRevokePermission { .. }
+                    | AuthRequest::UserRevokeRole { .. }
+                    | AuthRequest::RoleDelete { .. }
+                    | AuthRequest::UserDelete { .. },
+                ) => roles.has_untracked_losses = true,
                 _ => {}
             }
         }
@@ -156,6 +170,39 @@ impl<'a> Roles<'a> {
                 },
             }
         }
+    }
+
+    /// Whether the user may have been allowed a transaction's writes, but not all of its reads.
+    pub(crate) fn may_forbid_only_reads(&self, op: &Op<'_>) -> bool {
+        let (Some(user), Request::Txn(txn)) = (op.user, op.request) else {
+            return false;
+        };
+        [op.call, op.ret.unwrap_or(op.call)].into_iter().any(|at| {
+            let when = CheckWindow {
+                from: at,
+                until: at,
+                locally: false,
+            };
+            let allows = |access: Access, key: &Bytes, end: &Bytes| {
+                self.may_allow(user, access, (key, end), when)
+            };
+            let (mut can_read, mut can_write) = (!self.has_untracked_losses, true);
+            let mut is_nested = false;
+            for step in txn.ops() {
+                match step {
+                    TxnOp::Range(read) => {
+                        can_read &= allows(Access::Read, &read.key, &read.range_end)
+                    }
+                    TxnOp::Put(put) => can_write &= allows(Access::Write, &put.key, NO_RANGE_END),
+                    TxnOp::Delete(delete) => {
+                        can_write &= allows(Access::Write, &delete.key, &delete.range_end)
+                    }
+                    // Some releases do not check the permissions of nested transactions.
+                    TxnOp::Txn(_) => is_nested = true,
+                }
+            }
+            !can_read && (can_write || is_nested)
+        })
     }
 
     pub(super) fn describe(&self, user: &str) -> String {

@@ -123,9 +123,14 @@ impl Violations {
             Entry::Occupied(mut place) => {
                 let (first, more) = place.get_mut();
                 *more += 1;
-                if !cites(first) && cites(&found) {
+                let since = [first.since, first.at, found.at]
+                    .into_iter()
+                    .flatten()
+                    .min();
+                if (!cites(&found), found.at) < (!cites(first), first.at) {
                     *first = found;
                 }
+                first.since = since.filter(|_| since < first.at);
             }
         }
     }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use super::breaches::{Property, Violations, content, describe_event};
 use super::known_events::{Contradiction, Difference, EventIndex, Fact, MemberRevisions, Origin};
 use crate::checks::at_rest::in_range;
-use crate::history::words::{ms, quote};
+use crate::history::words::{quote, timestamp};
 use crate::history::{Bytes, Event, EventKind, KeyValue, WatchDelivery, WatchResponse};
 use crate::run::{About, OperationId, Watch};
 use crate::verdict::Finding;
@@ -23,6 +23,10 @@ pub(super) struct Deliveries<'a> {
     pub(super) highest: Option<(i64, u64)>,
     /// The highest revision of a progress notification, and its arrival time.
     pub(super) progress: Option<(i64, u64)>,
+    /// Every value that `highest` has had.
+    pub(super) event_steps: Vec<(i64, u64)>,
+    /// Every value that `progress` has had.
+    pub(super) progress_steps: Vec<(i64, u64)>,
     pub(super) bookmarks: u64,
     /// The number of times that the watch was canceled as compacted and this could not be checked against the recorded
     /// compactions.
@@ -95,8 +99,8 @@ impl<'a> Deliveries<'a> {
                 format!("got progress to revision {revision} after an event of revision {highest}");
             let why = format!(
                 "The event arrived at {}, the progress at {}.",
-                ms(at),
-                ms(now)
+                timestamp(at),
+                timestamp(now)
             );
             self.add(
                 Property::LateProgress,
@@ -111,7 +115,7 @@ impl<'a> Deliveries<'a> {
                 let title = format!(
                     "got progress to revision {revision} after progress to revision {before}"
                 );
-                let why = format!("They arrived at {} and {}.", ms(at), ms(now));
+                let why = format!("They arrived at {} and {}.", timestamp(at), timestamp(now));
                 self.add(
                     Property::LateProgress,
                     now,
@@ -121,7 +125,10 @@ impl<'a> Deliveries<'a> {
                 );
             }
             Some((before, _)) if before == revision => {}
-            _ => self.progress = Some((revision, now)),
+            _ => {
+                self.progress = Some((revision, now));
+                self.progress_steps.push((revision, now));
+            }
         }
     }
 
@@ -153,12 +160,12 @@ impl<'a> Deliveries<'a> {
         let why = match asked {
             None => format!(
                 "No compaction at revision {compacted} had been requested by {}.",
-                ms(message.at)
+                timestamp(message.at)
             ),
             Some(op) if next > 0 && compacted <= next => format!(
                 "The {} at {} keeps revision {compacted} and all after it.",
                 op.name(),
-                ms(op.call)
+                timestamp(op.call)
             ),
             Some(_) => return,
         };
@@ -180,7 +187,11 @@ impl<'a> Deliveries<'a> {
         let ended_with = self.ended_with.filter(|_| !self.unfinished);
         if let Some((_, before)) = ended_with.filter(|(revision, _)| *revision == first) {
             let title = format!("got events of revision {first} in two messages");
-            let why = format!("They arrived at {} and {}.", ms(before), ms(at));
+            let why = format!(
+                "They arrived at {} and {}.",
+                timestamp(before),
+                timestamp(at)
+            );
             self.add(Property::Atomic, at, title, vec![why], &[first]);
         }
         self.ended_with = Some((last.kv.mod_revision, at));
@@ -233,7 +244,7 @@ impl<'a> Deliveries<'a> {
         let key = &event.kv.key;
         let request = watch.request;
         let words = describe_event(event);
-        let arrived = format!("It arrived at {}.", ms(at));
+        let arrived = format!("It arrived at {}.", timestamp(at));
         let unwanted = match event.kind {
             EventKind::Put => request.filter_put,
             EventKind::Delete => request.filter_delete,
@@ -260,7 +271,11 @@ impl<'a> Deliveries<'a> {
         if let Some((highest, before)) = self.highest.filter(|(highest, _)| revision < *highest) {
             let title = format!("got {words} after an event of revision {highest}");
             let found = of_event(event, at, title)
-                .because(format!("They arrived at {} and {}.", ms(at), ms(before)))
+                .because(format!(
+                    "They arrived at {} and {}.",
+                    timestamp(at),
+                    timestamp(before)
+                ))
                 .of_revisions(&[highest, revision]);
             self.breaches.add(Property::Ordered, found);
         }
@@ -269,14 +284,14 @@ impl<'a> Deliveries<'a> {
             event.kind == EventKind::Delete && known_events.may_be_deleted_twice(revision, key);
         if again && !by_one {
             let found = of_event(event, at, format!("got {words} twice"))
-                .because(format!("The second arrived at {}.", ms(at)));
+                .because(format!("The second arrived at {}.", timestamp(at)));
             self.breaches.add(Property::Unique, found);
         }
         if let Some((progress, progress_at)) =
             self.progress.filter(|(progress, _)| revision <= *progress)
         {
             let title = format!("received progress to revision {progress}, then got {words}");
-            let (progress_at, at_event) = (ms(progress_at), ms(at));
+            let (progress_at, at_event) = (timestamp(progress_at), timestamp(at));
             let found = of_event(event, at, title)
                 .because(format!(
                     "The progress arrived at {progress_at}, the event at {at_event}."
@@ -287,6 +302,7 @@ impl<'a> Deliveries<'a> {
         self.first.get_or_insert((revision, at));
         if self.highest.is_none_or(|(highest, _)| revision > highest) {
             self.highest = Some((revision, at));
+            self.event_steps.push((revision, at));
         }
     }
 
@@ -327,7 +343,8 @@ impl<'a> Deliveries<'a> {
         match known_events.compare(revision, &kv.key, fact) {
             None => {}
             Some(Contradiction::Writer(op)) => {
-                let found = of_event(event, at, format!("got {words}, which no request wrote"))
+                let title = format!("got {words}, which is not part of the write at that revision");
+                let found = of_event(event, at, title)
                     .because(format!(
                         "Revision {revision} was created by the {} through {}, which did not change {}.",
                         op.name(),
@@ -390,7 +407,7 @@ impl<'a> Deliveries<'a> {
                 let title = format!("got {words} without the previous key-value");
                 let found = of_event(event, at, title).because(format!(
                     "No compaction at {revision} or above was requested before {}, so the previous key-value still existed.",
-                    ms(at)
+                    timestamp(at)
                 ));
                 self.breaches.add(Property::PrevKv, found);
             }

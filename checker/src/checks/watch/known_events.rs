@@ -139,7 +139,7 @@ struct PossibleChanges<'a> {
 }
 
 impl<'a> PossibleChanges<'a> {
-    fn of(run: &Run<'a>) -> Self {
+    fn of(run: &Run<'a>, diverged: &BTreeSet<String>) -> Self {
         let mut changes = Self::default();
         let initial = run.initial_data().keys.into_values();
         changes.leased = initial
@@ -153,7 +153,8 @@ impl<'a> PossibleChanges<'a> {
                     .insert((&put.key, (!put.ignore_value).then_some(&put.value)));
                 changes.leased.extend((put.lease != 0).then_some(&put.key));
             }
-            if op.class != Class::Ok || run.left_out.contains(op.id) {
+            if op.class != Class::Ok || run.left_out.contains(op.id) || diverged.contains(op.member)
+            {
                 changes.deletes.extend(deletes(op.request));
             }
         }
@@ -198,7 +199,8 @@ pub(super) struct EventIndex<'a> {
 }
 
 impl<'a> EventIndex<'a> {
-    pub(super) fn of(run: &Run<'a>) -> Self {
+    /// Indexes the responses of all members but the `diverged` ones.
+    pub(super) fn of(run: &Run<'a>, diverged: &BTreeSet<String>) -> Self {
         let may_skip = run.about.differences.allows_skips();
         let initial_revision = run.initial_data().revision;
         let misreported = if may_skip {
@@ -210,8 +212,9 @@ impl<'a> EventIndex<'a> {
         let misreported: HashSet<_> = misreported.iter().map(|write| write.op.id).collect();
         let mut known_events = Self {
             initial_revision,
-            possible: may_skip.then(|| PossibleChanges::of(run)),
+            possible: may_skip.then(|| PossibleChanges::of(run, diverged)),
             left_out: run.left_out.clone(),
+            disputed: run.left_out.disputed.clone(),
             foreign_compactions: run.about.foreign_compactions,
             rewrites: run.ops.iter().any(
                 |op| matches!(op.request, Request::Txn(txn) if rewrites(&txn.success) || rewrites(&txn.failure)),
@@ -229,7 +232,8 @@ impl<'a> EventIndex<'a> {
                     *first = *op;
                 }
             }
-            if let Some(response) = op.response().filter(|_| !misreported.contains(&op.id)) {
+            let is_evidence = !misreported.contains(&op.id) && !diverged.contains(op.member);
+            if let Some(response) = op.response().filter(|_| is_evidence) {
                 known_events.answered(op, response);
             }
         }
@@ -310,7 +314,7 @@ impl<'a> EventIndex<'a> {
 
     fn put(&mut self, op: &Op<'a>, put: &'a PutRequest, response: &'a PutResponse, revision: i64) {
         let (create, version) = match (&response.prev_kv, put.prev_kv) {
-            _ if self.left_out.contains(op.id) => (None, None),
+            _ if self.left_out.distrusts(op) => (None, None),
             (Some(before), _) => (known(before.create_revision), known(before.version)),
             // Some stores ignore `prev_kv` in transactions, which is not the fault of a watch.
             (None, true) if matches!(op.request, Request::Put(_)) => (Some(revision), Some(0)),
@@ -342,7 +346,7 @@ impl<'a> EventIndex<'a> {
             return None;
         }
         let gone = Fact::deleted(Origin::Write(*op));
-        let shown = if self.left_out.contains(op.id) {
+        let shown = if self.left_out.distrusts(op) {
             &[]
         } else {
             response.prev_kvs.as_slice()
@@ -393,7 +397,7 @@ impl<'a> EventIndex<'a> {
     }
 
     fn insert(&mut self, revision: i64, key: &'a Bytes, fact: Fact<'a>) {
-        if matches!(fact.origin, Origin::Answer(op) if self.left_out.contains(op.id)) {
+        if matches!(fact.origin, Origin::Answer(op) if self.left_out.distrusts(&op)) {
             return;
         }
         let place = self.place(revision, fact.kind);

@@ -10,7 +10,8 @@
 //!
 //! gauntlet adds one guarantee, prompt, with a time limit, because a silent watch satisfies all the others.
 //!
-//! Revisions that two acknowledged writes both claim are left to the linearizability check.
+//! Revisions about which writes contradict each other are left to the linearizability check. A diverged member's
+//! responses are not evidence.
 //!
 //! Time and memory are linear in messages, events and responses. Each is visited once, and a key's known events once
 //! more for each watch of that key.
@@ -26,9 +27,10 @@ use self::breaches::{Property, content};
 use self::delivered::Deliveries;
 use self::known_events::{EventIndex, MemberRevisions};
 use self::prompt::{WatchActivity, prompt};
+use super::converges::diverged_members;
 use super::findings::{CheckResult, Findings};
 use super::served::was_held;
-use crate::history::words::{count, ms};
+use crate::history::words::{count, timestamp};
 use crate::history::{EventKind, Request, Response};
 use crate::run::{Class, Run, Watch};
 use crate::verdict::Finding;
@@ -38,26 +40,34 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         return CheckResult::NotRun("no client watched anything in this run");
     }
     let (watches, strays): (Vec<_>, Vec<_>) = run.watches.iter().map(stray::separate).unzip();
-    let mut known_events = EventIndex::of(run);
+    let diverged = diverged_members(run);
+    let mut known_events = EventIndex::of(run, &diverged);
     let reached = MemberRevisions::of(run);
-    let delivered: Vec<_> = watches
-        .iter()
-        .map(|watch| Deliveries::of(watch, &mut known_events, &reached, &run.about))
-        .collect();
-    let events: usize = delivered.iter().map(|watch| watch.events.len()).sum();
-    let bookmarks: u64 = delivered.iter().map(|watch| watch.bookmarks).sum();
     let serving = WatchActivity::of(run, &watches);
     let mut findings = Findings::default();
-    let mut active = 0;
-    for ((watch, mut delivered), strays) in watches.iter().zip(delivered).zip(strays) {
-        missing(watch, &mut delivered, &known_events);
-        prompt(watch, &mut delivered, (&known_events, &reached), &serving);
-        active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));
-        if delivered.breaches.is_empty() {
-            report_unfinished(run, watch, &mut findings);
+    let (mut events, mut bookmarks, mut active) = (0, 0, 0);
+    // Diverged members come last, so that their events are not evidence against other members.
+    let groups: (Vec<_>, Vec<_>) = watches
+        .iter()
+        .zip(strays)
+        .partition(|(watch, _)| !diverged.contains(watch.op.member));
+    for group in [groups.0, groups.1] {
+        let delivered: Vec<_> = group
+            .iter()
+            .map(|(watch, _)| Deliveries::of(watch, &mut known_events, &reached, &run.about))
+            .collect();
+        for ((watch, strays), mut delivered) in group.into_iter().zip(delivered) {
+            events += delivered.events.len();
+            bookmarks += delivered.bookmarks;
+            missing(watch, &mut delivered, &known_events);
+            prompt(watch, &mut delivered, (&known_events, &reached), &serving);
+            active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));
+            if delivered.breaches.is_empty() {
+                report_unfinished(run, watch, &mut findings);
+            }
+            delivered.breaches.report(watch, &mut findings);
+            strays.report(watch, &mut findings);
         }
-        delivered.breaches.report(watch, &mut findings);
-        strays.report(watch, &mut findings);
     }
     progress::judge(
         run,
@@ -165,8 +175,8 @@ fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) 
         let title = format!("{} was still behind at the end of the run", watch.name());
         let why = format!(
             "It received nothing from {} to {}. That is within the time limit: {member} was not serving for long enough, or the next message was large.",
-            ms(silent_since),
-            ms(gave_up)
+            timestamp(silent_since),
+            timestamp(gave_up)
         );
         findings.inconclusive(Finding::new(title, vec![why]).about(&[member]));
     } else {
@@ -182,6 +192,12 @@ fn lacks_messages(watch: &Watch<'_>) -> bool {
     let before_end = messages.filter(|message| Some(message.at) <= watch.op.ret);
     let recorded = [before_end.count() as u64, watch.messages.len() as u64];
     watch.counted().is_some_and(|n| !recorded.contains(&n))
+}
+
+/// The first of the ascending pairs of a revision and a time that reaches `revision`.
+fn first_past(steps: &[(i64, u64)], revision: i64) -> (i64, u64) {
+    let first = steps.partition_point(|(reached, _)| *reached < revision);
+    steps.get(first).copied().unwrap_or_default()
 }
 
 /// Finds the known events that a watch skipped.
@@ -213,12 +229,12 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: 
             continue;
         }
         let (property, past, at) = if revision > last_event {
-            let (progress, at) = delivered.progress.unwrap_or_default();
+            let (progress, at) = first_past(&delivered.progress_steps, revision);
             let past = format!("received progress to revision {progress}");
             (Property::Bookmarkable, past, at)
         } else {
-            let (_, at) = complete.unwrap_or_default();
-            let past = format!("went on to revision {last_event}");
+            let (next, at) = first_past(&delivered.event_steps, revision);
+            let past = format!("went on to revision {next}");
             if request.start_revision > 0 && first.is_none_or(|first| revision < first) {
                 (
                     Property::Resumable,
@@ -242,7 +258,7 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: 
             ))
             .because(format!(
                 "The event matches the watch, which had passed it at {}.",
-                ms(at)
+                timestamp(at)
             ))
             .seen(at)
             .citing([fact.origin.source()])

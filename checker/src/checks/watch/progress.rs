@@ -13,7 +13,7 @@ use super::known_events::{EventIndex, MemberRevisions};
 use super::prompt::WatchActivity;
 use crate::checks::findings::Findings;
 use crate::checks::served::was_held;
-use crate::history::words::{count, ms};
+use crate::history::words::{count, timestamp};
 use crate::history::{Meanwhile, Response, WatchResponse};
 use crate::run::{Run, Watch};
 use crate::verdict::Finding;
@@ -89,8 +89,8 @@ fn report_ignored(member: &str, ignored: &[(u64, &Watch<'_>)], findings: &mut Fi
     let finding = Finding::new(title, Vec::new())
         .because(format!(
             "From {} to {}, at least {} went to {member} on streams that were delivering each new write.",
-            ms(*first),
-            ms(*last),
+            timestamp(*first),
+            timestamp(*last),
             count(ignored.len(), "progress request"),
         ))
         .because(format!(

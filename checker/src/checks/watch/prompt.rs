@@ -14,7 +14,7 @@ use super::breaches::{Property, content};
 use super::delivered::Deliveries;
 use super::known_events::{EventIndex, MemberRevisions};
 use crate::checks::served::ServedSeconds;
-use crate::history::words::{count, ms};
+use crate::history::words::{count, timestamp};
 use crate::history::{Bytes, EventKind, Meanwhile, Response};
 use crate::run::{Run, Watch};
 use crate::verdict::{Finding, FindingKind, Kind};
@@ -228,9 +228,9 @@ pub(super) fn prompt<'a>(
                     ))
                     .because(format!(
                         "{member} had applied it at {}. No message reached the watch from {} to {}.",
-                        ms(applied),
-                        ms(since),
-                        ms(at)
+                        timestamp(applied),
+                        timestamp(since),
+                        timestamp(at)
                     ))
                     .seen(at)
                     .citing([fact.origin.source()])

@@ -3,7 +3,7 @@
 //! The recorder files a message for an unknown ID under the first watch of its stream.
 
 use super::breaches::{Property, Violations};
-use crate::history::words::{count, ms};
+use crate::history::words::{count, timestamp};
 use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
 use crate::verdict::Finding;
@@ -75,8 +75,8 @@ fn judge_after_cancellation(
     };
     let times = format!(
         "The cancellation arrived at {}, this message at {}.",
-        ms(cancellation.at),
-        ms(message.at)
+        timestamp(cancellation.at),
+        timestamp(message.at)
     );
     breaches.add(property, Finding::new(title, vec![times]).seen(message.at));
 }
@@ -87,7 +87,7 @@ fn unknown_watch(message: &WatchDelivery) -> Finding {
         describe(&message.response),
         message.response.watch_id
     );
-    let arrival = format!("The message arrived at {}.", ms(message.at));
+    let arrival = format!("The message arrived at {}.", timestamp(message.at));
     Finding::new(title, vec![arrival]).seen(message.at)
 }
 

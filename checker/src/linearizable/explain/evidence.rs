@@ -2,9 +2,10 @@
 
 use super::super::facts::ObservedKv;
 use super::super::leases::time_to_live;
-use super::super::operation::Role;
-use super::{Explainer, millis, push_once};
+use super::super::operation::{Operation, Role};
+use super::{Explainer, push_once};
 use crate::history::Request;
+use crate::history::words::timestamp;
 use crate::linearizable::operation::Op;
 use crate::model::describe;
 use crate::verdict::Finding;
@@ -172,6 +173,11 @@ impl Explainer<'_, '_> {
             .refused_puts
             .get(&(key, value))
             .and_then(|ops| ops.first());
+        let has_value = |op: &Operation| {
+            op.request
+                .puts()
+                .any(|put| put.key == *key && put.value == *value)
+        };
         let (title, lines, ops) = if let Some((made, op)) = self.wrote_elsewhere(shown) {
             let title = format!(
                 "{key} was returned with mod revision {revision}, but its write made revision {made}"
@@ -197,6 +203,19 @@ impl Explainer<'_, '_> {
                 "No other request put that value: the rejected one took effect.".to_owned(),
             ];
             (title, lines, vec![*op, shown.op])
+        } else if let Some(op) = self.operations.all.iter().position(has_value) {
+            let title = format!(
+                "{key} holds the value of a put that was reported as not executed, at revision {revision}"
+            );
+            let lines = vec![
+                format!(
+                    "{} contains that put, but failed or took its other branch.",
+                    self.full(op)
+                ),
+                observed,
+                "A put that is not executed has no effect.".to_owned(),
+            ];
+            (title, lines, vec![op, shown.op])
         } else {
             let title =
                 format!("{key} holds a value that no request wrote, at revision {revision}");
@@ -351,7 +370,7 @@ impl Explainer<'_, '_> {
         if let Some(expiry) = expiry.filter(|expiry| *expiry > by) {
             let line = format!(
                 "Leases had been granted by then, but none can have expired before {}.",
-                millis(expiry)
+                timestamp(expiry)
             );
             lines.insert(1, line);
         }

@@ -2,6 +2,7 @@
 
 use std::ops::RangeBounds as _;
 
+use super::super::facts::ObservedKv;
 use super::super::operation::each_executed;
 use super::Explainer;
 use crate::history::{
@@ -36,6 +37,18 @@ impl Explainer<'_, '_> {
             }
             _ => None,
         }
+    }
+
+    /// The kind of finding for an outdated key-value, if a put or delete returned it as the previous one.
+    pub(in super::super) fn stale_previous(&self, shown: ObservedKv) -> Option<Kind> {
+        let kind = self.kind(
+            FindingKind::Previous,
+            shown.op,
+            Some(&shown.kv.key),
+            Some(shown.kv),
+            "",
+        );
+        matches!(kind.request.as_str(), "put" | "delete").then_some(kind)
     }
 
     /// Whether a response differs from the model's because it does not reflect a put or delete at or before `revision`.

@@ -8,15 +8,12 @@ use super::calls::NEVER;
 use super::facts::Facts;
 use super::operation::{Op, Operation, OperationId, Operations};
 use super::revisions::Revisions;
+use crate::history::words::timestamp;
 use crate::history::{Bytes, Request, TxnOp};
 use crate::verdict::Finding;
 
 /// The maximum number of keys listed in a sentence.
 const KEYS_MAX: usize = 3;
-
-pub(super) fn millis(nanos: u64) -> String {
-    format!("{}.{:03} ms", nanos / 1_000_000, nanos / 1_000 % 1_000)
-}
 
 #[derive(Clone, Copy)]
 pub(super) struct Explainer<'a, 's> {
@@ -43,14 +40,17 @@ impl<'a> Explainer<'a, '_> {
         format!("{who}'s {}{through}", what(operation.request))
     }
 
-    /// Describes an operation's timing, for example `invoked at 12.000 ms, returned at 13.500 ms`.
+    /// Describes an operation's timing, for example `invoked at 1.012000 s, returned at 1.013500 s`.
     fn times(&self, op: Op) -> String {
         let operation = self.op(op);
-        let call = millis(operation.call);
+        let call = timestamp(operation.call);
         if operation.ret == NEVER {
             format!("invoked at {call}, result unknown")
         } else {
-            format!("invoked at {call}, returned at {}", millis(operation.ret))
+            format!(
+                "invoked at {call}, returned at {}",
+                timestamp(operation.ret)
+            )
         }
     }
 

@@ -192,8 +192,12 @@ impl Explainer<'_, '_> {
             }
             _ => None,
         };
-        if let Some(specific) = stale.and_then(|op| self.stale_kind(op)) {
-            finding.facts.general_kind = finding.kind.replace(Kind::new(specific));
+        let previous = match why {
+            Reason::Overwrites(shown) => self.stale_previous(*shown),
+            _ => None,
+        };
+        if let Some(specific) = previous.or_else(|| self.stale_kind(stale?).map(Kind::new)) {
+            finding.facts.general_kind = finding.kind.replace(specific);
         }
         if choices > 0 {
             finding.explanation.push(format!(
@@ -283,6 +287,7 @@ impl Explainer<'_, '_> {
         lines.push(format!("The response is {answered}."));
         lines.push(format!("The writes up to revision {at} leave {expected}."));
         let mut finding = self.finding(title, lines, &ops);
+        finding.members = vec![self.op(op).member.to_owned()];
         let lacks = *kind == DifferenceKind::Presence && *expected != Side::KeyValue(None);
         finding.facts.missing = lacks.then_some(EventKind::Put);
         push_once(&mut finding.revisions, revision);

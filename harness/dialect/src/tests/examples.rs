@@ -118,6 +118,35 @@ fn gaps_and_revisions_of_grants_are_violations_unless_declared() {
 }
 
 #[test]
+fn responses_that_follow_from_a_partial_delete_are_neither_blamed_nor_passed() {
+    let (mut history, [_, b, _]) = puts_with_gaps();
+    let prefix = DeleteRequest {
+        key: "k/".into(),
+        range_end: "k0".into(),
+        ..DeleteRequest::default()
+    };
+    history.op((40, 41), 1, Request::Delete(prefix), deleted(41, 1));
+    history.op((50, 51), 2, list("k/"), got(41, &[b]));
+    history.op((60, 61), 3, get("k/a"), got(41, &[]));
+    let records = recorded(history.records.clone());
+    for without in [&[GAPS][..], &[GAPS, BY_KEY]] {
+        assert_eq!(kinds(&records, without, Linearizable), ["deleted"]);
+        assert_eq!(
+            check(&records, without, Linearizable).rest,
+            Some(Verdict::Inconclusive)
+        );
+    }
+
+    // An unrelated violation is still reported.
+    history.op((70, 71), 1, put("x", "4"), put_at(42));
+    history.op((80, 81), 2, get("x"), got(41, &[]));
+    assert_eq!(
+        kinds(&recorded(history.records), &[GAPS], Linearizable),
+        ["inversion", "deleted"]
+    );
+}
+
+#[test]
 fn a_write_without_a_response_can_fill_any_gap() {
     let (mut history, [_, _, a]) = puts_with_gaps();
     history.op((22, 23), 2, delete("k/b"), Unknown);
