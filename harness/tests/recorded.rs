@@ -5,6 +5,7 @@
 //! KB): `tar -C runs/latest -cz plan.toml {history,faults,observations}.jsonl > STORE/NAME.tar.gz`.
 
 mod attribution;
+mod ground_truth;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

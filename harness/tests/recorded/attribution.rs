@@ -225,3 +225,22 @@ fn only_a_users_entry_names_a_scenario_that_shadows_a_built_in_one() {
     assert!(!by_scenario(&plan, "check . --json"));
     assert!(by_scenario(&plan, "check . --json --known bugs.toml"));
 }
+
+/// In both runs, a member denies transactions that read and write. Only in the second is a read the sole reason.
+#[test]
+fn a_denied_transaction_points_to_its_read_only_if_that_is_forbidden() {
+    for (run, bug) in [("auth-member-add", "14571"), ("auth-txn-read", "18667")] {
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(
+            &Path::new(RUNS).join(format!("embedded/{run}-{bug}.tar.gz")),
+            dir.path(),
+        );
+        relabel(dir.path(), "3.5.5");
+        let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
+        plan.scenario = "mine".into();
+        write(dir.path(), "plan.toml", &plan.to_toml());
+        let (judgement, _) = harness::judging::judge(dir.path()).expect("a run");
+        let known = Vec::from_iter(judgement.known.into_iter().map(|known| known.issue));
+        assert_eq!((known, judgement.new), (vec![format!("etcd #{bug}")], 0));
+    }
+}

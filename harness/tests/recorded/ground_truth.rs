@@ -1,0 +1,164 @@
+//! In a run with a planted bug or a skipped function, the faulty members and the earliest time of a wrong message are
+//! known. No finding or headline may contradict them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use checker::history::FaultRecord;
+use checker::run::{About, Recorded, Run};
+use checker::verdict::{Finding, FindingKind, Guarantee};
+use store::bugs::Bug;
+
+use self::Cause::{Fault, Traffic};
+use super::{RUNS, unpack};
+
+/// What makes a member faulty.
+#[derive(Clone, Copy)]
+enum Cause {
+    /// Being the target of this action of `faults.jsonl`.
+    Fault(&'static str),
+    /// Client requests alone, on every member.
+    Traffic,
+}
+
+const CAUSES: &[(&str, Cause)] = &[
+    ("3.5.16/auth-member-add-14571", Fault("member_add")),
+    ("3.5.16/defrag-crash-14685", Fault("kill")),
+    ("3.6.17/skipped-put", Fault("hit")),
+    ("embedded/apply-crash-13766", Fault("kill")),
+    ("embedded/auth-crash-11651", Fault("kill")),
+    ("embedded/auth-member-add-14571", Fault("member_add")),
+    (
+        "embedded/auth-stale-permissions-13883",
+        Fault("heal_network"),
+    ),
+    ("embedded/auth-trespass-15815", Traffic),
+    ("embedded/auth-trespass-33343", Traffic),
+    ("embedded/auth-trespass-33413", Traffic),
+    ("embedded/auth-trespass-44283", Traffic),
+    ("embedded/auth-trespass-xg4h", Traffic),
+    ("embedded/auth-txn-read-18667", Traffic),
+    ("embedded/compact-crash-17780", Fault("restart")),
+    ("embedded/compact-resume-19179", Fault("restart")),
+    ("embedded/compact-rewrite-22376", Traffic),
+    ("embedded/defrag-crash-14685", Fault("kill")),
+    ("embedded/defrag-crash-hash-skips", Fault("restart")),
+    ("embedded/defrag-snapshot-20271", Fault("defragment")),
+    ("embedded/deposed-leader-deposed-read", Fault("cut")),
+    ("embedded/learner-learner-votes", Fault("kill")),
+    ("embedded/lease-expiry-lease-stays", Traffic),
+    ("embedded/lease-expiry-watch-silent", Traffic),
+    ("embedded/lease-keepalive-early-expiry", Traffic),
+    ("embedded/promotion-lost", Fault("restart")),
+    ("embedded/quota-22139", Traffic),
+    ("embedded/read-index-20418", Fault("cut")),
+    ("embedded/steady-old-reads", Traffic),
+    ("embedded/steady-prev-kv", Traffic),
+    ("embedded/wal-crash-14370", Fault("kill")),
+    ("embedded/watch-progress-15220", Traffic),
+    ("embedded/watch-slow-17529", Traffic),
+    ("embedded/watch-snapshot-15271", Fault("heal_network")),
+    ("embedded/watch-snapshot-20221", Fault("heal_network")),
+    ("embedded/watch-tombstone-18089", Traffic),
+];
+
+/// The time from which each member can be faulty.
+struct Truth<'a>(BTreeMap<&'a str, u64>);
+
+impl<'a> Truth<'a> {
+    fn of(run: &Run<'a>, cause: Cause) -> Self {
+        let Fault(wanted) = cause else {
+            let start = run.traffic()[0].call;
+            return Self(run.ops.iter().map(|op| (op.member, start)).collect());
+        };
+        let mut faulty = BTreeMap::new();
+        for record in &run.recorded.faults.list {
+            if let FaultRecord::Fault {
+                at,
+                action,
+                targets,
+                ..
+            } = record
+                && action == wanted
+            {
+                for target in targets {
+                    faulty.entry(target.as_str()).or_insert(*at);
+                }
+            }
+        }
+        Self(faulty)
+    }
+
+    fn is_faulty(&self, member: &str, at: Option<u64>) -> bool {
+        self.0.get(member).is_some_and(|since| Some(*since) <= at)
+    }
+
+    /// Whether a statement has a time, at which some member and all that it blames were faulty.
+    fn admits(&self, blamed: &[String], at: Option<u64>) -> bool {
+        self.0.keys().any(|member| self.is_faulty(member, at))
+            && blamed.iter().all(|member| self.is_faulty(member, at))
+    }
+
+    fn admits_finding(&self, guarantee: Guarantee, finding: &Finding) -> bool {
+        // A comparison of final states lists correct members too, without blaming them.
+        let is_comparison = matches!(guarantee, Guarantee::Durable | Guarantee::Converges);
+        // None of the bugs invents a value.
+        let lacks_writer =
+            finding.finding_kind() == Some(FindingKind::NobodyWrote) && finding.cited().count() < 2;
+        !lacks_writer
+            && self.admits(&finding.odd, finding.at)
+            && self.admits(&finding.odd, finding.since.or(finding.at))
+            && (is_comparison
+                || finding
+                    .members
+                    .iter()
+                    .any(|member| self.is_faulty(member, finding.at)))
+    }
+}
+
+/// The findings and the headline of a run that contradict its cause.
+fn false_statements(dir: &Path, cause: Cause) -> Vec<String> {
+    let recorded = Recorded::read(dir).expect("a run");
+    let truth = Truth::of(&Run::of(&recorded, About::default()), cause);
+    let (judgement, story) = harness::judging::judge(dir).expect("a run");
+    let mut wrong = Vec::new();
+    if !truth.admits(&story.odd, story.since) {
+        wrong.push(format!("{} (since {:?})", story.sentence, story.since));
+    }
+    for check in &judgement.checks {
+        for finding in check
+            .findings
+            .iter()
+            .filter(|finding| finding.kind.is_some())
+        {
+            if !truth.admits_finding(check.guarantee, finding) {
+                wrong.push(format!(
+                    "{} (at {:?}, blames {:?})",
+                    finding.title, finding.at, finding.odd
+                ));
+            }
+        }
+    }
+    wrong
+}
+
+#[test]
+fn no_finding_names_a_correct_member_or_a_time_before_its_cause() {
+    let mut unrecorded = BTreeSet::from_iter(Bug::ALL.iter().map(|bug| bug.id()));
+    let mut wrong = BTreeMap::new();
+    for (name, cause) in CAUSES {
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(&Path::new(RUNS).join(format!("{name}.tar.gz")), dir.path());
+        let plan = harness::judging::read_plan(dir.path()).expect("a plan");
+        if let Some(planted) = plan.planted {
+            unrecorded.remove(planted.issue.as_str());
+        }
+        wrong.insert(name, false_statements(dir.path(), *cause));
+    }
+    wrong.retain(|_, statements| !statements.is_empty());
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(
+        unrecorded.is_empty(),
+        "record a run with each of {unrecorded:?}"
+    );
+}
