@@ -23,7 +23,7 @@ const filterInputs = /** @type {HTMLInputElement[]} */ (selectAll("#filters [nam
 function recordLine(row) {
   const line = element("div", `line record ${row.severity} ${row.isCited ? "cited" : ""}`,
     element("span", "quiet", row.extra?.untimed ? "–" : moment(row.at)),
-    element("span", "", row.members),
+    element("span", "", run.members.length > 1 && row.members === run.members.join(" ") ? "all" : row.members),
     element("span", "quiet", sourceOf(row)),
     element("span", "text", unpadded(row.text.slice(0, 2000)), " ", element("span", "quiet", outcomeOf(row))),
     element("span", "quiet", row.revision > 0 ? String(row.revision) : ""));
@@ -45,6 +45,7 @@ function recordListing() {
   }
   const { view: [from, until], filters: { watch } } = state;
   const start = run.moment !== null && run.moment >= from && run.moment <= until ? run.moment : from;
+  const divergent = state.tabs.includes("raft") ? rows.findIndex(({ kind, severity }) => kind === "raft" && severity === "error") : -1;
   return {
     head: element("div", "line record", ...["Time", "Member", "Source", "Record", "Revision"].map((name) => element("span", "", name))),
     status: [
@@ -52,7 +53,7 @@ function recordListing() {
       outside ? button("link", VIEW_KEYS[0], `${count(outside)} more outside the zoom`) : "",
     ],
     length: rows.length,
-    start: partitionPoint(rows, ({ at }) => at < start),
+    start: divergent >= 0 ? divergent : partitionPoint(rows, ({ at }) => at < start),
     render: (line) => recordLine(rows[line]),
     rowOf: (line) => rows[line],
     lineOf: (row) => rows.indexOf(row),
