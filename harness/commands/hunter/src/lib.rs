@@ -6,6 +6,7 @@
 //!   and checks the history. [`shrink`] reduces a failing sequence.
 //! - [`places`] lists the functions that traffic reaches, so that each can be paused in turn.
 //! - [`finds`] stores one finding ([`find`]) per cause, with a [`page`] and a [`script`]. Intended behaviour is not stored.
+//! - [`issue`] writes the same page for the failure of a plan, with a script of that plan.
 //! - [`support`] fits requests to a store that lacks features of etcd.
 //! - [`avoid`] recognises requests that would only trigger a finding again.
 #![forbid(unsafe_code)]
@@ -18,6 +19,7 @@ mod faults;
 pub mod find;
 pub mod finds;
 pub(crate) mod finish;
+pub mod issue;
 mod launch;
 mod page;
 pub(crate) mod places;

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use checker::history::words::printable;
 use client::calls::Call;
 use reports::quoted;
 use scenarios::bugs::NEWEST;
@@ -13,11 +14,20 @@ use crate::sequence::{Fault, Line, Sequence, Twin};
 use crate::state;
 use crate::twin::Responses;
 
-const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
+pub(crate) const RUN_WITH_CURL: &str = "Run this with bash, with `etcd` and `curl` on the path.";
+pub(crate) const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
 
 pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
-    let launch = Launch::of(&finding.store);
-    let is_etcd = launch == Some(Launch::Etcd);
+    render(
+        finding,
+        &reproduction(finding, repro),
+        &expected(finding, repro),
+    )
+}
+
+/// Builds a page from a finding, and the Markdown of its sections on how to reproduce it and on what was expected.
+pub(crate) fn render(finding: &HuntFinding, reproduction: &str, expected: &str) -> String {
+    let is_etcd = Launch::of(&finding.store) == Some(Launch::Etcd);
     let mut text = format!("# {}\n\n* **Effect:** {}.\n", finding.title, finding.cost());
     if let Some(known) = &finding.known {
         let _ = writeln!(text, "* **Known** as {known}.");
@@ -66,11 +76,34 @@ pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
              report it to\n  {contact}."
         );
     }
-    text.push_str("\n## To reproduce\n\n");
+    let happened = text_block(&finding.explanation);
+    let _ = writeln!(
+        text,
+        "\n## To reproduce\n\n{reproduction}\n## What happened\n\n{happened}\n\n## What was expected\n\n{expected}"
+    );
+    escape_controls(&text)
+}
+
+/// Formats the first lines of untrusted text as a code block.
+pub(crate) fn text_block(lines: &[String]) -> String {
+    let lines = lines
+        .iter()
+        .take(20)
+        .map(|line| line.replace("```", "'''") + "\n");
+    format!("```text\n{}```", String::from_iter(lines))
+}
+
+/// Formats untrusted text as inline code.
+pub(crate) fn code(text: &str) -> String {
+    format!("`{}`", printable(text).replace('`', r"\x60"))
+}
+
+fn reproduction(finding: &HuntFinding, repro: &Reproducer) -> String {
+    let mut text = String::new();
     let store = quoted(&finding.store);
     match repro {
         Reproducer::Requests(sequence) => {
-            if let Some(launch) = &launch {
+            if let Some(launch) = &Launch::of(&finding.store) {
                 scripts(&mut text, finding, sequence, launch);
                 text.push_str("Or: ");
             }
@@ -92,16 +125,7 @@ pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
             );
         }
     }
-    text.push_str("\n## What happened\n\n```text\n");
-    for line in finding.explanation.iter().take(20) {
-        let _ = writeln!(text, "{}", line.replace("```", "'''"));
-    }
-    let _ = writeln!(
-        text,
-        "```\n\n## What was expected\n\n{}",
-        expected(finding, repro)
-    );
-    escape_controls(&text)
+    text
 }
 
 /// Escapes control characters, which keys and log lines may contain. With a NUL byte, tools treat the page as binary.
@@ -130,7 +154,7 @@ fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence, launch
         )
     };
     text.push_str(match launch {
-        Launch::Etcd => "Run this with bash, with `etcd` and `curl` on the path.",
+        Launch::Etcd => RUN_WITH_CURL,
         Launch::Command(_) => "Run this with bash in this directory, with `grpcurl` on the path.",
     });
     if sequence.setup.clients > 1 {

@@ -30,7 +30,7 @@ impl Sighting {
 
     /// Extracts a verdict's findings, one per symptom and known bug. If a member crashed, hangs and later findings are
     /// treated as consequences of the crash.
-    fn all_in(judgement: &Judgement) -> Vec<Self> {
+    pub(crate) fn all_in(judgement: &Judgement) -> Vec<Self> {
         let first_crash = Failure::each(judgement)
             .filter(|(failure, _)| failure.guarantee == Some(Guarantee::ProcessStaysUp))
             .map(|(_, finding)| finding.at.unwrap_or(0))

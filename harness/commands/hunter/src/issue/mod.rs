@@ -1,0 +1,175 @@
+//! Writes the issue page of a plan's failure, with a script that needs only etcd, bash and curl.
+
+mod script;
+mod shell;
+mod steps;
+mod trial;
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::time::Instant;
+
+use checker::history::words::printable;
+use checker::verdict::{Guarantee, Judgement};
+use reports::Story;
+use runner::campaign::odds::HitCount;
+use runner::run::run_dir::write_whole;
+use scenarios::plan::Plan;
+
+use self::script::{HEAD_STARTS, Script, omissions};
+pub use self::trial::ScriptRuns;
+use crate::find::{HuntFinding, ReproductionRate};
+use crate::page::{GUARANTEES, RUN_WITH_CURL, code, render, text_block};
+use crate::sign::Sighting;
+
+/// The names of the page and the script in a run directory.
+pub const PAGE: &str = "README.md";
+pub const SCRIPT: &str = "reproduce.sh";
+
+/// The most omitted steps that a page describes.
+const OMISSIONS_MAX: usize = 20;
+
+/// The script for a plan that violated these guarantees. The error says why the plan cannot have one.
+pub fn script_of(plan: &Plan, violated: &[Guarantee]) -> Result<String, &'static str> {
+    Script::of(plan, violated, HEAD_STARTS[0]).map(|script| script.text)
+}
+
+/// A failed run, and the script that reproduces it.
+pub struct Issue<'a> {
+    plan: &'a Plan,
+    finding: HuntFinding,
+    violated: Vec<Guarantee>,
+    script: Result<(String, ScriptRuns), &'static str>,
+}
+
+impl<'a> Issue<'a> {
+    pub fn new(plan: &'a Plan, judgement: &Judgement, story: &Story) -> Self {
+        let mut finding = HuntFinding {
+            store: plan.tested_store().spec.clone(),
+            ..HuntFinding::default()
+        };
+        let sightings = Sighting::all_in(judgement);
+        if let Some(sighting) = sightings
+            .iter()
+            .min_by_key(|sighting| sighting.known.is_some())
+        {
+            finding.update_from(sighting, false);
+        }
+        finding.title = printable(story.sentence.trim_end_matches('.'));
+        let checks = judgement.checks.iter().filter(|check| {
+            judgement
+                .broken()
+                .any(|guarantee| guarantee == check.guarantee)
+        });
+        let summaries = checks.map(|check| format!("{}: {}", check.guarantee, check.summary));
+        let about = story
+            .about
+            .split_inclusive(". ")
+            .map(|sentence| sentence.trim_end().to_owned());
+        finding.explanation = about.chain(summaries).collect();
+        let violated = Vec::from_iter(judgement.broken());
+        let script = script_of(plan, &violated).map(|text| (text, ScriptRuns::default()));
+        Self {
+            plan,
+            finding,
+            violated,
+            script,
+        }
+    }
+
+    /// Runs the script on an etcd binary, at most until the deadline. Tries another timing if it does not reproduce.
+    pub fn try_script(&mut self, etcd: &Path, deadline: Instant) -> anyhow::Result<()> {
+        let scripts = HEAD_STARTS
+            .into_iter()
+            .flat_map(|time| Script::of(self.plan, &self.violated, time));
+        let mut scripts = Vec::from_iter(scripts);
+        scripts.dedup_by(|a, b| a.text == b.text);
+        for (index, script) in scripts.into_iter().enumerate() {
+            let runs = ScriptRuns::measure(&script, etcd, deadline)?;
+            let has_reproduced = runs.reproduced > 0;
+            if index == 0 || has_reproduced {
+                self.script = Ok((script.text, runs));
+            }
+            if has_reproduced {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The results of the script, or why there is no script.
+    pub fn script_runs(&self) -> Result<&ScriptRuns, &'static str> {
+        self.script
+            .as_ref()
+            .map(|(_, runs)| runs)
+            .map_err(|why| *why)
+    }
+
+    /// Describes each part of the plan that a script cannot perform.
+    pub fn omissions(&self) -> Vec<String> {
+        omissions(self.plan)
+    }
+
+    /// Writes the page and the script. `rate` is the plan's reproduction rate, `summary` describes the plan in
+    /// Markdown, and `command` reruns it.
+    pub fn write(
+        &self,
+        dir: &Path,
+        rate: HitCount,
+        summary: &str,
+        command: &str,
+    ) -> anyhow::Result<()> {
+        let mut finding = self.finding.clone();
+        finding.tried = vec![ReproductionRate {
+            store: finding.store.clone(),
+            shown: rate.shown,
+            runs: rate.runs,
+        }];
+        let reproduction = format!(
+            "{summary}\n\n{}With gauntlet: {}\n",
+            self.script_section(),
+            code(command)
+        );
+        let mut expected = format!("These guarantees hold (see {GUARANTEES}):\n");
+        for guarantee in &self.violated {
+            let _ = write!(expected, "\n* `{guarantee}`: {}.", guarantee.promise());
+        }
+        write_whole(
+            &dir.join(PAGE),
+            render(&finding, &reproduction, &expected).as_bytes(),
+        )?;
+        if let Ok((script, _)) = &self.script {
+            write_whole(&dir.join(SCRIPT), script.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn script_section(&self) -> String {
+        let mut text = String::new();
+        let mut omissions = self.omissions();
+        if omissions.len() > OMISSIONS_MAX {
+            let more = omissions.split_off(OMISSIONS_MAX).len();
+            omissions.push(format!("{more} more steps; see `plan.toml`."));
+        }
+        if !omissions.is_empty() {
+            let _ = write!(
+                text,
+                "**A bash script cannot perform these parts of the plan:**\n\n* {}\n\n",
+                omissions.join("\n* ")
+            );
+        }
+        let _ = match &self.script {
+            Err(why) => write!(text, "There is no standalone script, because {why}.\n\n"),
+            Ok((script, runs)) => write!(
+                text,
+                "{RUN_WITH_CURL} The script {runs}.\n\n<details><summary>{SCRIPT}</summary>\n\n```sh\n{script}```\n\n</details>\n\n"
+            ),
+        };
+        if let Ok(runs) = self.script_runs()
+            && !runs.output.is_empty()
+        {
+            let _ = write!(text, "It printed:\n\n{}\n\n", text_block(&runs.output));
+        }
+        text
+    }
+}
