@@ -5,7 +5,8 @@ use std::time::Duration;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use runner::campaign::Jobs;
-use triage::shrink::shrink;
+use runner::system::console::{errln, outln};
+use triage::shrink::shrink_with;
 
 use super::KnownBugs;
 use super::rerun::RerunArgs;
@@ -21,19 +22,25 @@ Searches for the smallest plan that still violates the same guarantee: first few
 fewer members, then less time. Runs are not deterministic, so each candidate is repeated until the result is \
 statistically clear. Finally, each remaining fault is removed in turn to measure its effect.
 
+Writes README.md, a page to paste into an issue, and reproduce.sh, which needs only etcd, bash and curl. The \
+page states how often that script reproduced the failure.
+
 Exit codes: 0 a plan was found and its run directory is printed, 1 the violation did not reproduce, 2 stopped \
-by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed).";
+by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed), or no time was left for the search.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
     #[command(flatten)]
     again: RerunArgs,
-    /// Time limit for the search. When it expires, the smallest plan so far is reported.
+    /// Time limit for the search, the runs of the script and the control runs together.
     #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = duration)]
     time: Duration,
     /// Number of parallel runs, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "auto")]
     jobs: Jobs,
+    /// Print the result as JSON, and the progress on standard error.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     known: KnownBugs,
 }
@@ -43,8 +50,18 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let Some((ready, before)) = args.again.prepare()? else {
         return Ok(Conclusion::failure(Exit::NothingRan));
     };
-    let (exit, reproductions) = shrink(ready, &before, args.time, args.jobs)?;
+    let print = |line: &str| {
+        if args.json {
+            errln!("{line}")
+        } else {
+            outln!("{line}")
+        }
+    };
+    let shrunk = shrink_with(ready, &before, args.time, args.jobs, &print)?;
+    if args.json {
+        outln!("{}", serde_json::to_string(&shrunk)?);
+    }
     let reproduced = "run(s) of the original plan that reproduced the violation";
-    let coverage = Coverage::some(reproductions, reproduced);
-    Ok(Conclusion::new(exit, coverage))
+    let coverage = Coverage::some(shrunk.original.reproduced, reproduced);
+    Ok(Conclusion::new(Exit::of(shrunk.exit), coverage).json(args.json))
 }

@@ -28,6 +28,7 @@ mod links;
 mod mistakes;
 mod recipes;
 mod reproduce;
+mod shrink;
 mod test;
 mod together;
 mod verdicts;

@@ -1,0 +1,396 @@
+//! Finds the smallest plan that still violates the same guarantee, and writes its issue page.
+
+mod search;
+mod tester;
+
+use std::fmt::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::slice;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use checker::verdict::{Exit, Verdict};
+use failpoints::process::Temporary;
+use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
+use runner::campaign::odds::{HitCount, Rate, SURE};
+use runner::campaign::{Jobs, Outcome, PreparedRun};
+use runner::run::run_dir::point;
+use runner::run::{Interrupted, RunOptions, judging, put_away};
+use runner::system::console::outln;
+use runner::system::signals;
+use runner::system::usage::usage;
+use scenarios::plan::Plan;
+use serde::Serialize;
+
+use self::search::smallest;
+use self::tester::{PlanTester, Trial};
+use crate::rerun::{is_failure, reproduce_command, verdict_with_guarantees};
+
+/// The maximum number of runs of the original plan. A failure that needs more is too rare to shrink.
+const ORIGINAL_MAX: u64 = 30;
+
+/// The original plan is not run again after this many reproductions.
+const ORIGINAL_SHOWN: u64 = 10;
+
+/// The maximum number of control runs with and without each fault, and of faults that get them.
+const CONTROL_RUNS_MAX: u64 = 20;
+const CONTROL_FAULTS_MAX: usize = 20;
+
+/// The percentage of the time limit by which each phase ends. The original plan runs on until it has reproduced.
+const ORIGINAL_END: u32 = 15;
+const SEARCH_END: u32 = 65;
+const SCRIPT_END: u32 = 85;
+const CONTROL_END: u32 = 98;
+
+/// The result of shrinking, as `--json` prints it.
+#[derive(Debug, Default, Serialize)]
+pub struct Shrunk {
+    pub exit: u8,
+    pub original: PlanRate,
+    smallest: Option<PlanRate>,
+    /// Whether the search tried every candidate.
+    complete: bool,
+    controls: Vec<PlanRate>,
+    dir: Option<PathBuf>,
+    page: Option<PathBuf>,
+    script: Option<PathBuf>,
+    script_runs: Option<ScriptRuns>,
+    /// The parts of the plan that a script cannot perform.
+    script_omits: Vec<String>,
+}
+
+/// How often a plan reproduced the failure.
+#[derive(Debug, Default, Serialize)]
+pub struct PlanRate {
+    plan: String,
+    pub reproduced: u64,
+    runs: u64,
+}
+
+impl PlanRate {
+    fn new(plan: String, seen: HitCount) -> Self {
+        Self {
+            plan,
+            reproduced: seen.shown,
+            runs: seen.runs,
+        }
+    }
+}
+
+impl fmt::Display for PlanRate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (shown, runs) = (self.reproduced, self.runs);
+        if runs == 0 {
+            write!(f, "{}: no run finished in time", self.plan)
+        } else {
+            write!(f, "{}: {}", self.plan, HitCount { shown, runs })
+        }
+    }
+}
+
+/// Like [`shrink_with`], printing to standard output. Returns the exit code, and the number of runs of the original plan
+/// that reproduced the violation.
+pub fn shrink(
+    ready: PreparedRun,
+    before: &Outcome,
+    time: Duration,
+    jobs: Jobs,
+) -> anyhow::Result<(Exit, u64)> {
+    let shrunk = shrink_with(ready, before, time, jobs, &|line| outln!("{line}"))?;
+    Ok((Exit::of(shrunk.exit), shrunk.original.reproduced))
+}
+
+/// Shrinks the plan of a failed run, and keeps a run of the smallest plan with its issue page, all within `time`.
+/// Passes each line for the user to `print`.
+pub fn shrink_with(
+    ready: PreparedRun,
+    before: &Outcome,
+    time: Duration,
+    jobs: Jobs,
+    print: &dyn Fn(&str),
+) -> anyhow::Result<Shrunk> {
+    if !is_failure(before) {
+        let verdict = before.verdict_name();
+        return Err(usage(format!(
+            "the run's verdict is {verdict}: there is no violation to shrink"
+        )));
+    }
+    let _held = signals::held();
+    let PreparedRun {
+        mut plan, options, ..
+    } = ready;
+    plan.drawn = vec![("shrunk".to_owned(), format!("from {}", size(&plan)))];
+    // Runs go to a scratch directory, since only one of them is kept.
+    let scratch =
+        Temporary::create(|| tempfile::TempDir::with_prefix_in(".shrink-", &options.out))?;
+    let in_scratch = RunOptions {
+        out: scratch.path().to_owned(),
+        ..options.clone()
+    };
+    let mut shrinker = Shrinker {
+        tester: PlanTester {
+            options: in_scratch,
+            before,
+            jobs,
+        },
+        start: Instant::now(),
+        time,
+        print,
+        interruption: None,
+        result: Shrunk::default(),
+    };
+    shrinker.result.exit = shrinker.run(plan, &options)?.code();
+    Ok(shrinker.result)
+}
+
+/// Runs the phases of shrinking, and collects their results.
+struct Shrinker<'a> {
+    tester: PlanTester<'a>,
+    start: Instant,
+    time: Duration,
+    print: &'a dyn Fn(&str),
+    /// The signal or alarm that stopped a run.
+    interruption: Option<&'static str>,
+    result: Shrunk,
+}
+
+impl Shrinker<'_> {
+    fn run(&mut self, plan: Plan, options: &RunOptions) -> anyhow::Result<Exit> {
+        let mut best = self.run_original(plan)?;
+        if best.run.is_none() && best.seen.runs == ORIGINAL_MAX {
+            (self.print)("the violation did not reproduce: there is nothing to shrink");
+            return Ok(Exit::Violated);
+        }
+        if best.run.is_none() {
+            self.print_stop("the violation has not reproduced, so no run is saved");
+            return Ok(Exit::Inconclusive);
+        }
+        let has_time = Instant::now() < self.deadline(SEARCH_END);
+        self.search(&mut best)?;
+        self.write_issue(&best, &keep(&best, options)?)?;
+        Ok(if has_time && self.interruption.is_none() {
+            Exit::Holds
+        } else {
+            Exit::Inconclusive
+        })
+    }
+
+    /// The end of a phase. After an interruption, it has passed.
+    fn deadline(&self, percent: u32) -> Instant {
+        let percent = if self.interruption.is_some() {
+            0
+        } else {
+            percent
+        };
+        self.start + self.time / 100 * percent
+    }
+
+    /// Records an interruption, and returns any other error.
+    fn note_interruption(&mut self, end: anyhow::Result<()>) -> anyhow::Result<()> {
+        if let Err(error) = end {
+            self.interruption = Some(error.downcast::<Interrupted>()?.signal);
+        }
+        Ok(())
+    }
+
+    fn print_stop(&self, consequence: &str) {
+        (self.print)(&match self.interruption {
+            Some(signal) => format!("ended by {signal}: {consequence}"),
+            None => format!("the time for the search is up: {consequence}; pass a longer --for"),
+        });
+    }
+
+    fn run_original(&mut self, plan: Plan) -> anyhow::Result<Trial> {
+        let failure = verdict_with_guarantees(self.tester.before);
+        (self.print)(&format!(
+            "shrinking {} for at most {} s: {failure}",
+            plan.scenario,
+            self.time.as_secs()
+        ));
+        let mut trial = Trial::of(plan);
+        let (soon, deadline) = (self.deadline(ORIGINAL_END), self.deadline(CONTROL_END));
+        let enough = |seen: HitCount| {
+            seen.shown >= ORIGINAL_SHOWN || (seen.shown > 0 && Instant::now() >= soon)
+        };
+        let end = self.tester.run(
+            "original plan",
+            slice::from_mut(&mut trial),
+            ORIGINAL_MAX,
+            deadline,
+            enough,
+        );
+        self.note_interruption(end)?;
+        self.result.original = PlanRate::new(size(&trial.plan), trial.seen);
+        (self.print)(&self.result.original.to_string());
+        Ok(trial)
+    }
+
+    /// Replaces `best` with each smaller plan that reproduces the failure about as often.
+    fn search(&mut self, best: &mut Trial) -> anyhow::Result<()> {
+        let (rate, deadline) = (Rate::of(best.seen), self.deadline(SEARCH_END));
+        let is_decided = |seen| rate.is_sustained(seen).is_some();
+        // The error `None` stands for the deadline.
+        let (_, end) = smallest(
+            best.plan.clone(),
+            |smaller, change| -> Result<bool, Option<anyhow::Error>> {
+                let mut trial = Trial::of(smaller.clone());
+                self.tester.run(
+                    change,
+                    slice::from_mut(&mut trial),
+                    rate.runs_max(),
+                    deadline,
+                    is_decided,
+                )?;
+                let seen = trial.seen;
+                if !is_decided(seen) && Instant::now() >= deadline {
+                    return Err(None);
+                }
+                let is_kept = rate.is_sustained(seen) == Some(true);
+                if is_kept {
+                    std::mem::swap(best, &mut trial);
+                }
+                if let Some(run) = trial.run {
+                    std::fs::remove_dir_all(run).map_err(anyhow::Error::from)?;
+                }
+                let still = if is_kept { "still" } else { "no longer" };
+                (self.print)(&format!(
+                    "  {change}: {still}, {} of {}",
+                    seen.shown, seen.runs
+                ));
+                Ok(is_kept)
+            },
+        );
+        self.result.complete = end.is_ok();
+        self.result.smallest = Some(PlanRate::new(size(&best.plan), best.seen));
+        if let Err(error) = end {
+            self.note_interruption(error.map_or(Ok(()), Err))?;
+            self.print_stop("a smaller plan may exist");
+        } else {
+            let sure = 100.0 * SURE;
+            (self.print)(&format!(
+                "repeated runs decided, with {sure:.0} % confidence, whether each smaller plan reproduces the violation about as often as the original"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Tests the script, makes the control runs, and writes the page into the directory of the kept run.
+    fn write_issue(&mut self, best: &Trial, dir: &Path) -> anyhow::Result<()> {
+        let (plan, print) = (&best.plan, self.print);
+        let (judgement, story) = judging::judge_and_write(dir, false)?;
+        let mut issue = Issue::new(plan, &judgement, &story);
+        self.try_script(&mut issue)?;
+        self.run_controls(plan)?;
+        let mut summary = format!("The smallest plan found: {}.", size(plan));
+        let controls = self
+            .result
+            .controls
+            .iter()
+            .filter(|control| control.runs > 0);
+        for (index, control) in controls.enumerate() {
+            let heading = if index == 0 {
+                " Control runs that failed:\n"
+            } else {
+                ""
+            };
+            let _ = write!(summary, "{heading}\n* {control}");
+        }
+        issue.write(
+            dir,
+            best.seen,
+            &summary,
+            &reproduce_command(Path::new("plan.toml"), plan),
+        )?;
+        print(&format!("\nsmallest plan: {}", size(plan)));
+        print(&format!("plan: {}", dir.join("plan.toml").display()));
+        print(&format!("issue page: {}", dir.join(PAGE).display()));
+        if self.result.script_runs.is_some() {
+            print(&format!("script: {}", dir.join(SCRIPT).display()));
+            self.result.script = Some(dir.join(SCRIPT));
+        }
+        print(&format!("reproduce: {}", reproduce_command(dir, plan)));
+        self.result.page = Some(dir.join(PAGE));
+        self.result.dir = Some(dir.to_owned());
+        Ok(())
+    }
+
+    fn try_script(&mut self, issue: &mut Issue<'_>) -> anyhow::Result<()> {
+        (self.print)("\nstandalone script:");
+        self.result.script_omits = issue.omissions();
+        if !self.result.script_omits.is_empty() {
+            (self.print)("  bash cannot perform a part of the plan; the issue page describes it");
+        }
+        issue.try_script(
+            &self.tester.options.program.binary,
+            self.deadline(SCRIPT_END),
+        )?;
+        (self.print)(&match issue.script_runs() {
+            Ok(runs) => format!("  it {runs}"),
+            Err(why) => format!("  there is none, because {why}"),
+        });
+        self.result.script_runs = issue.script_runs().ok().cloned();
+        Ok(())
+    }
+
+    /// Measures the plan's reproduction rate without each of its faults, and with all of them.
+    fn run_controls(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        (self.print)("\ncontrol runs:");
+        let faults = plan
+            .steps
+            .iter()
+            .enumerate()
+            .filter(|(_, step)| !step.action.about().quiet);
+        let without = faults.take(CONTROL_FAULTS_MAX).filter_map(|(index, step)| {
+            let label = format!("without the {} (step {})", step.action.name(), index + 1);
+            Some((label, Trial::of(plan.without_steps(&[index].into())?)))
+        });
+        let whole = ("with all steps".to_owned(), Trial::of(plan.clone()));
+        let (labels, mut trials): (Vec<_>, Vec<_>) = without.chain([whole]).unzip();
+        let end = self.tester.run(
+            "control runs",
+            &mut trials,
+            CONTROL_RUNS_MAX,
+            self.deadline(CONTROL_END),
+            |_| false,
+        );
+        for (label, trial) in labels.into_iter().zip(trials) {
+            let control = PlanRate::new(label, trial.seen);
+            (self.print)(&format!("  {control}"));
+            self.result.controls.push(control);
+        }
+        self.note_interruption(end)
+    }
+}
+
+/// Moves a trial's run into the output directory, and returns its new path.
+fn keep(trial: &Trial, options: &RunOptions) -> anyhow::Result<PathBuf> {
+    let run = trial
+        .run
+        .as_ref()
+        .context("no run of the smallest plan was kept")?;
+    let parent = options.out.join(&trial.plan.scenario);
+    std::fs::create_dir_all(&parent)?;
+    let dir = parent.join(run.file_name().unwrap_or_default());
+    std::fs::rename(run, &dir)
+        .with_context(|| format!("cannot move {} to {}", run.display(), dir.display()))?;
+    point(&options.out, "latest", &dir);
+    put_away(&dir, options, Verdict::Violated)?;
+    Ok(dir)
+}
+
+fn size(plan: &Plan) -> String {
+    let names: Vec<_> = plan.steps.iter().map(|step| step.action.name()).collect();
+    let steps = match names.len() {
+        0 => "no faults".to_owned(),
+        1..=6 => names.join(", "),
+        many => format!("{many} steps"),
+    };
+    let (clients, members) = (plan.traffic.clients.len(), plan.cluster.members);
+    let seconds = plan.traffic.time_ms as f64 / 1e3;
+    let s = |count: u64| if count == 1 { "" } else { "s" };
+    format!(
+        "{steps}; {clients} client{}, {members} member{}, {seconds:.1} s",
+        s(clients as u64),
+        s(members.into())
+    )
+}
