@@ -312,9 +312,9 @@ view_data() {
     view="is at revision $found, with checksum $(cut -d'}' -f2- <<< "$response" | cksum)"
 }
 
-# Hashes are comparable only at the same compacted revision.
+# Hashes are comparable only at the same compacted revision. The JSON gateway of older releases lacks this request.
 view_hash() {
-  serves $1 && ask $1 maintenance/hashkv {} || return
+  serves $1 && ask $1 maintenance/hashkv {} || { view='has no hash'; [[ $response = *'Not Found'* ]]; return; }
   field compact_revision; found=$((found > 0 ? found : 0))
   ((found == ${compacted:=$found})) && field hash && view="has hash $found"
 }
