@@ -305,7 +305,7 @@ fn head(text: &mut Text<'_>, recorded: &Recorded<'_>) {
 
 fn requests(text: &mut Text<'_>, recorded: &Recorded<'_>, finding: &Finding) {
     let (cited, left) = recorded.cited(finding);
-    let ms = |ns: u64| format!("{}.{:03}", ns / 1_000_000, ns / 1_000 % 1_000);
+    let seconds = |ns: u64| format!("{}.{:06}", ns / 1_000_000_000, ns / 1_000 % 1_000_000);
     let rows = cited.iter().map(|op| {
         vec![
             who(op),
@@ -314,14 +314,14 @@ fn requests(text: &mut Text<'_>, recorded: &Recorded<'_>, finding: &Finding) {
             answer(op.outcome, Detail::SHORT),
             op.revision()
                 .map_or("-".into(), |revision| revision.to_string()),
-            ms(op.call),
-            op.ret.map_or("-".into(), ms),
+            seconds(op.call),
+            op.ret.map_or("-".into(), seconds),
         ]
     });
     let rows: Vec<_> = rows.collect();
     if !rows.is_empty() {
         let heads = [
-            "who", "member", "request", "response", "revision", "start ms", "end ms",
+            "who", "member", "request", "response", "revision", "start s", "end s",
         ];
         text.table(&heads, &rows, &[2, 3]);
     }
