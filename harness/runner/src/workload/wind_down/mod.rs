@@ -297,7 +297,13 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
             admin.ask(Purpose::MemberLists, 0, &voter, list).await?;
         }
     }
-    for member in &members {
+    let applied = |at: usize| Some(statuses.get(at)?.as_ref()?.raft_applied_index);
+    let latest = (0..members.len()).filter_map(applied).max();
+    for (at, member) in members.iter().enumerate() {
+        // Its content cannot be compared, and reading a half-applied entry crashes etcd before its stacks are taken.
+        if admin.is_stuck(member) && applied(at).is_some() && applied(at) < latest {
+            continue;
+        }
         // A learner does not serve linearizable reads.
         let voter = voters.contains(member);
         let own = !lacks(plan, Feature::Serializable);
