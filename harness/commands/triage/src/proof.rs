@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use checker::known::Failure;
-use checker::verdict::{Exit, Verdict};
+use checker::verdict::{Cases, Exit, Guarantee, Judgement, Verdict};
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
 use runner::run::judging;
@@ -61,12 +61,25 @@ impl Evidence {
     }
 }
 
-/// Whether a rerun left a guarantee that the original violated inconclusive, or checked none of them. A known bug that
-/// stops the cluster can cause that.
+/// Whether a rerun left a guarantee that the original violated inconclusive, checked none of them, or skipped a limit
+/// that the original checked. A known bug that stops the cluster can cause that, and so can an older release.
 fn has_skipped_check(before: &Outcome, now: &Outcome) -> bool {
     let Some(Ok(judgement)) = now.dir.as_deref().map(judging::read_verdict) else {
         return false;
     };
+    if before.broken.contains(&Guarantee::Limits) {
+        let original = before
+            .dir
+            .as_deref()
+            .and_then(|dir| judging::read_verdict(dir).ok());
+        let skipped_before = original.as_ref().map_or(&[][..], skipped_limits);
+        if skipped_limits(&judgement)
+            .iter()
+            .any(|cases| !skipped_before.contains(cases))
+        {
+            return true;
+        }
+    }
     let checks = judgement
         .checks
         .iter()
@@ -74,6 +87,12 @@ fn has_skipped_check(before: &Outcome, now: &Outcome) -> bool {
     let verdicts = Vec::from_iter(checks.map(|check| check.verdict));
     verdicts.contains(&Verdict::Inconclusive)
         || !verdicts.is_empty() && verdicts.iter().all(|verdict| *verdict == Verdict::NotRun)
+}
+
+fn skipped_limits(judgement: &Judgement) -> &[Cases] {
+    let mut checks = judgement.checks.iter();
+    let limits = checks.find(|check| check.guarantee == Guarantee::Limits);
+    limits.map_or(&[], |check| &check.coverage.not_judged)
 }
 
 /// How often a build with the bug fails.
@@ -172,7 +191,7 @@ pub fn percentage(probability: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use checker::verdict::Guarantee::{self, Durable, Linearizable, Live};
+    use checker::verdict::Guarantee::{Durable, Linearizable, Live};
 
     use super::*;
 
