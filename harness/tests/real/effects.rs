@@ -292,10 +292,12 @@ fn steps_that_change_nothing_are_inconclusive() {
         { do = "resume", target = "all" },
         { do = "cut", target = "x" }, { do = "heal_network", target = "all but x" },
         { do = "heal_network", target = "all" },
-        { do = "kill", target = "x" }, { do = "restart", target = "leader" }, { do = "restart", target = "all" },
+        { do = "kill", target = "x" }, { do = "drop_connections", target = "x" },
+        { do = "restart", target = "leader" }, { do = "restart", target = "all" },
         { do = "clients_pause" }, { do = "clients_pause" }, { do = "clients_resume" }"#;
     let reasons = [
         "is not paused",
+        "is down",
         "is not the target of an active network fault",
         "is still running, so the step had no effect; to act on the member of an earlier step, add `as = ",
         "clients are already paused",

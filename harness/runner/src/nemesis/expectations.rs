@@ -206,9 +206,9 @@ impl Nemesis {
                     .await
             }
             Condition::NoLog { text } => {
-                let is_running = self.admin.cluster().is_running(member).await;
+                let cluster = self.admin.cluster();
                 ensure!(
-                    is_running,
+                    cluster.is_running(member).await && !cluster.is_paused(member).await,
                     "{member} is not running, so it cannot log anything"
                 );
                 let mut log = self.admin.cluster().log_tail(member).await?;

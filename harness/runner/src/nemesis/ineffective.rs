@@ -53,6 +53,7 @@ impl Nemesis {
             Action::Kill { .. } | Action::Terminate { .. } => {
                 (cluster.was_stopped(member).await, "is already down")
             }
+            Action::DropConnections { .. } => (cluster.was_stopped(member).await, "is down"),
             Action::Pause { .. } => (cluster.is_paused(member).await, "is already paused"),
             Action::Resume { .. } => (!cluster.is_paused(member).await, "is not paused"),
             Action::HealNetwork { .. } => (
