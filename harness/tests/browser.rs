@@ -55,6 +55,19 @@ fn pictures() -> PathBuf {
     pictures
 }
 
+/// Lists the short words in tables that are broken across lines.
+const BROKEN_WORDS: &str = r"(() => {
+  document.querySelectorAll('details').forEach(details => details.open = true);
+  const texts = [...document.querySelectorAll('td, th')].flatMap(cell => [...cell.childNodes]);
+  return texts.filter(node => node instanceof Text).flatMap(text =>
+    [...text.data.matchAll(/(?<!\S)\w{2,9}(?!\S)/g)].filter(word => {
+      const range = new Range();
+      range.setStart(text, word.index);
+      range.setEnd(text, word.index + word[0].length);
+      return range.getClientRects().length > 1;
+    }).map(word => word[0]));
+})()";
+
 /// Checks a page at desktop and phone widths, in dark mode and in print.
 fn look(browser: &mut Browser, page: &Path) {
     let name = page.file_stem().expect("a name").display().to_string();
@@ -72,6 +85,7 @@ fn look(browser: &mut Browser, page: &Path) {
             json!([]),
             "{name} is wider than {width} pixels"
         );
+        assert_eq!(browser.run(BROKEN_WORDS), json!([]), "{name}, {width}");
     }
     browser.size(1_400, 900);
     browser.dark(true);

@@ -8,10 +8,18 @@ pub(crate) const RERUN_CAVEAT: &str = "The same plan gives the same requests and
     planned times, but real processes interleave differently each time: a single attempt may not \
     reproduce this result.";
 
+/// The command that repeats the plan in `source`. If the store needs consent, the reader has to name it.
+pub(crate) fn reproduce_from(source: &str, plan: &Plan) -> String {
+    let needs_store = plan.needs_consent().contains(&plan.store.spec.as_str())
+        && plan.store.kind == StoreKind::Etcd;
+    let store = if needs_store { " --store BINARY" } else { "" };
+    format!("gauntlet reproduce {}{store}", quoted(source))
+}
+
 pub(crate) fn reproduce(report: &Report<'_>) -> String {
     let plan = report.plan;
     if !plan.is_hunt() {
-        return format!("gauntlet reproduce {}", quoted(report.dir));
+        return reproduce_from(report.dir, plan);
     }
     let requests = quoted(&format!("{}/requests.jsonl", report.dir));
     let store = if plan.is_plain() {

@@ -81,12 +81,20 @@ fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
     let events = context.key_events().into_iter();
     let mut rows = Vec::from_iter(events.map(|event| (clock::moment(event.at), event.summary())));
     let blocked = context.stacks.iter().find(|group| group.is_blocked_on_lock);
-    rows.extend(blocked.map(|group| {
-        (
-            "Stacks".into(),
-            format!("{} waits for a lock in {}", group.member, group.callers()),
-        )
-    }));
+    let stacks = match (blocked, context.stacks.first()) {
+        (Some(group), _) => Some(format!(
+            "{} waits for a lock in {}",
+            group.member,
+            group.callers()
+        )),
+        (None, group) => group.map(|group| {
+            format!(
+                "no goroutine of {} waits for a lock; the report has the stacks",
+                group.member
+            )
+        }),
+    };
+    rows.extend(stacks.map(|stacks| ("Stacks".into(), stacks)));
     // The first of several sentences only says which members are affected.
     let diagnosis = story.files.get(1).or(story.files.first());
     rows.extend(diagnosis.map(|diagnosis| ("Files".into(), diagnosis.clone())));

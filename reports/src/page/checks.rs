@@ -66,7 +66,9 @@ fn line(recorded: &Recorded<'_>, check: &CheckReport) -> Markup {
             }
             div.found {
                 p.small { "The guarantee: " (check.guarantee.promise()) "." }
-                @for found in check.findings.iter().take(FINDINGS_MAX) { (finding(recorded, found)) }
+                @if check.verdict != Verdict::NotRun {
+                    @for found in check.findings.iter().take(FINDINGS_MAX) { (finding(recorded, found)) }
+                }
                 @if left > 0 { p.small { (clock::grouped(left)) " more: see " code { "verdict.json" } "." } }
             }
         }

@@ -1,6 +1,6 @@
 //! The section on the members' final content.
 
-use checker::history::words::{Detail, printable};
+use checker::history::words::{Detail, and, printable};
 use checker::history::{Bytes, KeyValue};
 use maud::{Markup, html};
 
@@ -100,6 +100,8 @@ fn others(held: &Contents<'_>, members: usize) -> Markup {
                 th scope="row" { (keys(same, other)) }
                 td colspan=(members) {
                     "the same values"
+                    @if held.names.len() < members { " on " (and(&held.names)) }
+
                     @if held.revisions_count > 0 { ", " (clock::grouped(held.revisions_count as u64)) " with different revisions" }
                 }
             }

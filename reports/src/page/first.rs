@@ -16,7 +16,6 @@ const LONG: usize = 80;
 /// The limits on a new issue's title and body, in characters. GitHub rejects long URLs.
 const TITLE_MAX: usize = 200;
 const BODY_MAX: usize = 2_000;
-const FROM_REPORT: &str = "gauntlet reproduce report.html";
 
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let beside = story.proof.as_ref().is_some_and(is_narrow);
@@ -64,11 +63,16 @@ fn describe_run(recorded: &Recorded<'_>, story: &Story) -> String {
     printable(&text)
 }
 
+fn rerun_command(recorded: &Recorded<'_>, story: &Story) -> String {
+    let from_report = || crate::commands::reproduce_from("report.html", recorded.report.plan);
+    story.command.clone().unwrap_or_else(from_report)
+}
+
 /// Renders the command that reruns the scenario, with notes on what to expect.
 fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let needs_consent = recorded.report.plan.needs_consent();
     html! {
-        (document::command(story.command.as_deref().unwrap_or(FROM_REPORT)))
+        (document::command(&rerun_command(recorded, story)))
         p.small {
             @if story.command.is_none() && !needs_consent.is_empty() {
                 "The plan names " code { (clip(&needs_consent.join(" "))) }
@@ -135,7 +139,7 @@ fn issue_body(recorded: &Recorded<'_>, story: &Story) -> String {
     format!(
         "### How to reproduce it\n\n{}.\n\n    {}\n\n### What happened\n\n    {}",
         describe_run(recorded, story),
-        printable(story.command.as_deref().unwrap_or(FROM_REPORT)),
+        printable(&rerun_command(recorded, story)),
         summary.text(false).replace('\n', "\n    ")
     )
 }
@@ -195,7 +199,7 @@ fn cell(request: &Request) -> Markup {
                 Some(id) => button type="button" data-request=(id) title="Show it in the figure" { (printable(&request.text)) },
                 None => (printable(&request.text)),
             }
-            @if request.odd { span.sr { " (contradicts the others)" } }
+            @if request.odd { span.sr { " (wrong)" } }
         }
     }
 }

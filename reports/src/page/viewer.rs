@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use super::describe;
 use crate::figure::Packed;
 use crate::recorded::Recorded;
+use crate::story::is_about_outage;
 use crate::{Story, clock, members};
 
 /// The script's modules, each after those that it imports.
@@ -125,7 +126,7 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
         rows.iter().any(|row| row.name == name && row.is_odd())
     };
     match (story.odd.as_slice(), story.since) {
-        ([odd], Some(at)) if differs(odd) => {
+        ([odd], Some(at)) if differs(odd) && !is_about_outage(recorded.report.judgement) => {
             format!("{odd} diverged at {}", clock::moment(at))
         }
         (_, Some(at)) => format!("What happened at {}", clock::moment(at)),

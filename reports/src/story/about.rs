@@ -46,12 +46,12 @@ pub(super) fn of(
     {
         let others = others(recorded, &finding.odd);
         sentences.push(format!(
-            "Since {} {member}'s responses differ from those of {others}.",
+            "By {}, {member}'s responses differed from those of {others}.",
             clock::moment(since)
         ));
     }
     if check.guarantee != Guarantee::Durable {
-        sentences.extend(describe_lost_writes(recorded));
+        sentences.extend(describe_lost_writes(recorded, &finding.odd));
     }
     sentences.extend(costs(recorded));
     sentences.join(" ")
@@ -191,12 +191,15 @@ fn last_log_line(finding: &Finding) -> Option<String> {
     Some(format!("Its last log line: \"{short}{more}\"."))
 }
 
-fn describe_lost_writes(recorded: &Recorded<'_>) -> Option<String> {
+/// Describes the writes that the faulty members lost. The others may lack a write that only a diverged member made.
+fn describe_lost_writes(recorded: &Recorded<'_>, odd: &[String]) -> Option<String> {
     let mut checks = recorded.report.judgement.checks.iter();
     let durable = checks.find(|check| {
         check.guarantee == Guarantee::Durable && check.verdict == Verdict::Violated
     })?;
-    let first = durable.findings.first()?;
+    let is_theirs =
+        |lost: &&Finding| odd.is_empty() || lost.members.iter().any(|name| odd.contains(name));
+    let first = durable.findings.iter().find(is_theirs)?;
     let (facts, members) = (&first.facts, and(&first.members));
     let (keys, is) = (count(facts.keys, "key"), |one, many| {
         verb(facts.keys, one, many)

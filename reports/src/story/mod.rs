@@ -270,6 +270,12 @@ fn since(
     times.chain([diverged_at]).flatten().min()
 }
 
+/// Whether the headline is about a hang or a crash, whose time says nothing about when the members' data diverged.
+pub(crate) fn is_about_outage(judgement: &Judgement) -> bool {
+    let leading = sentence::leading(judgement).map(|(check, _)| check.guarantee);
+    matches!(leading, Some(Guarantee::Live | Guarantee::ProcessStaysUp))
+}
+
 /// Whether a member that violates this guarantee has a different state from the others.
 fn is_divergence(guarantee: Guarantee) -> bool {
     use Guarantee as G;

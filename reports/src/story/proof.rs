@@ -338,9 +338,9 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
     let lead = match guarantee {
         Guarantee::RefusedHasNoEffect => "A rejected request must have no effect, yet:",
         Guarantee::Live if recorded.run.about.undisturbed => {
-            "Traffic had ended 30 s before, yet the last response was:"
+            "The last attempt within 30 s of the end of traffic:"
         }
-        Guarantee::Live => "Every fault was healed 30 s before, yet the last response was:",
+        Guarantee::Live => "The last attempt within 30 s of healing every fault:",
         Guarantee::Quota if kind != Some(FindingKind::Refused) => {
             "While the store is out of space, nothing may be added, yet:"
         }

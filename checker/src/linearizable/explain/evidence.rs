@@ -33,7 +33,7 @@ impl Explainer<'_, '_> {
         ];
         let (a, b) = (self.op(first).member, self.op(second).member);
         if a != b {
-            lines.insert(2, format!("{a} and {b} have applied different logs."));
+            lines.insert(2, format!("{a} and {b} have diverged."));
         }
         self.finding(title, lines, &[first, second])
     }

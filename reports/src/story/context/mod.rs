@@ -211,7 +211,7 @@ fn heading(recorded: &Recorded<'_>, story: &Story, focus: &Focus<'_>) -> String 
 
 fn symptom(guarantee: Guarantee) -> &'static str {
     match guarantee {
-        Guarantee::Live => "the liveness check failed",
+        Guarantee::Live => "the outage was first observed",
         Guarantee::ProcessStaysUp => "the process failed",
         _ => "the violation was observed",
     }

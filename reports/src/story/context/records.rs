@@ -60,7 +60,7 @@ fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Opt
         .filter(|effect| !effect.is_empty());
     let text = match (&span.trigger, effect, span.state) {
         (Some(trigger), ..) => trigger.clone(),
-        (.., FaultState::Failed) => format!("step {} failed", span.action),
+        (.., FaultState::Failed) => format!("began step {}, which failed", span.action),
         (_, Some(effect), _) if span.targets.len() == 1 => effect.to_owned(),
         _ => format!("step {}", span.action),
     };

@@ -10,7 +10,8 @@ const DUMP_BYTES_MAX: usize = 64 << 20;
 const GROUPS_MAX: usize = 50;
 const FRAMES_MAX: usize = 24;
 
-/// Groups goroutines with the same state and stack. Those blocked on a lock come first, then the larger groups.
+/// Groups goroutines with the same state and stack. Those blocked on a lock come first, then those that wait for other
+/// goroutines to finish, then the larger groups.
 pub(super) fn group(member: &str, dump: impl Iterator<Item = String>) -> Vec<StackGroup> {
     let mut bytes = 0;
     let mut lines = dump.take_while(|line| {
@@ -35,7 +36,10 @@ pub(super) fn group(member: &str, dump: impl Iterator<Item = String>) -> Vec<Sta
             frames,
         });
     let mut groups = Vec::from_iter(groups);
-    groups.sort_by_key(|group| Reverse((group.is_blocked_on_lock, group.count)));
+    groups.sort_by_key(|group| {
+        let is_joining = group.frames[0].function == "sync.(*WaitGroup).Wait";
+        Reverse((group.is_blocked_on_lock, is_joining, group.count))
+    });
     groups.truncate(GROUPS_MAX);
     groups
 }
