@@ -69,6 +69,8 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     checks.extend(checks::all(run));
     unmodelled::limit_reports(run, &mut checks);
     checks.extend(options.limits.clone());
+    checks.sort_by_key(|check| check.guarantee);
+
     for check in &mut checks {
         if check.verdict == Verdict::NotRun && options.tests.contains(&check.guarantee) {
             check.verdict = Verdict::Inconclusive;

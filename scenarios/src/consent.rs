@@ -44,7 +44,8 @@ impl Plan {
             && self.typed.iter().all(|word| is_harmless(word))
     }
 
-    pub(crate) fn flags(&self) -> impl Iterator<Item = &String> {
+    /// The flags that the plan adds to those of every member.
+    pub fn flags(&self) -> impl Iterator<Item = &String> {
         let planted = self.planted.iter().filter_map(|planted| match &planted.by {
             PlantedBy::Flag { flag } => Some(flag),
             PlantedBy::Skip { .. } => None,

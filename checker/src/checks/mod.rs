@@ -70,11 +70,7 @@ impl Check {
 /// Runs all checks except those of linearizability and limits, in the order of [`Guarantee::ALL`].
 pub fn all(run: &Run<'_>) -> Vec<CheckReport> {
     let recorded = run.recorded.whole_part();
-    let whole_part = recorded.as_ref().map(|recorded| {
-        let mut part = Run::of(recorded, run.about.clone());
-        part.left_out = run.left_out.clone();
-        part
-    });
+    let whole_part = recorded.as_ref().map(|recorded| run.part(recorded));
     let report = |check: &Check| match &whole_part {
         Some(part) if check.needs_both_streams() => check.report(part),
         _ => check.report(run),

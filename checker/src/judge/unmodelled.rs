@@ -56,9 +56,7 @@ impl<'a> Limit<'a> {
         let mut recorded = run.recorded.until(self.at);
         let why = "a later request is not in the history";
         recorded.history.trouble = Some(ReadError::Early { why });
-        let mut prefix = Run::of(&recorded, run.about.clone());
-        prefix.left_out = run.left_out.clone();
-        check(&prefix)
+        check(&run.part(&recorded))
     }
 
     /// Marks a check as not run, and names the unmodelled request as the reason.

@@ -5,6 +5,7 @@
 //! would expose a mistake here.
 
 mod class;
+mod conformance;
 mod differences;
 mod exhaustion;
 mod left_out;
@@ -19,6 +20,7 @@ mod watch;
 pub use crate::history::OperationId;
 pub(crate) use class::rule_of;
 pub use class::{Class, class_of, error_text, is_last_word};
+pub use conformance::{ApiArea, Conformance};
 pub use differences::StoreDifferences;
 pub(crate) use differences::{
     InitialData, LeasedPut, MisreportedWrite, leased_puts, misreported_writes,
@@ -34,6 +36,7 @@ pub use roster::Roster;
 pub use watch::Watch;
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use hashbrown::HashMap;
 
@@ -41,6 +44,7 @@ use crate::history::{
     Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent, Purpose,
     Request,
 };
+use crate::state::LocalWindows;
 
 /// Properties of the store and the plan that the records do not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -93,6 +97,8 @@ pub struct MemberRelease {
 pub struct Run<'a> {
     pub recorded: &'a Recorded,
     pub about: About,
+    pub conformance: Conformance,
+
     /// Every request of clients and harness: first the history's, then the observations', each in
     /// the order of its stream.
     pub ops: Vec<Op<'a>>,
@@ -103,9 +109,22 @@ pub struct Run<'a> {
     /// The number of client operations at the start of `ops`.
     traffic: usize,
     places: HashMap<OperationId, usize>,
+    local_windows: OnceLock<LocalWindows>,
 }
 
 impl<'a> Run<'a> {
+    /// A part of this run's records, with the same assumptions.
+    pub(crate) fn part<'p>(&self, recorded: &'p Recorded) -> Run<'p> {
+        let mut part = Run::of(recorded, self.about.clone());
+        part.left_out = self.left_out.clone();
+        part.conformance = self.conformance.clone();
+        part
+    }
+
+    pub(crate) fn local_windows(&self) -> &LocalWindows {
+        self.local_windows.get_or_init(|| LocalWindows::of(self))
+    }
+
     pub fn traffic(&self) -> &[Op<'a>] {
         &self.ops[..self.traffic]
     }

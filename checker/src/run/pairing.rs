@@ -52,6 +52,10 @@ impl<'a> Run<'a> {
         Self {
             recorded,
             about,
+            local_windows: std::sync::OnceLock::new(),
+
+            conformance: super::Conformance::default(),
+
             watches: watches.collect(),
             oddities,
             left_out: LeftOut::default(),

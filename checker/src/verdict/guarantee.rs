@@ -61,6 +61,13 @@ guarantees! {
     Live "live";
     /// measurements, logs and responses stay within the limits that the scenario states
     Limits "limits";
+    /// a request fails only for a cause that was possible, and never succeeds despite a certain one
+    Errors "errors";
+    /// headers and Status report the true cluster, member, term, leader and revision
+    Headers "headers";
+    /// a lock or an election has at most one holder, and each holder has a higher revision than the last
+    Locks "locks";
+
 }
 
 impl fmt::Display for Guarantee {

@@ -19,6 +19,7 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::Permitted,
     Guarantee::Converges,
     Guarantee::Lease,
+    Guarantee::Locks,
     Guarantee::Durable,
     Guarantee::Linearizable,
     Guarantee::RefusedHasNoEffect,
@@ -26,6 +27,8 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::Serializable,
     Guarantee::Membership,
     Guarantee::Quota,
+    Guarantee::Errors,
+    Guarantee::Headers,
     Guarantee::Limits,
 ];
 
@@ -110,7 +113,12 @@ fn of_kind(
         ),
         // These titles start with the name of a measurement or an action, which is not capitalized.
         Guarantee::Limits if kind != FindingKind::LogLine => Some(printable(&finding.title) + "."),
-        Guarantee::Permitted | Guarantee::Membership | Guarantee::Limits => None,
+        Guarantee::Permitted
+        | Guarantee::Membership
+        | Guarantee::Limits
+        | Guarantee::Errors
+        | Guarantee::Headers
+        | Guarantee::Locks => None,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Checks a run directory, and writes its verdict, witness and report.
 
+mod conformance;
 pub mod expiry;
 mod known_bugs;
 mod member_files;
@@ -42,7 +43,7 @@ pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
 pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
-    let mut run = Run::of(&recorded, about(&plan, &recorded));
+    let mut run = pair(&plan, &recorded);
     let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
     test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     Ok(judgement)
@@ -80,7 +81,13 @@ pub(super) fn with_run<T>(
         records = recorded.history.list.len(),
         "checking the history"
     );
-    evaluate(&plan, &mut Run::of(&recorded, about(&plan, &recorded)))
+    evaluate(&plan, &mut pair(&plan, &recorded))
+}
+
+fn pair<'a>(plan: &Plan, recorded: &'a Recorded) -> Run<'a> {
+    let mut run = Run::of(recorded, about(plan, recorded));
+    run.conformance = conformance::of(plan);
+    run
 }
 
 fn judge_with_story(
@@ -223,7 +230,7 @@ pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, St
     output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
     output::check_in(dir, &[(measurements::FILE, OutputKind::RunMeasurements)])?;
     output::check_in(dir, &PAGES)?;
-    let mut run = Run::of(&recorded, about(&plan, &recorded));
+    let mut run = pair(&plan, &recorded);
     let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
     let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     measurements::write(dir, &run)?;
@@ -254,10 +261,7 @@ pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     output::check_in(dir, &PAGES)?;
-    let (run, mut judgement) = (
-        Run::of(&recorded, about(&plan, &recorded)),
-        judgement.clone(),
-    );
+    let (run, mut judgement) = (pair(&plan, &recorded), judgement.clone());
     let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     write_pages(dir, &plan, &run, &judgement, test, false)
 }

@@ -1,0 +1,57 @@
+//! The parts of the API in which a store claims to respond exactly as etcd does.
+
+/// A part of the API with details that a compatible store may implement differently without harm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ApiArea {
+    /// Cluster IDs, member IDs, terms, and the revisions of calls other than KV's.
+    Headers,
+    /// Status, hashes, snapshots and downgrades.
+    Status,
+    Members,
+    Alarms,
+    Accounts,
+    Leases,
+    /// Which invalid requests are rejected, and with which error.
+    Errors,
+    Watches,
+}
+
+impl ApiArea {
+    pub const ALL: &[Self] = &[
+        Self::Headers,
+        Self::Status,
+        Self::Members,
+        Self::Alarms,
+        Self::Accounts,
+        Self::Leases,
+        Self::Errors,
+        Self::Watches,
+    ];
+}
+
+/// What the checks may assume about a store beyond the API's guarantees. The default is nothing.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Conformance {
+    pub areas: Vec<ApiArea>,
+    /// The version with which members first start; empty if the store is not etcd.
+    /// [`About::releases`](super::About::releases) has later ones.
+    pub release: String,
+    /// Every flag that the plan passes to any member at any time, besides gauntlet's own.
+    pub flags: Vec<String>,
+}
+
+impl Conformance {
+    /// Conformance in every area.
+    pub fn full() -> Self {
+        Self {
+            areas: ApiArea::ALL.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    pub fn covers(&self, area: ApiArea) -> bool {
+        self.areas.contains(&area)
+    }
+}

@@ -1,0 +1,10 @@
+//! The store's state other than its keys, as the recorded changes imply it.
+//!
+//! Revisions do not order these changes, so only real time does. Each fact, such as whether a user has a role, is a
+//! [`Register`]. A response is correct if it fits a value that the register may have had in the request's [`Window`].
+
+mod register;
+mod window;
+
+pub(crate) use register::{Change, Register};
+pub(crate) use window::{LocalWindows, Window};
