@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Deref;
 
 use checker::history::words::printable;
-use checker::history::{ClientEventKind, Phase};
+use checker::history::{ClientEventKind, Phase, Request};
 use checker::run::{Class, Op, OperationId, Run};
 
 use crate::CLOSE_SKEW;
@@ -137,7 +137,9 @@ impl<'a> Clients<'a> {
             places.get(&assigned[later.checked_sub(1)?].1)
         };
         let mut unidentified = HashSet::new();
-        for op in run.traffic() {
+        // A member serves Status and hashes even while it cannot serve the application's requests.
+        let is_maintenance = |op: &&Op<'_>| matches!(op.request, Request::Maintenance(_));
+        for op in run.traffic().iter().filter(|op| !is_maintenance(op)) {
             if let Some((process, index)) = place_of(op)
                 && let Some(process) = processes.get_mut(process)
             {

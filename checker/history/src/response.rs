@@ -306,6 +306,15 @@ pub struct StatusResponse {
     /// The target version of a downgrade in progress; empty if there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub downgrade_to: String,
+    /// The term, read after the header's. This field and the following ones are `None` before format 1.9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft_term: Option<u64>,
+    /// The size of the backend without its free pages, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub db_size_in_use: Option<i64>,
+    /// The quota in bytes; 0 before etcd 3.6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub db_size_quota: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

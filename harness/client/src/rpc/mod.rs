@@ -5,6 +5,7 @@
 
 mod decode;
 mod encode;
+mod maintenance;
 mod raw;
 pub mod recorded;
 mod session;

@@ -7,8 +7,8 @@ use checker::history::{
 };
 use prost::Message;
 
-use super::decode;
 use super::session::password_name_of;
+use super::{decode, maintenance};
 use crate::calls::{Call, GrpcService};
 
 fn read<M: Message + Default>(bytes: &[u8]) -> Option<M> {
@@ -29,6 +29,7 @@ pub fn request(call: Call, bytes: &[u8]) -> Option<Request> {
             let pb::CompactionRequest { revision, physical } = read(bytes)?;
             Request::Compact { revision, physical }
         }
+        _ if maintenance::decodes(call) => Request::Maintenance(maintenance::request(call, bytes)?),
         Call::LeaseGrant => {
             let pb::LeaseGrantRequest { ttl, id } = read(bytes)?;
             Request::LeaseGrant { id, ttl }
@@ -283,6 +284,7 @@ pub fn response(call: Call, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
         Call::Put => Response::Put(decode::put(read(bytes)?)),
         Call::DeleteRange => Response::Delete(decode::delete(read(bytes)?)),
         Call::Txn => Response::Txn(decode::txn(read(bytes)?)),
+        _ if maintenance::decodes(call) => maintenance::response(call, messages)?,
         Call::Compact => Response::Compact {
             header: decode::header(read::<pb::CompactionResponse>(bytes)?.header),
         },
@@ -394,6 +396,10 @@ mod tests {
             ..pb::TxnRequest::default()
         };
         assert_eq!(request(Call::Txn, &nothing.encode_to_vec()), None);
-        assert_eq!(request(Call::Status, &[]), None);
+        let unknown = pb::DowngradeRequest {
+            action: 9,
+            ..Default::default()
+        };
+        assert_eq!(request(Call::Downgrade, &unknown.encode_to_vec()), None);
     }
 }

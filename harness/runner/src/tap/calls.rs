@@ -164,6 +164,10 @@ impl CallStream {
                 Box::pin(tap.prepare_for(change)).await;
             }
         }
+        if self.call == Call::Snapshot {
+            // Recording it would hold the whole database in memory.
+            return;
+        }
         let request = payload.and_then(|message| self.decode_request(&message));
         let Some(pending) = self.invoke(recorder, request).await else {
             if self.change.is_none() {

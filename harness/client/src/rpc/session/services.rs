@@ -4,14 +4,15 @@ use api::codec::Bytes;
 use api::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use api::pb::{authpb, etcdserverpb as pb, v3electionpb, v3lockpb};
 use checker::history::{
-    Access, AccountsRequest, AuthRequest, ClusterRequest, HashKvResponse, MaintenanceRequest,
-    PutResponse, Request, Response, Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    Access, AccountsRequest, AuthRequest, ClusterRequest, MaintenanceRequest, PutResponse, Request,
+    Response, Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use prost::Message;
 use tonic::Status;
 
 use super::{ResponseFuture, Session, password_by_name};
 use crate::calls::Call;
+use crate::rpc::maintenance::SnapshotSummary;
 use crate::rpc::{Until, decode, encode, recorded};
 
 impl Session {
@@ -318,35 +319,13 @@ impl Session {
 
     async fn send_maintenance(&self, call: &MaintenanceRequest) -> Result<Response, Status> {
         Ok(match call {
-            MaintenanceRequest::Status => {
-                let message = pb::StatusRequest {};
-                let response: pb::StatusResponse = self.call_unary(Call::Status, message).await?;
-                Response::Status(Box::new(decode::status(response)))
+            MaintenanceRequest::Status => self.call_decoded(Call::Status, ()).await?,
+            &MaintenanceRequest::HashKv { revision } => {
+                self.call_decoded(Call::HashKV, pb::HashKvRequest { revision })
+                    .await?
             }
-            MaintenanceRequest::HashKv { revision } => {
-                let message = pb::HashKvRequest {
-                    revision: *revision,
-                };
-                let response: pb::HashKvResponse = self.call_unary(Call::HashKV, message).await?;
-                Response::HashKv(decode::hash_kv(response))
-            }
-            MaintenanceRequest::Hash => {
-                let message = pb::HashRequest {};
-                let response: pb::HashResponse = self.call_unary(Call::Hash, message).await?;
-                Response::HashKv(HashKvResponse {
-                    header: decode::header(response.header),
-                    hash: response.hash,
-                    ..Default::default()
-                })
-            }
-            MaintenanceRequest::Defragment => {
-                let message = pb::DefragmentRequest {};
-                let response: pb::DefragmentResponse =
-                    self.call_unary(Call::Defragment, message).await?;
-                Response::Defragment {
-                    header: decode::header(response.header),
-                }
-            }
+            MaintenanceRequest::Hash => self.call_decoded(Call::Hash, ()).await?,
+            MaintenanceRequest::Defragment => self.call_decoded(Call::Defragment, ()).await?,
             MaintenanceRequest::MoveLeader { target } => {
                 let message = pb::MoveLeaderRequest { target_id: *target };
                 let response: pb::MoveLeaderResponse =
@@ -380,18 +359,17 @@ impl Session {
                 let mut stream = self
                     .stream(&Call::Snapshot.path(), tokio_stream::once(Vec::new()))
                     .await?;
-                let (mut first, mut bytes) = (None, 0);
+                let mut summary = SnapshotSummary::default();
                 while let Some(part) = stream.message().await? {
-                    let part: pb::SnapshotResponse = read(&part)?;
-                    bytes += part.blob.len() as u64;
-                    first = first.or(part.header);
+                    summary.add(&read(&part)?);
                 }
-                Response::Snapshot {
-                    header: decode::header(first),
-                    bytes,
-                }
+                summary.into_response()
             }
         })
+    }
+
+    async fn call_decoded(&self, call: Call, message: impl Message) -> Result<Response, Status> {
+        decode_response(call, &[self.unary(call, message.encode_to_vec()).await?])
     }
 
     async fn downgrade(&self, action: DowngradeAction, version: &str) -> Result<Response, Status> {
@@ -399,11 +377,7 @@ impl Session {
             action: action.into(),
             version: version.to_owned(),
         };
-        let response: pb::DowngradeResponse = self.call_unary(Call::Downgrade, message).await?;
-        Ok(Response::Downgrade {
-            header: decode::header(response.header),
-            version: response.version,
-        })
+        self.call_decoded(Call::Downgrade, message).await
     }
 
     async fn alarm(
