@@ -77,6 +77,8 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         admit(&self.0, &request, true)?;
         let server = &*self.0;
+        // As in etcd, the leader and the indexes are at least as recent as the header.
+        let header = Some(server.header());
         let status = server.status();
         let bugs = server.bugs();
         let planted = bugs.iter().map(|bug| format!("planted bug #{bug}"));
@@ -91,11 +93,11 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
             }
         });
         Ok(Response::new(pb::StatusResponse {
-            header: Some(server.header()),
+            header,
             version: ETCD_VERSION.into(),
             db_size: server.backend().size(),
             leader: status.leader,
-            raft_index: status.committed,
+            raft_index: status.committed.max(status.applied),
             raft_term: status.term,
             raft_applied_index: status.applied,
             errors: no_leader.into_iter().chain(alarms).chain(planted).collect(),
