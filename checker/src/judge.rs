@@ -67,6 +67,8 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     let harness_fault = options.harness_fault.clone();
     let mut checks = vec![report];
     checks.extend(checks::all(run));
+    let seen = Vec::from_iter(options.seen.iter().map(|(guarantee, _)| *guarantee));
+    checks::discount_wrong_data(run, &mut checks, &seen);
     unmodelled::limit_reports(run, &mut checks);
     checks.extend(options.limits.clone());
     checks.sort_by_key(|check| check.guarantee);

@@ -6,6 +6,7 @@
 mod auth_consistent;
 mod converges;
 mod durable;
+mod headers;
 mod lease;
 mod live;
 mod membership;
@@ -21,6 +22,7 @@ mod findings;
 mod served;
 
 use self::findings::CheckResult;
+pub(crate) use self::headers::discount_wrong_data;
 pub(crate) use self::permitted::Roles;
 use crate::run::Run;
 use crate::verdict::CheckReport;
@@ -41,6 +43,7 @@ const CHECKS: &[Check] = &[
     Check { guarantee: Guarantee::Quota, engine: "alarms-by-log 1", judge: quota::judge },
     Check { guarantee: Guarantee::ProcessStaysUp, engine: "process-exits 1", judge: process_stays_up::judge },
     Check { guarantee: Guarantee::Live, engine: "serves-within-30s 1", judge: live::judge },
+    Check { guarantee: Guarantee::Headers, engine: "counters-by-process 1", judge: headers::judge },
 ];
 
 struct Check {
@@ -62,7 +65,7 @@ impl Check {
         use Guarantee as G;
         matches!(
             self.guarantee,
-            G::Watch | G::Serializable | G::Lease | G::Permitted | G::Quota
+            G::Watch | G::Serializable | G::Lease | G::Permitted | G::Quota | G::Headers
         )
     }
 }

@@ -171,6 +171,14 @@ finding_kinds! {
     LeaseGranted "lease-granted" "a lease was granted while the store was out of space";
     Refused "refused" "a request that adds no data was rejected for lack of space";
 
+    // Headers.
+    Identity "identity" "a header has the wrong cluster ID or member ID";
+    Term "term" "a member's Raft term decreased, or is older than a write requires";
+    Leader "leader" "members name two leaders for one term, or a leader that is not a member";
+    HeaderRevision "header-revision" "a header's revision contradicts an earlier or later response, or its transaction";
+    Status "status" "Status reports an impossible index, version, size or downgrade";
+    Maintenance "maintenance" "a hash, snapshot or downgrade has an impossible response or error";
+
     // Processes.
     Exit "exit" "a member exited or crashed, and no fault caused it";
     NoExit "no-exit" "a member logged that it was removed from the cluster, and did not exit";

@@ -4,6 +4,7 @@ mod auth_consistent;
 mod converges;
 mod damaged;
 mod durable;
+mod headers;
 mod judge;
 mod lease;
 mod live;

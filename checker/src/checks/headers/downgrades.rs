@@ -1,0 +1,145 @@
+//! Downgrade responses and errors, and the downgrade that Status reports.
+//!
+//! Source: `downgradeValidate`, `downgradeEnable` and `downgradeCancel` in `v3_server.go` and, from 3.6,
+//! `version.Manager`. From 3.6, a cancellation reports success even if it failed.
+
+use api::errors::{is_downgrade_in_progress, is_no_downgrade};
+
+use super::status::{MinorVersion, minor_version, releases};
+use super::violations::{Rule, Violations};
+use super::{DataState, failed_with, follows_recorded_changes};
+use crate::history::MaintenanceRequest::{DowngradeCancel, DowngradeEnable, DowngradeValidate};
+use crate::history::words::quote;
+use crate::history::{ProcessEventKind, Request, Response};
+use crate::run::{Class, Op, Run};
+use crate::state::{Change, Register, Window};
+use crate::verdict::FindingKind::{Maintenance, Status};
+
+const TARGET: Rule = Rule::new(
+    Status,
+    "downgrade_to",
+    "Status reports the target of a downgrade that was enabled.",
+);
+const IN_PROGRESS: Rule = Rule::new(
+    Maintenance,
+    "downgrade",
+    "A downgrade is in progress from when it is enabled until it is canceled or complete. No other is valid meanwhile.",
+);
+const VERSION: Rule = Rule::new(
+    Maintenance,
+    "version",
+    "The cluster version is at most the members' release, and the target of a downgrade is older.",
+);
+
+pub(super) fn check(run: &Run<'_>, data: DataState, violations: &mut Violations) {
+    let (targets, is_recorded) = (targets(run, data), follows_recorded_changes(run));
+    let newest = releases(run).into_iter().filter_map(minor_version).max();
+    for op in run
+        .ops
+        .iter()
+        .filter(|op| matches!(op.request, Request::Maintenance(_)))
+    {
+        if is_recorded(op) {
+            check_progress(op, &targets, violations);
+        }
+        if let (Some(Response::Downgrade { version, .. }), Some(newest)) = (op.response(), newest) {
+            if minor_version(version).is_none_or(|version| version > newest) {
+                violations.wrong(
+                    VERSION,
+                    op,
+                    op.latest(),
+                    format_args!("the impossible cluster version {}", quote(version)),
+                );
+            }
+            if let Some(target) = target(op).filter(|target| minor_version(target) >= Some(newest))
+            {
+                violations.wrong(
+                    VERSION,
+                    op,
+                    op.latest(),
+                    format_args!("{} as a valid target of a downgrade", quote(target)),
+                );
+            }
+        }
+    }
+}
+
+fn target<'a>(op: &Op<'a>) -> Option<&'a str> {
+    match op.request {
+        Request::Maintenance(DowngradeValidate { version } | DowngradeEnable { version }) => {
+            Some(version)
+        }
+        _ => None,
+    }
+}
+
+/// The target of the downgrade in progress, if any.
+fn targets(run: &Run<'_>, data: DataState) -> Register<Option<MinorVersion>> {
+    let may_end = |from| Change::possible(None, from, u64::MAX);
+    let ops = run.ops.iter().filter(|op| op.class != Class::Definite);
+    let requested = ops.filter_map(|op| match op.request {
+        Request::Maintenance(DowngradeEnable { version }) => {
+            Some(Change::by(op, minor_version(version)))
+        }
+        Request::Maintenance(DowngradeCancel) => Some(Change {
+            by: Some(op.id),
+            ..may_end(op.call)
+        }),
+        _ => None,
+    });
+    // The leader ends a downgrade once all members have restarted with the target release.
+    let exit = run
+        .processes()
+        .find(|event| event.event != ProcessEventKind::Started);
+    let initial = if data == DataState::Converged {
+        Change::initial(None)
+    } else {
+        may_end(0)
+    };
+    requested
+        .chain(exit.map(|exit| may_end(exit.at)))
+        .chain([initial])
+        .collect()
+}
+
+fn check_progress(
+    op: &Op<'_>,
+    targets: &Register<Option<MinorVersion>>,
+    violations: &mut Violations,
+) {
+    let window = Window::linearizable(op);
+    let at = window.until;
+    if let Some(Response::Status(status)) = op.response() {
+        let reported = &status.downgrade_to;
+        let is_reported = |target: &Option<_>| {
+            target.is_some_and(|(major, minor)| *reported == format!("{major}.{minor}.0"))
+        };
+        if !reported.is_empty() && !targets.may(Window::between(0, at), is_reported) {
+            violations.wrong(
+                TARGET,
+                op,
+                at,
+                format_args!(
+                    "a downgrade to {}, which was never enabled",
+                    quote(reported)
+                ),
+            );
+        }
+    } else if failed_with(op, is_downgrade_in_progress) && !targets.may(window, Option::is_some) {
+        violations.wrong(
+            IN_PROGRESS,
+            op,
+            at,
+            "a downgrade in progress, although none was enabled",
+        );
+    } else if (failed_with(op, is_no_downgrade) || op.class == Class::Ok && target(op).is_some())
+        && !targets.may(window, Option::is_none)
+    {
+        violations.wrong(
+            IN_PROGRESS,
+            op,
+            at,
+            "no downgrade in progress, although one was enabled",
+        );
+    }
+}

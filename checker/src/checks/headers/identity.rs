@@ -1,0 +1,143 @@
+//! Cluster IDs and member IDs.
+//!
+//! Source: `header.fill` in `api/v3rpc/header.go`, `ClusterServer.header` in `member.go`, `newResponseHeader` in
+//! `watch.go`, and the applier's `newHeader`. All use the IDs with which the process started.
+
+use std::collections::BTreeMap;
+
+use super::violations::{Rule, Violations};
+use crate::history::{
+    MemberInfo, ObservationRecord, Request, Response, ResponseHeader, Service, TxnOpResponse,
+    TxnResponse,
+};
+use crate::run::Run;
+use crate::state::counters::{Epoch, Reading};
+use crate::verdict::FindingKind::Identity;
+
+const CLUSTER: Rule = Rule::new(
+    Identity,
+    "cluster_id",
+    "All headers of a cluster have the same cluster ID, which is not 0.",
+);
+const MEMBER: Rule = Rule::new(
+    Identity,
+    "member_id",
+    "A header has the ID of the member that received the request.",
+);
+const NESTED: Rule = Rule::new(
+    Identity,
+    "responses",
+    "A header inside a transaction omits the IDs and the term, or repeats the transaction's.",
+);
+
+pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
+    let readings = || {
+        epoch
+            .readings
+            .iter()
+            .filter(|reading| !omits_header(reading))
+    };
+    let cluster = most_common(readings().map(|reading| reading.header.cluster_id));
+    // A restore can give a member another ID.
+    let mut ids: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for member in listed_members(run).filter(|member| member.id != 0) {
+        ids.entry(&member.name).or_default().push(member.id);
+    }
+    for &Reading { op, at, header } in readings() {
+        let ResponseHeader {
+            cluster_id,
+            member_id,
+            ..
+        } = *header;
+        if cluster_id == 0 {
+            violations.wrong(CLUSTER, op, at, "no cluster ID");
+        } else if cluster_id != cluster {
+            violations.wrong(
+                CLUSTER,
+                op,
+                at,
+                format_args!("cluster ID {cluster_id:x} instead of {cluster:x}"),
+            );
+        }
+        let own = ids.entry(op.member).or_insert_with(|| {
+            let own = readings().filter(|reading| reading.op.member == op.member);
+            vec![most_common(own.map(|reading| reading.header.member_id))]
+        });
+        if member_id == 0 {
+            violations.wrong(MEMBER, op, at, "no member ID");
+        } else if !own.contains(&member_id) {
+            violations.wrong(
+                MEMBER,
+                op,
+                at,
+                format_args!("member ID {member_id:x} instead of {:x}", own[0]),
+            );
+        }
+        if let Some(Response::Txn(txn)) = op.response()
+            && let Some(field) = differing_field(txn, header)
+        {
+            violations.wrong(
+                NESTED,
+                op,
+                at,
+                format_args!("two different {field}s in one transaction"),
+            );
+        }
+    }
+}
+
+/// The entries of all the harness's member lists.
+pub(super) fn listed_members<'a>(run: &Run<'a>) -> impl Iterator<Item = &'a MemberInfo> + use<'a> {
+    run.recorded
+        .observations
+        .list
+        .iter()
+        .flat_map(|record| match record {
+            ObservationRecord::Membership { members, .. } => members.as_slice(),
+            _ => &[],
+        })
+}
+
+/// Whether a response has no header, and needs none. In `api/v3rpc/maintenance.go`, Defragment, MoveLeader and Snapshot
+/// set none, nor does Alarm in 3.4. The Lock and Election services only pass on the headers of their own requests.
+pub(super) fn omits_header(reading: &Reading<'_>) -> bool {
+    use Response::{Alarms, Defragment, MoveLeader, Snapshot};
+    *reading.header == ResponseHeader::default()
+        && (matches!(reading.op.request, Request::Txn(txn) if txn.by != Service::Kv)
+            || matches!(
+                reading.op.response(),
+                Some(Defragment { .. } | MoveLeader { .. } | Snapshot { .. } | Alarms { .. })
+            ))
+}
+
+fn most_common(ids: impl Iterator<Item = u64>) -> u64 {
+    let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
+    for id in ids.filter(|id| *id != 0) {
+        *counts.entry(id).or_default() += 1;
+    }
+    counts
+        .into_iter()
+        .max_by_key(|(_, count)| *count)
+        .map_or(0, |(id, _)| id)
+}
+
+/// A field other than the revision in which a header inside a transaction contradicts the `outer` one.
+fn differing_field(txn: &TxnResponse, outer: &ResponseHeader) -> Option<&'static str> {
+    txn.responses.iter().find_map(|response| {
+        let (header, deeper) = match response {
+            TxnOpResponse::Range(range) => (&range.header, None),
+            TxnOpResponse::Put(put) => (&put.header, None),
+            TxnOpResponse::Delete(delete) => (&delete.header, None),
+            TxnOpResponse::Txn(txn) => (&txn.header, differing_field(txn, outer)),
+        };
+        let fields = [
+            ("cluster ID", header.cluster_id, outer.cluster_id),
+            ("member ID", header.member_id, outer.member_id),
+            ("term", header.raft_term, outer.raft_term),
+        ];
+        let differing = fields
+            .into_iter()
+            .find(|(_, inner, outer)| *inner != 0 && inner != outer);
+        differing.map(|(name, ..)| name).or(deeper)
+    })
+}

@@ -1,0 +1,222 @@
+//! Header revisions of calls other than reads and writes of keys, and of the operations inside transactions.
+//!
+//! [`api::revisions`] has the source for each call. Other checks compare reads and writes with each other, and judge
+//! the revisions of watch messages.
+
+use api::revisions::ResponseKind;
+
+use super::DataState;
+use super::identity::omits_header;
+use super::violations::{Rule, Violations};
+use crate::history::{
+    MaintenanceRequest, ProcessEventKind, Request, Response, Service, TxnOpResponse, TxnResponse,
+};
+use crate::model::is_serializable;
+use crate::run::Run;
+use crate::state::counters::{Epoch, HighWater, Reading, period};
+use crate::verdict::FindingKind::HeaderRevision;
+
+const POSITIVE: Rule = Rule::new(HeaderRevision, "revision", "Revisions start at 1.");
+const LOCAL: Rule = Rule::new(
+    HeaderRevision,
+    "revision",
+    "The revision of a running member never decreases, and a write increases it.",
+);
+const GLOBAL: Rule = Rule::new(
+    HeaderRevision,
+    "revision",
+    "A linearizable request sees every revision that any member has reported before, and a write creates a higher one.",
+);
+const NESTED: Rule = Rule::new(
+    HeaderRevision,
+    "responses",
+    "Operations report the transaction's revision from its first change on, and the previous revision before that.",
+);
+
+pub(super) fn check(
+    run: &Run<'_>,
+    epoch: &Epoch<'_>,
+    data: DataState,
+    violations: &mut Violations,
+) {
+    for reading in &epoch.readings {
+        check_alone(reading, violations);
+    }
+    for process in &epoch.processes {
+        check_order(
+            LOCAL,
+            &process.readings,
+            |reading| !may_be_restoring(reading),
+            violations,
+        );
+    }
+    if data != DataState::Converged {
+        return;
+    }
+    // Revisions that a crash loses are the subject of `durable` and `linearizable`.
+    let exits = run
+        .processes()
+        .filter(|event| event.event != ProcessEventKind::Started);
+    let mut exits = Vec::from_iter(exits.map(|event| event.at));
+    exits.sort_unstable();
+    let mut periods = vec![Vec::new(); exits.len() + 1];
+    for reading in &epoch.readings {
+        if let Some(period) = period(&exits, reading) {
+            periods[period].push(*reading);
+        }
+    }
+    for readings in &periods {
+        check_order(GLOBAL, readings, is_linearizable, violations);
+    }
+}
+
+fn check_alone(reading: &Reading<'_>, violations: &mut Violations) {
+    let (Some(revision), Reading { op, at, .. }) = (revision(reading), *reading) else {
+        return;
+    };
+    if revision < 1 {
+        violations.wrong(POSITIVE, op, at, format_args!("revision {revision}"));
+    } else if let Some(Response::Txn(txn)) = op.response()
+        && let Some((found, expected)) = wrong_nested(
+            txn,
+            revision,
+            &mut (revision - i64::from(changed_keys(txn))),
+        )
+    {
+        violations.wrong(
+            NESTED,
+            op,
+            at,
+            format_args!(
+                "revision {found} instead of {expected} for an operation of a transaction"
+            ),
+        );
+    }
+}
+
+/// Requires that each reading for which `sees_earlier` holds saw the revisions that preceded its request.
+fn check_order(
+    rule: Rule,
+    readings: &[Reading<'_>],
+    sees_earlier: impl Fn(&Reading<'_>) -> bool,
+    violations: &mut Violations,
+) {
+    let of_all = HighWater::of(readings, revision);
+    let of_other_calls = HighWater::of(readings, |reading| {
+        revision(reading).filter(|_| !is_of_keys(reading))
+    });
+    for reading in readings {
+        let Some(revision) = revision(reading).filter(|revision| *revision > 0) else {
+            continue;
+        };
+        let earlier = if is_of_keys(reading) {
+            &of_other_calls
+        } else {
+            &of_all
+        };
+        let is_write = created_revision(reading);
+        if let Some((high, first)) = earlier.above(revision - i64::from(is_write), reading.op.call)
+            && sees_earlier(reading)
+        {
+            let suffix = if is_write { " for a new write" } else { "" };
+            violations.conflict(rule, [&first, reading], || {
+                [
+                    format!("revision {high}"),
+                    format!("revision {revision}{suffix}"),
+                ]
+            });
+        }
+    }
+}
+
+/// The member's revision during the request, if the header is meant to have it.
+pub(super) fn revision(reading: &Reading<'_>) -> Option<i64> {
+    let revision = reading.header.revision;
+    let has_revision = match reading.op.request {
+        Request::Watch(_) => false,
+        Request::Txn(txn) => txn.by == Service::Kv,
+        Request::Cluster(_) => revision != 0,
+        _ => !omits_header(reading),
+    };
+    has_revision.then_some(revision)
+}
+
+/// Whether a hash may have been taken while the member installed a snapshot. `store.Restore` in `mvcc/kvstore.go`
+/// resets the revision to 1, under a lock that `store.hash` and the cache in `hashStorage.HashByRev` do not wait for.
+fn may_be_restoring(reading: &Reading<'_>) -> bool {
+    matches!(reading.op.response(), Some(Response::HashKv(hash)) if hash.header.revision == 1)
+}
+
+fn is_of_keys(reading: &Reading<'_>) -> bool {
+    matches!(
+        reading.op.request,
+        Request::Range(_) | Request::Put(_) | Request::Delete(_) | Request::Txn(_)
+    )
+}
+
+fn is_linearizable(reading: &Reading<'_>) -> bool {
+    use MaintenanceRequest as M;
+    let kind = match reading.op.request {
+        Request::Range(range) => ResponseKind::range(range.serializable),
+        Request::Txn(txn) => return !is_serializable(txn),
+        Request::Put(_) => ResponseKind::Put,
+        Request::Delete(_) => ResponseKind::DeleteRange,
+        Request::Compact { .. } => ResponseKind::Compact,
+        Request::LeaseGrant { .. } => ResponseKind::LeaseGrant,
+        Request::LeaseRevoke { .. } => ResponseKind::LeaseRevoke,
+        Request::Authenticate { .. } => ResponseKind::Authenticate,
+        Request::Auth(_) => ResponseKind::AuthChange,
+        Request::Accounts(_) => ResponseKind::AuthRead,
+        Request::Maintenance(M::AlarmList | M::AlarmRaise { .. } | M::AlarmClear { .. }) => {
+            ResponseKind::Alarm
+        }
+        Request::Maintenance(M::DowngradeValidate { .. } | M::DowngradeEnable { .. }) => {
+            ResponseKind::Downgrade
+        }
+        _ => return false,
+    };
+    kind.place_at_most()
+}
+
+fn created_revision(reading: &Reading<'_>) -> bool {
+    match reading.op.response() {
+        Some(Response::Put(_)) => true,
+        Some(Response::Delete(delete)) => delete.deleted > 0,
+        Some(Response::Txn(txn)) => changed_keys(txn),
+        _ => false,
+    }
+}
+
+fn changed_keys(txn: &TxnResponse) -> bool {
+    txn.responses.iter().any(is_change)
+}
+
+fn is_change(response: &TxnOpResponse) -> bool {
+    match response {
+        TxnOpResponse::Range(_) => false,
+        TxnOpResponse::Put(_) => true,
+        TxnOpResponse::Delete(delete) => delete.deleted > 0,
+        TxnOpResponse::Txn(txn) => changed_keys(txn),
+    }
+}
+
+/// The first wrong revision inside a transaction that ended at revision `last`, and the correct one.
+///
+/// Source: `storeTxnWrite` in `mvcc/kvstore_txn.go`. `newTxnResp` leaves the header of a nested transaction empty.
+fn wrong_nested(txn: &TxnResponse, last: i64, current: &mut i64) -> Option<(i64, i64)> {
+    txn.responses.iter().find_map(|response| {
+        let header = match response {
+            TxnOpResponse::Range(range) => &range.header,
+            TxnOpResponse::Put(put) => &put.header,
+            TxnOpResponse::Delete(delete) => &delete.header,
+            TxnOpResponse::Txn(inner) => match wrong_nested(inner, last, current) {
+                None if inner.header.revision != 0 => &inner.header,
+                wrong => return wrong,
+            },
+        };
+        if is_change(response) {
+            *current = last;
+        }
+        (header.revision != *current).then_some((header.revision, *current))
+    })
+}

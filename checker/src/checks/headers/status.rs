@@ -1,0 +1,266 @@
+//! The indexes, versions and sizes in Status responses, and the length of snapshots.
+//!
+//! Source: `maintenanceServer.Status` in `api/v3rpc/maintenance.go`. It reads each field separately, so the applied
+//! index may exceed the same response's commit index, and the size in use may exceed its size.
+
+use std::collections::BTreeSet;
+
+use super::identity::listed_members;
+use super::is_etcd;
+use super::violations::{Rule, Violations};
+use crate::history::words::quote;
+use crate::history::{Response, StatusResponse};
+use crate::run::Run;
+use crate::state::counters::{Epoch, Process, Reading};
+use crate::verdict::FindingKind::{Maintenance, Status};
+
+/// Divides every page size of bbolt.
+const PAGE_BYTES: i64 = 4096;
+const DEFAULT_QUOTA: i64 = 2 << 30;
+const SECTOR_BYTES: u64 = 512;
+const CHECKSUM_BYTES: u64 = 32;
+/// `UnsafeDetectSchemaVersion` in `schema/schema.go` assumes 3.5 until a member has stored its version.
+const OLDEST_STORAGE: MinorVersion = (3, 5);
+
+const COMMITTED: Rule = Rule::new(
+    Status,
+    "raft_index",
+    "The commit index of a running member never decreases.",
+);
+const APPLIED: Rule = Rule::new(
+    Status,
+    "raft_applied_index",
+    "The applied index of a running member never decreases.",
+);
+const ONLY_COMMITTED: Rule = Rule::new(
+    Status,
+    "raft_applied_index",
+    "A member applies only committed entries.",
+);
+const ADVANCES: Rule = Rule::new(
+    Status,
+    "raft_index",
+    "Each write that a member acknowledges is a new entry, which it has committed and applied.",
+);
+const VERSION: Rule = Rule::new(
+    Status,
+    "version",
+    "A member reports the version of its binary.",
+);
+const STORAGE: Rule = Rule::new(
+    Status,
+    "storage_version",
+    "The storage version is a minor release from 3.5.0 up to the newest release in the cluster.",
+);
+const SIZE: Rule = Rule::new(
+    Status,
+    "db_size",
+    "A database consists of one or more whole pages.",
+);
+const IN_USE: Rule = Rule::new(
+    Status,
+    "db_size_in_use",
+    "The size in use is that of the database without its free pages.",
+);
+const QUOTA: Rule = Rule::new(
+    Status,
+    "db_size_quota",
+    "A member reports the quota with which it was started.",
+);
+const SNAPSHOT: Rule = Rule::new(
+    Maintenance,
+    "bytes",
+    "A snapshot consists of whole sectors of 512 bytes, followed by a checksum of 32 bytes.",
+);
+
+pub(super) type MinorVersion = (u64, u64);
+
+pub(super) fn minor_version(version: &str) -> Option<MinorVersion> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    numbers.next()?.zip(numbers.next()?)
+}
+
+/// The releases that members ran; empty if the store is not etcd or a release is unknown.
+pub(super) fn releases<'r>(run: &'r Run<'_>) -> BTreeSet<&'r str> {
+    let later = run.about.releases.iter().map(|process| &process.release);
+    let listed = listed_members(run).map(|member| &member.version);
+    let all = later.chain(listed).chain([&run.conformance.release]);
+    let numbers = all.map(|release| minor_version(release).map(|_| without_suffix(release)));
+    numbers.collect::<Option<_>>().unwrap_or_default()
+}
+
+fn without_suffix(version: &str) -> &str {
+    version.split(['-', '+', ' ']).next().unwrap_or(version)
+}
+
+pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
+    let releases = releases(run);
+    for reading in &epoch.readings {
+        match reading.op.response() {
+            Some(Response::Status(status)) => {
+                check_versions(&releases, reading, status, violations);
+                check_sizes(run, reading, status, violations);
+            }
+            // Source: `maintenanceServer.Snapshot`. A restore recognises the checksum by this remainder.
+            Some(Response::Snapshot { bytes, .. })
+                if *bytes < SECTOR_BYTES || bytes % SECTOR_BYTES != CHECKSUM_BYTES =>
+            {
+                violations.wrong(
+                    SNAPSHOT,
+                    reading.op,
+                    reading.at,
+                    format_args!("success for a malformed snapshot of {bytes} bytes"),
+                );
+            }
+            _ => {}
+        }
+    }
+    for process in &epoch.processes {
+        check_process(process, violations);
+    }
+}
+
+fn check_versions(
+    releases: &BTreeSet<&str>,
+    reading: &Reading<'_>,
+    status: &StatusResponse,
+    violations: &mut Violations,
+) {
+    let Some(newest) = releases.iter().copied().filter_map(minor_version).max() else {
+        return;
+    };
+    let Reading { op, at, .. } = *reading;
+    if !releases.contains(without_suffix(&status.version)) {
+        violations.wrong(
+            VERSION,
+            op,
+            at,
+            format_args!("version {}, which no member runs", quote(&status.version)),
+        );
+    }
+    let storage = &status.storage_version;
+    let is_possible = minor_version(storage)
+        .is_some_and(|version| (OLDEST_STORAGE..=newest).contains(&version))
+        && storage.splitn(3, '.').nth(2) == Some("0");
+    if !storage.is_empty() && !is_possible {
+        violations.wrong(
+            STORAGE,
+            op,
+            at,
+            format_args!("the impossible storage version {}", quote(storage)),
+        );
+    }
+}
+
+/// Source: `backend.begin` in `backend/backend.go`. Releases before 3.6 report no quota.
+fn check_sizes(
+    run: &Run<'_>,
+    reading: &Reading<'_>,
+    status: &StatusResponse,
+    violations: &mut Violations,
+) {
+    let Reading { op, at, .. } = *reading;
+    let is_impossible =
+        |size: &i64| *size < 0 || is_etcd(run) && (*size == 0 || size % PAGE_BYTES != 0);
+    if is_impossible(&status.db_size) {
+        violations.wrong(
+            SIZE,
+            op,
+            at,
+            format_args!("an impossible database size of {} bytes", status.db_size),
+        );
+    }
+    if let Some(size) = status.db_size_in_use.filter(is_impossible) {
+        violations.wrong(
+            IN_USE,
+            op,
+            at,
+            format_args!("an impossible size in use of {size} bytes"),
+        );
+    }
+    let flags = run.conformance.flags.iter();
+    let mut quotas = flags
+        .filter_map(|flag| flag.strip_prefix("--quota-backend-bytes="))
+        .peekable();
+    if let Some(quota) = status
+        .db_size_quota
+        .filter(|quota| ![0, DEFAULT_QUOTA].contains(quota))
+        && quotas.peek().is_some()
+        && quotas.all(|text| text.parse().is_ok_and(|planned: i64| planned != quota))
+    {
+        violations.wrong(
+            QUOTA,
+            op,
+            at,
+            format_args!("a quota of {quota} bytes, which no flag sets"),
+        );
+    }
+}
+
+/// Source: `updateCommittedIndex` in `raft.go`, which precedes `EtcdServer.apply`.
+fn check_process(process: &Process<'_>, violations: &mut Violations) {
+    let statuses = Vec::from_iter(
+        process
+            .readings
+            .iter()
+            .copied()
+            .filter(|reading| reading.status().is_some()),
+    );
+    let committed = ("commit index", |reading: &Reading<'_>| {
+        Some(reading.status()?.raft_index)
+    });
+    let applied = ("applied index", |reading: &Reading<'_>| {
+        Some(reading.status()?.raft_applied_index)
+    });
+    violations.require_order(COMMITTED, &statuses, committed, committed);
+    violations.require_order(APPLIED, &statuses, applied, applied);
+    violations.require_order(ONLY_COMMITTED, &statuses, applied, committed);
+    for (first, second) in statuses.iter().zip(statuses.iter().skip(1)) {
+        check_consecutive(process, [first, second], violations);
+    }
+}
+
+fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], violations: &mut Violations) {
+    let ([first, second], [Some(before), Some(after)]) = (pair, pair.map(Reading::status)) else {
+        return;
+    };
+    if before.version != after.version {
+        violations.conflict(VERSION, pair, || {
+            [before, after].map(|status| format!("version {}", quote(&status.version)))
+        });
+    }
+    if let (Some(old), Some(new)) = (before.db_size_quota, after.db_size_quota)
+        && old != new
+    {
+        violations.conflict(QUOTA, pair, || {
+            [old, new].map(|quota| format!("a quota of {quota} bytes"))
+        });
+    }
+    let size = before.db_size;
+    if let Some(in_use) = before.db_size_in_use.filter(|in_use| *in_use > size)
+        && first.at < second.op.call
+        && after.db_size == size
+    {
+        violations.wrong(
+            IN_USE,
+            first.op,
+            first.at,
+            format_args!("{in_use} bytes in use in a database of {size} bytes"),
+        );
+    }
+    let sent_before = process
+        .writes
+        .partition_point(|write| write.op.call <= first.at);
+    let writes =
+        process.writes[sent_before..].partition_point(|write| write.at < second.op.call) as u64;
+    let (index, name) = (after.raft_index, "commit").min((after.raft_applied_index, "applied"));
+    // The last write's response can precede the update of the index.
+    if writes > 1 && index < before.raft_index.saturating_add(writes - 1) {
+        violations.conflict(ADVANCES, pair, || {
+            [
+                format!("commit index {}", before.raft_index),
+                format!("{name} index {index} after {writes} more writes"),
+            ]
+        });
+    }
+}

@@ -1,0 +1,145 @@
+//! Raft terms and leaders.
+//!
+//! etcd reports the term of the last entry that the member applied: `EtcdServer.apply` in `server.go` sets it after it
+//! has released the entry's response, and `applySnapshot` does not set it. The leader is set earlier, by
+//! `raftNode.start` in `raft.go`. A Status response can therefore pair a new leader with an old term.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::identity::{listed_members, omits_header};
+use super::is_etcd;
+use super::violations::{Rule, Violations};
+use crate::history::Request;
+use crate::run::Run;
+use crate::state::counters::{Epoch, HighWater, Reading};
+use crate::verdict::FindingKind::{Leader, Term};
+
+const MONOTONIC: Rule = Rule::new(
+    Term,
+    "raft_term",
+    "The term of a running member never decreases.",
+);
+const CURRENT: Rule = Rule::new(
+    Term,
+    "raft_term",
+    "A member that has applied several writes has reached the term in which the first was sent. Terms start at 1.",
+);
+const UNIQUE: Rule = Rule::new(
+    Leader,
+    "leader",
+    "A term has at most one leader, and later requests show that this term had not ended.",
+);
+const MEMBER: Rule = Rule::new(Leader, "leader", "The leader is a member of the cluster.");
+
+pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
+    for process in &epoch.processes {
+        violations.require_order(
+            MONOTONIC,
+            &process.readings,
+            ("term", last_term),
+            ("term", term),
+        );
+    }
+    // Another store may report the term of a candidate, which the other members need not reach.
+    let highest = is_etcd(run).then(|| HighWater::of(&epoch.readings, last_term));
+    for (since, write) in current_terms(epoch) {
+        let term = write.header.raft_term;
+        if term == 0 {
+            violations.wrong(CURRENT, write.op, write.at, "term 0 for a committed write");
+        } else if let Some((high, first)) = highest
+            .as_ref()
+            .and_then(|highest| highest.above(term, since))
+        {
+            violations.conflict(CURRENT, [&first, write], || {
+                [
+                    format!("term {high}"),
+                    format!("term {term} for a new write"),
+                ]
+            });
+        }
+    }
+}
+
+fn term(reading: &Reading<'_>) -> Option<u64> {
+    (!omits_header(reading)).then_some(reading.header.raft_term)
+}
+
+/// Status reads the term again after it has filled in the header.
+fn last_term(reading: &Reading<'_>) -> Option<u64> {
+    term(reading).max(reading.status().and_then(|status| status.raft_term))
+}
+
+/// Responses whose term is at least that of every leader elected before the accompanying time.
+///
+/// That takes three consecutive writes. A deposed leader may append the first, which is then committed in a later term.
+/// The second has that later term, which the member reports by the time it applies the third.
+fn current_terms<'e, 'a>(epoch: &'e Epoch<'a>) -> impl Iterator<Item = (u64, &'e Reading<'a>)> {
+    let triples = epoch
+        .processes
+        .iter()
+        .flat_map(|process| process.writes.windows(3));
+    triples.map(|writes| (writes[0].op.call, &writes[2]))
+}
+
+/// For each term, a time before which no later term had a leader.
+fn confirmed_terms(run: &Run<'_>, epoch: &Epoch<'_>) -> BTreeMap<u64, u64> {
+    let by_writes = current_terms(epoch).map(|(since, write)| (write.header.raft_term, since));
+    // If all voters serve a linearizable read, one of them is the leader, and reports its own term.
+    let last_read = |voter: &str| {
+        let mut ops = epoch.readings.iter().rev().map(|reading| reading.op);
+        let read = ops.find(|op| {
+            op.member == voter && matches!(op.request, Request::Range(range) if !range.serializable)
+        });
+        read.map_or(0, |op| op.call)
+    };
+    let all_read = run.roster().voters.into_iter().map(last_read).min();
+    let by_reads = epoch.readings.iter().filter_map(term).max().zip(all_read);
+    let mut confirmed = BTreeMap::new();
+    for (term, at) in by_writes.chain(by_reads) {
+        let until = confirmed.entry(term).or_insert(at);
+        *until = at.max(*until);
+    }
+    confirmed
+}
+
+pub(super) fn check_leaders(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
+    let members = BTreeSet::from_iter(listed_members(run).map(|member| member.id));
+    let knows_members = !members.is_empty() && !members.contains(&0);
+    let confirmed = confirmed_terms(run, epoch);
+    let mut leaders = BTreeMap::new();
+    for reading in &epoch.readings {
+        let Some(status) = reading.status() else {
+            continue;
+        };
+        let (leader, term) = (status.leader, reading.header.raft_term);
+        if let Some(second) = status.raft_term.filter(|second| *second < term) {
+            violations.wrong(
+                MONOTONIC,
+                reading.op,
+                reading.at,
+                format_args!("term {second} in a Status response whose header has term {term}"),
+            );
+        }
+        if leader == 0 {
+            continue;
+        }
+        if knows_members && !members.contains(&leader) {
+            violations.wrong(
+                MEMBER,
+                reading.op,
+                reading.at,
+                format_args!("leader {leader:x}, which was never a member"),
+            );
+        } else if confirmed
+            .get(&term)
+            .is_some_and(|until| reading.at < *until)
+        {
+            let (other, first) = *leaders.entry(term).or_insert((leader, reading));
+            if other != leader {
+                violations.conflict(UNIQUE, [first, reading], || {
+                    [other, leader].map(|id| format!("leader {id:x} in term {term}"))
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The counters that members report, such as terms and revisions, grouped by the periods in which they cannot decrease.
+
+use std::collections::BTreeMap;
+
+use hashbrown::HashMap;
+
+use crate::history::{
+    FaultAction, FaultPhase, FaultRecord, Request, Response, ResponseHeader, Service,
+    StatusResponse,
+};
+use crate::run::{Op, Run};
+
+/// The header of a response or watch message. The member filled it in between `op.call` and `at`.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading<'a> {
+    pub(crate) op: &'a Op<'a>,
+    pub(crate) at: u64,
+    pub(crate) header: &'a ResponseHeader,
+}
+
+impl<'a> Reading<'a> {
+    pub(crate) fn status(&self) -> Option<&'a StatusResponse> {
+        match self.op.response()? {
+            Response::Status(status) => Some(status),
+            _ => None,
+        }
+    }
+
+    /// Whether the member applied a Raft entry for this request before it responded.
+    fn is_logged(&self) -> bool {
+        match self.op.request {
+            Request::Put(_) | Request::Delete(_) | Request::LeaseGrant { .. } => true,
+            Request::Txn(txn) => txn.by == Service::Kv && txn.success.iter().any(|op| op.writes()),
+            _ => false,
+        }
+    }
+}
+
+/// The readings of one Raft log. A restore or a forced new cluster starts another log.
+#[derive(Default)]
+pub(crate) struct Epoch<'a> {
+    /// In order of arrival, as are all lists of readings.
+    pub(crate) readings: Vec<Reading<'a>>,
+    pub(crate) processes: Vec<Process<'a>>,
+}
+
+/// The readings that certainly come from one process of a member.
+#[derive(Default)]
+pub(crate) struct Process<'a> {
+    pub(crate) readings: Vec<Reading<'a>>,
+    /// Requests with Raft entries, each sent after the previous one had returned.
+    pub(crate) writes: Vec<Reading<'a>>,
+}
+
+impl<'a> Epoch<'a> {
+    /// Also returns the number of readings that belong to no epoch, because the cluster was being replaced.
+    pub(crate) fn all(run: &'a Run<'a>) -> (Vec<Self>, usize) {
+        let bounds = replacements(run);
+        let mut epochs = Vec::from_iter((0..=bounds.len() / 2).map(|_| Self::default()));
+        let mut skipped = 0;
+        for reading in readings(run) {
+            match period(&bounds, &reading) {
+                Some(period) if period.is_multiple_of(2) => {
+                    epochs[period / 2].readings.push(reading)
+                }
+                _ => skipped += 1,
+            }
+        }
+        let mut restarts: HashMap<&str, Vec<u64>> = HashMap::new();
+        for event in run.processes() {
+            restarts.entry(&event.member).or_default().push(event.at);
+        }
+        restarts
+            .values_mut()
+            .for_each(|times| times.sort_unstable());
+        for epoch in &mut epochs {
+            epoch.readings.sort_by_key(|reading| reading.at);
+            epoch.processes = by_process(&epoch.readings, &restarts);
+        }
+        (epochs, skipped)
+    }
+}
+
+fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
+    let responses = run.ops.iter().filter_map(|op| {
+        let (at, header) = (op.ret?, op.response()?.header()?);
+        Some(Reading { op, at, header })
+    });
+    let messages = run.watches.iter().flat_map(|watch| {
+        watch.messages.iter().map(|message| Reading {
+            op: &watch.op,
+            at: message.at,
+            header: &message.response.header,
+        })
+    });
+    responses.chain(messages)
+}
+
+/// The start and the end of each step that replaces the cluster, alternating.
+fn replacements(run: &Run<'_>) -> Vec<u64> {
+    let mut bounds = Vec::new();
+    for record in &run.recorded.faults.list {
+        if let FaultRecord::Fault { at, phase, .. } = record
+            && let Some(FaultAction::Restore | FaultAction::ForceNewCluster) = record.action()
+            && (*phase == FaultPhase::Begin) == bounds.len().is_multiple_of(2)
+            // After a failed step, it is unknown which cluster a member belongs to.
+            && *phase != FaultPhase::Failed
+        {
+            bounds.push(*at);
+        }
+    }
+    bounds
+}
+
+fn by_process<'a>(
+    readings: &[Reading<'a>],
+    restarts: &HashMap<&str, Vec<u64>>,
+) -> Vec<Process<'a>> {
+    let mut processes: BTreeMap<_, Process<'a>> = BTreeMap::new();
+    for reading in readings {
+        let member = reading.op.member;
+        let restarts = restarts.get(member).map_or(&[][..], Vec::as_slice);
+        let Some(number) = period(restarts, reading) else {
+            continue;
+        };
+        let process = processes.entry((number, member)).or_default();
+        process.readings.push(*reading);
+        let last = process.writes.last();
+        if last.is_none_or(|last| last.at < reading.op.call) && reading.is_logged() {
+            process.writes.push(*reading);
+        }
+    }
+    processes.into_values().collect()
+}
+
+/// How many of the sorted `bounds` precede a reading; `None` if one is concurrent with it.
+pub(crate) fn period(bounds: &[u64], reading: &Reading<'_>) -> Option<usize> {
+    let before = bounds.partition_point(|at| *at < reading.op.call);
+    bounds
+        .get(before)
+        .is_none_or(|at| *at > reading.at)
+        .then_some(before)
+}
+
+/// The highest value of a counter that had been reported by any given time.
+pub(crate) struct HighWater<'a, T>(Vec<(T, Reading<'a>)>);
+
+impl<'a, T: Copy + Ord> HighWater<'a, T> {
+    pub(crate) fn of(readings: &[Reading<'a>], value: impl Fn(&Reading<'a>) -> Option<T>) -> Self {
+        let mut records = Vec::new();
+        for reading in readings {
+            if let Some(value) = value(reading)
+                && records.last().is_none_or(|(highest, _)| value > *highest)
+            {
+                records.push((value, *reading));
+            }
+        }
+        Self(records)
+    }
+
+    /// The highest value that arrived before `at`, with its reading, if it exceeds `value`.
+    pub(crate) fn above(&self, value: T, at: u64) -> Option<(T, Reading<'a>)> {
+        let arrived = self.0.partition_point(|(_, reading)| reading.at < at);
+        self.0[..arrived]
+            .last()
+            .copied()
+            .filter(|(highest, _)| *highest > value)
+    }
+}
