@@ -55,6 +55,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "lease-crowd",
         "lease-revoked",
         "lease-negative",
+        "locks",
         "list-stream",
         "keys-only",
         "reads-given-up",

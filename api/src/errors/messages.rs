@@ -25,6 +25,19 @@ pub fn is_bad_downgrade_target(message: &str) -> bool {
     message.contains("invalid downgrade target version")
 }
 
+pub fn is_election_without_leader(message: &str) -> bool {
+    message == "election: no leader"
+}
+
+pub fn is_not_election_leader(message: &str) -> bool {
+    message == "election: not leader"
+}
+
+/// Whether a Lock call found its key deleted after waiting.
+pub fn is_session_expired(message: &str) -> bool {
+    message == "mutex: session is expired"
+}
+
 pub fn is_from_etcd(message: &str) -> bool {
     message.starts_with("etcdserver: ")
 }
@@ -41,6 +54,12 @@ pub fn is_stale_token(message: &str) -> bool {
 
 /// Whether the member seems unable to serve any request.
 pub fn is_unavailable(message: &str) -> bool {
+    if is_election_without_leader(message)
+        || is_not_election_leader(message)
+        || is_session_expired(message)
+    {
+        return false;
+    }
     !is_from_etcd(message)
         || is_no_leader(message)
         || message.contains("timed out")

@@ -19,6 +19,13 @@ pub(crate) fn unmodelled<'a>(
     })
 }
 
+/// Whether a member created leased keys on behalf of a client. Such keys are not traced to their owners.
+pub(crate) fn uses_lock_service(run: &Run<'_>) -> bool {
+    run.traffic()
+        .iter()
+        .any(|op| op.lock_request().is_some_and(|call| call.acquires()))
+}
+
 /// One sentence for each reason that a check was limited.
 #[derive(Default)]
 pub(crate) struct Limits {
@@ -53,6 +60,12 @@ pub(crate) fn describe(run: &Run<'_>, clients: &Clients<'_>, ordering: Ordering)
         let what = printable(what);
         let text = format!("A client used {what}, which gauntlet does not model. {consequence}.");
         limits.add(&text, hides_mistakes);
+    }
+    if uses_lock_service(run) {
+        limits.add(
+            "A client used the Lock or Election service, so expired leases were not looked for.",
+            true,
+        );
     }
     let mut events = run.client_events();
     if events.any(|record| record.event == ClientEventKind::ValueOrderHidden) {

@@ -18,6 +18,7 @@ mod duration;
 mod ended;
 mod fault_action;
 mod file;
+mod locks;
 mod machine;
 mod observed;
 mod operation_id;
@@ -35,6 +36,7 @@ pub use duration::parse_duration;
 pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind};
 pub use fault_action::FaultAction;
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
+pub use locks::{LeaderKey, LockRequest, LockResponse};
 pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{
     Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, OwnRevisions, Phase,

@@ -160,6 +160,9 @@ pub enum Purpose {
     ConvergenceHash,
     /// A serializable read of all keys from each member, to check convergence and durability.
     ConvergenceContent,
+    /// A request that a member may have sent on behalf of a Lock or Election call, whose ID is in [`Asked::round`]. It
+    /// is derived when a run is read, and never stored.
+    Implied,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
 use super::bytes::id_string;
-use super::{Bytes, TxnResponse, is_default};
+use super::{Bytes, LockRequest, TxnResponse, is_default};
 
 /// A request of the v3 API. `op` in the JSON names the kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -57,6 +57,7 @@ pub enum Request {
     Accounts(AccountsRequest),
     Cluster(ClusterRequest),
     Maintenance(MaintenanceRequest),
+    Lock(LockRequest),
 }
 
 impl Request {
@@ -79,6 +80,7 @@ impl Request {
             Self::Accounts(_) => "accounts",
             Self::Cluster(_) => "cluster",
             Self::Maintenance(_) => "maintenance",
+            Self::Lock(call) => call.kind(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::bytes::id_string;
-use super::{Bytes, is_default};
+use super::{Bytes, LockResponse, is_default};
 
 fn zero() -> i64 {
     0
@@ -136,6 +136,12 @@ pub enum Response {
         /// Bytes of the snapshot, its checksum included.
         bytes: u64,
     },
+    /// The response to a unary call of the Lock or Election service.
+    Lock(Box<LockResponse>),
+    /// The messages that an Election.Observe stream delivered before it was closed.
+    Observe {
+        messages: Vec<LockResponse>,
+    },
 }
 
 impl Response {
@@ -162,7 +168,8 @@ impl Response {
             | Self::Leases { header, .. }
             | Self::Accounts { header, .. }
             | Self::Snapshot { header, .. } => Some(header),
-            Self::WatchEnd { .. } => None,
+            Self::Lock(r) => Some(&r.header),
+            Self::WatchEnd { .. } | Self::Observe { .. } => None,
         }
     }
 }

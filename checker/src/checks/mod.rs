@@ -9,6 +9,7 @@ mod durable;
 mod headers;
 mod lease;
 mod live;
+mod locks;
 mod membership;
 mod permitted;
 mod process_stays_up;
@@ -44,6 +45,7 @@ const CHECKS: &[Check] = &[
     Check { guarantee: Guarantee::ProcessStaysUp, engine: "process-exits 1", judge: process_stays_up::judge },
     Check { guarantee: Guarantee::Live, engine: "serves-within-30s 1", judge: live::judge },
     Check { guarantee: Guarantee::Headers, engine: "counters-by-process 1", judge: headers::judge },
+    Check { guarantee: Guarantee::Locks, engine: "holders-by-name 1", judge: locks::judge },
 ];
 
 struct Check {
@@ -65,7 +67,7 @@ impl Check {
         use Guarantee as G;
         matches!(
             self.guarantee,
-            G::Watch | G::Serializable | G::Lease | G::Permitted | G::Quota | G::Headers
+            G::Watch | G::Serializable | G::Lease | G::Locks | G::Permitted | G::Quota | G::Headers
         )
     }
 }

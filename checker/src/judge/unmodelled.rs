@@ -1,5 +1,5 @@
-//! Restricts the checks of a run in which a client sent a request that the history cannot represent, such as a call of
-//! the Lock service.
+//! Restricts the checks of a run in which a client sent a request that the history cannot represent, such as a Lock
+//! call without a lease.
 //!
 //! Such a request can explain a later response that would otherwise be a violation. An affected check therefore
 //! reports only violations that occurred before the request, and otherwise does not apply.
@@ -18,7 +18,10 @@ impl Guarantee {
             UnmodelledEffect::Nothing => false,
             UnmodelledEffect::Renewals => self == G::Lease,
             UnmodelledEffect::Keys => {
-                matches!(self, G::Linearizable | G::Durable | G::Watch | G::Lease)
+                matches!(
+                    self,
+                    G::Linearizable | G::Durable | G::Watch | G::Lease | G::Locks
+                )
             }
             UnmodelledEffect::Availability => matches!(self, G::Live | G::Quota),
             UnmodelledEffect::Anything => {
@@ -84,7 +87,7 @@ pub(super) fn limit_reports(run: &Run<'_>, reports: &mut [CheckReport]) {
         };
         let stands = match guarantee {
             Guarantee::Linearizable => report.verdict == Verdict::Violated,
-            Guarantee::Watch | Guarantee::Lease | Guarantee::Permitted => {
+            Guarantee::Watch | Guarantee::Lease | Guarantee::Locks | Guarantee::Permitted => {
                 let before = limit.check_before(run, |prefix| checks::one(prefix, guarantee));
                 if let Some(before) = before {
                     *report = before;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::implied::ImpliedRevisions;
 use crate::history::{
     Bytes, Event, ObservationRecord, Outcome, RangeRequest, Record, Request, Response, TxnOp,
     TxnRequest,
@@ -128,6 +129,10 @@ impl<'a> Calls<'a> {
             .filter_map(|at| this.harness_call(*at))
             .for_each(each);
         this
+    }
+
+    pub(super) fn implied_revisions(&self) -> ImpliedRevisions {
+        ImpliedRevisions::of(self.history, self.observations)
     }
 
     fn includes(&self, request: &Request) -> bool {

@@ -126,13 +126,15 @@ impl MaybeWrites {
         for index in &self.maybe[..self.called_by(operations, deadline)] {
             let op = &operations.all[*index];
             if self.tied.get(index).is_some_and(|gap| *gap != revision)
+                || !operations.implied.allows(op.id, revision)
                 || cannot_write(op.request, facts, revision, !shown.is_empty())
             {
                 continue;
             }
             let mut writes = vec![false; shown.len()];
-            let mut has_event = false;
-            let mut span_end = i64::MAX;
+            let mut span_end = operations.implied.last(op.id);
+            // A header with this revision is as good a hint as an event.
+            let mut has_event = span_end == revision;
             op.each_put(|put| {
                 for (value, written) in shown.iter().zip(&mut writes) {
                     *written |= value.kv.key == put.key

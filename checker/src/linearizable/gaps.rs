@@ -9,6 +9,7 @@ use hashbrown::{HashMap, HashSet};
 
 use super::calls::{Calls, PREFETCH_BATCH};
 use super::facts::{absent, show};
+use super::implied::ImpliedRevisions;
 use super::leases::lease_of;
 use super::operation::{Operation, OperationId, Role};
 use super::places::{OrderSlot, OrderedOp, RevisionOrder};
@@ -258,6 +259,9 @@ struct GapFiller<'a, 's> {
     /// Writes with an unknown outcome that are reserved for one revision, because no other write can have put a value
     /// that was read with that mod revision.
     reserved: HashSet<OperationId>,
+    implied: ImpliedRevisions,
+    /// The writes of successful Lock and Election calls, sorted by their last possible revision. They are in no pool.
+    bounded: Vec<(i64, &'s OrderedOp)>,
 }
 
 impl<'a, 's> GapFiller<'a, 's> {
@@ -278,6 +282,8 @@ impl<'a, 's> GapFiller<'a, 's> {
             others: Vec::new(),
             putting: HashMap::new(),
             reserved: HashSet::new(),
+            implied: calls.implied_revisions(),
+            bounded: Vec::new(),
         };
         if places.gaps.is_empty() {
             return this;
@@ -301,6 +307,13 @@ impl<'a, 's> GapFiller<'a, 's> {
                 this.reserved.insert(only.id);
             }
         }
+        for op in &this.waiting {
+            let last = this.implied.last(op.id);
+            if last < i64::MAX && this.reserved.insert(op.id) {
+                this.bounded.push((last, op));
+            }
+        }
+        this.bounded.sort_by_key(|(last, _)| *last);
         this
     }
 
@@ -317,7 +330,10 @@ impl<'a, 's> GapFiller<'a, 's> {
         if let Some((key, Some(value))) = hint {
             let writes = self.putting.get(&(key, value)).into_iter().flatten();
             let open = writes.filter(|op| op.call <= deadline && !replay.done.contains(op.id));
-            let open: Vec<_> = open.map(|op| op.id).collect();
+            let open: Vec<_> = open
+                .map(|op| op.id)
+                .filter(|id| self.implied.allows(*id, revision))
+                .collect();
             let puts = |id: &OperationId| {
                 let request = operation(self.calls, *id).request;
                 changes(&mut replay.store, request).contains(&(key.clone(), true))
@@ -385,8 +401,8 @@ impl<'a, 's> GapFiller<'a, 's> {
         }
     }
 
-    /// The unacknowledged writes and lease expiries most likely to have produced a revision, best last. Ties go to the
-    /// latest invocation.
+    /// The unacknowledged writes and lease expiries most likely to have produced a revision, best last. The writes of
+    /// successful Lock and Election calls are preferred, and ties go to the latest invocation.
     fn guess(
         &mut self,
         replay: &mut Replay<'a, '_>,
@@ -440,11 +456,29 @@ impl<'a, 's> GapFiller<'a, 's> {
         }
         self.others.retain(|op| !replay.done.contains(op.id));
         let others = self.others.iter().rev().filter(|op| op.call <= deadline);
-        for op in others.take(RECENT_WRITES_MAX) {
+        let is_allowed = |op: &&&OrderedOp| self.implied.allows(op.id, revision);
+        let bounded = &self.bounded[self.bounded.partition_point(|(last, _)| *last < revision)..];
+        let bounded = bounded
+            .iter()
+            .take(STEPS_AHEAD)
+            .map(|(_, op)| op)
+            .filter(is_allowed);
+        let bounded = bounded.filter(|op| op.call <= deadline && !replay.done.contains(op.id));
+        for op in others
+            .filter(is_allowed)
+            .take(RECENT_WRITES_MAX)
+            .chain(bounded)
+        {
             let changes = changes(&mut replay.store, operation(self.calls, op.id).request);
             offer(&replay.store, changes, op.call, OrderStep::Operation(op.id));
         }
-        found.sort_by_key(|(fit, call, ..)| (*fit, *call));
+        found.sort_by_key(|(fit, call, step, _)| {
+            let last = match step {
+                OrderStep::Operation(id) => self.implied.last(*id),
+                OrderStep::Expiry { .. } => i64::MAX,
+            };
+            (last, *fit, *call)
+        });
         let mut fillers: Vec<OrderStep> = Vec::new();
         let mut known = Vec::new();
         for (_, _, step, changes) in found {

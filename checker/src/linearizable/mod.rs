@@ -28,6 +28,7 @@ mod explain;
 mod facts;
 mod footprint;
 mod gaps;
+mod implied;
 mod layout;
 mod leases;
 mod left_out;

@@ -4,6 +4,7 @@ use api::errors::{is_compacted, is_future_revision};
 use hashbrown::HashMap;
 
 use super::calls::{Call, Calls, NEVER, has_pins, is_lease_request, is_local, pins, ranges};
+use super::implied::ImpliedRevisions;
 use crate::history::{
     Bytes, ErrorOrigin, Event, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response,
     ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
@@ -92,11 +93,13 @@ pub(super) struct Operations<'a> {
     pub partial: bool,
     /// How many revisions the store may have created in addition to those of requests and lease expiries. 0 for etcd.
     pub spare_revisions: i64,
+    pub implied: ImpliedRevisions,
 }
 
 impl<'a> Operations<'a> {
     pub(super) fn read(calls: &Calls<'a>) -> Self {
         let mut this = Self::of(calls.all());
+        this.implied = calls.implied_revisions();
         if let Some(damaged) = &calls.damaged {
             this.damaged = Some(damaged.clone());
         }
@@ -120,6 +123,7 @@ impl<'a> Operations<'a> {
             damaged: None,
             partial: false,
             spare_revisions: 0,
+            implied: ImpliedRevisions::default(),
         };
         for call in calls {
             let index = this.all.len();

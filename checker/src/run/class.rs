@@ -1,6 +1,6 @@
 //! Classifies a request's outcome by what it implies about the request's effect.
 
-use api::errors::{ErrorClass, RequestKind, Rule, classify, is_final};
+use api::errors::{ErrorClass, RequestKind, Rule, classify, is_final, messages};
 
 use crate::history::{ClusterRequest, ErrorOrigin, Outcome, Request};
 
@@ -48,6 +48,9 @@ pub fn class_of(request: &Request, outcome: &Outcome) -> Class {
             origin: ErrorOrigin::Client | ErrorOrigin::Deadline,
             ..
         } => Class::Unknown,
+        Outcome::Error { code, message, .. } if matches!(request, Request::Lock(_)) => {
+            class_of_lock_error(*code, message)
+        }
         Outcome::Error {
             code,
             message,
@@ -57,6 +60,20 @@ pub fn class_of(request: &Request, outcome: &Outcome) -> Class {
             ErrorClass::Refused => Class::Refused,
             ErrorClass::Unknown => Class::Unknown,
         },
+    }
+}
+
+/// A Lock or Election call consists of several requests, and most errors can come after its write.
+fn class_of_lock_error(code: i32, message: &str) -> Class {
+    const UNIMPLEMENTED: i32 = 12;
+    if code == UNIMPLEMENTED
+        || messages::is_lease_not_found(message)
+        || messages::is_election_without_leader(message)
+        || messages::is_not_election_leader(message)
+    {
+        Class::Definite
+    } else {
+        Class::Unknown
     }
 }
 
@@ -89,7 +106,7 @@ fn kind_of(request: &Request) -> RequestKind {
         Request::Range(_) => RequestKind::Range,
         Request::Put(_) => RequestKind::Put,
         Request::Delete(_) => RequestKind::DeleteRange,
-        Request::Txn(_) => RequestKind::Txn,
+        Request::Txn(_) | Request::Lock(_) => RequestKind::Txn,
         Request::Compact { .. } => RequestKind::Compact,
         Request::LeaseGrant { .. } => RequestKind::LeaseGrant,
         Request::LeaseRevoke { .. } => RequestKind::LeaseRevoke,

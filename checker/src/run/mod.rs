@@ -8,6 +8,7 @@ mod class;
 mod conformance;
 mod differences;
 mod exhaustion;
+mod implied;
 mod left_out;
 mod op;
 mod pairing;

@@ -2,7 +2,7 @@
 
 use super::Class;
 use crate::history::{
-    DeleteRequest, OperationId, Outcome, Purpose, Request, Response, TxnOp, TxnRequest,
+    DeleteRequest, LockRequest, OperationId, Outcome, Purpose, Request, Response, TxnOp, TxnRequest,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,9 +34,22 @@ impl<'a> Op<'a> {
         Some(self.response()?.header()?.revision)
     }
 
+    pub fn lock_request(&self) -> Option<&'a LockRequest> {
+        match self.request {
+            Request::Lock(call) => Some(call),
+            _ => None,
+        }
+    }
+
+    /// Whether this request was not recorded, but derived from a Lock or Election call.
+    pub(crate) fn is_implied(&self) -> bool {
+        self.purpose == Some(Purpose::Implied)
+    }
+
     pub fn name(&self) -> String {
         let whose = match self.client {
             Some(_) => "",
+            None if self.is_implied() => " of a Lock or Election call",
             None => " of the harness",
         };
         format!("{}{whose} ({})", self.request.kind(), self.id)

@@ -64,6 +64,7 @@ impl Recorded {
         recorded.history = read(folder, started)?;
         recorded.faults = read(folder, started)?;
         recorded.observations = read(folder, started)?;
+        recorded.add_implied_requests();
         Ok(recorded)
     }
 

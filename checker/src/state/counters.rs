@@ -93,7 +93,15 @@ fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
             header: &message.response.header,
         })
     });
-    responses.chain(messages)
+    let observed = run.ops.iter().filter_map(|op| match op.response()? {
+        Response::Observe { messages } => Some(messages.iter().map(move |message| Reading {
+            op,
+            at: op.latest(),
+            header: &message.header,
+        })),
+        _ => None,
+    });
+    responses.chain(messages).chain(observed.flatten())
 }
 
 /// The start and the end of each step that replaces the cluster, alternating.

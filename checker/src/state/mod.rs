@@ -4,6 +4,7 @@
 //! [`Register`]. A response is correct if it fits a value that the register may have had in the request's [`Window`].
 
 pub(crate) mod counters;
+pub(crate) mod locks;
 mod register;
 mod window;
 

@@ -130,6 +130,15 @@ finding_kinds! {
     // Serializable reads.
     WentBack "went-back" "a running member returned older data than it had returned before";
 
+    // Locks and elections.
+    TwoHolders "two-holders" "two clients with live leases held a lock or led an election at once";
+    Fencing "fencing" "a holder's revision is not higher than the previous holder's";
+    WrongHolder "wrong-holder" "Lock, Leader or Observe named a key while an older one existed";
+    LockWithoutKey "lock-without-key" "a Lock call succeeded although its key had been deleted";
+    LockState "lock-state" "a Lock or Election response contradicts the history of its key";
+    LockResponse "lock-response" "a Lock or Election response does not fit its request, or Observe goes back";
+    LockError "lock-error" "a Lock or Election call failed for the lack of a leader, key or lease that existed";
+
     // Leases.
     RenewedWhenGone "renewed-when-gone" "a revoked or expired lease was renewed";
     ShownWhenGone "shown-when-gone" "a revoked or expired lease was reported as alive";

@@ -9,6 +9,7 @@ mod judge;
 mod lease;
 mod live;
 mod load;
+mod locks;
 mod machine;
 mod membership;
 mod permitted;

@@ -46,6 +46,7 @@ pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History
             history.recorded.observations.list = observations;
             history.is_whole |= is_complete;
         }
+        history.recorded.add_implied_requests();
     }
     Ok((format, history))
 }

@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 
 use checker::history::{
-    AuthRequest, Bytes, CompareResult, CompareTarget, KeyValue, Request, Response, SortTarget,
-    TxnOp, TxnOpResponse, TxnRequest, TxnResponse, WatchResponse,
+    AuthRequest, Bytes, CompareResult, CompareTarget, KeyValue, LockRequest, Request, Response,
+    SortTarget, TxnOp, TxnOpResponse, TxnRequest, TxnResponse, WatchResponse,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -54,6 +54,9 @@ impl Secrets {
                 return Err(DependsOnOrder);
             }
             Request::Txn(txn) => self.txn(txn)?,
+            Request::Lock(
+                LockRequest::Campaign { value, .. } | LockRequest::Proclaim { value, .. },
+            ) => self.value(value),
             Request::Authenticate { password, .. }
             | Request::Auth(
                 AuthRequest::UserAdd { password, .. }
@@ -101,6 +104,10 @@ impl Secrets {
             Response::Put(put) => self.kvs(&mut put.prev_kv),
             Response::Delete(delete) => self.kvs(&mut delete.prev_kvs),
             Response::Txn(txn) => self.txn_response(txn),
+            Response::Lock(response) => self.kvs(&mut response.kv),
+            Response::Observe { messages } => {
+                self.kvs(messages.iter_mut().flat_map(|message| &mut message.kv))
+            }
             _ => {}
         }
     }

@@ -1,8 +1,9 @@
 //! Visits every revision in a run's requests and responses.
 
 use checker::history::{
-    CompareResult, CompareTarget, KeyValue, ObservationRecord, Outcome, RangeRequest, Record,
-    Request, Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    CompareResult, CompareTarget, KeyValue, LockRequest, LockResponse, ObservationRecord, Outcome,
+    RangeRequest, Record, Request, Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest,
+    TxnResponse,
 };
 use checker::run::Recorded;
 
@@ -76,6 +77,9 @@ fn visit_request(request: &mut Request, visitor: Visitor<'_>) {
     match request {
         Request::Range(range) => visit_range(range, visitor),
         Request::Txn(txn) => visit_txn(txn, visitor),
+        Request::Lock(LockRequest::Proclaim { leader, .. } | LockRequest::Resign { leader }) => {
+            visitor(&mut leader.rev, Role::Operand)
+        }
         Request::Compact { revision, .. } => visitor(revision, Role::State),
         Request::Watch(watch) => visitor(&mut watch.start_revision, Role::Start),
         _ => {}
@@ -147,11 +151,25 @@ fn visit_response(response: &mut Response, visitor: Visitor<'_>) {
         | Response::Accounts { header, .. }
         | Response::Snapshot { header, .. } => (header, false),
         Response::WatchEnd { .. } => return,
+        Response::Lock(response) => return visit_lock(response, visitor),
+        Response::Observe { messages } => {
+            return messages
+                .iter_mut()
+                .for_each(|message| visit_lock(message, visitor));
+        }
     };
     visitor(
         &mut header.revision,
         if is_change { Role::Change } else { Role::State },
     );
+}
+
+fn visit_lock(response: &mut LockResponse, visitor: Visitor<'_>) {
+    visit_kvs(&mut response.kv, visitor);
+    if let Some(leader) = &mut response.leader {
+        visitor(&mut leader.rev, Role::Change);
+    }
+    visitor(&mut response.header.revision, Role::State);
 }
 
 /// Visits the responses to a transaction's operations. Returns whether any of them changed a key.

@@ -507,6 +507,10 @@ fn describe_response(response: &Response, focus: Focus<'_>) -> String {
         Response::LeaseKeepAlive { ttl, .. } | Response::LeaseTimeToLive { ttl, .. } => {
             format!("{ttl} s left")
         }
+        Response::Lock(response) => match &response.kv {
+            Some(kv) => format!("{} leads", SHORT.key(&kv.key)),
+            None => format!("done at revision {}", response.header.revision),
+        },
         Response::WatchEnd { messages, .. } => format!("{messages} messages"),
         Response::Cluster { members, .. } => list_members(members),
         Response::Alarms { alarms, .. } => match alarms.first() {

@@ -155,4 +155,12 @@ weights! {
     /// A compaction, coordinated through `compact_rev_key`: the client that wins compacts up to the revision that it
     /// saw on its previous attempt.
     KubeCompact kube_compact = 0 [Compact]
+    /// Grants a lease, acquires a lock with it, writes under the lock, and releases it.
+    Lock lock = 0 [Locks, Lease, Txn]
+    /// Grants a lease, wins an election with it, proclaims a value, and resigns.
+    Campaign campaign = 0 [Locks, Lease]
+    /// Election.Leader, or a short Election.Observe.
+    ElectionLeader election_leader = 0 [Locks]
+    /// Revocation of the last lease that any client has requested.
+    LeaseRevokeNewest lease_revoke_newest = 0 [Lease]
 }

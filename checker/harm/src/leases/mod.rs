@@ -21,7 +21,7 @@ use crate::baseline::Baseline;
 use crate::clients::{ClientRequest, Clients, Process};
 use crate::finding::{Evidence, Findings, key_list};
 use crate::keys::{KeyRange, compared, deletes, reads};
-use crate::limits::unmodelled;
+use crate::limits::{unmodelled, uses_lock_service};
 use crate::revisions::{Cause, Revision, Revisions};
 
 /// Identifies the owner of leases within a process: a group of connections that share leases, which approximates one
@@ -57,7 +57,9 @@ pub(crate) fn check<'a>(
     baseline: &Baseline,
     findings: &mut Findings,
 ) {
-    if unmodelled(run).any(|(_, affects)| Guarantee::Lease.is_limited_by(affects)) {
+    if uses_lock_service(run)
+        || unmodelled(run).any(|(_, affects)| Guarantee::Lease.is_limited_by(affects))
+    {
         return;
     }
     let processes = clients.processes();

@@ -1,8 +1,8 @@
 //! Formats a response as one line.
 
 use crate::{
-    DeleteResponse, ErrorOrigin, KeyValue, Outcome, PutResponse, RangeResponse, Response,
-    TxnOpResponse, TxnResponse,
+    DeleteResponse, ErrorOrigin, KeyValue, LockResponse, Outcome, PutResponse, RangeResponse,
+    Response, TxnOpResponse, TxnResponse,
 };
 
 use super::Detail;
@@ -45,6 +45,11 @@ fn response_words(response: &Response, detail: Detail) -> String {
         Response::Put(answer) => put(answer, detail),
         Response::Delete(answer) => delete(answer, detail),
         Response::Txn(answer) => txn(answer, detail),
+        Response::Lock(response) => lock(response, detail),
+        Response::Observe { messages } if messages.is_empty() => "no leader".into(),
+        Response::Observe { messages } => {
+            detail.list(messages, ", ", |message| lock(message, detail))
+        }
         Response::Compact { .. } => "compacted".into(),
         Response::LeaseGrant { id, ttl, .. } => format!("lease {id:x}, {ttl} s"),
         Response::LeaseRevoke { .. } => "revoked".into(),
@@ -99,6 +104,19 @@ fn response_words(response: &Response, detail: Detail) -> String {
         Response::Snapshot { bytes, .. } => format!("{bytes} bytes"),
         Response::Alarms { alarms, .. } if alarms.is_empty() => "no alarms".into(),
         Response::Alarms { alarms, .. } => detail.list(alarms, ", ", String::clone),
+    }
+}
+
+fn lock(response: &LockResponse, detail: Detail) -> String {
+    match (&response.kv, &response.leader) {
+        (Some(kv), _) => key_value(kv, detail),
+        (_, Some(leader)) => format!(
+            "elected as {} (create {})",
+            detail.key(&leader.key),
+            leader.rev
+        ),
+        _ if response.key.is_empty() => "done".into(),
+        _ => format!("acquired as {}", detail.key(&response.key)),
     }
 }
 

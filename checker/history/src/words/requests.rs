@@ -2,8 +2,8 @@
 
 use crate::{
     Access, AccountsRequest, AuthRequest, ClusterRequest, Compare, CompareResult, CompareTarget,
-    DeleteRequest, MaintenanceRequest, PutRequest, RangeRequest, Request, TxnOp, TxnRequest,
-    WatchRequest,
+    DeleteRequest, LockRequest, MaintenanceRequest, PutRequest, RangeRequest, Request, TxnOp,
+    TxnRequest, WatchRequest,
 };
 
 use super::{Detail, range};
@@ -34,8 +34,23 @@ pub fn request(request: &Request, detail: Detail) -> String {
         Request::Accounts(asked) => accounts(asked),
         Request::Cluster(asked) => cluster(asked),
         Request::Maintenance(asked) => maintenance(asked),
+        Request::Lock(call) => lock(call, detail),
     };
     detail.whole(&text)
+}
+
+fn lock(call: &LockRequest, detail: Detail) -> String {
+    let subject = call
+        .name()
+        .cloned()
+        .or_else(|| call.key())
+        .unwrap_or_default();
+    let mut text = format!("{} {}", call.kind(), detail.key(&subject));
+    if let LockRequest::Campaign { value, .. } | LockRequest::Proclaim { value, .. } = call {
+        text.push_str(&format!(" = {}", detail.value(value)));
+    }
+    text.extend(call.lease().map(|lease| format!(", lease {lease:x}")));
+    text
 }
 
 fn with_options(mut text: String, options: &[(bool, &str)]) -> String {

@@ -9,7 +9,8 @@ use super::DataState;
 use super::identity::omits_header;
 use super::violations::{Rule, Violations};
 use crate::history::{
-    MaintenanceRequest, ProcessEventKind, Request, Response, Service, TxnOpResponse, TxnResponse,
+    LockRequest, MaintenanceRequest, ProcessEventKind, Request, Response, Service, TxnOpResponse,
+    TxnResponse,
 };
 use crate::model::is_serializable;
 use crate::run::Run;
@@ -133,7 +134,7 @@ fn check_order(
 pub(super) fn revision(reading: &Reading<'_>) -> Option<i64> {
     let revision = reading.header.revision;
     let has_revision = match reading.op.request {
-        Request::Watch(_) => false,
+        Request::Watch(_) | Request::Lock(LockRequest::Observe { .. }) => false,
         Request::Txn(txn) => txn.by == Service::Kv,
         Request::Cluster(_) => revision != 0,
         _ => !omits_header(reading),
@@ -159,6 +160,8 @@ fn is_linearizable(reading: &Reading<'_>) -> bool {
     let kind = match reading.op.request {
         Request::Range(range) => ResponseKind::range(range.serializable),
         Request::Txn(txn) => return !is_serializable(txn),
+        // The header is that of a linearizable request that the service sent.
+        Request::Lock(_) => return true,
         Request::Put(_) => ResponseKind::Put,
         Request::Delete(_) => ResponseKind::DeleteRange,
         Request::Compact { .. } => ResponseKind::Compact,

@@ -17,7 +17,7 @@ pub(super) fn header(h: Option<pb::ResponseHeader>) -> ResponseHeader {
     }
 }
 
-fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
+pub(super) fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     KeyValue {
         key: Bytes::from(kv.key),
         create_revision: kv.create_revision,

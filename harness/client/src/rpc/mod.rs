@@ -5,6 +5,7 @@
 
 mod decode;
 mod encode;
+mod locks;
 mod maintenance;
 mod raw;
 pub mod recorded;

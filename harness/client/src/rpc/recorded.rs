@@ -11,7 +11,7 @@ use super::session::password_name_of;
 use super::{decode, maintenance};
 use crate::calls::{Call, GrpcService};
 
-fn read<M: Message + Default>(bytes: &[u8]) -> Option<M> {
+pub(super) fn read<M: Message + Default>(bytes: &[u8]) -> Option<M> {
     M::decode(bytes).ok()
 }
 
@@ -22,6 +22,7 @@ pub fn request(call: Call, bytes: &[u8]) -> Option<Request> {
             stream: call == Call::RangeStream,
             ..range(read(bytes)?)?
         }),
+        _ if call.is_lock_or_election() => Request::Lock(super::locks::request(call, bytes)?),
         Call::Put => Request::Put(put(read(bytes)?)),
         Call::DeleteRange => Request::Delete(delete(read(bytes)?)),
         Call::Txn => Request::Txn(txn(read(bytes)?)?),
@@ -267,6 +268,9 @@ pub fn log_in(message: &[u8]) -> Option<(checker::history::ResponseHeader, Strin
 }
 
 pub fn response(call: Call, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
+    if call.is_lock_or_election() {
+        return super::locks::response(call, messages);
+    }
     if call == Call::RangeStream {
         let mut whole = pb::RangeResponse::default();
         for message in messages {

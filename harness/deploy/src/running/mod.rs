@@ -181,6 +181,8 @@ impl RunningCluster {
             Feature::Membership,
             Feature::Learner,
             Feature::Downgrade,
+            // The names of locks are not mapped into the run's prefix.
+            Feature::Locks,
             // The gateway forwards only gRPC.
             Feature::Monitoring,
             // A hash reads all keys.

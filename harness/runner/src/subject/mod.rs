@@ -72,6 +72,7 @@ pub fn resolve(
             Feature::EtcdLog,
             Feature::Monitoring,
             Feature::Jwt,
+            Feature::Locks,
             Feature::LeaseCheckpoints,
             Feature::CertificateUsers,
             Feature::CorruptionChecks,

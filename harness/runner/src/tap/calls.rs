@@ -149,14 +149,6 @@ impl CallStream {
                 .await;
         }
         let tap = &*recorder.tap;
-        if self.call.is_lock_or_election() {
-            let what = format!("the {:?} service", self.call.service());
-            if self.call.writes() {
-                tap.record_unmodelled(tap.now(), &what, UnmodelledEffect::Keys)
-                    .await;
-            }
-            return;
-        }
         if let Some(message) = &payload {
             self.change = ClusterChange::of(self.call, message);
             if let Some(change) = &self.change {
@@ -169,6 +161,12 @@ impl CallStream {
             return;
         }
         let request = payload.and_then(|message| self.decode_request(&message));
+        if request.is_none() && self.call.is_lock_or_election() {
+            let what = format!("the {:?} service without a lease", self.call.service());
+            return tap
+                .record_unmodelled(tap.now(), &what, possible_effect(self.call))
+                .await;
+        }
         let Some(pending) = self.invoke(recorder, request).await else {
             if self.change.is_none() {
                 let now = recorder.tap.now();
@@ -271,8 +269,14 @@ impl CallStream {
             tap.record_unmodelled(tap.now(), &what, UnmodelledEffect::Nothing)
                 .await;
         }
+        // An Observe stream has no regular end.
+        let has_leaders = self.call == Call::Observe
+            && self
+                .responses
+                .as_ref()
+                .is_some_and(|messages| !messages.is_empty());
         while let Some(pending) = self.pending.pop_front() {
-            let outcome = if end.is_ok() {
+            let outcome = if end.is_ok() || has_leaders {
                 outcome_of(self.decode_response(&recorder.tap))
             } else {
                 end.error()

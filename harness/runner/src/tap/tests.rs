@@ -243,6 +243,25 @@ async fn value_comparison_follows_the_branch_in_the_response() {
 }
 
 #[tokio::test]
+async fn a_lock_with_a_lease_explains_one_revision() {
+    let lease = json!({"ID": "7", "TTL": "60"});
+    let request = json!({"name": base64("l"), "lease": "7"});
+    for (revision, expected) in [(3, Verdict::Holds), (4, Verdict::Violated)] {
+        let exchanges = [
+            call("lease/grant", lease.clone(), 1, lease.clone()),
+            call(
+                "lock/lock",
+                request.clone(),
+                2,
+                json!({"key": base64("l/7")}),
+            ),
+            put("a", "1", revision),
+        ];
+        assert_eq!(linearizable(&exchanges).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn an_unmodelled_request_excuses_only_later_responses() {
     let lock = || call("lock/lock", json!({"name": base64("l")}), 3, json!({}));
     let (verdict, summary) = verdict(

@@ -1,11 +1,13 @@
 //! Sends each kind of request to its etcd service and decodes the response.
 
+use std::time::Duration;
+
 use api::codec::Bytes;
 use api::pb::etcdserverpb::downgrade_request::DowngradeAction;
-use api::pb::{authpb, etcdserverpb as pb, v3electionpb, v3lockpb};
+use api::pb::{authpb, etcdserverpb as pb};
 use checker::history::{
-    Access, AccountsRequest, AuthRequest, ClusterRequest, MaintenanceRequest, PutResponse, Request,
-    Response, Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    Access, AccountsRequest, AuthRequest, ClusterRequest, LockRequest, MaintenanceRequest,
+    PutResponse, Request, Response, Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use prost::Message;
 use tonic::Status;
@@ -13,12 +15,16 @@ use tonic::Status;
 use super::{ResponseFuture, Session, password_by_name};
 use crate::calls::Call;
 use crate::rpc::maintenance::SnapshotSummary;
-use crate::rpc::{Until, decode, encode, recorded};
+use crate::rpc::{Until, decode, encode, locks, recorded};
+
+/// How long an Election.Observe stream is read.
+const OBSERVE_TIME: Duration = Duration::from_millis(100);
 
 impl Session {
     pub fn send<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a> {
         match request {
-            Request::Txn(txn) if txn.by != Service::Kv => Box::pin(self.send_lock(txn)),
+            Request::Txn(txn) if txn.by != Service::Kv => Box::pin(self.send_lock_txn(txn)),
+            Request::Lock(call) => Box::pin(self.send_lock(call)),
             Request::Range(_)
             | Request::Put(_)
             | Request::Delete(_)
@@ -120,25 +126,46 @@ impl Session {
         })
     }
 
+    async fn send_lock(&self, request: &LockRequest) -> Result<Response, Status> {
+        let (call, message) = locks::encode(request);
+        if call != Call::Observe {
+            return decode_response(call, &[self.unary(call, message).await?]);
+        }
+        let mut messages = Vec::new();
+        let observe = async {
+            let mut stream = self
+                .stream(&call.path(), futures_util::stream::iter([message]))
+                .await?;
+            while let Some(message) = stream.message().await? {
+                messages.push(message);
+            }
+            Ok::<_, Status>(())
+        };
+        let result = tokio::time::timeout(OBSERVE_TIME, observe).await;
+        match result {
+            Ok(Err(status)) if messages.is_empty() => Err(status),
+            // Without a message, nothing shows that the member received the request.
+            Err(elapsed) if messages.is_empty() => Err(Status::from_error(Box::new(elapsed))),
+            _ => decode_response(call, &messages),
+        }
+    }
+
     /// Sends a Lock or Campaign request. The history records it as the transaction that the member executes for it.
-    async fn send_lock(&self, txn: &TxnRequest) -> Result<Response, Status> {
+    async fn send_lock_txn(&self, txn: &TxnRequest) -> Result<Response, Status> {
         let Some(TxnOp::Put(put)) = txn.success.first() else {
             return Err(Status::internal("a lock transaction must start with a put"));
         };
         let name = put.key.as_slice().rsplitn(2, |byte| *byte == b'/').last();
-        let (name, lease) = (name.unwrap_or_default().to_vec(), put.lease);
-        let header = if txn.by == Service::Election {
-            let value = put.value.as_slice().to_vec();
-            let message = v3electionpb::CampaignRequest { name, lease, value };
-            let response = self.unary(Call::Campaign, message.encode_to_vec());
-            read::<v3electionpb::CampaignResponse>(&response.await?)?.header
+        let (name, lease) = (name.unwrap_or_default().into(), put.lease);
+        let call = if txn.by == Service::Election {
+            let value = put.value.clone();
+            LockRequest::Campaign { name, lease, value }
         } else {
-            let message = v3lockpb::LockRequest { name, lease };
-            let response = self.unary(Call::Lock, message.encode_to_vec());
-            read::<v3lockpb::LockResponse>(&response.await?)?.header
+            LockRequest::Lock { name, lease }
         };
+        let response = self.send_lock(&call).await?;
         Ok(Response::Txn(TxnResponse {
-            header: decode::header(header),
+            header: response.header().cloned().unwrap_or_default(),
             succeeded: true,
             responses: vec![TxnOpResponse::Put(PutResponse::default())],
         }))

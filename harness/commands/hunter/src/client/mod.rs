@@ -325,8 +325,11 @@ impl Client {
         let leaving = self.expect_removal(call, &filled).await?;
         let reply = self.exchange(&session, call, line, message).await?;
         if is_opaque {
-            // A rejected request has changed nothing.
-            let is_complete = was_complete && reply.response.is_err() && !reply.is_indefinite();
+            // A rejected request has changed nothing, but a Lock or Election call may have granted a lease first.
+            let is_complete = was_complete
+                && !call.is_lock_or_election()
+                && reply.response.is_err()
+                && !reply.is_indefinite();
             self.shared.complete.send_replace(if is_complete {
                 HistoryState::Complete
             } else {

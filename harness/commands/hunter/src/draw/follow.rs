@@ -1,6 +1,8 @@
 //! Generates follow-up requests, and faults with their recovery.
 
+use checker::history::Request;
 use client::calls::{Call, GrpcService};
+use client::rpc::recorded;
 use serde_json::{Value, json};
 
 use super::{COMMIT_LATE, COMPACT_SLOWLY, FEW_KEYS, Generator, TAKEN_URL, base64};
@@ -52,6 +54,7 @@ impl Generator {
                 let after = self.stream.below(longest) as usize;
                 return vec![(after, to_same(Call::Alarm, back))];
             }
+            Call::Lock | Call::Campaign => return self.hold_and_release(line),
             Call::MemberAdd if !line.is_disruptive() => return self.about_added(),
             Call::Watch if line.request.get("createRequest").is_none() => {}
             Call::Watch if self.per_cent(40) => {
@@ -131,6 +134,27 @@ impl Generator {
             (after, line)
         };
         calls.into_iter().map(about).collect()
+    }
+
+    /// Generates requests for the holder of a name, and a later Unlock, which lets waiting calls proceed.
+    fn hold_and_release(&mut self, acquisition: &Line) -> Vec<(usize, Line)> {
+        let mut follow = Vec::from_iter(
+            self.about_elected(acquisition)
+                .into_iter()
+                .map(|line| (0, line)),
+        );
+        if let Some(call) = acquisition.call()
+            && let Ok(message) = call.encode(&acquisition.request)
+            && let Some(Request::Lock(request)) = recorded::request(call, &message)
+            && let Some(key) = request.key()
+        {
+            let unlock = Line {
+                request: json!({"key": base64(key.as_slice())}),
+                ..self.line(Call::Unlock)
+            };
+            follow.push((4 + self.stream.below(30) as usize, unlock));
+        }
+        follow
     }
 
     /// Generates requests to send after an Election.Campaign request. They succeed only if that election has a leader.

@@ -285,7 +285,10 @@ pub(crate) fn sequence(
         if unwanted(&line) {
             continue;
         }
-        if !is_recorded(&line, &names) {
+        // A single client would wait for itself, and its timeout would prevent later comparisons of state.
+        let may_block =
+            generator.setup.clients == 1 && line.call().is_some_and(Call::is_lock_or_election);
+        if may_block || !is_recorded(&line, &names) {
             let elected = line
                 .is_call(Call::Campaign)
                 .then(|| generator.about_elected(&line));

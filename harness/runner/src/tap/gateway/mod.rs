@@ -206,14 +206,13 @@ impl Exchange {
             let call = stream.call();
             let end = match &message {
                 Some(message)
-                    if !is_success
-                        || call.is_client_streaming() && message.get("result").is_none() =>
+                    if !is_success || call.is_open_ended() && message.get("result").is_none() =>
                 {
                     Some(error_status(message))
                 }
                 None if !is_success => return,
                 _ => {
-                    let is_stream = call.is_client_streaming();
+                    let is_stream = call.is_open_ended();
                     let body = message.as_ref().map(|message| {
                         if is_stream {
                             &message["result"]
@@ -331,6 +330,8 @@ fn route(target: &str) -> Option<Call> {
             "lock/lock" => Call::Lock,
             "lock/unlock" => Call::Unlock,
             "election/campaign" => Call::Campaign,
+            "election/leader" => Call::Leader,
+            "election/observe" => Call::Observe,
             "election/proclaim" => Call::Proclaim,
             "election/resign" => Call::Resign,
             // The other calls are neither recorded nor change anything that is checked.

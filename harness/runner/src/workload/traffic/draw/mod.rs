@@ -1,9 +1,10 @@
 //! Generates a client's next request from its seed and the responses it has seen.
 
 mod keys_only;
+mod locks;
 mod wide;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -58,6 +59,8 @@ pub(super) struct Draw {
     seen: BTreeMap<Bytes, KeyValue>,
     held: Vec<i64>,
     lists: Lists,
+    /// The remaining requests of an attempt to acquire a lock or win an election.
+    attempt: VecDeque<Request>,
     tombstone: Tombstone,
     api_server: ApiServer,
     revoked: watch::Sender<i64>,
@@ -90,6 +93,7 @@ impl Draw {
             seen: BTreeMap::new(),
             held: Vec::new(),
             lists: Lists::new(seed, client, profile.keys),
+            attempt: VecDeque::new(),
             tombstone: Tombstone::default(),
             api_server: ApiServer::default(),
             revoked: shared.revoked.clone(),
@@ -109,6 +113,9 @@ impl Draw {
     }
 
     pub(super) async fn next(&mut self) -> Request {
+        if let Some(next) = self.attempt.pop_front() {
+            return next;
+        }
         if let Some(append) = self.lists.take() {
             return Request::Txn(append);
         }
@@ -356,6 +363,9 @@ impl Draw {
                 self.api_server.expiring(key, value, known, ttl)
             }
             Operation::KubeCompact => self.api_server.compact(),
+            Operation::Lock | Operation::Campaign => self.contend(operation),
+            Operation::ElectionLeader => self.ask_for_leader(),
+            Operation::LeaseRevokeNewest => self.revoke_newest_lease(),
         }
     }
 
@@ -543,6 +553,7 @@ impl Draw {
     }
 
     pub(super) fn learn(&mut self, request: &Request, outcome: &Outcome) {
+        self.learn_acquisition(request, outcome);
         self.lists.learn(outcome);
         self.tombstone.learn(request, outcome);
         self.api_server.learn(outcome);

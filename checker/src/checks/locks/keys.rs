@@ -1,0 +1,172 @@
+//! The rules by revision: responses agree with the history of the keys under a name.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use super::{Violations, messages, prefix, short};
+use crate::history::{Bytes, LockRequest};
+use crate::run::Op;
+use crate::state::locks::{LockKey, Locks, Presence};
+use crate::verdict::FindingKind;
+
+pub(super) fn check(
+    locks: &Locks<'_>,
+    by_name: &BTreeMap<&Bytes, Vec<&Op<'_>>>,
+    violations: &mut Violations,
+) {
+    for (name, key) in &locks.keys {
+        check_key(name, key, violations);
+    }
+    for (name, ops) in by_name {
+        let queue = Queue::of(locks, name);
+        for op in ops {
+            check_lock(locks, &queue, op, violations);
+            for message in messages(op) {
+                if let Some(kv) = &message.kv {
+                    queue.check_oldest(
+                        op,
+                        &kv.key,
+                        kv.create_revision,
+                        message.header.revision,
+                        violations,
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// Unlock is a delete. Proclaim and Resign are a put and a delete that compare the create revision. Leader and Observe
+/// return the results of reads and watches.
+fn check_key(name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
+    let mut report = |ops: &[&Op<'_>], claim: String| {
+        let rule = "Lock and Election calls read and write ordinary keys.";
+        violations.add(
+            FindingKind::LockState,
+            ops,
+            format!("the lock key {} {claim}", short(name)),
+            rule,
+        );
+    };
+    let puts: BTreeMap<_, _> = key
+        .presences
+        .iter()
+        .filter_map(|presence| Some((presence.modified?, presence)))
+        .collect();
+    for presence in &key.presences {
+        let Presence {
+            op, created, at, ..
+        } = *presence;
+        if let Some(absence) = key.absence(created, at) {
+            report(
+                &[op, absence.op],
+                format!(
+                    "was reported as gone at revision {}, and as existing from revision {created} to {at}",
+                    absence.at
+                ),
+            );
+        } else if let Some(first) = key.only_creation().filter(|first| first.created != created) {
+            report(
+                &[first.op, op],
+                format!(
+                    "was reported with the create revisions {} and {created}",
+                    first.created
+                ),
+            );
+        }
+        let Some(kv) = presence.kv else { continue };
+        let same = puts[&kv.mod_revision];
+        let next = puts.range((Excluded(kv.mod_revision), Unbounded)).next();
+        if let Some((modified, put)) = next.filter(|(modified, _)| **modified <= at) {
+            report(
+                &[put.op, op],
+                format!("was returned at revision {at} without its update at revision {modified}"),
+            );
+        } else if same.kv.is_some_and(|other| other != kv) {
+            report(
+                &[same.op, op],
+                format!(
+                    "was returned with two contents for mod revision {}",
+                    kv.mod_revision
+                ),
+            );
+        } else if !key.has_other_writers
+            && (kv.lease != key.lease || !key.values.contains(kv.value.as_slice()))
+        {
+            report(
+                &[op],
+                "was returned with a value or lease that no call put".to_owned(),
+            );
+        }
+    }
+}
+
+/// `Mutex.Lock` returns the header of a request that found its key, once that key was the oldest. In 3.4.23 it does not
+/// read its key again after waiting.
+fn check_lock(locks: &Locks<'_>, queue: &Queue<'_>, op: &Op<'_>, violations: &mut Violations) {
+    if let (Some(call @ LockRequest::Lock { .. }), Some(at)) = (op.lock_request(), op.revision())
+        && let Some((name, key)) = call.key().and_then(|name| locks.keys.get_key_value(&name))
+        && let Some(&Presence { created, .. }) = key.only_creation()
+    {
+        match key.absence(created, at) {
+            Some(absence) => {
+                let title = format!(
+                    "a lock was granted at revision {at} although its key {} was gone at revision {}",
+                    short(name),
+                    absence.at
+                );
+                let rule = "A Lock call fails if its key is deleted while it waits.";
+                violations.add(FindingKind::LockWithoutKey, &[absence.op, op], title, rule);
+            }
+            None => queue.check_oldest(op, name, created, at, violations),
+        }
+    }
+}
+
+/// The create revisions under a name in ascending order, each with the key that lasted longest among those created
+/// until then.
+struct Queue<'a>(Vec<(i64, &'a Bytes, &'a Presence<'a>)>);
+
+impl<'a> Queue<'a> {
+    fn of(locks: &'a Locks<'a>, name: &Bytes) -> Self {
+        let prefix = prefix(name);
+        let end = prefix.prefix_end();
+        let mut entries = Vec::from_iter(locks.keys.range(prefix..end).flat_map(|(name, key)| {
+            key.presences
+                .iter()
+                .map(move |presence| (presence.created, name, presence))
+        }));
+        entries.sort_by_key(|(created, ..)| *created);
+        for index in 1..entries.len() {
+            let (_, name, longest) = entries[index - 1];
+            if longest.at > entries[index].2.at {
+                entries[index] = (entries[index].0, name, longest);
+            }
+        }
+        Self(entries)
+    }
+
+    /// Checks that no key from before revision `created` existed at revision `at`.
+    fn check_oldest(
+        &self,
+        op: &Op<'_>,
+        key: &Bytes,
+        created: i64,
+        at: i64,
+        violations: &mut Violations,
+    ) {
+        let older = &self.0[..self.0.partition_point(|(other, ..)| *other < created)];
+        if let Some((_, other, presence)) = older.last()
+            && (presence.created..=presence.at).contains(&at)
+            && *other != key
+        {
+            let title = format!(
+                "{} was named as the holder at revision {at}, while the older key {} existed",
+                short(key),
+                short(other)
+            );
+            let rule = "The oldest key under a name holds the lock or leads the election.";
+            violations.add(FindingKind::WrongHolder, &[presence.op, op], title, rule);
+        }
+    }
+}
