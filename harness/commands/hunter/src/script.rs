@@ -35,9 +35,9 @@ const MEMBER_FLAGS: &str = r#"--name m$1 --listen-client-urls $(client $1) --adv
 pub(crate) const PROTOSET: &str = "etcd.protoset";
 
 /// The script's shell functions for stores other than etcd. They use grpcurl, since such stores may lack etcd's JSON
-/// gateway. A watch ends when its request stream is closed.
+/// gateway. A watch's stream also sends the lines that are appended to the file `$4`, and is closed after two seconds.
 const FOR_COMMAND: &str = r#"ask() {
-  answer=$({ echo "$3"; [[ $2 != *Watch ]] || sleep 2; } | grpcurl -plaintext -max-time 3 -protoset "$protoset" \
+  answer=$({ echo "$3"; [[ -z $4 ]] || timeout 2 tail -n +1 -f $4; } | grpcurl -plaintext -max-time 3 -protoset "$protoset" \
     ${token:+-H "token: $token"} -d @ 127.0.0.1:$((base + 2 * $1 - 2)) $2 2>&1 | tr -s ' \n' ' '); echo "$2: $answer"
 }
 ready() { for _ in {1..50}; do ask $1 etcdserverpb.KV/Range '{"key":"YQ=="}' | grep -q '{' && break; sleep 0.1; done; }
@@ -155,6 +155,8 @@ struct Script {
     logs_in: bool,
     passwords: BTreeMap<String, String>,
     away: Option<(Fault, u32)>,
+    /// The member of each watch stream that accepts further requests. Stream `i` reads them from the file `stream{i}`.
+    streams: Vec<u32>,
 }
 
 impl Script {
@@ -179,6 +181,23 @@ impl Script {
         }
     }
 
+    /// Sends a watch request through grpcurl. As in a hunt, only a create request opens a second stream to a member.
+    fn watch(&mut self, line: &Line) {
+        let (n, request) = (line.member, word(&line.request));
+        let newest = self.streams.iter().rposition(|member| *member == n);
+        if let Some(index) = newest.filter(|_| line.request.get("createRequest").is_none()) {
+            return self.add(format!("echo {request} >> stream{index}; sleep 0.1"));
+        }
+        let (file, path) = (
+            format!("stream{}", self.streams.len()),
+            self.path(Call::Watch),
+        );
+        self.streams.push(n);
+        self.add(format!(
+            "touch {file}; ask {n} {path} {request} {file} & watch=$!; sleep 0.1"
+        ));
+    }
+
     fn request(&mut self, call: Call, line: &Line) {
         let n = line.member;
         match line.user.as_deref().unwrap_or("root") {
@@ -193,6 +212,12 @@ impl Script {
                     self.path(Call::Authenticate)
                 ));
             }
+        }
+        if call == Call::Watch && self.by_grpcurl && !self.by_grpc {
+            return self.watch(line);
+        }
+        if call == Call::Watch && line.request.get("createRequest").is_none() {
+            self.add("# curl opens a new stream: only gauntlet hunt --replay sends this on that of the watch.".into());
         }
         let rest = if call == Call::Watch {
             " & watch=$!; sleep 0.1"
@@ -352,5 +377,32 @@ mod tests {
         ] {
             assert_eq!(gateway(call), path, "{call}");
         }
+    }
+
+    #[test]
+    fn a_progress_request_is_sent_on_the_stream_of_its_watch() {
+        let mut script = Script {
+            by_grpcurl: true,
+            ..Script::default()
+        };
+        for kind in ["createRequest", "createRequest", "progressRequest"] {
+            script.request(
+                Call::Watch,
+                &Line::new(Call::Watch, serde_json::json!({kind: {}})),
+            );
+        }
+        // The stand-in for grpcurl prints the requests of its stream, which stays open until all are sent.
+        let stand_ins = "grpcurl() { cat; }\ntimeout() { until [ -e sent ]; do sleep 0.05; done; cat ${!#}; }\n";
+        let text = format!("{stand_ins}{FOR_COMMAND}{}touch sent; wait", script.text);
+        let dir = tempfile::tempdir().unwrap();
+        let mut bash = std::process::Command::new("bash");
+        let output = bash.args(["-c", &text]).current_dir(&dir).output().unwrap();
+        let streams = String::from_utf8(output.stdout).unwrap();
+        let both = r#"{"createRequest":{}} {"progressRequest":{}}"#;
+        assert_eq!(
+            (streams.lines().count(), streams.matches(both).count()),
+            (2, 1),
+            "{streams}"
+        );
     }
 }
