@@ -77,22 +77,18 @@ impl Problem {
         let typed = text[line..].lines().next().unwrap_or_default();
         let odd = typed
             .char_indices()
-            .find_map(|(at, c)| Some((at, c, typographic(c)?)));
-        let Some((at, c, (name, instead))) = odd else {
+            .find_map(|(at, c)| Some((at, c, describe_typographic(c)?)));
+        let Some((at, c, advice)) = odd else {
             return Self::at(text, span, error.message());
         };
-        let message = format!(
-            "{}; there is {name} here (U+{:04X}): type {instead} instead",
-            error.message(),
-            u32::from(c)
-        );
+        let message = format!("{}; {advice}", error.message());
         Self::at(text, line + at..line + at + c.len_utf8(), message)
     }
 }
 
-/// For a character that word processors substitute, returns its name and its ASCII replacement.
-fn typographic(c: char) -> Option<(&'static str, &'static str)> {
-    Some(match c {
+/// For a character that word processors substitute, names it and its ASCII replacement.
+pub(crate) fn describe_typographic(c: char) -> Option<String> {
+    let (name, instead) = match c {
         '\u{a0}' | '\u{202f}' => ("a no-break space", "a plain space"),
         '\u{2000}'..='\u{200a}' | '\u{3000}' => ("a wide or narrow space", "a plain space"),
         '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' | '\u{ad}' => {
@@ -102,7 +98,11 @@ fn typographic(c: char) -> Option<(&'static str, &'static str)> {
         '‘' | '’' | '‚' => ("a typographic quote", "'"),
         '–' | '—' | '−' => ("a dash", "-"),
         _ => return None,
-    })
+    };
+    let code = u32::from(c);
+    Some(format!(
+        "there is {name} here (U+{code:04X}): type {instead} instead"
+    ))
 }
 
 fn lines(file: &str, problems: &[Problem]) -> String {

@@ -4,6 +4,7 @@ use measure::limits::{Bound, Limit, MemberSelector};
 use toml::de::DeValue;
 
 use crate::check::all_members;
+use crate::error::describe_typographic;
 use crate::field::Field;
 use crate::fields::Fields;
 use crate::names::suggest;
@@ -21,7 +22,7 @@ fn read_limit(f: &mut Fields<'_, '_>, plan: &Plan) -> Limit {
     let problems_before = f.table.source.problems.borrow().len();
     let limit = Limit {
         measure: f.take("measure").and_then(|field| measurement(&field)),
-        log: f.optional("log"),
+        log: f.take("log").and_then(|field| log_text(&field)),
         min: f.take("min").and_then(|field| bound(&field)),
         max: f.take("max").and_then(|field| bound(&field)),
         during: f.take("during").and_then(|field| action(&field, plan)),
@@ -44,6 +45,17 @@ fn read_limit(f: &mut Fields<'_, '_>, plan: &Plan) -> Limit {
         f.problem(r#""min" is greater than "max""#);
     }
     limit
+}
+
+/// Rejects characters that look like ASCII, since `max = 0` would then pass whatever is logged. An escape sequence shows
+/// that such a character is intended.
+fn log_text(field: &Field<'_>) -> Option<String> {
+    let text = field.string()?;
+    let typed = field.source.text.get(field.place()).unwrap_or_default();
+    if let Some(advice) = typed.chars().find_map(describe_typographic) {
+        field.problem(format!("{advice}, or its \\u escape if the store logs it"));
+    }
+    Some(text)
 }
 
 fn measurement(field: &Field<'_>) -> Option<String> {
@@ -225,6 +237,8 @@ mod tests {
                 "not measured per step",
             ),
             ("log = \"x\"\nmax = 0\nmember = \"m4\"", 9, "unknown member"),
+            ("log = \"slow\u{a0}disk\"\nmax = 0", 7, "a no-break space"),
+            ("log = \"can’t\"\nmax = 0", 7, "a typographic quote"),
             ("log = \"a.*b\"\nmax = 0", 7, "plain text"),
             ("measure = \"metric:up{a=1}\"\nmax = 0", 7, "labels"),
             (
