@@ -166,7 +166,9 @@ fn surprises_come_first_and_all_fits_a_screen() {
         "{page}"
     );
     let many = (0..30).map(|number| cell(&format!("scenario-{number}"), 0, &[New]));
+    let many = many.chain([cell("quota", 0, &[NotRun])]);
     let many = text(&suite(many.collect()), "runs");
+    assert!(many.contains("Skipped on some store: 1 of 31."), "{many}");
     assert!(many.lines().count() <= 40, "{many}");
     assert!(many.contains("more.\n"), "{many}");
 }

@@ -150,7 +150,7 @@ fn not_run(suite: &Suite) -> String {
     text.text(false)
 }
 
-/// Renders the number of passed scenarios and the path of the full report.
+/// Renders the numbers of passed and skipped scenarios, and the path of the full report.
 fn end(suite: &Suite, rows: &[Row<'_>], place: &str) -> String {
     let passed = rows.iter().filter(|row| row.outcome() == Outcome::Passed);
     let everywhere = match suite.stores.len() {
@@ -162,6 +162,15 @@ fn end(suite: &Suite, rows: &[Row<'_>], place: &str) -> String {
         1 => format!("One scenario passed{everywhere}. "),
         many => format!("{many} scenarios passed{everywhere}. "),
     };
+    let skipped = suite
+        .cells
+        .iter()
+        .filter(|cell| cell.outcome == Outcome::NotRun);
+    let skipped = match BTreeSet::from_iter(skipped.map(|cell| &cell.scenario)).len() {
+        0 => String::new(),
+        count if suite.stores.len() == 1 => format!("Skipped: {count} of {}. ", rows.len()),
+        count => format!("Skipped on some store: {count} of {}. ", rows.len()),
+    };
     let took = rows::took(suite);
-    format!("\n  {passed}{took}.\n  Report     {place}/index.html\n")
+    format!("\n  {passed}{skipped}{took}.\n  Report     {place}/index.html\n")
 }
