@@ -285,6 +285,8 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
     let last = last.and_then(|id| recorded.run.op(id));
     let reads = |op: &Op<'_>| matches!(op.request, history::Request::Range(_));
     let field = finding.kind.as_ref().map_or("", |kind| kind.field.as_str());
+    let mut options = finding.kind.iter().flat_map(|kind| &kind.options);
+    let is_keys_only = options.any(|option| option == "keys_only");
     Some(match kind {
         FindingKind::DuplicateRevision => "Two different writes got the same revision.".into(),
         FindingKind::Inversion if last.is_some_and(reads) => {
@@ -304,6 +306,9 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
         FindingKind::PhantomRevision => "The revision increased without a write.".into(),
         FindingKind::Deleted => "A delete returned a wrong number of deleted keys.".into(),
         FindingKind::Previous => "A response has a wrong previous value.".into(),
+        FindingKind::Content if field == "lease" && is_keys_only => {
+            "Keys-only reads report the wrong lease.".into()
+        }
         FindingKind::Content if field == "lease" => "Responses report the wrong lease.".into(),
         _ => return None,
     })
