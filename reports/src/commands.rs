@@ -53,21 +53,24 @@ pub fn typed(plan: &Plan) -> String {
         None => (&plan.scenario, &[][..]),
     };
     let mut words = vec!["gauntlet", "run", scenario];
+    let is_command = plan.store.kind == StoreKind::Command && plan.store.spec.starts_with("cmd:");
+    let has_file = is_command && !plan.store.file.is_empty();
+    let file = format!("cmd-file:{}", plan.store.file);
     if let Some(endpoints) = plan.store.endpoints() {
         words.extend(["--endpoints", endpoints]);
+    } else if has_file {
+        words.extend(["--store", &file]);
     } else if !plan.store.spec.is_empty() {
         words.extend(["--store", &plan.tested_store().spec]);
     }
     if let Some(planted) = &plan.planted {
         words.extend(["--bug", &planted.issue]);
     }
-    // A `cmd-file:` store file may list unsupported features, but the plan keeps only its command, so pass them as a
-    // flag.
-    let lacks = match plan.store.kind {
-        StoreKind::Command if plan.store.spec.starts_with("cmd:") => {
-            format!("--without={}", plan.store.without.join(","))
-        }
-        _ => String::new(),
+    // Older plans have the command and the missing features of a store file, but not its path.
+    let lacks = if is_command && !has_file {
+        format!("--without={}", plan.store.without.join(","))
+    } else {
+        String::new()
     };
     let flags = flags.iter().map(String::as_str);
     words.extend(flags.filter(|flag| lacks.is_empty() || !flag.starts_with("--without")));
@@ -95,5 +98,23 @@ mod tests {
         assert_eq!(quoted("runs/a/b-1"), "runs/a/b-1");
         assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
         assert_eq!(quoted(""), "''");
+    }
+
+    #[test]
+    fn a_store_file_is_named_instead_of_its_command() {
+        let scenario = scenarios::find("steady").unwrap();
+        let mut plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
+        (plan.store.kind, plan.store.spec) = (StoreKind::Command, "cmd:db".into());
+        (plan.store.file, plan.store.without) = ("my db.toml".into(), vec!["auth".into()]);
+        assert_eq!(
+            typed(&plan),
+            "gauntlet run steady --store 'cmd-file:my db.toml' --seed 1"
+        );
+        // A plan that needs no consent must not bring a file into the command.
+        plan.store.spec = "embedded".into();
+        assert_eq!(
+            typed(&plan),
+            "gauntlet run steady --store embedded --seed 1"
+        );
     }
 }

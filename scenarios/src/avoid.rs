@@ -3,7 +3,8 @@
 use serde::Deserialize;
 
 use crate::bugs::{self, Bug};
-use crate::plan::{Action, Event, Plan, Step};
+use crate::plan::{Action, Event, Plan, Step, StorePin};
+use crate::stores::Feature;
 
 /// The environment variable that enables etcd's own assertions.
 pub(crate) const VERIFY: &str = "ETCD_VERIFY";
@@ -35,6 +36,13 @@ impl Trigger {
 }
 
 impl Bug {
+    /// Whether the store declares a missing feature that amounts to this bug.
+    pub(crate) fn is_declared_by(&self, store: &StorePin) -> bool {
+        let mut missing = store.without.iter();
+        self.avoid == Some(Trigger::KeysOnlyWithLease)
+            && missing.any(|name| name == Feature::KeysOnlyLease.name())
+    }
+
     /// Whether the plan's scenario is listed as reproducing this bug, always or sometimes.
     pub(crate) fn lists_scenario(&self, plan: &Plan) -> bool {
         self.lists(&self.scenarios, plan) || self.lists(&self.sometimes, plan)
@@ -214,5 +222,17 @@ mod tests {
         );
         assert!(parse("lock,assert").is_err() && parse("true").is_err());
         assert!(parse("storage_wal").is_ok() && parse("ALL").is_ok());
+    }
+
+    #[test]
+    fn another_store_can_declare_that_it_shares_a_bug() {
+        let avoided = |feature: &str| {
+            let mut plan = plan(&find("kubernetes").unwrap(), 1, &Overrides::default()).unwrap();
+            plan.store.kind = crate::plan::StoreKind::Command;
+            plan.store.without = vec![feature.into()];
+            plan.avoid_known_bugs();
+            plan.avoided().len()
+        };
+        assert_eq!((avoided("keys-only-lease"), avoided("auth")), (1, 0));
     }
 }

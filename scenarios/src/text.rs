@@ -90,6 +90,9 @@ impl Plan {
             without,
             name,
             wrapped_etcd,
+            file,
+            conforms,
+            errors,
         } = store;
         text.push_str("\n[store]\n");
         for (key, value) in [("spec", spec), ("version", version), ("sha256", sha256)] {
@@ -109,6 +112,15 @@ impl Plan {
         }
         if !name.is_empty() {
             line(&mut text, "name", name);
+        }
+        if !file.is_empty() {
+            line(&mut text, "file", file);
+        }
+        if !conforms.is_empty() {
+            line(&mut text, "conforms", conforms);
+        }
+        if !errors.is_empty() {
+            line(&mut text, "errors", errors);
         }
 
         let ClusterPlan {

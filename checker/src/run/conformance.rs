@@ -1,7 +1,10 @@
 //! The parts of the API in which a store claims to respond exactly as etcd does.
 
+use serde::{Deserialize, Serialize};
+
 /// A part of the API with details that a compatible store may implement differently without harm.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum ApiArea {
     /// Cluster IDs, member IDs, terms, and the revisions of calls other than KV's.

@@ -82,6 +82,8 @@ pub trait HistoryObserver: Send + Sync {
     fn observe(&self, record: &mut Record);
 }
 
+type Translator = Box<dyn Fn(&mut Outcome) + Send + Sync>;
+
 #[derive(Clone)]
 pub struct Recorder {
     /// The lines waiting to be written, each with a timestamp taken just before it was queued.
@@ -93,6 +95,7 @@ pub struct Recorder {
     abandoned: Arc<AtomicBool>,
     secrets: Arc<OnceLock<Arc<Secrets>>>,
     observer: Arc<OnceLock<Arc<dyn HistoryObserver>>>,
+    translator: Arc<OnceLock<Translator>>,
 }
 
 /// A handle on the writer thread. [`Writer::finish`] writes the footers that mark the files as complete.
@@ -136,6 +139,7 @@ impl Recorder {
             abandoned,
             secrets: Arc::default(),
             observer: Arc::default(),
+            translator: Arc::default(),
         };
         Ok((recorder, Writer { thread }))
     }
@@ -159,6 +163,19 @@ impl Recorder {
     /// has an effect.
     pub fn set_observer(&self, observer: Arc<dyn HistoryObserver>) {
         let _ = self.observer.set(observer);
+    }
+
+    /// Installs a function that rewrites the outcomes that [`Self::operation`] and [`Self::ask`] return, so that their
+    /// callers recognise another store's errors. The records keep the original. Only the first call has an effect.
+    pub fn set_translator(&self, translate: impl Fn(&mut Outcome) + Send + Sync + 'static) {
+        let _ = self.translator.set(Box::new(translate));
+    }
+
+    fn translate(&self, mut outcome: Outcome) -> Outcome {
+        if let Some(translate) = self.translator.get() {
+            translate(&mut outcome);
+        }
+        outcome
     }
 
     pub fn operations(&self) -> u64 {
@@ -211,7 +228,7 @@ impl Recorder {
         let id = self.invoke(client, member, user, request.clone()).await?;
         let outcome = call(&request).await;
         self.returned(id, outcome.clone()).await?;
-        Ok(outcome)
+        Ok(self.translate(outcome))
     }
 
     /// Records an invocation and returns its operation ID.
@@ -333,7 +350,7 @@ impl Recorder {
             secrets.hide_response(response);
         }
         self.observe(ObservationRecord::Asked(asked)).await?;
-        Ok(outcome)
+        Ok(self.translate(outcome))
     }
 }
 

@@ -8,6 +8,7 @@ mod revisions;
 mod sparse;
 #[cfg(test)]
 mod tests;
+pub mod wording;
 
 use checker::run::{Recorded, StoreDifferences};
 use scenarios::plan::Plan;
@@ -25,6 +26,7 @@ pub fn differences(plan: &Plan) -> StoreDifferences {
 /// Rewrites a run's records as etcd would have produced them, for those differences that can be undone without
 /// searching for an order of the operations.
 pub fn normalise(plan: &Plan, recorded: &mut Recorded) {
+    wording::normalise(&plan.store.errors, recorded);
     other_writers::hide(recorded);
     if lacks(plan, Feature::Details) {
         details::normalise(&mut recorded.history.list);

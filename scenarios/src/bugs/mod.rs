@@ -162,6 +162,9 @@ pub enum Source {
 impl Bug {
     /// The range of affected releases that contains this store, if any.
     fn range_in(&self, store: &StorePin) -> Option<&Range> {
+        if self.store == ETCD && self.is_declared_by(store) {
+            return self.releases.ranges().last();
+        }
         let release = match store.kind {
             StoreKind::Etcd if self.store == ETCD => store.release()?,
             StoreKind::Embedded if self.embedded => EMBEDDED.clone(),

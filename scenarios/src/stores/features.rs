@@ -104,6 +104,8 @@ features! {
     Locks "locks"
     /// Invalid requests are rejected, such as a put of an empty key or a compaction at a future revision.
     Validation "validation"
+    /// Keys-only reads report each key's lease. A store without this feature shares a known bug of etcd.
+    KeysOnlyLease "keys-only-lease"
 }
 
 impl fmt::Display for Feature {

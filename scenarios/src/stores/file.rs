@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use checker::run::ApiArea;
 use serde::Deserialize;
+
+use crate::{Error, Problem};
 
 /// Describes how to run a store: its members, the services that they need, and the etcd features that it lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -14,6 +17,10 @@ pub struct StoreFile {
     /// The command that runs a member on this machine.
     pub command: Option<String>,
     pub without: Vec<String>,
+    /// The areas of the API in which the store responds exactly as etcd does.
+    pub conforms: Vec<ApiArea>,
+    /// Maps the store's own error messages to etcd's. In the store's message, the word `*` stands for any word.
+    pub errors: BTreeMap<String, String>,
     /// Whether the store has only one member.
     pub single: bool,
     /// The number of members, instead of the scenario's.
@@ -81,6 +88,14 @@ pub struct RemoteMember {
 }
 
 impl StoreFile {
+    /// Parses the text of a store file. `file` is its name in error messages.
+    pub fn parse(file: &str, text: &str) -> Result<Self, Error> {
+        toml::from_str(text).map_err(|error| Error::File {
+            file: file.to_owned(),
+            problems: vec![Problem::from_toml(text, &error)],
+        })
+    }
+
     /// Whether the file uses settings that `--store cmd:…` cannot express, such as services, setup commands or remote
     /// members.
     pub fn is_deployment(&self) -> bool {

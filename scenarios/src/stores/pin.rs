@@ -1,5 +1,8 @@
 //! Identifies the exact store binary that a plan runs on.
 
+use std::collections::BTreeMap;
+
+use checker::run::ApiArea;
 use serde::{Deserialize, Serialize};
 
 /// The exact binary that a plan runs on: its name, version and hash.
@@ -25,6 +28,15 @@ pub struct StorePin {
     /// The release of the etcd binary that the store's command runs or wraps, if any. Its known bugs apply too.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub wrapped_etcd: String,
+    /// The path of the store file from which the command in `spec` was read, if any.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub file: String,
+    /// The store file's [`conforms`](super::file::StoreFile::conforms).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conforms: Vec<ApiArea>,
+    /// The store file's [`errors`](super::file::StoreFile::errors).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub errors: BTreeMap<String, String>,
 }
 
 impl StorePin {
@@ -32,6 +44,15 @@ impl StorePin {
     /// its members.
     pub fn is_started_directly(&self) -> bool {
         self.kind != StoreKind::Command && self.name.is_empty() && self.endpoints().is_none()
+    }
+
+    /// The areas of the API in which the store must respond exactly as etcd does.
+    pub fn conforming_areas(&self) -> &[ApiArea] {
+        if self.is_started_directly() {
+            ApiArea::ALL
+        } else {
+            &self.conforms
+        }
     }
 
     /// The prefix of a store's `spec` if the store is an already running cluster. The cluster's addresses follow it.

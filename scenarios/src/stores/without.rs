@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checker::verdict::Guarantee;
 use semver::Version;
 
 use super::{Feature, is_in};
@@ -95,12 +96,34 @@ impl Without {
         }
         needed.extend(missed);
         needed.retain(|(feature, _)| self.lacks(*feature));
+        if needed.is_empty() {
+            needed.extend(plan.tests.iter().filter_map(|guarantee| {
+                let feature = self.missing_to_test(*guarantee, plan)?;
+                Some((feature, format!("the check `{}`", guarantee.name())))
+            }));
+        }
         needed.sort();
         needed.dedup();
         let missing = needed.into_iter();
         missing
             .map(|(feature, of)| format!("{of} needs {feature}, which the store lacks"))
             .collect()
+    }
+
+    /// A missing feature without which a fitted plan gives the guarantee's check nothing to judge.
+    fn missing_to_test(&self, guarantee: Guarantee, plan: &Plan) -> Option<Feature> {
+        let leases_keys = plan.traffic.profile.weights.kube_event > 0
+            || any(plan, |action| matches!(action, Action::LeaseChurn { .. }));
+        let needs: &[Feature] = match guarantee {
+            Guarantee::Lease if !leases_keys => &[Feature::Lease, Feature::AtomicExpiry],
+            Guarantee::Watch => &[Feature::Watch],
+            Guarantee::Serializable => &[Feature::Serializable],
+            Guarantee::Permitted | Guarantee::AuthConsistent => &[Feature::Auth],
+            Guarantee::Quota => &[Feature::Alarm],
+            Guarantee::Locks => &[Feature::Locks],
+            _ => &[],
+        };
+        needs.iter().copied().find(|feature| self.lacks(*feature))
     }
 
     /// A feature that an operation needs and the store lacks. On a store whose leases are only per-key TTLs, Kubernetes
@@ -379,5 +402,21 @@ mod tests {
                 "{scenario} without {feature}"
             );
         }
+    }
+
+    #[test]
+    fn a_scenario_is_skipped_if_its_guarantee_cannot_be_judged() {
+        let missing = |scenario, guarantee, feature| {
+            let mut plan = plan_of(scenario);
+            plan.tests = vec![guarantee];
+            without(&[feature]).fit(&mut plan)
+        };
+        assert_eq!(
+            missing("steady", Guarantee::Lease, "atomic-expiry"),
+            ["the check `lease` needs atomic-expiry, which the store lacks"]
+        );
+        assert_eq!(missing("steady", Guarantee::Watch, "watch").len(), 1);
+        assert!(missing("steady", Guarantee::Watch, "lease").is_empty());
+        assert!(missing("kubernetes", Guarantee::Lease, "atomic-expiry").is_empty());
     }
 }

@@ -101,7 +101,10 @@ pub(crate) fn equalize(mut subjects: [Subject; 2]) -> anyhow::Result<[Subject; 2
         flags.is_some_and(FlagSet::is_own_build)
     };
     let has_own_build = subjects.iter().any(is_own);
+    let mut areas = subjects[NEW].pin.conforming_areas().to_vec();
+    areas.retain(|area| subjects[BASE].pin.conforming_areas().contains(area));
     for subject in &mut subjects {
+        subject.pin.conforms.retain(|area| areas.contains(area));
         subject.pin.without = without.names();
         subject.without = without.clone();
         if let (StoreKind::Etcd, Some(release)) = (subject.pin.kind, subject.pin.release())

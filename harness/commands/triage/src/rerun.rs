@@ -152,6 +152,9 @@ impl Rerun<'_> {
             // A command store does not report its version, but the plan may state it.
             pin.version = pinned.version;
         }
+        if !is_replaced {
+            (pin.conforms, pin.errors) = (pinned.conforms, pinned.errors);
+        }
         plan.store = pin;
         let programs = std::iter::once(&program).chain(swaps.values());
         let missing_flags = fit_flags(&mut plan, programs, |_| true).into_iter();

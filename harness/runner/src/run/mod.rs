@@ -173,6 +173,8 @@ pub async fn record<T>(
     let environment = Environment::new(&options.program, &dir)?;
     let clock = RunClock::start();
     let (recorder, writer) = Recorder::create(&dir, clock, BUILD)?;
+    let wordings = plan.store.errors.clone();
+    recorder.set_translator(move |outcome| dialect::wording::translate(&wordings, outcome));
     let driven = tokio::select! {
         driven = drive(plan, options, (&dir, &environment), recorder.clone(), progress, phases) => driven,
         reason = recorder.failed() => Err(anyhow::anyhow!(reason)),

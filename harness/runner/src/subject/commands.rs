@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use dialect::wording::{self, Wordings};
 use scenarios::plan::{StoreKind, StorePin};
 use scenarios::stores::file::StoreFile;
 use scenarios::stores::{Feature, Without};
@@ -56,7 +57,9 @@ pub(super) fn resolve_file(
     let wrong = |what: String| SubjectError::Named(format!("{path}: {what}"));
     let text =
         checker::history::read_text(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
-    let file: StoreFile = toml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+    let file =
+        StoreFile::parse(path, &text).map_err(|error| SubjectError::Named(error.to_string()))?;
+    check_wordings(&file.errors).map_err(wrong)?;
     let named = Without::of_names(&file.without).map_err(wrong)?;
     lacks.merge(&named);
     if file.single {
@@ -70,8 +73,26 @@ pub(super) fn resolve_file(
     // The plan stores the command itself, since the file may change before the plan is run again.
     let (mut pin, mut program) = resolve(&format!("cmd:{command}"), command, lacks)?;
     pin.version.clone_from(&file.version);
+    (pin.file, pin.conforms, pin.errors) = (path.to_owned(), file.conforms, file.errors);
     program.version = file.version;
     Ok((pin, program))
+}
+
+fn check_wordings(wordings: &Wordings) -> Result<(), String> {
+    for (pattern, message) in wordings {
+        if !wording::is_specific(pattern) {
+            return Err(format!(
+                "[errors]: {pattern:?} identifies no error; write the store's message"
+            ));
+        }
+        if wording::etcd_codes(message).is_empty() {
+            return Err(format!(
+                "[errors]: {message:?} is not a known error of etcd; write its whole message after the `=`, such as \
+                 \"etcdserver: key not found\""
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The features that a single-member store lacks.
@@ -155,6 +176,13 @@ mod tests {
             (
                 "command = \"nowhere {etcd_flags}\"\n",
                 "no program \"nowhere\"",
+            ),
+            ("single = true\nversion =\u{a0}'1'", "a no-break space"),
+            ("conforms = ['header']", "`headers`"),
+            ("errors = { gone = 'not found' }", "not a known error"),
+            (
+                "errors = { '* *' = 'etcdserver: key not found' }",
+                "identifies no error",
             ),
             ("command = \"sh {data}\"\n", "{data}"),
         ] {

@@ -85,6 +85,8 @@ pub(super) fn resolve(
     let pin = StorePin {
         spec: format!("cmd-file:{path}"),
         wrapped_etcd: wrapped.iter().map(Version::to_string).collect(),
+        conforms: file.conforms.clone(),
+        errors: file.errors.clone(),
         version: file.version.clone(),
         sha256: combined_hash(Path::new(path), &program.binary)?,
         kind: release.map_or(StoreKind::Command, |_| StoreKind::Etcd),

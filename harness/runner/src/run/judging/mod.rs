@@ -13,7 +13,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use checker::history::{Folder, read_text, text_of};
 use checker::linearizable;
-use checker::run::{About, Recorded, Run};
+use checker::run::{About, ApiArea, Recorded, Run};
 use checker::verdict::{Finding, Guarantee, Judgement};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
@@ -47,6 +47,14 @@ pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
     test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     Ok(judgement)
+}
+
+/// Checks a run as if its store were declared to conform in exactly these areas.
+pub fn judgement_assuming(dir: &Path, areas: &[ApiArea]) -> anyhow::Result<Judgement> {
+    with_run(dir, Folder::Dir(dir), |plan, run| {
+        run.conformance.areas = areas.to_vec();
+        Ok(judge_run(plan, run, Evidence::new()))
+    })
 }
 
 /// Like [`judge`], but reads the files from `folder`, which may be an archive. `dir` is the name to display.
