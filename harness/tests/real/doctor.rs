@@ -58,6 +58,11 @@ fn a_program_with_its_own_flags_gets_a_store_file_that_runs() {
     let (table, _) = examine(&gauntlet, &["./mystore", "--write", "mine.toml"]);
     assert_eq!(table["store"], "mystore 1.2.3");
     assert_eq!(differences(&table), EMBEDDED_DIFFERENCES, "{table:#}");
+    let conforms = |area: &str| {
+        let mut rows = table["areas"].as_array().unwrap().iter();
+        rows.any(|row| row["area"] == area && row["conforms"] == true)
+    };
+    assert!(conforms("headers") && !conforms("members"), "{table:#}");
 
     let args = [
         "kubernetes",
@@ -68,6 +73,7 @@ fn a_program_with_its_own_flags_gets_a_store_file_that_runs() {
     ];
     let (runs, _) = gauntlet.run(&args);
     assert_eq!(runs[0]["verdict"], "holds", "{runs:#?}");
+    assert!(text(&dir_of(&runs[0]).join("plan.toml")).contains("conforms = [\"headers\""));
     // Without a flag for it, the data is still inside the directory that disk faults act on.
     assert!(dir_of(&runs[0]).join("members/m1/data/data").is_dir());
 }
@@ -144,7 +150,7 @@ fn the_probes_expect_what_etcd_does() {
     let gauntlet = Gauntlet::new();
     for (store, expected) in [
         ("etcd@3.5.37", &[("range-stream", "rejected")][..]),
-        ("etcd@3.7.4", &[]),
+        ("etcd@3.7.4", &[("keys-only-lease", "different")]),
     ] {
         let (table, _) = examine(&gauntlet, &[store]);
         assert_eq!(differences(&table), expected, "{table:#}");

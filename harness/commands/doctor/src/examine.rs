@@ -15,6 +15,7 @@ use runner::workload::admin::Admin;
 use scenarios::Scenario;
 use scenarios::plan::AuthPlan;
 
+use crate::areas;
 use crate::prober::{FailureKind, Prober, RESPONSE_LIMITS};
 use crate::probes::{PROBES, Probe};
 use crate::table::{Conformance, Row, Table};
@@ -75,8 +76,11 @@ pub fn examine(target: &Target) -> anyhow::Result<Table> {
             }
         }
     }
+    let mut table = Table::new(target, rows);
+    let areas = areas::probe(target.subject(), &table, out.path(), &progress);
     progress.finish();
-    Ok(Table::new(target, rows))
+    table.areas = areas?;
+    Ok(table)
 }
 
 fn describe_failed_start(error: &anyhow::Error, out: &Path) -> String {
@@ -157,10 +161,11 @@ async fn run_probe(
     let prober = Prober::new(connect(cluster).await?, probe.name, attempt);
     let waits = cluster.waits().await;
     let result = (probe.run)(&prober).await;
+    let rewordings = prober.take_rewordings();
     let Err(failure) = result else {
-        return Ok(
-            Row::new(probe, Conformance::Same, "").with_requests(None, prober.into_requests())
-        );
+        let row =
+            Row::new(probe, Conformance::Same, "").with_requests(None, prober.into_requests());
+        return Ok(row.with_rewordings(rewordings));
     };
     let is_last_attempt = attempt + 1 == RESPONSE_LIMITS.len();
     let had_enough_time = || waits.starved().is_empty() && (is_last_attempt || !is_machine_busy());
@@ -171,8 +176,10 @@ async fn run_probe(
         FailureKind::TimedOut | FailureKind::Transient => Conformance::Inconclusive,
     };
     let mut row = Row::new(probe, conformance, &failure.detail);
+    row.rejection = failure.status.map(|status| status.message().to_owned());
     row.is_incomplete = failure.kind == FailureKind::Incomplete;
-    Ok(row.with_requests(Some(failure.request), prober.into_requests()))
+    let row = row.with_requests(Some(failure.request), prober.into_requests());
+    Ok(row.with_rewordings(rewordings))
 }
 
 /// Checks whether every member still responds. If not, returns the result and the description to record for the last

@@ -5,13 +5,16 @@
 //! [`Table`] has a row for each capability, and derives the features that the TOML file declares as missing.
 #![forbid(unsafe_code)]
 
+mod areas;
 mod discover;
 mod examine;
 mod prober;
 mod probes;
 mod table;
 mod target;
+mod wording;
 
+pub use areas::AreaRow;
 pub use examine::examine;
 pub use prober::Request;
 pub use table::{Conformance, Row, Table};

@@ -11,12 +11,15 @@ use base64::engine::general_purpose::STANDARD;
 use checker::history::{ErrorOrigin, Outcome};
 use client::calls::Call;
 use client::rpc::{Session, Until, error_outcome};
+use dialect::wording::etcd_codes;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
+
+use crate::wording::Rewording;
 
 /// How long each attempt at a probe waits for a response. Kubernetes waits 3 s for progress.
 pub(crate) const RESPONSE_LIMITS: [Duration; 3] = [
@@ -37,8 +40,8 @@ const BYTES_FIELDS: [&str; 4] = ["key", "keys", "value", "rangeEnd"];
 /// A request of a probe. It is displayed with keys as text, and serialised as etcd's JSON gateway takes it.
 #[derive(Clone, Debug)]
 pub struct Request {
-    call: Call,
-    body: Value,
+    pub(crate) call: Call,
+    pub(crate) body: Value,
 }
 
 impl Request {
@@ -72,6 +75,7 @@ impl Request {
             kind,
             detail,
             request,
+            status: None,
         }
     }
 
@@ -86,7 +90,10 @@ impl Request {
         } else {
             FailureKind::Rejected
         };
-        self.fail(kind, format!("{:?}: {}", status.code(), status.message()))
+        Failure {
+            status: Some(status.clone()),
+            ..self.fail(kind, format!("{:?}: {}", status.code(), status.message()))
+        }
     }
 
     fn time_out(&self, awaited: &str, limit: Duration) -> Failure {
@@ -157,6 +164,8 @@ pub(crate) struct Failure {
     pub(crate) kind: FailureKind,
     pub(crate) detail: String,
     pub(crate) request: Request,
+    /// The error, if the request should have succeeded.
+    pub(crate) status: Option<Status>,
 }
 
 impl Failure {
@@ -267,6 +276,7 @@ pub(crate) struct Prober {
     pub(crate) limit: Duration,
     pub(crate) prefix: String,
     requests: RefCell<Vec<Request>>,
+    rewordings: RefCell<Vec<(Request, Rewording)>>,
 }
 
 impl Prober {
@@ -277,11 +287,17 @@ impl Prober {
             limit: RESPONSE_LIMITS[attempt],
             prefix: format!("/registry/{probe}/default/"),
             requests: RefCell::default(),
+            rewordings: RefCell::default(),
         }
     }
 
     pub(crate) fn into_requests(self) -> Vec<Request> {
         self.requests.into_inner()
+    }
+
+    /// The requests that were rightly rejected, but not with etcd's error.
+    pub(crate) fn take_rewordings(&self) -> Vec<(Request, Rewording)> {
+        self.rewordings.take()
     }
 
     fn record(&self, call: Call, body: Value) -> Request {
@@ -330,23 +346,66 @@ impl Prober {
         }
     }
 
-    /// Fails unless the request is rejected with one of these messages. Clients recognise errors by their text.
+    /// Fails unless the request is rejected. If the error is none of etcd's `messages`, notes it as a rewording of the
+    /// first.
     pub(crate) async fn expect_error(
         &self,
         call: Call,
         body: Value,
-        messages: &[&str],
+        messages: &[&'static str],
     ) -> ProbeResult {
-        let expected = messages[0];
-        match self.call(call, body).await {
-            Ok(response) => response.ensure(false, format!("accepted; etcd: {expected}")),
-            Err(failure) if messages.iter().any(|text| failure.detail.ends_with(text)) => Ok(()),
-            Err(failure) if failure.kind == FailureKind::Rejected => Err(Failure {
-                detail: format!("{}; etcd: {expected}", failure.detail),
-                ..failure
-            }),
-            Err(failure) => Err(failure),
+        self.expect_rejection(self.call(call, body).await, messages, |_| true)
+    }
+
+    /// Like [`Self::expect_error`], if the error is the only evidence that the store implements the call.
+    pub(crate) async fn expect_specific_error(
+        &self,
+        call: Call,
+        body: Value,
+        messages: &[&'static str],
+    ) -> ProbeResult {
+        self.expect_rejection(
+            self.call(call, body).await,
+            messages,
+            Rewording::blames_request,
+        )
+    }
+
+    /// Like [`Self::expect_error`], for a result at hand. Fails for a rewording unless it `is_allowed`.
+    pub(crate) fn expect_rejection(
+        &self,
+        result: ProbeResult<Response>,
+        messages: &[&'static str],
+        is_allowed: fn(&Rewording) -> bool,
+    ) -> ProbeResult {
+        let etcd_message = messages[0];
+        let mut failure = match result {
+            Ok(response) => {
+                return response.ensure(false, format!("accepted; etcd: {etcd_message}"));
+            }
+            Err(failure) => failure,
+        };
+        let (Some(status), FailureKind::Rejected) = (failure.status.take(), failure.kind) else {
+            return Err(failure);
+        };
+        let (code, message) = (status.code(), status.message().to_owned());
+        let is_usual = message == etcd_message && etcd_codes(etcd_message).contains(&(code as i32));
+        if is_usual || messages[1..].iter().any(|text| message.ends_with(text)) {
+            return Ok(());
         }
+        let rewording = Rewording {
+            code,
+            message,
+            etcd_message,
+        };
+        if rewording.is_unsupported() || !is_allowed(&rewording) {
+            failure.detail = format!("{}; etcd: {etcd_message}", failure.detail);
+            return Err(failure);
+        }
+        self.rewordings
+            .borrow_mut()
+            .push((failure.request, rewording));
+        Ok(())
     }
 
     /// Opens a watch stream, and waits for the response to its create request.

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use checker::run::ApiArea;
 use checker::verdict::Exit;
+use dialect::wording::{Wordings, matches};
 use scenarios::stores::Feature;
 use serde::{Serialize, Serializer};
 
+use crate::areas::AreaRow;
 use crate::prober::Request;
 use crate::probes::{Declaration, Probe};
 use crate::target::Target;
+use crate::wording::{self, Rewording};
 
 /// The maximum length of the description of a difference, in characters. A description may quote the store's response.
 const DETAIL_MAX: usize = 400;
@@ -66,6 +70,14 @@ pub struct Row {
     /// Whether the store's response differs from etcd's only by omitting something.
     #[serde(skip)]
     pub(crate) is_incomplete: bool,
+    #[serde(skip)]
+    rewordings: Vec<Rewording>,
+    /// The message with which the store rejected a valid request.
+    #[serde(skip)]
+    pub(crate) rejection: Option<String>,
+    /// Whether the store differs from etcd only in the messages or codes of its errors.
+    #[serde(skip)]
+    is_only_reworded: bool,
 }
 
 impl Row {
@@ -80,6 +92,9 @@ impl Row {
             requests: Vec::new(),
             declaration: probe.declaration,
             is_incomplete: false,
+            rejection: None,
+            rewordings: Vec::new(),
+            is_only_reworded: false,
         }
     }
 
@@ -91,9 +106,37 @@ impl Row {
         }
     }
 
+    /// Adds the errors that differ from etcd's, and shows the first unless the probe failed. The probes for Kubernetes
+    /// decide themselves which wording is a difference.
+    pub(crate) fn with_rewordings(mut self, rewordings: Vec<(Request, Rewording)>) -> Self {
+        if let Some((request, error)) = rewordings.first()
+            && self.result == Conformance::Same
+            && !self.needed_by_kubernetes
+        {
+            let Rewording {
+                code,
+                message,
+                etcd_message,
+            } = error;
+            self.detail = single_line(&format!("{code:?}: {message}; etcd: {etcd_message}"));
+            self.request = Some(request.clone());
+            (self.result, self.is_only_reworded) = (Conformance::Different, true);
+        }
+        self.rewordings = rewordings.into_iter().map(|(_, error)| error).collect();
+        self
+    }
+
+    /// Whether the probe's result keeps the store from being declared to conform in the area.
+    pub(crate) fn rules_out(&self, area: ApiArea) -> bool {
+        matches!(self.declaration, Declaration::Deviates(assumed) if assumed == area)
+            && self.result != Conformance::Same
+            && !self.is_only_reworded
+    }
+
     /// Records that the store stopped serving during the probe.
     pub(crate) fn set_breakdown(&mut self, result: Conformance, detail: &str) {
         self.result = result;
+        self.is_only_reworded = false;
         self.detail = single_line(detail);
         self.request = self
             .request
@@ -101,16 +144,22 @@ impl Row {
             .or_else(|| self.requests.last().cloned());
     }
 
+    fn was_rejected_with(&self, pattern: &str) -> bool {
+        self.rejection
+            .as_ref()
+            .is_some_and(|message| matches(pattern, message))
+    }
+
     fn missing_feature(&self) -> Option<Feature> {
         match self.declaration {
-            _ if !self.result.is_difference() => None,
+            _ if !self.result.is_difference() || self.is_only_reworded => None,
             Declaration::LacksUnlessWrong(_)
                 if self.result == Conformance::Different && !self.is_incomplete =>
             {
                 None
             }
             Declaration::Lacks(feature) | Declaration::LacksUnlessWrong(feature) => Some(feature),
-            Declaration::Nothing | Declaration::Withholds(_) => None,
+            Declaration::Nothing | Declaration::Withholds(_) | Declaration::Deviates(_) => None,
         }
     }
 
@@ -122,7 +171,7 @@ impl Row {
     }
 }
 
-fn single_line(text: &str) -> String {
+pub(crate) fn single_line(text: &str) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c.is_control());
     let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
     words.join(" ").chars().take(DETAIL_MAX).collect()
@@ -143,6 +192,9 @@ pub struct Table {
     /// Missing features that are not declared, because that would hide a difference that matters to Kubernetes.
     #[serde(serialize_with = "serialize_names")]
     pub withheld: BTreeSet<Feature>,
+    /// The store's own error messages, each with etcd's.
+    pub errors: Wordings,
+    pub areas: Vec<AreaRow>,
 }
 
 fn serialize_names<S: Serializer>(
@@ -181,6 +233,11 @@ impl Table {
         }
         rows.sort_by_key(|row| !row.needed_by_kubernetes);
         let (without, withheld) = declare(&rows, target.known_missing());
+        let mut errors =
+            wording::declare(&Vec::from_iter(rows.iter().flat_map(|row| &row.rewordings)));
+        // A message that also rejects a valid request does not stand for one error of etcd.
+        errors.retain(|pattern, _| !rows.iter().any(|row| row.was_rejected_with(pattern)));
+        errors.extend(target.subject().pin.errors.clone());
         Self {
             build: runner::BUILD,
             store: target.display_name(),
@@ -188,6 +245,8 @@ impl Table {
             rows,
             without,
             withheld,
+            errors,
+            areas: Vec::new(),
         }
     }
 
@@ -249,11 +308,17 @@ impl Table {
                 names(&|row| row.result == Conformance::Inconclusive),
             ),
             (
+                "Only the wording of errors differs, so runs still test these",
+                names(&|row| row.is_only_reworded),
+            ),
+            (
                 "No declaration covers these differences, so runs may report them",
                 names(&|row| {
                     !row.needed_by_kubernetes
                         && row.result.is_difference()
                         && row.missing_feature().is_none()
+                        && !row.is_only_reworded
+                        && !matches!(row.declaration, Declaration::Deviates(_))
                 }),
             ),
             (
@@ -297,6 +362,16 @@ impl fmt::Display for Table {
             if !row.detail.is_empty() {
                 writeln!(f, "    < {}", row.detail)?;
             }
+            if let Some(feature) = row
+                .missing_feature()
+                .filter(|feature| self.without.contains(feature))
+            {
+                writeln!(f, "    declared as missing: {feature}")?;
+            }
+        }
+        writeln!(f, "\n{:<20} DETAILS OF RESPONSES", "AREA")?;
+        for row in &self.areas {
+            writeln!(f, "{:<20} {}", row.name(), row.describe())?;
         }
         write!(f, "\n{}", self.summary().join("\n"))?;
         if !self.without.is_empty() {
@@ -374,5 +449,33 @@ mod tests {
             single_line("panic:\n\t\u{1b}[31mnil\0map"),
             "panic: [31mnil map"
         );
+    }
+
+    #[test]
+    fn a_reworded_error_switches_nothing_off() {
+        let error = Rewording {
+            code: tonic::Code::NotFound,
+            message: "no such key".into(),
+            etcd_message: "etcdserver: key not found",
+        };
+        let request = Request {
+            call: client::calls::Call::Put,
+            body: Default::default(),
+        };
+        let rows = |result| {
+            let rows = PROBES.iter().map(|probe| Row::new(probe, result, ""));
+            Vec::from_iter(
+                rows.map(|row| row.with_rewordings(vec![(request.clone(), error.clone())])),
+            )
+        };
+        let switches_off =
+            |row: &Row| row.missing_feature().is_some() || row.rules_out(ApiArea::Errors);
+        assert!(
+            rows(Same)
+                .iter()
+                .any(|row| row.detail.contains("no such key"))
+        );
+        assert!(!rows(Same).iter().any(switches_off));
+        assert!(rows(Rejected).iter().any(switches_off));
     }
 }

@@ -242,7 +242,7 @@ impl Target {
         Ok(())
     }
 
-    /// The TOML text of a store file that starts this store and declares the table's missing features.
+    /// The TOML text of a store file that starts this store and has the table's declarations.
     pub fn store_file(&self, table: &Table) -> anyhow::Result<String> {
         let mut text = format!("{HEADER}\n");
         for line in table.summary() {
@@ -255,7 +255,17 @@ impl Target {
         for row in table.rows.iter().filter(is_noted) {
             writeln!(text, "#   {}: {}", row.name, row.detail)?;
         }
+        let (conforming, others): (Vec<_>, Vec<_>) =
+            table.areas.iter().partition(|row| row.conforms);
+        for row in others {
+            writeln!(text, "# Details of {} are {}", row.name(), row.describe())?;
+        }
         let mut settings = self.settings.clone();
+        let areas = Vec::from_iter(conforming.iter().map(|row| row.name()));
+        settings.insert("conforms".to_owned(), areas.into());
+        if !table.errors.is_empty() {
+            settings.insert("errors".to_owned(), table.errors.clone().into());
+        }
         let names = Vec::from_iter(table.without.iter().map(|feature| feature.name()));
         settings.insert("without".to_owned(), names.into());
         Ok(text + &toml::to_string_pretty(&settings)?)

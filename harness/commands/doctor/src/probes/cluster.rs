@@ -1,11 +1,10 @@
-//! Probes of the Cluster, Maintenance and Auth services. None changes the cluster's membership.
+//! Probes of the Cluster and Maintenance services. None changes the cluster's membership.
 
-use checker::history::Request;
 use client::calls::Call;
-use client::rpc::Credentials;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::prober::{ProbeResult, Prober};
+use super::create_request;
+use crate::prober::{ProbeResult, Prober, Response};
 
 /// An ID that no member has.
 const UNKNOWN_MEMBER: u64 = 7;
@@ -31,14 +30,14 @@ pub(super) async fn members(prober: &Prober) -> ProbeResult {
     list.ensure(is_listed, "no member has the ID that Status reports")?;
     let remove = json!({"ID": UNKNOWN_MEMBER});
     prober
-        .expect_error(Call::MemberRemove, remove, &MEMBER_NOT_FOUND)
+        .expect_specific_error(Call::MemberRemove, remove, &MEMBER_NOT_FOUND)
         .await
 }
 
 pub(super) async fn learner(prober: &Prober) -> ProbeResult {
     let promote = json!({"ID": UNKNOWN_MEMBER});
     prober
-        .expect_error(Call::MemberPromote, promote, &MEMBER_NOT_FOUND)
+        .expect_specific_error(Call::MemberPromote, promote, &MEMBER_NOT_FOUND)
         .await
 }
 
@@ -48,7 +47,7 @@ pub(super) async fn move_leader(prober: &Prober) -> ProbeResult {
         "etcdserver: not leader",
     ];
     prober
-        .expect_error(
+        .expect_specific_error(
             Call::MoveLeader,
             json!({"targetID": UNKNOWN_MEMBER}),
             &errors,
@@ -70,16 +69,36 @@ pub(super) async fn hash(prober: &Prober) -> ProbeResult {
     hashes[1].ensure(has_changed, "the hash is the same as before a write")
 }
 
-pub(super) async fn alarm(prober: &Prober) -> ProbeResult {
+/// Sends a request while a NOSPACE alarm is raised.
+async fn call_during_alarm(
+    prober: &Prober,
+    call: Call,
+    body: Value,
+) -> ProbeResult<ProbeResult<Response>> {
     let status = prober.call(Call::Status, json!({})).await?;
     let member = status.body["header"]["memberId"].as_u64().unwrap_or(0);
     let change = |action: &str| json!({"action": action, "memberID": member, "alarm": "NOSPACE"});
     prober.call(Call::Alarm, change("ACTIVATE")).await?;
-    let listed = prober.call(Call::Alarm, json!({})).await;
+    let result = prober.call(call, body).await;
     prober.call(Call::Alarm, change("DEACTIVATE")).await?;
-    listed?
+    Ok(result)
+}
+
+pub(super) async fn alarm(prober: &Prober) -> ProbeResult {
+    let listed = call_during_alarm(prober, Call::Alarm, json!({})).await??;
+    listed
         .expect(json!({"alarms": [{"alarm": "NOSPACE"}]}))
         .map(drop)
+}
+
+pub(super) async fn no_space(prober: &Prober) -> ProbeResult {
+    let put = create_request(&prober.key("a"), "1", 0);
+    let result = call_during_alarm(prober, Call::Txn, put).await?;
+    prober.expect_rejection(
+        result,
+        &["etcdserver: mvcc: database space exceeded"],
+        |_| true,
+    )
 }
 
 pub(super) async fn defragment(prober: &Prober) -> ProbeResult {
@@ -89,36 +108,4 @@ pub(super) async fn defragment(prober: &Prober) -> ProbeResult {
 pub(super) async fn snapshot(prober: &Prober) -> ProbeResult {
     let response = prober.call(Call::Snapshot, json!({})).await?;
     response.ensure(!response.body["blob"].is_null(), "the snapshot is empty")
-}
-
-pub(super) async fn auth(prober: &Prober) -> ProbeResult {
-    let root = Credentials::of("root");
-    prober.call(Call::RoleAdd, json!({"name": "root"})).await?;
-    prober
-        .call(
-            Call::UserAdd,
-            json!({"name": "root", "password": root.password()}),
-        )
-        .await?;
-    prober
-        .call(Call::UserGrantRole, json!({"user": "root", "role": "root"}))
-        .await?;
-    prober.call(Call::AuthEnable, json!({})).await?;
-    let read = json!({"key": prober.key("a")});
-    prober
-        .expect_error(Call::Range, read, &["etcdserver: user name is empty"])
-        .await?;
-    let mut session = prober.sessions[0].clone();
-    let login = Request::Authenticate {
-        user: root.user.clone(),
-        password: root.password_name(),
-    };
-    let credentials = json!({"name": "root", "password": root.password()});
-    prober.call(Call::Authenticate, credentials).await?;
-    // This second login gives the session its token.
-    session.call(&login, 4 * prober.limit).await;
-    prober
-        .call_on(&session, Call::AuthDisable, json!({}))
-        .await
-        .map(drop)
 }

@@ -11,6 +11,10 @@ const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 /// The number to add to the current revision to get a future revision that the store does not reach during a probe.
 const FAR: i64 = 100_000;
 
+// etcd's default limits.
+const TXN_OPS_MAX: usize = 128;
+const REQUEST_BYTES_MAX: usize = 1536 << 10;
+
 fn with_keys(keys: &[&str]) -> Value {
     json!({"kvs": Vec::from_iter(keys.iter().map(|key| json!({"key": key})))})
 }
@@ -105,7 +109,9 @@ pub(super) async fn past_revision(prober: &Prober) -> ProbeResult {
 pub(super) async fn future_revision(prober: &Prober) -> ProbeResult {
     let revision = prober.create(&prober.key("a"), "1").await?;
     let request = prober.in_prefix(json!({"revision": revision + FAR}));
-    prober.expect_error(Call::Range, request, &[FUTURE]).await
+    // Kubernetes recognises this error by its text.
+    let result = prober.call(Call::Range, request).await;
+    prober.expect_rejection(result, &[FUTURE], |error| error.message.ends_with(FUTURE))
 }
 
 /// Writes the values 1, 2 and 3 to the key `a`, and compacts at the last. Returns the revisions of the writes.
@@ -128,8 +134,9 @@ pub(super) async fn compact(prober: &Prober) -> ProbeResult {
         .expect(json!({"kvs": [{"value": "3"}]}))?;
     match prober.list(json!({"revision": first})).await {
         Ok(response) => response.expect(json!({"kvs": [{"value": "1"}]})).map(drop),
-        Err(failure) if failure.detail.ends_with(COMPACTED) => Ok(()),
-        Err(failure) => Err(failure),
+        failed => prober.expect_rejection(failed, &[COMPACTED], |error| {
+            error.message.ends_with(COMPACTED)
+        }),
     }
 }
 
@@ -162,6 +169,21 @@ pub(super) async fn invalid_writes(prober: &Prober) -> ProbeResult {
     prober
         .expect_error(Call::Txn, json!({"success": [put, put]}), &duplicate)
         .await
+}
+
+pub(super) async fn request_limits(prober: &Prober) -> ProbeResult {
+    let key = prober.key("a");
+    prober.create(&key, "1").await?;
+    let reads = |count| json!({"success": vec![json!({"requestRange": {"key": key}}); count]});
+    prober.call(Call::Txn, reads(TXN_OPS_MAX)).await?;
+    #[rustfmt::skip]
+    let invalid = [
+        (Call::Put, json!({"key": key, "value": "2", "ignoreValue": true}), "etcdserver: value is provided"),
+        (Call::Put, json!({"key": key, "lease": 7, "ignoreLease": true}), "etcdserver: lease is provided"),
+        (Call::Txn, reads(TXN_OPS_MAX + 1), "etcdserver: too many operations in txn request"),
+        (Call::Put, json!({"key": key, "value": "x".repeat(REQUEST_BYTES_MAX)}), "etcdserver: request is too large"),
+    ];
+    prober.expect_errors(invalid).await
 }
 
 pub(super) async fn put(prober: &Prober) -> ProbeResult {

@@ -18,6 +18,10 @@ const SHORT_TTLS: [u64; 3] = [1, 4, 10];
 /// The longest TTL whose expiry a probe waits for, in seconds. A store may grant a longer TTL than was requested.
 const AWAITED_TTL_MAX: u64 = 30;
 
+/// An ID that no lease has.
+const UNKNOWN_LEASE: i64 = 7_000_001;
+const NOT_FOUND: &str = "etcdserver: requested lease not found";
+
 async fn grant_long(prober: &Prober) -> ProbeResult<i64> {
     let response = prober
         .call(Call::LeaseGrant, json!({"TTL": LONG_TTL}))
@@ -133,13 +137,41 @@ pub(super) async fn ids(prober: &Prober) -> ProbeResult {
     )?;
     let chosen = 7_000_000;
     let put = create_request(&prober.key("a"), "1", chosen);
-    prober
-        .expect_error(Call::Txn, put, &["etcdserver: requested lease not found"])
-        .await?;
+    prober.expect_error(Call::Txn, put, &[NOT_FOUND]).await?;
     let response = prober
         .call(Call::LeaseGrant, json!({"TTL": LONG_TTL, "ID": chosen}))
         .await?;
     response.expect(json!({"ID": chosen})).map(drop)
+}
+
+pub(super) async fn unknown(prober: &Prober) -> ProbeResult {
+    for (call, ttl) in [(Call::LeaseTimeToLive, -1), (Call::LeaseKeepAlive, 0)] {
+        let response = prober.call(call, json!({"ID": UNKNOWN_LEASE})).await?;
+        response.expect(json!({"ID": UNKNOWN_LEASE, "TTL": ttl}))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn errors(prober: &Prober) -> ProbeResult {
+    let id = grant_long(prober).await?;
+    #[rustfmt::skip]
+    let invalid = [
+        (Call::LeaseRevoke, json!({"ID": UNKNOWN_LEASE}), NOT_FOUND),
+        (Call::LeaseGrant, json!({"ID": id, "TTL": LONG_TTL}), "etcdserver: lease already exists"),
+        (Call::LeaseGrant, json!({"TTL": 9_000_000_001_i64}), "etcdserver: too large lease TTL"),
+    ];
+    prober.expect_errors(invalid).await
+}
+
+pub(super) async fn keys_only(prober: &Prober) -> ProbeResult {
+    let (id, _) = lease_with_key(prober).await?;
+    let response = prober.list(json!({"keysOnly": true})).await?;
+    let expected = json!({"kvs": [{"lease": id}]});
+    if response.body["kvs"][0]["lease"].is_null() {
+        response.expect_present(expected).map(drop)
+    } else {
+        response.expect(expected).map(drop)
+    }
 }
 
 pub(super) async fn locks(prober: &Prober) -> ProbeResult {

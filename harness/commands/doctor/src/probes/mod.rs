@@ -3,12 +3,14 @@
 //! A probe prepares its keys only with the transactions that Kubernetes sends, so that it fails only if the store lacks
 //! the capability that it tests.
 
+mod accounts;
 mod cluster;
 mod keys;
 mod leases;
 mod transactions;
 mod watches;
 
+use checker::run::ApiArea;
 use client::calls::Call;
 use futures_util::future::LocalBoxFuture;
 use scenarios::stores::Feature::{self, *};
@@ -30,6 +32,8 @@ pub(crate) enum Declaration {
     /// These features must not be declared as missing, because the `kubernetes` scenario would then skip the requests
     /// that failed the probe.
     Withholds(&'static [Feature]),
+    /// The store is not declared to conform in this area, whose rules assume what the probe tests.
+    Deviates(ApiArea),
 }
 
 pub(crate) struct Probe {
@@ -97,15 +101,18 @@ probes! {
     "range-stream" OPTIONAL keys::range_stream, LacksUnlessWrong(RangeStream), "RangeStream, since etcd 3.7";
     "txn-compare" OPTIONAL transactions::comparisons, LacksUnlessWrong(Txn), "every target and operator of a comparison";
     "txn-operations" OPTIONAL transactions::operations, LacksUnlessWrong(Txn), "several operations at one revision";
+    "txn-compare-missing" OPTIONAL transactions::missing_key_comparisons, LacksUnlessWrong(Txn), "comparisons with a key that does not exist";
+    "txn-delete-range" OPTIONAL transactions::delete_range, LacksUnlessWrong(Txn), "a transaction deletes a prefix at one revision";
     "txn-responses" OPTIONAL transactions::responses, Lacks(Details), "each operation of a transaction has a full response";
     "txn-prev-kv" OPTIONAL transactions::prev_kv, LacksUnlessWrong(TxnPrevKv), "prev_kv in a transaction";
     "txn-nested" OPTIONAL transactions::nested, LacksUnlessWrong(TxnOptions), "a nested transaction";
     "txn-range-compare" OPTIONAL transactions::range_comparison, LacksUnlessWrong(TxnOptions), "a comparison of a key range";
     "invalid-writes" OPTIONAL keys::invalid_writes, Lacks(Validation), "an empty key and a key written twice are rejected";
     "invalid-compactions" OPTIONAL keys::invalid_compactions, Lacks(Validation), "future and repeated compactions are rejected";
+    "request-limits" OPTIONAL keys::request_limits, Deviates(ApiArea::Errors), "contradictory options and oversized requests are rejected";
     "watch-all" OPTIONAL watches::all_keys, Lacks(AllKeys), "a watch of all keys";
-    "watch-future" OPTIONAL watches::future, Nothing, "a watch from a future revision";
-    "watch-cancel" OPTIONAL watches::cancel, Nothing, "one of two watches on a stream is canceled";
+    "watch-future" OPTIONAL watches::future, Deviates(ApiArea::Watches), "a watch from a future revision";
+    "watch-cancel" OPTIONAL watches::cancel, Deviates(ApiArea::Watches), "one of two watches on a stream is canceled";
     "watch-filters" OPTIONAL watches::filters, Lacks(WatchOptions), "a watch without puts";
     "watch-id" OPTIONAL watches::chosen_id, Lacks(WatchOptions), "a watch ID that the client chooses";
     "delete-events" OPTIONAL watches::delete_events, Lacks(Details), "a delete event has only a key and a revision";
@@ -114,6 +121,9 @@ probes! {
     "lease-ttl" OPTIONAL leases::time_to_live, LacksUnlessWrong(Lease), "LeaseTimeToLive, with keys";
     "lease-list" OPTIONAL leases::list, LacksUnlessWrong(LeaseList), "LeaseLeases";
     "lease-ids" OPTIONAL leases::ids, Lacks(AtomicExpiry), "lease IDs are unique, and an unknown lease is rejected";
+    "lease-unknown" OPTIONAL leases::unknown, Deviates(ApiArea::Leases), "an unknown lease has a time to live of -1, and is not renewed";
+    "lease-errors" OPTIONAL leases::errors, Deviates(ApiArea::Leases), "invalid grants and revocations are rejected";
+    "keys-only-lease" OPTIONAL leases::keys_only, LacksUnlessWrong(KeysOnlyLease), "a keys_only read reports leases, as before etcd 3.7";
     "locks" OPTIONAL leases::locks, LacksUnlessWrong(Locks), "Lock, Unlock and Campaign";
     "lease-expiry" KUBERNETES leases::expiry, Withholds(&[Lease]), "a key is deleted when its lease expires";
     "atomic-expiry" OPTIONAL leases::atomic_expiry, Lacks(AtomicExpiry), "a lease's keys expire at one revision";
@@ -122,9 +132,11 @@ probes! {
     "move-leader" OPTIONAL cluster::move_leader, Lacks(MoveLeader), "MoveLeader";
     "hashkv" OPTIONAL cluster::hash, Lacks(HashKv), "HashKV changes with the keys";
     "alarm" OPTIONAL cluster::alarm, Lacks(Alarm), "an alarm can be raised, listed and cleared";
+    "no-space" OPTIONAL cluster::no_space, Deviates(ApiArea::Alarms), "a write is rejected during a NOSPACE alarm";
     "defragment" OPTIONAL cluster::defragment, Lacks(Defragment), "Defragment";
     "snapshot" OPTIONAL cluster::snapshot, Lacks(Snapshot), "Snapshot";
-    "auth" OPTIONAL cluster::auth, LacksUnlessWrong(Auth), "users, roles and logins";
+    "auth-errors" OPTIONAL accounts::errors, Deviates(ApiArea::Accounts), "invalid requests for users and roles are rejected";
+    "auth" OPTIONAL accounts::auth, LacksUnlessWrong(Auth), "users, roles and logins";
 }
 
 /// A transaction that applies `operation` if the key's mod revision is `revision`, and otherwise reads the key.
@@ -174,6 +186,17 @@ impl Prober {
         request["key"] = self.prefix.as_str().into();
         request["rangeEnd"] = format!("{}0", self.prefix.trim_end_matches('/')).into();
         request
+    }
+
+    /// Sends requests that must be rejected. Each comes with etcd's error message.
+    async fn expect_errors(
+        &self,
+        requests: impl IntoIterator<Item = (Call, Value, &'static str)>,
+    ) -> ProbeResult {
+        for (call, body, message) in requests {
+            self.expect_error(call, body, &[message]).await?;
+        }
+        Ok(())
     }
 
     /// Sends a transaction that must succeed, and returns its revision.

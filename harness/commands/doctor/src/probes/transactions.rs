@@ -181,6 +181,12 @@ pub(super) async fn responses(prober: &Prober) -> ProbeResult {
     Ok(())
 }
 
+async fn expect_comparison(prober: &Prober, compare: Value, holds: bool) -> ProbeResult {
+    let txn = json!({"compare": [compare], "success": [{"requestRange": {"key": compare["key"]}}]});
+    let response = prober.call(Call::Txn, txn).await?;
+    response.expect(json!({"succeeded": holds})).map(drop)
+}
+
 pub(super) async fn comparisons(prober: &Prober) -> ProbeResult {
     let key = prober.key("a");
     let created = prober.create(&key, "1").await?;
@@ -200,13 +206,48 @@ pub(super) async fn comparisons(prober: &Prober) -> ProbeResult {
         ("LEASE", "lease", json!(0), "EQUAL", true),
     ] {
         let compare = json!({"key": key, "target": target, field: operand, "result": result});
-        let txn = json!({"compare": [compare], "success": [{"requestRange": {"key": key}}]});
-        prober
-            .call(Call::Txn, txn)
-            .await?
-            .expect(json!({"succeeded": holds}))?;
+        expect_comparison(prober, compare, holds).await?;
     }
     Ok(())
+}
+
+/// Every comparison with a missing key's value fails. Its other fields count as 0.
+pub(super) async fn missing_key_comparisons(prober: &Prober) -> ProbeResult {
+    let key = prober.key("missing");
+    for (target, field, operand, result, holds) in [
+        ("VALUE", "value", json!("1"), "NOT_EQUAL", false),
+        ("VALUE", "value", json!("1"), "LESS", false),
+        ("VALUE", "value", json!(""), "EQUAL", false),
+        ("VERSION", "version", json!(1), "NOT_EQUAL", true),
+        ("CREATE", "createRevision", json!(0), "EQUAL", true),
+        ("MOD", "modRevision", json!(1), "LESS", true),
+        ("LEASE", "lease", json!(0), "GREATER", false),
+    ] {
+        let compare = json!({"key": key, "target": target, field: operand, "result": result});
+        expect_comparison(prober, compare, holds).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn delete_range(prober: &Prober) -> ProbeResult {
+    let outside = prober.outside_key();
+    prober.create(&outside, "1").await?;
+    prober.create_three().await?;
+    let txn = json!({"success": [{"requestDeleteRange": prober.in_prefix(json!({}))}]});
+    let response = prober.call(Call::Txn, txn).await?;
+    let revision = response
+        .expect(json!({"responses": [{"responseDeleteRange": {"deleted": 3}}]}))?
+        .revision();
+    prober.list(json!({})).await?.expect(json!({"kvs": []}))?;
+    prober
+        .list(json!({"revision": revision - 1}))
+        .await?
+        .expect(json!({"kvs": [{}, {}, {}]}))?;
+    prober
+        .get(&outside)
+        .await?
+        .expect(json!({"kvs": [{}]}))
+        .map(drop)
 }
 
 pub(super) async fn operations(prober: &Prober) -> ProbeResult {
