@@ -1,12 +1,10 @@
 //! The counters that members report, such as terms and revisions, grouped by the periods in which they cannot decrease.
 
-use std::collections::BTreeMap;
-
 use hashbrown::HashMap;
 
 use crate::history::{
     FaultAction, FaultPhase, FaultRecord, Request, Response, ResponseHeader, Service,
-    StatusResponse,
+    StatusResponse, WatchDelivery,
 };
 use crate::run::{Op, Run};
 
@@ -45,7 +43,7 @@ pub(crate) struct Epoch<'a> {
 }
 
 /// The readings that certainly come from one process of a member.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Process<'a> {
     pub(crate) readings: Vec<Reading<'a>>,
     /// Requests with Raft entries, each sent after the previous one had returned.
@@ -81,13 +79,21 @@ impl<'a> Epoch<'a> {
     }
 }
 
+/// Omits watch messages that repeat the IDs and the term of the previous message, since they prove nothing new.
 fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
     let responses = run.ops.iter().filter_map(|op| {
         let (at, header) = (op.ret?, op.response()?.header()?);
         Some(Reading { op, at, header })
     });
-    let messages = run.watches.iter().flat_map(|watch| {
-        watch.messages.iter().map(|message| Reading {
+    let identity = |message: &WatchDelivery| {
+        let header = &message.response.header;
+        (header.cluster_id, header.member_id, header.raft_term)
+    };
+    let messages = run.watches.iter().flat_map(move |watch| {
+        let repeats = watch
+            .messages
+            .chunk_by(move |first, second| identity(first) == identity(second));
+        repeats.map(|messages| messages[0]).map(|message| Reading {
             op: &watch.op,
             at: message.at,
             header: &message.response.header,
@@ -124,21 +130,37 @@ fn by_process<'a>(
     readings: &[Reading<'a>],
     restarts: &HashMap<&str, Vec<u64>>,
 ) -> Vec<Process<'a>> {
-    let mut processes: BTreeMap<_, Process<'a>> = BTreeMap::new();
+    // A cluster has few members, so a linear search is the fastest.
+    let mut members: Vec<(&str, &[u64], Vec<Process<'a>>)> = Vec::new();
     for reading in readings {
         let member = reading.op.member;
-        let restarts = restarts.get(member).map_or(&[][..], Vec::as_slice);
+        let index = members
+            .iter()
+            .position(|(name, ..)| *name == member)
+            .unwrap_or(members.len());
+        if index == members.len() {
+            let restarts = restarts.get(member).map_or(&[][..], Vec::as_slice);
+            members.push((
+                member,
+                restarts,
+                vec![Process::default(); restarts.len() + 1],
+            ));
+        }
+        let (_, restarts, processes) = &mut members[index];
         let Some(number) = period(restarts, reading) else {
             continue;
         };
-        let process = processes.entry((number, member)).or_default();
+        let process = &mut processes[number];
         process.readings.push(*reading);
         let last = process.writes.last();
         if last.is_none_or(|last| last.at < reading.op.call) && reading.is_logged() {
             process.writes.push(*reading);
         }
     }
-    processes.into_values().collect()
+    members
+        .into_iter()
+        .flat_map(|(.., processes)| processes)
+        .collect()
 }
 
 /// How many of the sorted `bounds` precede a reading; `None` if one is concurrent with it.
@@ -154,20 +176,32 @@ pub(crate) fn period(bounds: &[u64], reading: &Reading<'_>) -> Option<usize> {
 pub(crate) struct HighWater<'a, T>(Vec<(T, Reading<'a>)>);
 
 impl<'a, T: Copy + Ord> HighWater<'a, T> {
+    pub(crate) fn new() -> Self {
+        Self(Vec::new())
+    }
+
     pub(crate) fn of(readings: &[Reading<'a>], value: impl Fn(&Reading<'a>) -> Option<T>) -> Self {
-        let mut records = Vec::new();
+        let mut highest = Self::new();
         for reading in readings {
-            if let Some(value) = value(reading)
-                && records.last().is_none_or(|(highest, _)| value > *highest)
-            {
-                records.push((value, *reading));
+            if let Some(value) = value(reading) {
+                highest.add(value, reading);
             }
         }
-        Self(records)
+        highest
+    }
+
+    /// Adds the value of the next reading to arrive.
+    pub(crate) fn add(&mut self, value: T, reading: &Reading<'a>) {
+        if self.0.last().is_none_or(|(highest, _)| value > *highest) {
+            self.0.push((value, *reading));
+        }
     }
 
     /// The highest value that arrived before `at`, with its reading, if it exceeds `value`.
     pub(crate) fn above(&self, value: T, at: u64) -> Option<(T, Reading<'a>)> {
+        if self.0.last()?.0 <= value {
+            return None;
+        }
         let arrived = self.0.partition_point(|(_, reading)| reading.at < at);
         self.0[..arrived]
             .last()

@@ -14,6 +14,9 @@ use crate::run::Run;
 use crate::state::counters::{Epoch, Reading};
 use crate::verdict::FindingKind::Identity;
 
+/// The number of headers whose majority decides which ID a finding calls correct.
+const VOTES: usize = 100;
+
 const CLUSTER: Rule = Rule::new(
     Identity,
     "cluster_id",
@@ -112,7 +115,7 @@ pub(super) fn omits_header(reading: &Reading<'_>) -> bool {
 
 fn most_common(ids: impl Iterator<Item = u64>) -> u64 {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
-    for id in ids.filter(|id| *id != 0) {
+    for id in ids.filter(|id| *id != 0).take(VOTES) {
         *counts.entry(id).or_default() += 1;
     }
     counts

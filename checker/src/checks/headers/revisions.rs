@@ -102,21 +102,19 @@ fn check_order(
     sees_earlier: impl Fn(&Reading<'_>) -> bool,
     violations: &mut Violations,
 ) {
-    let of_all = HighWater::of(readings, revision);
-    let of_other_calls = HighWater::of(readings, |reading| {
-        revision(reading).filter(|_| !is_of_keys(reading))
-    });
+    let (mut of_all, mut of_other_calls) = (HighWater::new(), HighWater::new());
     for reading in readings {
-        let Some(revision) = revision(reading).filter(|revision| *revision > 0) else {
+        let Some(revision @ 1..) = revision(reading) else {
             continue;
         };
-        let earlier = if is_of_keys(reading) {
-            &of_other_calls
-        } else {
-            &of_all
-        };
-        let is_write = created_revision(reading);
-        if let Some((high, first)) = earlier.above(revision - i64::from(is_write), reading.op.call)
+        let (is_of_keys, is_write) = (is_of_keys(reading), created_revision(reading));
+        let earlier = if is_of_keys { &of_other_calls } else { &of_all };
+        let higher = earlier.above(revision - i64::from(is_write), reading.op.call);
+        of_all.add(revision, reading);
+        if !is_of_keys {
+            of_other_calls.add(revision, reading);
+        }
+        if let Some((high, first)) = higher
             && sees_earlier(reading)
         {
             let suffix = if is_write { " for a new write" } else { "" };
