@@ -214,8 +214,15 @@ fn is_local(request: &Request) -> bool {
 /// Whether the request may be recorded as successful for a client that has not logged in. That is so for a watch, whose
 /// outcome records only that it was closed, and for an empty transaction, which reads and changes nothing.
 fn needs_no_login(request: &Request) -> bool {
+    use crate::history::MaintenanceRequest::{
+        DowngradeCancel, DowngradeEnable, DowngradeValidate, Status,
+    };
     match request {
         Request::Authenticate { .. } | Request::Watch(_) => true,
+        // In etcd 3.5.5, for example, `authMaintenanceServer` passes these on without a check.
+        Request::Maintenance(
+            Status | DowngradeValidate { .. } | DowngradeEnable { .. } | DowngradeCancel,
+        ) => true,
         Request::Txn(txn) => is_empty(txn),
         _ => false,
     }
