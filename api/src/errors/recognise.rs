@@ -64,6 +64,16 @@ recognisers! {
     /// The member has not been connected to its peers for long enough for a change of membership.
     is_unhealthy_cluster: UNAVAILABLE "etcdserver: unhealthy cluster";
     is_member_not_found: NOT_FOUND "etcdserver: member not found";
+    /// A member with the new member's ID exists.
+    is_member_exists: FAILED_PRECONDITION "etcdserver: member ID already exist";
+    /// Another member has one of the peer URLs.
+    is_peer_url_exists: FAILED_PRECONDITION "etcdserver: Peer URLs already exists";
+    /// A peer URL is malformed.
+    is_bad_member_urls: INVALID_ARGUMENT "etcdserver: given member URLs are invalid";
+    /// The cluster has `--max-learners` learners.
+    is_too_many_learners: FAILED_PRECONDITION "etcdserver: too many learner members in cluster";
+    /// The target of MoveLeader is not a voter.
+    is_bad_transferee: FAILED_PRECONDITION "etcdserver: bad leader transferee";
     /// The learner to be promoted is too far behind the leader.
     is_learner_not_ready: FAILED_PRECONDITION
         "etcdserver: can only promote a learner member which is in sync with leader";

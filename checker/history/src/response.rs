@@ -102,6 +102,9 @@ pub enum Response {
     Cluster {
         header: ResponseHeader,
         members: Vec<Member>,
+        /// The new member of a MemberAdd response; `None` for other calls and before format 1.9.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        added: Option<Box<Member>>,
     },
     /// A Status response. It is boxed, because it would otherwise increase the size of every record.
     Status(Box<StatusResponse>),
@@ -342,6 +345,9 @@ pub struct Member {
     /// The member's name; empty until it has started.
     pub name: String,
     pub peer_urls: Vec<String>,
+    /// Empty until the member has started; `None` before format 1.9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_urls: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub learner: bool,
 }

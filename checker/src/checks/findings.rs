@@ -36,6 +36,24 @@ impl Findings {
         &self.broken
     }
 
+    /// Adds a violation, or counts it as a repetition of an earlier one with the same kind and field.
+    pub(super) fn add_or_count(
+        &mut self,
+        kind: FindingKind,
+        field: &str,
+        describe: impl FnOnce() -> Finding,
+    ) {
+        let is_same = |other: &Kind| other.what == kind.name() && other.field == field;
+        match self
+            .broken
+            .iter_mut()
+            .find(|finding| finding.kind.as_ref().is_some_and(is_same))
+        {
+            Some(first) => first.more += 1,
+            None => self.add_field_violation(kind, field, describe()),
+        }
+    }
+
     pub(super) fn has_violation(&self) -> bool {
         !self.broken.is_empty()
     }

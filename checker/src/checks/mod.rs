@@ -40,8 +40,8 @@ const CHECKS: &[Check] = &[
     Check { guarantee: Guarantee::Permitted, engine: "needs-by-role 1", judge: permitted::judge },
     Check { guarantee: Guarantee::RefusedHasNoEffect, engine: "traced-by-value 1", judge: refused_has_no_effect::judge },
     Check { guarantee: Guarantee::AuthConsistent, engine: "auth-probes 1", judge: auth_consistent::judge },
-    Check { guarantee: Guarantee::Membership, engine: "lists-at-rest 1", judge: membership::judge },
-    Check { guarantee: Guarantee::Quota, engine: "alarms-by-log 1", judge: quota::judge },
+    Check { guarantee: Guarantee::Membership, engine: "members-in-real-time 1", judge: membership::judge },
+    Check { guarantee: Guarantee::Quota, engine: "alarms-by-log 2", judge: quota::judge },
     Check { guarantee: Guarantee::ProcessStaysUp, engine: "process-exits 1", judge: process_stays_up::judge },
     Check { guarantee: Guarantee::Live, engine: "serves-within-30s 1", judge: live::judge },
     Check { guarantee: Guarantee::Headers, engine: "counters-by-process 1", judge: headers::judge },
@@ -67,7 +67,14 @@ impl Check {
         use Guarantee as G;
         matches!(
             self.guarantee,
-            G::Watch | G::Serializable | G::Lease | G::Locks | G::Permitted | G::Quota | G::Headers
+            G::Watch
+                | G::Serializable
+                | G::Lease
+                | G::Locks
+                | G::Permitted
+                | G::Membership
+                | G::Quota
+                | G::Headers
         )
     }
 }

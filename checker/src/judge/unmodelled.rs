@@ -23,7 +23,7 @@ impl Guarantee {
                     G::Linearizable | G::Durable | G::Watch | G::Lease | G::Locks
                 )
             }
-            UnmodelledEffect::Availability => matches!(self, G::Live | G::Quota),
+            UnmodelledEffect::Availability => self == G::Live,
             UnmodelledEffect::Anything => {
                 !matches!(self, G::Converges | G::Serializable | G::ProcessStaysUp)
             }

@@ -46,6 +46,11 @@ impl<'a> Op<'a> {
         self.purpose == Some(Purpose::Implied)
     }
 
+    /// Whether the request failed with an error that `is_error`, a function of `api::errors`, recognises.
+    pub(crate) fn failed_with(&self, is_error: fn(i32, &str) -> bool) -> bool {
+        matches!(self.outcome, Some(Outcome::Error { code, message, .. }) if is_error(*code, message))
+    }
+
     pub fn name(&self) -> String {
         let whose = match self.client {
             Some(_) => "",

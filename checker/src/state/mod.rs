@@ -3,8 +3,12 @@
 //! Revisions do not order these changes, so only real time does. Each fact, such as whether a user has a role, is a
 //! [`Register`]. A response is correct if it fits a value that the register may have had in the request's [`Window`].
 
+pub(crate) mod alarms;
 pub(crate) mod counters;
+pub(crate) mod epochs;
+pub(crate) mod leaders;
 pub(crate) mod locks;
+pub(crate) mod members;
 mod register;
 mod window;
 

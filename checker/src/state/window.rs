@@ -109,11 +109,15 @@ impl LocalWindows {
         let barriers = self.barriers.get(op.member)?;
         let barrier =
             barriers[..barriers.partition_point(|barrier| barrier.ret < op.call)].last()?;
-        let restarts = self.restarts.get(op.member).map_or(&[][..], Vec::as_slice);
-        let next = restarts.get(restarts.partition_point(|at| *at < barrier.call));
-        let is_same_process = next.is_none_or(|at| op.ret.is_some_and(|ret| ret < *at));
         let is_same_member = member_id(op).is_none_or(|id| Some(id) == barrier.member_id);
-        (is_same_process && is_same_member).then_some(barrier)
+        (self.is_same_process(barrier.call, op) && is_same_member).then_some(barrier)
+    }
+
+    /// Whether the member that received a request ran without a restart from `since` until it responded.
+    pub(crate) fn is_same_process(&self, since: u64, op: &Op<'_>) -> bool {
+        let restarts = self.restarts.get(op.member).map_or(&[][..], Vec::as_slice);
+        let next = restarts.get(restarts.partition_point(|at| *at < since));
+        next.is_none_or(|at| op.ret.is_some_and(|ret| ret < *at))
     }
 }
 

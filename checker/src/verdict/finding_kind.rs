@@ -171,14 +171,22 @@ finding_kinds! {
     // Membership.
     Differs "differs" "members return different member lists";
     Missing "missing" "a member list lacks a member";
-    Role "role" "a member list shows a learner as a voter, or the reverse";
+    Role "role" "a member list or Status shows a learner as a voter, or the reverse";
     Removed "removed" "a member list shows a removed member";
+    NeverAdded "never-added" "a member list shows a member that no request added";
+    MemberAttribute "member-attribute" "a member list shows a wrong name or wrong URLs (the field says which)";
+    MemberOrder "member-order" "a member list repeats a member, or is not sorted by ID";
+    MembershipError "membership-error" "a request failed with an error about members, learners or the leader that had no possible cause";
+    MembershipSuccess "membership-success" "a membership change, a leader transfer or a request to a learner succeeded that had to be rejected";
 
     // Quota.
     Added "added" "a put succeeded while the store was out of space";
     AddedByNestedTxn "added-by-nested-txn" "a put in a nested transaction succeeded while the store was out of space";
     LeaseGranted "lease-granted" "a lease was granted while the store was out of space";
     Refused "refused" "a request that adds no data was rejected for lack of space";
+    Alarm "alarm" "a response reports the wrong alarms (field `errors` for Status)";
+    NoAlarm "no-alarm" "a request was rejected because of an alarm that cannot have been active";
+    WrittenWhenCorrupt "written-when-corrupt" "a write succeeded during a CORRUPT alarm";
 
     // Headers.
     Identity "identity" "a header has the wrong cluster ID or member ID";

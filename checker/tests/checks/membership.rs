@@ -1,5 +1,7 @@
 //! The membership guarantee: every member returns the same, correct member list.
 
+mod changes;
+
 use checker::history::{
     ClusterRequest, Member, ObservationRecord, Outcome, Purpose, Request, Response,
 };
@@ -16,7 +18,11 @@ fn lists(sim: &mut Sim, mut of: impl FnMut(&str) -> Vec<Member>) {
         let header = sim.header(member);
         let members = of(member);
         let outcome = Outcome::Ok {
-            response: Response::Cluster { header, members },
+            response: Response::Cluster {
+                header,
+                members,
+                added: None,
+            },
         };
         sim.record(Purpose::MemberLists, 0, member, None, request, outcome);
     }
@@ -26,7 +32,8 @@ fn all() -> Vec<Member> {
     let member = |name: &&str| Member {
         id: id(name),
         name: (*name).to_owned(),
-        peer_urls: vec![format!("http://{name}")],
+        peer_urls: vec![format!("http://{name}:2380")],
+        client_urls: Some(vec![format!("http://{name}:2379")]),
         learner: false,
     };
     ALL.iter().map(member).collect()
@@ -79,6 +86,20 @@ fn equal_but_wrong_member_lists_are_a_violation() {
     says(&report, &["m1 does not list m3"]);
 
     let mut removed = Sim::new();
+    let request = Request::Cluster(ClusterRequest::Remove { id: id("m3") });
+    let response = Response::Cluster {
+        header: removed.header("m1"),
+        members: all()[..2].to_vec(),
+        added: None,
+    };
+    removed.record(
+        Purpose::Nemesis,
+        0,
+        "m1",
+        None,
+        request,
+        Outcome::Ok { response },
+    );
     removed.stores.remove("m3");
     removed.membership();
     lists(&mut removed, |_| all());

@@ -380,6 +380,7 @@ fn unauthenticated_requests_must_be_rejected_once_auth_is_enabled() {
     let members = || Response::Cluster {
         header: ResponseHeader::default(),
         members: vec![],
+        added: None,
     };
     // m1 has served a login, so it knows that auth is enabled. m2 may not know yet.
     for (member, verdict) in [("m1", Violated), ("m2", Holds)] {

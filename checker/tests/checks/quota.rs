@@ -4,7 +4,7 @@ use checker::history::{
     MaintenanceRequest, Outcome, PutRequest, PutResponse, Record, Request, Response,
     ResponseHeader, Return, StatusResponse, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
-use checker::run::{About, Recorded, Run};
+use checker::run::{About, Conformance, Recorded, Run};
 use checker::verdict::Guarantee::Quota;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
@@ -173,4 +173,112 @@ fn member_over_its_quota_must_reject_puts_even_without_an_alarm() {
     sim.put("m1", "k", "v");
     size(&mut sim, 100);
     assert_eq!(judged(sim, Some(100)).verdict, NotRun);
+}
+
+const CORRUPT: End = End::Error((15, "etcdserver: corrupt cluster"));
+
+/// The kinds of violation in a run of this etcd release with these flags.
+fn kinds(mut sim: Sim, release: &str, flags: &[&str]) -> Vec<String> {
+    sim.phase(checker::history::Phase::Liveness);
+    sim.statuses();
+    let records = sim.records();
+    let mut run = Run::of(&records, About::default());
+    run.conformance = Conformance::full();
+    run.conformance.release = release.into();
+    run.conformance.flags = flags.iter().map(ToString::to_string).collect();
+    let findings = checker::checks::one(&run, Quota).unwrap().findings;
+    findings
+        .into_iter()
+        .filter_map(|finding| Some(finding.kind?.what))
+        .collect()
+}
+
+fn raise(corrupt: bool) -> MaintenanceRequest {
+    MaintenanceRequest::AlarmRaise {
+        member: 42,
+        corrupt,
+    }
+}
+
+fn clear(corrupt: bool) -> MaintenanceRequest {
+    MaintenanceRequest::AlarmClear {
+        member: 42,
+        corrupt,
+    }
+}
+
+#[test]
+fn an_alarms_error_needs_a_possible_alarm() {
+    for (error, corrupt, flag) in [
+        (FULL, false, "--quota-backend-bytes=9"),
+        (CORRUPT, true, "--corrupt-check-time=1s"),
+    ] {
+        let rejected = |mut sim: Sim| {
+            sim.client("m2", None, put("k", "v"), &[], error);
+            sim
+        };
+        assert_eq!(kinds(rejected(Sim::new()), "3.7.4", &[]), ["no-alarm"]);
+        assert!(kinds(rejected(Sim::new()), "3.7.4", &[flag]).is_empty());
+        let mut pending = Sim::new();
+        pending.invoke("m1", None, Request::Maintenance(raise(corrupt)));
+        alarms(&mut pending, clear(corrupt), &[]);
+        assert!(kinds(rejected(pending), "3.7.4", &[]).is_empty());
+    }
+}
+
+#[test]
+fn alarm_calls_return_exactly_the_active_alarms() {
+    let active = "2a: Nospace";
+    for request in [MaintenanceRequest::AlarmList, raise(false), clear(false)] {
+        for list in [
+            &[active][..],
+            &[],
+            &[active, active],
+            &[active, "2b: Nospace"],
+        ] {
+            let mut sim = Sim::new();
+            alarms(&mut sim, raise(false), &[active]);
+            alarms(&mut sim, request.clone(), list);
+            let expected = Vec::from_iter((list != [active]).then_some("alarm"));
+            assert_eq!(kinds(sim, "3.7.4", &[]), expected, "{request:?} {list:?}");
+        }
+    }
+}
+
+#[test]
+fn status_may_report_a_cleared_alarm_but_not_an_invented_one() {
+    for (error, violations) in [
+        ("memberID:42  alarm:NOSPACE ", 0),
+        ("alarm:NOSPACE", 1),
+        ("etcdserver: no leader", 1),
+        ("fire", 1),
+    ] {
+        let mut sim = Sim::new();
+        alarms(&mut sim, raise(false), &["2a: Nospace"]);
+        alarms(&mut sim, clear(false), &["2a: Nospace"]);
+        let status = StatusResponse {
+            leader: 1,
+            errors: vec![error.into()],
+            ..StatusResponse::default()
+        };
+        answered(
+            &mut sim,
+            status_request(),
+            Response::Status(Box::new(status)),
+        );
+        assert_eq!(kinds(sim, "3.7.4", &[]).len(), violations, "{error}");
+    }
+}
+
+#[test]
+fn corrupt_alarm_forbids_writes_unless_an_old_release_replaced_it() {
+    for (release, expected) in [("3.7.4", &["written-when-corrupt"][..]), ("3.5.5", &[])] {
+        let mut sim = Sim::new();
+        alarms(&mut sim, raise(true), &["2a: Corrupt"]);
+        alarms(&mut sim, raise(false), &["2a: Nospace"]);
+        alarms(&mut sim, clear(false), &["2a: Nospace"]);
+        sim.put("m2", "k", "v");
+        alarms(&mut sim, clear(true), &["2a: Corrupt"]);
+        assert_eq!(kinds(sim, release, &[]), expected);
+    }
 }

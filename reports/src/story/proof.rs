@@ -341,12 +341,17 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
             "The last attempt within 30 s of the end of traffic:"
         }
         Guarantee::Live => "The last attempt within 30 s of healing every fault:",
-        Guarantee::Quota if kind != Some(FindingKind::Refused) => {
+        Guarantee::Quota
+            if matches!(
+                kind,
+                Some(
+                    FindingKind::Added | FindingKind::AddedByNestedTxn | FindingKind::LeaseGranted
+                )
+            ) =>
+        {
             "While the store is out of space, nothing may be added, yet:"
         }
-        Guarantee::Membership => {
-            "Membership changes go through consensus like any write. At the end:"
-        }
+        Guarantee::Membership => "Membership changes go through consensus like any write, yet:",
         _ => finding.rule(),
     };
     (!requests.is_empty()).then(|| Proof {

@@ -2,9 +2,8 @@
 
 use api::pb::{authpb, etcdserverpb as pb, mvccpb};
 use checker::history::{
-    Bytes, DeleteResponse, Event, EventKind, HashKvResponse, KeyValue, Meanwhile, Member,
-    PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnOpResponse, TxnResponse,
-    WatchResponse,
+    Bytes, DeleteResponse, Event, EventKind, HashKvResponse, KeyValue, Meanwhile, PutResponse,
+    RangeResponse, ResponseHeader, StatusResponse, TxnOpResponse, TxnResponse, WatchResponse,
 };
 
 pub(super) fn header(h: Option<pb::ResponseHeader>) -> ResponseHeader {
@@ -104,18 +103,6 @@ pub(super) fn permission(p: authpb::Permission) -> String {
     } else {
         format!("{access} {key} to {}", Bytes::from(p.range_end))
     }
-}
-
-pub(super) fn members(members: Vec<pb::Member>) -> Vec<Member> {
-    members
-        .into_iter()
-        .map(|m| Member {
-            id: m.id,
-            name: m.name,
-            peer_urls: m.peer_urls,
-            learner: m.is_learner,
-        })
-        .collect()
 }
 
 pub(super) fn status(r: pb::StatusResponse) -> StatusResponse {

@@ -8,7 +8,7 @@ use checker::history::{
 use prost::Message;
 
 use super::session::password_name_of;
-use super::{decode, maintenance};
+use super::{cluster, decode, maintenance};
 use crate::calls::{Call, GrpcService};
 
 pub(super) fn read<M: Message + Default>(bytes: &[u8]) -> Option<M> {
@@ -23,6 +23,7 @@ pub fn request(call: Call, bytes: &[u8]) -> Option<Request> {
             ..range(read(bytes)?)?
         }),
         _ if call.is_lock_or_election() => Request::Lock(super::locks::request(call, bytes)?),
+        _ if cluster::decodes(call) => cluster::request(call, bytes)?,
         Call::Put => Request::Put(put(read(bytes)?)),
         Call::DeleteRange => Request::Delete(delete(read(bytes)?)),
         Call::Txn => Request::Txn(txn(read(bytes)?)?),
@@ -332,13 +333,7 @@ pub fn response(call: Call, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
                 leases: leases.collect(),
             }
         }
-        Call::MemberAdd => {
-            let response: pb::MemberAddResponse = read(bytes)?;
-            Response::Cluster {
-                header: decode::header(response.header),
-                members: decode::members(response.members),
-            }
-        }
+        _ if cluster::decodes(call) => cluster::response(call, bytes)?,
         // Every Auth response has the header as its first field.
         _ if call.service() == GrpcService::Auth => Response::Auth {
             header: decode::header(read::<pb::AuthEnableResponse>(bytes)?.header),

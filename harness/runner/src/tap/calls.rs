@@ -340,8 +340,8 @@ pub(super) fn possible_effect(call: Call) -> UnmodelledEffect {
         (AuthStatus | RoleGet | RoleList | UserGet | UserList | MemberList, _) => {
             UnmodelledEffect::Nothing
         }
-        (_, GrpcService::Auth | GrpcService::Cluster) => UnmodelledEffect::Anything,
-        (Alarm | Downgrade, _) => UnmodelledEffect::Availability,
+        (Alarm, _) | (_, GrpcService::Auth | GrpcService::Cluster) => UnmodelledEffect::Anything,
+        (Downgrade, _) => UnmodelledEffect::Availability,
         (LeaseKeepAlive, _) => UnmodelledEffect::Renewals,
         _ if call.writes() => UnmodelledEffect::Keys,
         _ => UnmodelledEffect::Nothing,

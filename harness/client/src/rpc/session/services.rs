@@ -302,46 +302,37 @@ impl Session {
     }
 
     async fn send_cluster(&self, call: &ClusterRequest) -> Result<Response, Status> {
-        macro_rules! members_of {
-            ($call:expr, $message:expr, $response:ident) => {{
-                let response: pb::$response = self.call_unary($call, $message).await?;
-                (response.header, response.members)
-            }};
-        }
-        let (header, members) = match call {
+        let (call, message) = match call {
             ClusterRequest::List { linearizable } => {
                 let message = pb::MemberListRequest {
                     linearizable: *linearizable,
                 };
-                members_of!(Call::MemberList, message, MemberListResponse)
+                (Call::MemberList, message.encode_to_vec())
             }
             ClusterRequest::Add { peer_urls, learner } => {
                 let message = pb::MemberAddRequest {
                     peer_urls: peer_urls.clone(),
                     is_learner: *learner,
                 };
-                members_of!(Call::MemberAdd, message, MemberAddResponse)
+                (Call::MemberAdd, message.encode_to_vec())
             }
             ClusterRequest::Remove { id } => {
                 let message = pb::MemberRemoveRequest { id: *id };
-                members_of!(Call::MemberRemove, message, MemberRemoveResponse)
+                (Call::MemberRemove, message.encode_to_vec())
             }
             ClusterRequest::Promote { id } => {
                 let message = pb::MemberPromoteRequest { id: *id };
-                members_of!(Call::MemberPromote, message, MemberPromoteResponse)
+                (Call::MemberPromote, message.encode_to_vec())
             }
             ClusterRequest::Update { id, peer_urls } => {
                 let message = pb::MemberUpdateRequest {
                     id: *id,
                     peer_urls: peer_urls.clone(),
                 };
-                members_of!(Call::MemberUpdate, message, MemberUpdateResponse)
+                (Call::MemberUpdate, message.encode_to_vec())
             }
         };
-        Ok(Response::Cluster {
-            header: decode::header(header),
-            members: decode::members(members),
-        })
+        decode_response(call, &[self.unary(call, message).await?])
     }
 
     async fn send_maintenance(&self, call: &MaintenanceRequest) -> Result<Response, Status> {
@@ -355,11 +346,10 @@ impl Session {
             MaintenanceRequest::Defragment => self.call_decoded(Call::Defragment, ()).await?,
             MaintenanceRequest::MoveLeader { target } => {
                 let message = pb::MoveLeaderRequest { target_id: *target };
-                let response: pb::MoveLeaderResponse =
-                    self.call_unary(Call::MoveLeader, message).await?;
-                Response::MoveLeader {
-                    header: decode::header(response.header),
-                }
+                let response = self
+                    .unary(Call::MoveLeader, message.encode_to_vec())
+                    .await?;
+                decode_response(Call::MoveLeader, &[response])?
             }
             MaintenanceRequest::AlarmList => {
                 let get = pb::alarm_request::AlarmAction::Get;
@@ -418,16 +408,8 @@ impl Session {
             member_id: member,
             alarm: kind.into(),
         };
-        let response: pb::AlarmResponse = self.call_unary(Call::Alarm, message).await?;
-        let alarms = response
-            .alarms
-            .iter()
-            .map(|a| format!("{:x}: {:?}", a.member_id, a.alarm()))
-            .collect();
-        Ok(Response::Alarms {
-            header: decode::header(response.header),
-            alarms,
-        })
+        let response = self.unary(Call::Alarm, message.encode_to_vec()).await?;
+        decode_response(Call::Alarm, &[response])
     }
 }
 

@@ -310,7 +310,9 @@ impl Draw {
                 ..Default::default()
             }),
             Operation::LeaseList => Request::LeaseList,
-            Operation::MemberList => Request::Cluster(ClusterRequest::List { linearizable: true }),
+            Operation::MemberList => Request::Cluster(ClusterRequest::List {
+                linearizable: self.rng.random_bool(0.5),
+            }),
             Operation::AlarmList => Request::Maintenance(MaintenanceRequest::AlarmList),
             Operation::Wrong => self.wrong(),
             Operation::CompactDelete => {

@@ -1,0 +1,79 @@
+//! The periods of a run in which recorded requests account for every change to members and alarms.
+
+use std::ops::Range;
+
+use crate::history::{FaultAction, FaultPhase, FaultRecord, Phase, Record, Request};
+use crate::run::{Op, Run};
+
+/// The first minor version of the run directory in which hunts and `gauntlet test` record Cluster and Alarm calls.
+const RECORDED_SINCE: u32 = 9;
+
+/// A period without unrecorded changes. Restoring a backup or forcing a new cluster begins a new epoch.
+#[derive(Clone, Debug)]
+pub(crate) struct Epoch(pub(super) Range<u64>);
+
+impl Epoch {
+    pub(crate) fn all(run: &Run<'_>) -> Vec<Self> {
+        let mut horizon = recorded_until(run);
+        let (mut periods, mut start, mut began) = (Vec::new(), Some(0), 0);
+        for record in &run.recorded.faults.list {
+            let (FaultRecord::Fault { at, phase, .. }, Some(action)) = (record, record.action())
+            else {
+                continue;
+            };
+            let replaces = matches!(action, FaultAction::Restore | FaultAction::ForceNewCluster);
+            if !replaces && !action.changes_membership() {
+                continue;
+            }
+            match phase {
+                FaultPhase::Begin => {
+                    began = *at;
+                    periods.extend(start.take_if(|_| replaces).map(|start| start..*at));
+                }
+                FaultPhase::Failed => horizon = horizon.min(began),
+                FaultPhase::End | FaultPhase::Skipped if replaces => start = start.or(Some(*at)),
+                FaultPhase::End | FaultPhase::Skipped => {}
+            }
+        }
+        periods.extend(start.map(|start| start..u64::MAX));
+        periods.retain(|period| period.start < horizon);
+        Vec::from_iter(
+            periods
+                .iter()
+                .map(|period| Self(period.start..period.end.min(horizon))),
+        )
+    }
+
+    pub(crate) fn start(&self) -> u64 {
+        self.0.start
+    }
+
+    /// Whether a request was sent and completed in this epoch.
+    pub(crate) fn contains(&self, op: &Op<'_>) -> bool {
+        self.0.start <= op.call && op.ret.is_some_and(|ret| ret <= self.0.end)
+    }
+}
+
+/// The time from which Cluster and Alarm calls may be missing from the records.
+fn recorded_until(run: &Run<'_>) -> u64 {
+    if run.shares_cluster() {
+        return 0;
+    }
+    let traffic = run.phase_at(Phase::Traffic).unwrap_or(0);
+    let may_be_hunt = run.phase_at(Phase::Liveness).is_none();
+    let is_old = matches!(run.recorded.history.list.first(), Some(Record::Header(header)) if header.minor < RECORDED_SINCE);
+    if is_old && (may_be_hunt || run.has_external_clients()) {
+        return traffic;
+    }
+    if !may_be_hunt {
+        return u64::MAX;
+    }
+    // A hunt stops recording its clients at the first write that the history cannot represent.
+    let mut unary = run
+        .traffic()
+        .iter()
+        .filter(|op| !matches!(op.request, Request::Watch(_)));
+    unary
+        .next_back()
+        .map_or(traffic, |op| op.ret.unwrap_or(op.call))
+}
