@@ -138,16 +138,8 @@ impl Alarms {
     /// A member raises NOSPACE at its quota (`quotaAlarmer.check` in v3rpc/quota.go), and CORRUPT only if a flag
     /// enables hash checks (`triggerCorruptAlarm` in etcdserver/corrupt.go).
     fn without_requests(run: &Run<'_>, epoch: &Epoch) -> Self {
-        let has_flag = |words: &[&str]| {
-            run.conformance
-                .flags
-                .iter()
-                .any(|flag| words.iter().any(|word| flag.contains(word)))
-        };
-        let is_unknown = run.conformance.release.is_empty()
-            || run.about.differences.initial_data
-            || epoch.start() > 0
-            || has_flag(&["config-file"]);
+        let may_have_flag = |words: &[&str]| run.conformance.may_have_flag(words);
+        let is_unknown = run.about.differences.initial_data || epoch.start() > 0;
         let (mut largest, mut last_status) = (0, 0);
         for op in &run.ops[run.traffic().len()..] {
             if let Some(Response::Status(status)) = op.response() {
@@ -155,9 +147,10 @@ impl Alarms {
                 last_status = last_status.max(op.latest());
             }
         }
-        let may_fill = is_unknown || largest > FAR_FROM_FULL || has_flag(&["quota-backend-bytes"]);
+        let may_fill =
+            is_unknown || largest > FAR_FROM_FULL || may_have_flag(&["quota-backend-bytes"]);
         let has_checks =
-            is_unknown || has_flag(&["corrupt-check", "hash-check", "HashCheck", "AllAlpha"]);
+            is_unknown || may_have_flag(&["corrupt-check", "hash-check", "HashCheck", "AllAlpha"]);
         Self {
             is_active: BTreeMap::new(),
             may_fill_from: if may_fill {

@@ -182,13 +182,7 @@ impl Model<'_> {
             }
             _ => {}
         }
-        let may_move = || {
-            self.run
-                .conformance
-                .flags
-                .iter()
-                .any(|flag| flag.contains("client-urls"))
-        };
+        let may_move = || self.run.conformance.may_have_flag(&["client-urls"]);
         match member.client_urls.as_deref()? {
             [] => (!may_be_blank).then(|| {
                 (

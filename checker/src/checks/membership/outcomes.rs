@@ -218,12 +218,7 @@ impl<'a> Model<'a> {
 
     /// The possible limits on learners: 1, unless `--max-learners` may have changed it.
     fn max_learners(&self) -> RangeInclusive<usize> {
-        let conformance = &self.run.conformance;
-        let may_differ = conformance.release.is_empty()
-            || conformance
-                .flags
-                .iter()
-                .any(|flag| flag.contains("max-learners") || flag.contains("config-file"));
+        let may_differ = self.run.conformance.may_have_flag(&["max-learners"]);
         if may_differ { 0..=usize::MAX } else { 1..=1 }
     }
 

@@ -9,6 +9,7 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     if plan.store.kind == StoreKind::Etcd {
         conformance.release.clone_from(&plan.store.version);
     }
+    conformance.has_own_command = !plan.store.is_started_directly();
     conformance.flags = passed_flags(plan);
     conformance
 }
