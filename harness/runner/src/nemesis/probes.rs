@@ -138,7 +138,6 @@ impl Nemesis {
         member: &str,
     ) -> anyhow::Result<Request> {
         use Request::{Accounts, Auth, Cluster, Maintenance};
-        let cluster = self.admin.cluster();
         let now = self.admin.recorder().clock().now();
         let put = |padding: usize| PutRequest {
             key: Bytes::from(KEY),
@@ -211,11 +210,11 @@ impl Nemesis {
             Rpc::Snapshot => Maintenance(MaintenanceRequest::Snapshot),
             Rpc::AlarmList => Maintenance(MaintenanceRequest::AlarmList),
             Rpc::AlarmRaise => Maintenance(MaintenanceRequest::AlarmRaise {
-                member: cluster.id(member).await,
+                member: self.admin.member_id(member).await?,
                 corrupt: false,
             }),
             Rpc::AlarmClear => Maintenance(MaintenanceRequest::AlarmClear {
-                member: cluster.id(member).await,
+                member: self.admin.member_id(member).await?,
                 corrupt: false,
             }),
             // No release can be downgraded to this version.

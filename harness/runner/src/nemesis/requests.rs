@@ -92,7 +92,7 @@ impl Nemesis {
         raise: bool,
         corrupt: bool,
     ) -> anyhow::Result<String> {
-        let member = self.admin.cluster().id(name).await;
+        let member = self.admin.member_id(name).await?;
         if member == 0 {
             bail!("the id of {name} is not known");
         }

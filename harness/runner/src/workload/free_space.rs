@@ -23,7 +23,7 @@ pub(crate) async fn make_room(admin: &Admin, voter: &str) -> anyhow::Result<()> 
         ask(member, defragment).await?;
     }
     for member in &members {
-        let member = admin.cluster().id(member).await;
+        let member = admin.member_id(member).await?;
         let clear = Request::Maintenance(MaintenanceRequest::AlarmClear {
             member,
             corrupt: false,

@@ -88,6 +88,16 @@ impl Admin {
         self.auth_on.load(Ordering::SeqCst)
     }
 
+    /// The member's ID, or 0 if it is unknown. On a store that lists no members, it is taken from Status.
+    pub(crate) async fn member_id(&self, member: &str) -> anyhow::Result<u64> {
+        let listed = self.cluster.id(member).await;
+        if listed != 0 {
+            return Ok(listed);
+        }
+        let status = self.status(Purpose::Watchdog, 0, member).await?;
+        Ok(status.map_or(0, |status| status.header.member_id))
+    }
+
     async fn session(&self, member: &str, user: &str) -> anyhow::Result<Arc<Mutex<Session>>> {
         let mut sessions = self.sessions.lock().await;
         let key = (member.to_owned(), user.to_owned());
