@@ -62,7 +62,10 @@ fn a_program_with_its_own_flags_gets_a_store_file_that_runs() {
         let mut rows = table["areas"].as_array().unwrap().iter();
         rows.any(|row| row["area"] == area && row["conforms"] == true)
     };
-    assert!(conforms("headers") && !conforms("members"), "{table:#}");
+    assert!(
+        conforms("headers") && conforms("alarms") && !conforms("members"),
+        "{table:#}"
+    );
 
     let args = [
         "kubernetes",

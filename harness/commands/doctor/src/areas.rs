@@ -174,8 +174,8 @@ impl Trial {
         let summary = runtime()?.block_on(runner::run::run(&run.plan, &run.options, progress))?;
         anyhow::ensure!(
             summary.operations > 0 && summary.faults.failed == 0,
-            "the probe's run is incomplete: {}",
-            summary.judgement.summary
+            "the probe's run is incomplete. {}",
+            summary.story.sentence
         );
         Ok(summary.dir)
     }

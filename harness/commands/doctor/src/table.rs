@@ -113,12 +113,7 @@ impl Row {
             && self.result == Conformance::Same
             && !self.needed_by_kubernetes
         {
-            let Rewording {
-                code,
-                message,
-                etcd_message,
-            } = error;
-            self.detail = single_line(&format!("{code:?}: {message}; etcd: {etcd_message}"));
+            self.detail = single_line(&error.describe());
             self.request = Some(request.clone());
             (self.result, self.is_only_reworded) = (Conformance::Different, true);
         }
@@ -308,7 +303,7 @@ impl Table {
                 names(&|row| row.result == Conformance::Inconclusive),
             ),
             (
-                "Only the wording of errors differs, so runs still test these",
+                "Only the messages or codes of errors differ, so runs still test these",
                 names(&|row| row.is_only_reworded),
             ),
             (

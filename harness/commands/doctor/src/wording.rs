@@ -12,6 +12,21 @@ pub(crate) struct Rewording {
 }
 
 impl Rewording {
+    /// Describes how the error differs from etcd's.
+    pub(crate) fn describe(&self) -> String {
+        let Self {
+            code,
+            message,
+            etcd_message,
+        } = self;
+        match etcd_codes(etcd_message).first() {
+            Some(usual) if message == etcd_message => {
+                format!("{code:?}: {message}; etcd: code {:?}", Code::from(*usual))
+            }
+            _ => format!("{code:?}: {message}; etcd: {etcd_message}"),
+        }
+    }
+
     /// Whether the store says that it does not implement such requests, valid or not.
     pub(crate) fn is_unsupported(&self) -> bool {
         let message = self.message.to_lowercase();
@@ -51,8 +66,13 @@ pub(crate) fn declare(rewordings: &[&Rewording]) -> Wordings {
         let is_shared = rewordings.iter().any(|other| {
             other.etcd_message != error.etcd_message && matches(&pattern, &other.message)
         });
-        let is_clear =
-            error.blames_request() && is_specific(&pattern) && !is_another_error && !is_shared;
+        // gRPC also returns this error for the response to a request that took effect.
+        let is_from_grpc = error.message.contains("message larger than max");
+        let is_clear = error.blames_request()
+            && is_specific(&pattern)
+            && !is_another_error
+            && !is_shared
+            && !is_from_grpc;
         is_clear.then(|| (pattern, error.etcd_message.to_owned()))
     });
     entries.collect()
@@ -72,6 +92,11 @@ mod tests {
             (Code::NotFound, "lease 7000000 is gone", lease),
             (Code::InvalidArgument, "bad request", lease),
             (Code::InvalidArgument, "bad request", key),
+            (
+                Code::ResourceExhausted,
+                "trying to send message larger than max",
+                key,
+            ),
             (Code::Internal, "failed", key),
             (Code::NotFound, "404", key),
             (Code::NotFound, lease, key),

@@ -85,6 +85,12 @@ mod kine {
             differences(&table).contains(&("delete-range", "rejected")),
             "{table:#}"
         );
+        // Only the rules on headers show that kine's have no cluster ID.
+        let headers = &table["areas"][0];
+        assert!(
+            headers["area"] == "headers" && headers["conforms"] == false,
+            "{headers}"
+        );
         // Without the file, kine's own key and the option that it rejects would spoil this sequence.
         let requests = r#"{"members":1,"clients":1}
             {"call":"KV/Put","request":{"key":"YQ==","value":"MQ=="}}
