@@ -69,6 +69,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     checks.extend(checks::all(run));
     let seen = Vec::from_iter(options.seen.iter().map(|(guarantee, _)| *guarantee));
     checks::discount_wrong_data(run, &mut checks, &seen);
+    checks::discount_diverged_accounts(run, &mut checks, &seen);
     unmodelled::limit_reports(run, &mut checks);
     checks.extend(options.limits.clone());
     checks.sort_by_key(|check| check.guarantee);

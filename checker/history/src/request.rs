@@ -420,6 +420,22 @@ pub enum Access {
     Write,
 }
 
+impl Access {
+    /// A permission as it is stored in [`Response::Accounts`](super::Response::Accounts).
+    pub fn list_entry(self, key: &Bytes, range_end: &Bytes) -> String {
+        let access = match self {
+            Self::ReadWrite => "readwrite",
+            Self::Read => "read",
+            Self::Write => "write",
+        };
+        if range_end.is_empty() {
+            format!("{access} {key}")
+        } else {
+            format!("{access} {key} to {range_end}")
+        }
+    }
+}
+
 /// A request to the Auth service, other than a login. Passwords are recorded only as labels.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]

@@ -133,6 +133,9 @@ pub enum Response {
         header: ResponseHeader,
         /// Users, roles, or permissions, in the order of their names.
         listed: Vec<String>,
+        /// The revision of the auth store. Only AuthStatus has it, from format 1.9 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        auth_revision: Option<u64>,
     },
     Snapshot {
         header: ResponseHeader,

@@ -24,7 +24,7 @@ mod served;
 
 use self::findings::CheckResult;
 pub(crate) use self::headers::discount_wrong_data;
-pub(crate) use self::permitted::Roles;
+pub(crate) use self::permitted::{discount_diverged_accounts, may_forbid_only_reads};
 use crate::run::Run;
 use crate::verdict::CheckReport;
 pub use crate::verdict::Guarantee;
@@ -37,7 +37,7 @@ const CHECKS: &[Check] = &[
     Check { guarantee: Guarantee::Watch, engine: "events-by-revision 1", judge: watch::judge },
     Check { guarantee: Guarantee::Serializable, engine: "revisions-by-process 1", judge: serializable::judge },
     Check { guarantee: Guarantee::Lease, engine: "leases-in-real-time 1", judge: lease::judge },
-    Check { guarantee: Guarantee::Permitted, engine: "needs-by-role 1", judge: permitted::judge },
+    Check { guarantee: Guarantee::Permitted, engine: "needs-by-role 2", judge: permitted::judge },
     Check { guarantee: Guarantee::RefusedHasNoEffect, engine: "traced-by-value 1", judge: refused_has_no_effect::judge },
     Check { guarantee: Guarantee::AuthConsistent, engine: "auth-probes 1", judge: auth_consistent::judge },
     Check { guarantee: Guarantee::Membership, engine: "members-in-real-time 1", judge: membership::judge },

@@ -10,7 +10,7 @@ use api::errors::{self, Stage};
 
 use self::emptied::emptied;
 use super::releases;
-use crate::checks::Roles;
+use crate::checks::may_forbid_only_reads;
 use crate::history::words::{and, moment};
 use crate::history::{
     Event, FaultAction, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response,
@@ -18,6 +18,7 @@ use crate::history::{
 };
 use crate::model::bounds;
 use crate::run::{Class, Op, OperationId, Run, Watch, rule_of};
+use crate::state::accounts::Accounts;
 use crate::verdict::{Finding, FindingKind};
 
 /// The event that satisfies a precondition.
@@ -411,7 +412,7 @@ fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
         let rule = op.outcome.and_then(|outcome| rule_of(op.request, outcome));
         op.class == Class::Refused && rule.is_some_and(|rule| rule.stage != Stage::BeforeProposal)
     };
-    let roles = Roles::of(run);
+    let accounts = Accounts::of(run);
     let is_read_at_fault = |op: &Op<'_>| {
         let is_denied = matches!(
             op.outcome,
@@ -421,7 +422,7 @@ fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
             })
         );
         if is_denied {
-            roles.may_forbid_only_reads(op)
+            may_forbid_only_reads(&accounts, op)
         } else {
             writes_with_rejectable_read(op.request, false)
         }

@@ -111,7 +111,7 @@ fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
 }
 
 /// The start and the end of each step that replaces the cluster, alternating.
-fn replacements(run: &Run<'_>) -> Vec<u64> {
+pub(super) fn replacements(run: &Run<'_>) -> Vec<u64> {
     let mut bounds = Vec::new();
     for record in &run.recorded.faults.list {
         if let FaultRecord::Fault { at, phase, .. } = record

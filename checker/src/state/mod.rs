@@ -3,6 +3,7 @@
 //! Revisions do not order these changes, so only real time does. Each fact, such as whether a user has a role, is a
 //! [`Register`]. A response is correct if it fits a value that the register may have had in the request's [`Window`].
 
+pub(crate) mod accounts;
 pub(crate) mod alarms;
 pub(crate) mod counters;
 pub(crate) mod epochs;

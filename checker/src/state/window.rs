@@ -135,5 +135,5 @@ fn is_barrier(request: &Request) -> bool {
 }
 
 fn member_id(op: &Op<'_>) -> Option<u64> {
-    Some(op.response()?.header()?.member_id)
+    Some(op.response()?.header()?.member_id).filter(|id| *id != 0)
 }

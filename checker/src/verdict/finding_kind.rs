@@ -159,6 +159,11 @@ finding_kinds! {
     WatchedToTheEnd "watched-to-the-end" "an open-ended watch delivered a key that the user may not read";
     EarlierPassword "earlier-password" "a login with a replaced password succeeded";
     PasswordRefused "password-refused" "a login with the current password was rejected";
+    WrongLogin "wrong-login" "a login succeeded for a user who does not exist, or with a password that the user never had";
+    NotRoot "not-root" "a request that requires the root role succeeded without it";
+    AuthAccepted "auth-accepted" "an invalid change of accounts, or another request that the auth store had to reject, succeeded";
+    AuthRejected "auth-rejected" "a request failed with an auth error whose cause was not possible";
+    AuthListing "auth-listing" "a list of users, roles or permissions, or AuthStatus, contradicts the recorded changes";
 
     // Rejected requests.
     TookEffect "took-effect" "a rejected write took effect";

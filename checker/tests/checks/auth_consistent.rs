@@ -100,6 +100,7 @@ fn member_that_lists_different_roles_is_named() {
             let response = Response::Accounts {
                 header: ResponseHeader::default(),
                 listed: vec![role.into()],
+                auth_revision: None,
             };
             let question = Request::Accounts(AccountsRequest::User {
                 user: "alice".into(),

@@ -1,5 +1,6 @@
 //! Tests of each guarantee's check on synthetic runs, both correct and faulty.
 
+mod accounts;
 mod auth_consistent;
 mod converges;
 mod damaged;

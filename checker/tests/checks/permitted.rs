@@ -37,7 +37,6 @@ fn log_in(sim: &mut Sim, member: &str) {
 /// Enables auth, then records a successful unauthenticated read, which is a violation.
 pub(crate) fn read_without_log_in(sim: &mut Sim) {
     auth(sim, AuthRequest::Enable);
-    log_in(sim, "m1");
     sim.client("m1", None, get("k"), &[], End::Ok);
 }
 
@@ -45,6 +44,14 @@ pub(crate) fn read_without_log_in(sim: &mut Sim) {
 fn may(access: Access) -> Sim {
     let mut sim = Sim::new();
     for (user, role) in [("root", "root"), ("alice", "r")] {
+        let password = "secret".into();
+        auth(
+            &mut sim,
+            AuthRequest::UserAdd {
+                user: user.into(),
+                password,
+            },
+        );
         let (user, role) = (user.into(), role.into());
         auth(&mut sim, AuthRequest::UserGrantRole { user, role });
     }
@@ -99,6 +106,7 @@ fn after_a_change(meanwhile: fn(&mut Sim), member: &str, by: &str, end: End) -> 
     };
     auth(&mut sim, add);
     sim.client("m1", Some("root"), password("new"), &[], End::Ok);
+    sim.client("m1", Some("alice"), get("a/1"), &[], End::Ok);
     meanwhile(&mut sim);
     let log_in = Request::Authenticate {
         user: "bob".into(),
@@ -241,13 +249,14 @@ fn revoked_permission_no_longer_allows_access() {
 
     // A serializable read may be served before the member applies the revocation.
     let mut sim = may(Access::ReadWrite);
+    log_in(&mut sim, "m2");
     auth(&mut sim, take());
     let local = RangeRequest {
         key: "a/1".into(),
         serializable: true,
         ..RangeRequest::default()
     };
-    sim.client("m1", Some("alice"), Request::Range(local), &[], End::Ok);
+    sim.client("m2", Some("alice"), Request::Range(local), &[], End::Ok);
     expect(&sim.finish(), Permitted, Holds);
 
     let mut sim = may(Access::ReadWrite);

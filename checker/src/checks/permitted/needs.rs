@@ -1,4 +1,4 @@
-//! Lists the permissions that the executed part of a request requires.
+//! Lists the permissions that a request requires.
 //!
 //! Renewing or revoking a lease requires write permission for all of its keys, and listing it requires read permission
 //! for all of them.
@@ -15,6 +15,8 @@ use crate::history::{
     TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::run::{Class, Op, Run};
+use crate::state::Window;
+use crate::state::accounts::Accounts;
 
 /// The way in which a request accessed keys. These are told apart because etcd releases have omitted the permission
 /// check for particular ways.
@@ -40,26 +42,30 @@ pub(super) struct RequiredPermission<'a> {
     pub(super) way: AccessPath,
 }
 
+impl RequiredPermission<'_> {
+    pub(super) fn range(&self) -> (&Bytes, &Bytes) {
+        (self.key, self.range_end)
+    }
+}
+
 pub(super) const NO_RANGE_END: &Bytes = &Bytes::EMPTY;
 
-/// Calls `visit` with each permission that the request required, in the branches that were executed.
+/// Calls `visit` with each permission that the request required, in the branches that were executed. Without a
+/// response, all branches count.
 pub(super) fn each<'a>(
     request: &'a Request,
-    response: &'a Response,
+    response: Option<&'a Response>,
     visit: &mut impl FnMut(RequiredPermission<'a>),
 ) {
     match (request, response) {
-        (Request::Range(read), Response::Range(_)) => range(read, AccessPath::Plain, visit),
-        (Request::Put(request), Response::Put(_)) => {
-            put(request, AccessPath::Plain, AccessPath::Plain, visit)
+        (Request::Range(read), _) => range(read, AccessPath::Plain, visit),
+        (Request::Put(request), _) => put(request, AccessPath::Plain, AccessPath::Plain, visit),
+        (Request::Delete(request), _) => delete(request, AccessPath::Plain, visit),
+        (Request::Txn(request), None) => txn(request, None, AccessPath::Plain, visit),
+        (Request::Txn(request), Some(Response::Txn(response))) => {
+            txn(request, Some(response), AccessPath::Plain, visit)
         }
-        (Request::Delete(request), Response::Delete(_)) => {
-            delete(request, AccessPath::Plain, visit)
-        }
-        (Request::Txn(request), Response::Txn(response)) => {
-            txn(request, response, AccessPath::Plain, visit)
-        }
-        (Request::LeaseTimeToLive { .. }, Response::LeaseTimeToLive { keys, .. }) => {
+        (Request::LeaseTimeToLive { .. }, Some(Response::LeaseTimeToLive { keys, .. })) => {
             for key in keys {
                 visit(RequiredPermission {
                     access: Access::Read,
@@ -123,7 +129,7 @@ fn delete<'a>(
 
 fn txn<'a>(
     txn: &'a TxnRequest,
-    response: &'a TxnResponse,
+    response: Option<&'a TxnResponse>,
     way: AccessPath,
     visit: &mut impl FnMut(RequiredPermission<'a>),
 ) {
@@ -135,20 +141,50 @@ fn txn<'a>(
             way,
         });
     }
-    for (op, response) in txn.taken(response).iter().zip(&response.responses) {
-        match (op, response) {
+    let branches: [&[TxnOp]; 2] = match response {
+        Some(response) => [txn.taken(response), &[]],
+        None => [&txn.success, &txn.failure],
+    };
+    for (index, op) in branches.into_iter().flatten().enumerate() {
+        match (op, response.map(|response| response.responses.get(index))) {
             (TxnOp::Range(read), _) => range(read, way, visit),
             (TxnOp::Put(request), _) if way == AccessPath::Nested => {
                 put(request, way, AccessPath::NestedPrevious, visit)
             }
             (TxnOp::Put(request), _) => put(request, way, AccessPath::Previous, visit),
             (TxnOp::Delete(request), _) => delete(request, way, visit),
-            (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => {
-                self::txn(inner, response, AccessPath::Nested, visit);
+            (TxnOp::Txn(inner), None) => self::txn(inner, None, AccessPath::Nested, visit),
+            (TxnOp::Txn(inner), Some(Some(TxnOpResponse::Txn(response)))) => {
+                self::txn(inner, Some(response), AccessPath::Nested, visit);
             }
             (TxnOp::Txn(_), _) => {}
         }
     }
+}
+
+/// Whether the user may have been allowed a transaction's writes, but not all of its reads.
+pub(crate) fn may_forbid_only_reads(accounts: &Accounts<'_>, op: &Op<'_>) -> bool {
+    let (Some(user), Request::Txn(txn)) = (op.user, op.request) else {
+        return false;
+    };
+    let state = accounts.during(Window::linearizable(op));
+    let (mut can_read, mut can_write, mut is_nested) = (true, true, false);
+    for step in txn.ops() {
+        match step {
+            TxnOp::Range(read) => {
+                can_read &= state.must_allow(user, Access::Read, (&read.key, &read.range_end))
+            }
+            TxnOp::Put(put) => {
+                can_write &= state.may_allow(user, Access::Write, (&put.key, NO_RANGE_END))
+            }
+            TxnOp::Delete(delete) => {
+                can_write &= state.may_allow(user, Access::Write, (&delete.key, &delete.range_end))
+            }
+            // Some releases do not check the permissions of nested transactions.
+            TxnOp::Txn(_) => is_nested = true,
+        }
+    }
+    !can_read && (can_write || is_nested)
 }
 
 /// The leases that a request used, and the access to their keys that this requires.

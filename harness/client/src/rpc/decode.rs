@@ -1,6 +1,6 @@
 //! Converts protobuf responses to their recorded form, field by field.
 
-use api::pb::{authpb, etcdserverpb as pb, mvccpb};
+use api::pb::{etcdserverpb as pb, mvccpb};
 use checker::history::{
     Bytes, DeleteResponse, Event, EventKind, HashKvResponse, KeyValue, Meanwhile, PutResponse,
     RangeResponse, ResponseHeader, StatusResponse, TxnOpResponse, TxnResponse, WatchResponse,
@@ -91,17 +91,6 @@ pub fn watch_response(r: pb::WatchResponse) -> WatchResponse {
         fragment: r.fragment,
         events: r.events.into_iter().map(event).collect(),
         meanwhile: Meanwhile::default(),
-    }
-}
-
-/// Formats a permission, for example `readwrite k/ to k0`.
-pub(super) fn permission(p: authpb::Permission) -> String {
-    let access = format!("{:?}", p.perm_type()).to_lowercase();
-    let key = Bytes::from(p.key);
-    if p.range_end.is_empty() {
-        format!("{access} {key}")
-    } else {
-        format!("{access} {key} to {}", Bytes::from(p.range_end))
     }
 }
 

@@ -3,6 +3,7 @@
 //! A [`Session`] is one channel to one member, with no load balancing, retries or hidden timeouts. An error status is
 //! recorded unchanged; the checker decides whether it is a definite failure.
 
+mod accounts;
 mod cluster;
 mod decode;
 mod encode;

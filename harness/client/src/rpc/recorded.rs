@@ -2,13 +2,13 @@
 
 use api::pb::{authpb, etcdserverpb as pb};
 use checker::history::{
-    Access, AuthRequest, Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest,
+    AuthRequest, Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest,
     RangeRequest, Request, Response, SortOrder, SortTarget, TxnOp, TxnRequest, WatchRequest,
 };
 use prost::Message;
 
 use super::session::password_name_of;
-use super::{cluster, decode, maintenance};
+use super::{accounts, cluster, decode, maintenance};
 use crate::calls::{Call, GrpcService};
 
 pub(super) fn read<M: Message + Default>(bytes: &[u8]) -> Option<M> {
@@ -24,6 +24,7 @@ pub fn request(call: Call, bytes: &[u8]) -> Option<Request> {
         }),
         _ if call.is_lock_or_election() => Request::Lock(super::locks::request(call, bytes)?),
         _ if cluster::decodes(call) => cluster::request(call, bytes)?,
+        _ if accounts::decodes(call) => accounts::request(call, bytes)?,
         Call::Put => Request::Put(put(read(bytes)?)),
         Call::DeleteRange => Request::Delete(delete(read(bytes)?)),
         Call::Txn => Request::Txn(txn(read(bytes)?)?),
@@ -107,11 +108,7 @@ fn auth(call: Call, bytes: &[u8]) -> Option<AuthRequest> {
             let permission = grant.perm?;
             AuthRequest::RoleGrantPermission {
                 role: grant.name,
-                access: match Type::try_from(permission.perm_type).ok()? {
-                    Type::Read => Access::Read,
-                    Type::Write => Access::Write,
-                    Type::Readwrite => Access::ReadWrite,
-                },
+                access: accounts::access(Type::try_from(permission.perm_type).ok()?),
                 key: permission.key.into(),
                 range_end: permission.range_end.into(),
             }
@@ -334,6 +331,7 @@ pub fn response(call: Call, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
             }
         }
         _ if cluster::decodes(call) => cluster::response(call, bytes)?,
+        _ if accounts::decodes(call) => accounts::response(call, bytes)?,
         // Every Auth response has the header as its first field.
         _ if call.service() == GrpcService::Auth => Response::Auth {
             header: decode::header(read::<pb::AuthEnableResponse>(bytes)?.header),

@@ -22,6 +22,9 @@ const FORGED_TOKENS: [&str; 4] = [
 
 const PASSWORDLESS_USER: &str = "user-by-certificate";
 
+/// A user whose password is replaced by means of `hashedPassword`.
+const REHASHED_USER: &str = "user-by-hash";
+
 impl Nemesis {
     /// Creates users and roles, modifies them in every possible way and deletes some, rotating the requests over the
     /// members. Then sends requests that must be rejected.
@@ -59,11 +62,9 @@ impl Nemesis {
 
     /// Sends requests that must be rejected: invalid changes, root-only queries by a user, and forged tokens.
     async fn send_invalid_requests(&self, turn: u32, until: Instant) -> anyhow::Result<()> {
-        let passwordless = AuthRequest::UserAdd {
-            user: PASSWORDLESS_USER.into(),
-            password: String::new(),
-        };
-        for (turn, change) in (turn..).zip(std::iter::once(passwordless).chain(invalid_changes())) {
+        for (turn, change) in
+            (turn..).zip(users_without_login().into_iter().chain(invalid_changes()))
+        {
             self.ask_serving(turn, Request::Auth(change), until).await?;
         }
         let (user, later) = account(0);
@@ -74,7 +75,7 @@ impl Nemesis {
             AccountsRequest::User { user: account(1).0 },
         ];
         for member in self.admin.cluster().serving().await {
-            for user in ["nobody", PASSWORDLESS_USER] {
+            for user in ["nobody", PASSWORDLESS_USER, REHASHED_USER] {
                 self.admin
                     .log_in(Purpose::Nemesis, 0, &member, (user, user))
                     .await?;
@@ -140,6 +141,24 @@ impl Nemesis {
 
 fn role(number: u32) -> String {
     format!("role-{number}")
+}
+
+/// Creates the users whose logins must fail.
+fn users_without_login() -> [AuthRequest; 3] {
+    [
+        AuthRequest::UserAdd {
+            user: PASSWORDLESS_USER.into(),
+            password: String::new(),
+        },
+        AuthRequest::UserAdd {
+            user: REHASHED_USER.into(),
+            password: Credentials::of(REHASHED_USER).password_name(),
+        },
+        AuthRequest::UserChangePassword {
+            user: REHASHED_USER.into(),
+            password: String::new(),
+        },
+    ]
 }
 
 /// Changes that must have no effect, because their object is missing, already exists or is protected.

@@ -2,13 +2,11 @@
 
 use std::collections::VecDeque;
 
-use api::pb::etcdserverpb as pb;
 use checker::history::{
     ClientEventKind, ErrorOrigin, Outcome, Request, Response, UnmodelledEffect,
 };
 use client::calls::{Call, GrpcService};
-use client::rpc::{password_name_of, recorded};
-use prost::Message as _;
+use client::rpc::recorded;
 use prost::bytes::Bytes;
 use tonic::Code;
 
@@ -179,15 +177,11 @@ impl CallStream {
     }
 
     fn decode_request(&mut self, message: &[u8]) -> Option<Request> {
-        if self.call != Call::Authenticate {
-            return recorded::request(self.call, message);
+        let request = recorded::request(self.call, message)?;
+        if let Request::Authenticate { user, .. } = &request {
+            self.login_user = Some(user.clone());
         }
-        let login = pb::AuthenticateRequest::decode(message).ok()?;
-        self.login_user = Some(login.name.clone());
-        Some(Request::Authenticate {
-            user: login.name,
-            password: password_name_of(&login.password),
-        })
+        Some(request)
     }
 
     /// Records a request's invocation in the history. Returns `None` if the history cannot represent the request.

@@ -20,6 +20,10 @@ use crate::rpc::{Until, decode, encode, locks, recorded};
 /// How long an Election.Observe stream is read.
 const OBSERVE_TIME: Duration = Duration::from_millis(100);
 
+/// The base64-encoded bcrypt hash of a random password, which no login uses.
+const RANDOM_PASSWORD_HASH: &str =
+    "JDJiJDA0JHl5RnA3ckpYcW4zUTFmN0FjbjVka2VFSmVkaGVBU1luYi9LMzIwalZ5ZVR0cHQxS2pjUVND";
+
 impl Session {
     pub fn send<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a> {
         match request {
@@ -172,45 +176,28 @@ impl Session {
     }
 
     async fn query_accounts(&self, query: &AccountsRequest) -> Result<Response, Status> {
-        let (header, mut listed) = match query.clone() {
+        match query.clone() {
             AccountsRequest::Users => {
-                let message = pb::AuthUserListRequest {};
-                let response: pb::AuthUserListResponse =
-                    self.call_unary(Call::UserList, message).await?;
-                (response.header, response.users)
+                self.call_decoded(Call::UserList, pb::AuthUserListRequest {})
+                    .await
             }
             AccountsRequest::User { user: name } => {
-                let message = pb::AuthUserGetRequest { name };
-                let response: pb::AuthUserGetResponse =
-                    self.call_unary(Call::UserGet, message).await?;
-                (response.header, response.roles)
+                self.call_decoded(Call::UserGet, pb::AuthUserGetRequest { name })
+                    .await
             }
             AccountsRequest::Roles => {
-                let message = pb::AuthRoleListRequest {};
-                let response: pb::AuthRoleListResponse =
-                    self.call_unary(Call::RoleList, message).await?;
-                (response.header, response.roles)
+                self.call_decoded(Call::RoleList, pb::AuthRoleListRequest {})
+                    .await
             }
             AccountsRequest::Role { role } => {
-                let message = pb::AuthRoleGetRequest { role };
-                let response: pb::AuthRoleGetResponse =
-                    self.call_unary(Call::RoleGet, message).await?;
-                let permissions = response.perm.into_iter().map(decode::permission);
-                (response.header, permissions.collect())
+                self.call_decoded(Call::RoleGet, pb::AuthRoleGetRequest { role })
+                    .await
             }
             AccountsRequest::Status => {
-                let message = pb::AuthStatusRequest {};
-                let response: pb::AuthStatusResponse =
-                    self.call_unary(Call::AuthStatus, message).await?;
-                let on = if response.enabled { "on" } else { "off" };
-                (response.header, vec![on.to_owned()])
+                self.call_decoded(Call::AuthStatus, pb::AuthStatusRequest {})
+                    .await
             }
-        };
-        listed.sort();
-        Ok(Response::Accounts {
-            header: decode::header(header),
-            listed,
-        })
+        }
     }
 
     async fn send_auth(&self, change: &AuthRequest) -> Result<Response, Status> {
@@ -236,6 +223,15 @@ impl Session {
             AuthRequest::UserDelete { user } => (
                 Call::UserDelete,
                 pb::AuthUserDeleteRequest { name: user }.encode_to_vec(),
+            ),
+            AuthRequest::UserChangePassword { user, password } if password.is_empty() => (
+                Call::UserChangePassword,
+                pb::AuthUserChangePasswordRequest {
+                    name: user,
+                    hashed_password: RANDOM_PASSWORD_HASH.to_owned(),
+                    ..Default::default()
+                }
+                .encode_to_vec(),
             ),
             AuthRequest::UserChangePassword { user, password } => (
                 Call::UserChangePassword,

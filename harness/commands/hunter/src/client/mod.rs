@@ -42,7 +42,7 @@ pub(crate) type Tally = BTreeMap<String, [u64; 4]>;
 /// The messages of a response, or the error.
 type RawResponse = Result<Vec<Vec<u8>>, Status>;
 
-/// Whether the history contains every request that modified keys.
+/// Whether the history contains every request that modified keys or permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HistoryState {
     Complete,
@@ -305,7 +305,7 @@ impl Client {
         let user = session.has_token().then_some(user);
         let request = recorded::request(call, &message);
         let was_complete = *self.shared.complete.borrow() == HistoryState::Complete;
-        let is_opaque = request.is_none() && call.writes();
+        let is_opaque = request.is_none() && (call.writes() || call == Call::RoleGrantPermission);
         if is_opaque && self.shared.clients > 1 {
             // Other clients would observe a write that the history cannot represent.
             return Ok(None);

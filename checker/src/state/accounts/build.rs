@@ -1,0 +1,279 @@
+//! Derives the registers of [`Accounts`] from the recorded changes. Source: the methods of `authStore` in etcd's
+//! `auth/store.go`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Truth::{self, Maybe, No, Yes};
+use super::{Accounts, AuthError, Fact, Password, Permission, Role, User};
+use crate::history::{Access, AuthRequest, Bytes, Request};
+use crate::run::{Class, Op, Run};
+use crate::state::counters::replacements;
+use crate::state::{Change, Register, Window};
+
+type Changes<T = Truth> = Vec<Change<T>>;
+
+#[derive(Default)]
+struct UserChanges<'a> {
+    exists: Changes,
+    is_passwordless: Changes,
+    password: Changes<Password<'a>>,
+    roles: BTreeMap<&'a str, Changes>,
+}
+
+#[derive(Default)]
+struct RoleChanges<'a> {
+    exists: Changes,
+    /// Grants and revocations (`None`), by key and then by range end.
+    permissions: BTreeMap<&'a Bytes, BTreeMap<&'a Bytes, Changes<Option<Access>>>>,
+}
+
+#[derive(Default)]
+struct Builder<'a> {
+    enabled: Changes,
+    users: BTreeMap<&'a str, UserChanges<'a>>,
+    roles: BTreeMap<&'a str, RoleChanges<'a>>,
+    /// The time spans in which the cluster may have returned to an earlier state.
+    rollbacks: Vec<(u64, u64)>,
+}
+
+impl<'a> Accounts<'a> {
+    pub(crate) fn of(run: &Run<'a>) -> Self {
+        let mut changes = Vec::from_iter(run.ops.iter().filter_map(|op| match op.request {
+            Request::Auth(change) if may_take_effect(op) => Some((op, change)),
+            _ => None,
+        }));
+        changes.sort_by_key(|(op, _)| op.call);
+        let span = |bounds: &[u64]| (bounds[0], bounds.get(1).copied().unwrap_or(u64::MAX));
+        let mut builder = Builder {
+            rollbacks: replacements(run).chunks(2).map(span).collect(),
+            ..Builder::default()
+        };
+        for (op, change) in &changes {
+            builder.add(op, change);
+        }
+        let mut accounts = builder.build();
+        for (op, change) in changes {
+            let state = accounts.during(Window::linearizable(op));
+            let increments = match change {
+                AuthRequest::Enable => No,
+                AuthRequest::Disable => state.is_enabled(),
+                AuthRequest::UserGrantRole { user, role } => !state.has_role(user, role),
+                _ => Yes,
+            };
+            // A request with an unknown outcome may be applied to any later state.
+            if increments.is_possible() || op.class != Class::Ok {
+                accounts.possible_increments.push(op.call);
+            }
+            if increments.is_certain() && builder.rollbacks.iter().all(|(_, end)| *end < op.call) {
+                accounts.certain_increments.push(op.latest());
+            }
+        }
+        accounts.certain_increments.sort_unstable();
+        accounts
+    }
+}
+
+fn may_take_effect(op: &Op<'_>) -> bool {
+    op.class != Class::Definite && AuthError::of(op).is_none()
+}
+
+impl<'a> Builder<'a> {
+    fn add(&mut self, op: &Op<'a>, change: &'a AuthRequest) {
+        use AuthRequest as A;
+        let set = |value| Change::by(op, value);
+        // A client's empty label stands for a hash, an empty password or none. The harness's matches no login.
+        let is_known = |label: &str| !label.is_empty() || op.client.is_none();
+        let set_password = |label: &'a str| {
+            Change::by(
+                op,
+                if is_known(label) {
+                    Password::Label(label)
+                } else {
+                    Password::Unknown
+                },
+            )
+        };
+        match change {
+            A::Enable => self.enabled.push(set(Yes)),
+            A::Disable => self.enabled.push(set(No)),
+            A::UserAdd { user, password } => {
+                let user = self.user(user);
+                user.exists.push(set(Yes));
+                user.password.push(set_password(password));
+                user.is_passwordless
+                    .push(set((Maybe | is_known(password)) & password.is_empty()));
+            }
+            A::UserDelete { user } => self.user(user).exists.push(set(No)),
+            A::UserChangePassword { user, password } => {
+                self.user(user).password.push(set_password(password))
+            }
+            A::UserGrantRole { user, role } => self
+                .user(user)
+                .roles
+                .entry(role)
+                .or_default()
+                .push(set(Yes)),
+            A::UserRevokeRole { user, role } => {
+                self.user(user).roles.entry(role).or_default().push(set(No))
+            }
+            A::RoleAdd { role } => self.role(role).exists.push(set(Yes)),
+            A::RoleDelete { role } => self.role(role).exists.push(set(No)),
+            A::RoleGrantPermission {
+                role,
+                access,
+                key,
+                range_end,
+            } => {
+                self.role(role)
+                    .add(key, range_end, Change::by(op, Some(*access)));
+            }
+            A::RoleRevokePermission {
+                role,
+                key,
+                range_end,
+            } => {
+                self.role(role).add(key, range_end, Change::by(op, None));
+            }
+        }
+    }
+
+    fn user(&mut self, name: &'a str) -> &mut UserChanges<'a> {
+        self.users.entry(name).or_default()
+    }
+
+    fn role(&mut self, name: &'a str) -> &mut RoleChanges<'a> {
+        self.roles.entry(name).or_default()
+    }
+
+    fn build(&self) -> Accounts<'a> {
+        Accounts {
+            enabled: self.register(No, &self.enabled),
+            users: self
+                .users
+                .iter()
+                .map(|(name, user)| (*name, self.build_user(user)))
+                .collect(),
+            roles: self
+                .roles
+                .iter()
+                .map(|(name, role)| (*name, self.build_role(role)))
+                .collect(),
+            possible_increments: Vec::new(),
+            certain_increments: Vec::new(),
+        }
+    }
+
+    fn build_user(&self, user: &UserChanges<'a>) -> User<'a> {
+        let roles = user.roles.iter().map(|(name, grants)| {
+            let role_exists = self.roles.get(name).map_or(&[][..], |role| &role.exists);
+            (
+                *name,
+                self.grant(grants.clone(), &[&user.exists, role_exists]),
+            )
+        });
+        User {
+            exists: self.register(No, &user.exists),
+            is_passwordless: self.register(No, &user.is_passwordless),
+            password: self.register(Password::Unset, &user.password),
+            roles: roles.collect(),
+        }
+    }
+
+    fn build_role(&self, role: &RoleChanges<'a>) -> Role<'a> {
+        let mut permissions = Vec::new();
+        for (key, ranges) in &role.permissions {
+            let may_repeat = ranges.len() > 1;
+            for (range_end, changes) in ranges {
+                let was_granted =
+                    |access: &Access| changes.iter().any(|change| change.value == Some(*access));
+                for access in [Access::Read, Access::Write, Access::ReadWrite]
+                    .into_iter()
+                    .filter(was_granted)
+                {
+                    let changes = changes
+                        .iter()
+                        .map(|change| effect_on(access, change, may_repeat));
+                    permissions.push(Permission {
+                        access,
+                        key,
+                        range_end,
+                        end: exclusive_end(key, range_end),
+                        may_repeat,
+                        is_granted: self.grant(changes.collect(), &[&role.exists]),
+                    });
+                }
+            }
+        }
+        Role {
+            exists: self.register(No, &role.exists),
+            permissions,
+        }
+    }
+
+    /// The register of a grant that is also removed when one of its `owners`, a user or a role, is deleted.
+    fn grant(&self, mut changes: Changes, owners: &[&[Change<Truth>]]) -> Fact {
+        let first = changes.first().map_or(0, |change| change.earliest);
+        let last = changes
+            .iter()
+            .map(|change| change.latest)
+            .max()
+            .unwrap_or(0);
+        for exists in owners {
+            for deletion in exists
+                .iter()
+                .filter(|change| change.value == No && change.latest >= first)
+            {
+                changes.push(deletion.clone());
+                if deletion.is_certain && deletion.earliest > last {
+                    break;
+                }
+            }
+        }
+        self.register(No, &changes)
+    }
+
+    fn register<T: Copy + Ord>(&self, initial: T, changes: &[Change<T>]) -> Register<T> {
+        let restored = self.rollbacks.iter().flat_map(|&(from, until)| {
+            let earlier = changes.iter().filter(|change| change.earliest <= until);
+            let values = BTreeSet::from_iter(earlier.map(|change| change.value).chain([initial]));
+            values
+                .into_iter()
+                .map(move |value| Change::possible(value, from, until))
+        });
+        restored
+            .chain([Change::initial(initial)])
+            .chain(changes.iter().cloned())
+            .collect()
+    }
+}
+
+impl<'a> RoleChanges<'a> {
+    fn add(&mut self, key: &'a Bytes, range_end: &'a Bytes, change: Change<Option<Access>>) {
+        self.permissions
+            .entry(key)
+            .or_default()
+            .entry(range_end)
+            .or_default()
+            .push(change);
+    }
+}
+
+/// The effect of a grant or revocation on the permission that has the same range and this `access`.
+fn effect_on(access: Access, change: &Change<Option<Access>>, may_repeat: bool) -> Change<Truth> {
+    let may_survive = may_repeat && change.value.is_some_and(|granted| granted != access);
+    Change {
+        value: (change.value == Some(access)).into(),
+        is_certain: change.is_certain && !may_survive,
+        earliest: change.earliest,
+        latest: change.latest,
+        by: change.by,
+    }
+}
+
+fn exclusive_end(key: &Bytes, range_end: &Bytes) -> Option<Vec<u8>> {
+    match range_end.as_slice() {
+        [] => Some([key.as_slice(), &[0]].concat()),
+        [0] => None,
+        end => Some(end.to_vec()),
+    }
+}

@@ -1,0 +1,264 @@
+//! Users, roles, permissions, passwords, and whether auth is enabled.
+
+mod build;
+mod error;
+mod truth;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use self::Truth::{Maybe, No, Yes};
+pub(crate) use self::error::AuthError;
+pub(crate) use self::truth::Truth;
+use super::{Register, Window};
+use crate::history::words::{Detail, range};
+use crate::history::{Access, Bytes};
+
+/// The name of both the administrator and the role that allows everything.
+pub(crate) const ROOT: &str = "root";
+
+/// bcrypt ignores what follows a password's 72nd byte, and a label can be a little shorter than its password.
+const DISTINCT_LABEL_BYTES: usize = 64;
+
+type Fact = Register<Truth>;
+
+pub(crate) struct Accounts<'a> {
+    enabled: Fact,
+    users: BTreeMap<&'a str, User<'a>>,
+    roles: BTreeMap<&'a str, Role<'a>>,
+    /// The earliest time of each change that may have incremented the auth revision, in order.
+    possible_increments: Vec<u64>,
+    /// The latest time of each change that did, in order.
+    certain_increments: Vec<u64>,
+}
+
+struct User<'a> {
+    exists: Fact,
+    /// Whether the user was added with `no_password`, which a password change does not undo.
+    is_passwordless: Fact,
+    password: Register<Password<'a>>,
+    roles: BTreeMap<&'a str, Fact>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Password<'a> {
+    Unset,
+    Unknown,
+    Label(&'a str),
+}
+
+struct Role<'a> {
+    exists: Fact,
+    permissions: Vec<Permission<'a>>,
+}
+
+pub(crate) struct Permission<'a> {
+    pub(crate) access: Access,
+    pub(crate) key: &'a Bytes,
+    pub(crate) range_end: &'a Bytes,
+    /// Whether the role has several ranges with this key. `RoleGrantPermission` looks only at the first, so it may add
+    /// a second entry for a range instead of replacing the existing one.
+    pub(crate) may_repeat: bool,
+    /// The exclusive end of the range; `None` if it is unbounded.
+    end: Option<Vec<u8>>,
+    is_granted: Fact,
+}
+
+impl Accounts<'_> {
+    pub(crate) fn during(&self, window: Window) -> AccountsView<'_> {
+        AccountsView {
+            accounts: self,
+            window,
+        }
+    }
+}
+
+/// The states that one request may have seen.
+#[derive(Clone, Copy)]
+pub(crate) struct AccountsView<'a> {
+    accounts: &'a Accounts<'a>,
+    window: Window,
+}
+
+impl<'a> AccountsView<'a> {
+    /// Extends the view to all earlier states.
+    pub(crate) fn since_start(self) -> Self {
+        self.accounts.during(Window::between(0, self.window.until))
+    }
+
+    fn truth(self, fact: &Fact) -> Truth {
+        Truth::unanimous(fact.visible(self.window).map(|change| change.value))
+    }
+
+    fn user(self, name: &str) -> Option<&'a User<'a>> {
+        self.accounts.users.get(name)
+    }
+
+    pub(crate) fn is_enabled(self) -> Truth {
+        self.truth(&self.accounts.enabled)
+    }
+
+    /// The possible auth revisions. A new store starts at 1.
+    pub(crate) fn revisions(self) -> RangeInclusive<u64> {
+        let Self { accounts, window } = self;
+        let least = accounts
+            .certain_increments
+            .partition_point(|at| *at < window.from);
+        let most = accounts
+            .possible_increments
+            .partition_point(|at| *at <= window.until);
+        1 + least as u64..=1 + most as u64
+    }
+
+    pub(crate) fn user_exists(self, user: &str) -> Truth {
+        self.user(user).map_or(No, |user| self.truth(&user.exists))
+    }
+
+    pub(crate) fn role_exists(self, role: &str) -> Truth {
+        self.accounts
+            .roles
+            .get(role)
+            .map_or(No, |role| self.truth(&role.exists))
+    }
+
+    pub(crate) fn has_role(self, user: &str, role: &str) -> Truth {
+        self.user(user)
+            .and_then(|user| user.roles.get(role))
+            .map_or(No, |fact| self.truth(fact))
+    }
+
+    pub(crate) fn is_passwordless(self, user: &str) -> Truth {
+        self.user(user)
+            .map_or(No, |user| self.truth(&user.is_passwordless))
+    }
+
+    pub(crate) fn has_password(self, user: &str, label: &str) -> Truth {
+        let Some(user) = self.user(user) else {
+            return No;
+        };
+        // bcrypt repeats a password with NUL as the separator.
+        let may_collide = |label: &str| label.len() > DISTINCT_LABEL_BYTES || label.contains('\0');
+        Truth::unanimous(
+            user.password
+                .visible(self.window)
+                .map(|change| match change.value {
+                    Password::Unset => No,
+                    Password::Label(set) if !may_collide(set) && !may_collide(label) => {
+                        (set == label).into()
+                    }
+                    _ => Maybe,
+                }),
+        )
+    }
+
+    pub(crate) fn users(self) -> impl Iterator<Item = (&'a str, Truth)> {
+        self.accounts
+            .users
+            .iter()
+            .map(move |(name, user)| (*name, self.truth(&user.exists)))
+    }
+
+    pub(crate) fn roles(self) -> impl Iterator<Item = (&'a str, Truth)> {
+        self.accounts
+            .roles
+            .iter()
+            .map(move |(name, role)| (*name, self.truth(&role.exists)))
+    }
+
+    pub(crate) fn roles_of(self, user: &str) -> impl Iterator<Item = (&'a str, Truth)> {
+        let roles = self.user(user).into_iter().flat_map(|user| &user.roles);
+        roles.map(move |(name, fact)| (*name, self.truth(fact)))
+    }
+
+    pub(crate) fn permissions_of(self, role: &str) -> impl Iterator<Item = &'a Permission<'a>> {
+        self.accounts
+            .roles
+            .get(role)
+            .into_iter()
+            .flat_map(|role| &role.permissions)
+    }
+
+    pub(crate) fn is_granted(self, permission: &Permission<'_>) -> Truth {
+        self.truth(&permission.is_granted)
+    }
+
+    /// Whether the user may have had this access to every key of the range.
+    pub(crate) fn may_allow(self, user: &str, access: Access, range: (&Bytes, &Bytes)) -> bool {
+        self.covers(Maybe, user, access, range)
+    }
+
+    /// Whether the user certainly had this access to every key of the range.
+    pub(crate) fn must_allow(self, user: &str, access: Access, range: (&Bytes, &Bytes)) -> bool {
+        is_valid_range(range.0, range.1) && self.covers(Yes, user, access, range)
+    }
+
+    /// Whether the grants with at least this certainty cover the range. Source: `isOpPermitted`, and
+    /// `checkKeyInterval` in `auth/range_perm_cache.go`.
+    fn covers(
+        self,
+        certainty: Truth,
+        user: &str,
+        access: Access,
+        (key, range_end): (&Bytes, &Bytes),
+    ) -> bool {
+        if self.has_role(user, ROOT) >= certainty {
+            return true;
+        }
+        let find = |at: &[u8]| {
+            let roles = self.roles_of(user).filter(|(_, held)| *held >= certainty);
+            roles
+                .flat_map(|(role, _)| self.permissions_of(role))
+                .find(|permission| {
+                    // An empty key is invalid, and has no defined meaning in the releases that accept it.
+                    let is_valid = Maybe | !permission.key.is_empty();
+                    permission.includes(access, at)
+                        && (self.is_granted(permission) & is_valid) >= certainty
+                })
+        };
+        // Adjacent permissions are merged.
+        let mut at = key.as_slice();
+        while let Some(permission) = find(at) {
+            match (permission.end.as_deref(), range_end.as_slice()) {
+                (Some(end), wanted) if wanted == [0] || wanted > end => at = end,
+                _ => return true,
+            }
+        }
+        false
+    }
+
+    /// Lists the permissions that the user may have had.
+    pub(crate) fn describe_permissions(self, user: &str) -> String {
+        let roles = self.roles_of(user).filter(|(_, held)| held.is_possible());
+        let permissions = roles.flat_map(|(role, _)| self.permissions_of(role));
+        let granted = permissions.filter(|permission| self.is_granted(permission).is_possible());
+        let texts = BTreeSet::from_iter(granted.map(Permission::describe));
+        if texts.is_empty() {
+            "none".to_owned()
+        } else {
+            Vec::from_iter(texts).join(", ")
+        }
+    }
+}
+
+impl Permission<'_> {
+    fn includes(&self, access: Access, key: &[u8]) -> bool {
+        (self.access == Access::ReadWrite || self.access == access)
+            && self.key.as_slice() <= key
+            && self.end.as_deref().is_none_or(|end| end > key)
+    }
+
+    fn describe(&self) -> String {
+        let verb = match self.access {
+            Access::ReadWrite => "read and write",
+            Access::Read => "read",
+            Access::Write => "write",
+        };
+        format!("{verb} {}", range(self.key, self.range_end, Detail::SHORT))
+    }
+}
+
+/// Source: `isValidPermissionRange` in `auth/range_perm_cache.go`.
+pub(crate) fn is_valid_range(key: &Bytes, range_end: &Bytes) -> bool {
+    !key.is_empty()
+        && (matches!(range_end.as_slice(), [] | [0]) || key.as_slice() < range_end.as_slice())
+}

@@ -1,0 +1,367 @@
+//! Auth errors, logins and lists are compared with the recorded changes of accounts.
+
+use checker::history::{
+    Access, AccountsRequest as Query, AuthRequest as A, Bytes, FaultPhase, FaultRecord, Outcome,
+    Purpose, RangeRequest, Record, Request, Response, ResponseHeader, TxnOp, TxnRequest,
+    TxnResponse, WatchDelivery, WatchRequest, WatchResponse,
+};
+use checker::run::{About, Conformance, Run};
+use checker::verdict::Guarantee::Permitted;
+use testkit::cluster::{End, Sim, get, put, put_lease};
+
+const DENIED: End = End::Error((7, "etcdserver: permission denied"));
+const NO_USER: End = End::Error((9, "etcdserver: user name not found"));
+const USER_EMPTY: End = End::Error((3, "etcdserver: user name is empty"));
+
+fn send(sim: &mut Sim, user: &str, request: Request, end: End) {
+    sim.client("m1", Some(user), request, &[], end);
+}
+
+fn change(sim: &mut Sim, change: A) {
+    send(sim, "root", Request::Auth(change), End::Ok);
+}
+
+fn add_user(user: &str) -> A {
+    A::UserAdd {
+        user: user.into(),
+        password: "secret".into(),
+    }
+}
+
+fn delete_user(user: &str) -> A {
+    A::UserDelete { user: user.into() }
+}
+
+fn grant(access: Access, key: &str, range_end: &str) -> A {
+    A::RoleGrantPermission {
+        role: "r".into(),
+        access,
+        key: key.into(),
+        range_end: range_end.into(),
+    }
+}
+
+fn read(key: &str) -> RangeRequest {
+    RangeRequest {
+        key: Bytes::from(key),
+        serializable: true,
+        ..RangeRequest::default()
+    }
+}
+
+/// Auth is enabled at auth revision 7, and alice has the role `r`, which allows the keys from `a` to `b`.
+fn cluster() -> Sim {
+    let mut sim = Sim::new();
+    change(&mut sim, A::RoleAdd { role: "r".into() });
+    change(&mut sim, grant(Access::ReadWrite, "a", "b"));
+    for (user, role) in [("root", "root"), ("alice", "r")] {
+        change(&mut sim, add_user(user));
+        change(
+            &mut sim,
+            A::UserGrantRole {
+                user: user.into(),
+                role: role.into(),
+            },
+        );
+    }
+    change(&mut sim, A::Enable);
+    sim
+}
+
+fn respond(sim: &mut Sim, user: &str, request: Request, response: Response) {
+    sim.record(
+        Purpose::Nemesis,
+        0,
+        "m2",
+        Some(user),
+        request,
+        Outcome::Ok { response },
+    );
+}
+
+fn list(sim: &mut Sim, user: &str, query: Query, listed: &[&str], auth_revision: Option<u64>) {
+    let listed = listed.iter().map(ToString::to_string).collect();
+    let response = Response::Accounts {
+        header: ResponseHeader::default(),
+        listed,
+        auth_revision,
+    };
+    respond(sim, user, Request::Accounts(query), response);
+}
+
+fn kinds_in(records: &checker::run::Recorded, conformance: Conformance) -> String {
+    let mut run = Run::of(records, About::default());
+    run.conformance = conformance;
+    let report = checker::checks::one(&run, Permitted).unwrap();
+    let kinds = report
+        .findings
+        .into_iter()
+        .filter_map(|finding| Some(finding.kind?.what));
+    Vec::from_iter(kinds).join(" ")
+}
+
+/// The kinds of the violations after these steps in [`cluster`].
+fn kinds(steps: impl FnOnce(&mut Sim)) -> String {
+    let mut sim = cluster();
+    steps(&mut sim);
+    kinds_in(&sim.records(), Conformance::full())
+}
+
+#[test]
+fn denial_without_auth_is_a_violation_on_a_conforming_store() {
+    let mut sim = Sim::new();
+    sim.client("m1", None, put("k", "v"), &[], DENIED);
+    let records = sim.records();
+    assert_eq!(kinds_in(&records, Conformance::full()), "auth-rejected");
+    assert_eq!(kinds_in(&records, Conformance::default()), "");
+}
+
+#[test]
+fn outcome_must_fit_the_accounts() {
+    let log_in = |user: &str, password: &str| Request::Authenticate {
+        user: user.into(),
+        password: password.into(),
+    };
+    for (user, request, end, expected) in [
+        ("alice", get("a1"), DENIED, "auth-rejected"),
+        ("alice", get("b"), DENIED, ""),
+        ("alice", get("a1"), USER_EMPTY, "auth-rejected"),
+        ("root", get("b"), DENIED, "auth-rejected"),
+        (
+            "root",
+            Request::Auth(delete_user("alice")),
+            NO_USER,
+            "auth-rejected",
+        ),
+        ("root", Request::Auth(delete_user("eve")), NO_USER, ""),
+        (
+            "root",
+            Request::Auth(delete_user("eve")),
+            End::Ok,
+            "auth-accepted",
+        ),
+        (
+            "root",
+            Request::Auth(delete_user("root")),
+            End::Ok,
+            "auth-accepted",
+        ),
+        (
+            "root",
+            Request::Auth(add_user("alice")),
+            End::Ok,
+            "auth-accepted",
+        ),
+        ("alice", Request::Auth(A::Disable), End::Ok, "not-root"),
+        ("alice", Request::Auth(A::Disable), DENIED, ""),
+        ("alice", log_in("alice", "secret"), End::Ok, ""),
+        ("alice", log_in("alice", "guess"), End::Ok, "wrong-login"),
+        ("alice", log_in("eve", "secret"), End::Ok, "wrong-login"),
+    ] {
+        assert_eq!(
+            kinds(|sim| send(sim, user, request.clone(), end)),
+            expected,
+            "{user}: {request:?}"
+        );
+    }
+}
+
+#[test]
+fn member_may_use_stale_accounts_until_it_has_caught_up() {
+    for (member, expected) in [("m1", "auth-rejected"), ("m2", "")] {
+        for (request, end) in [
+            (Request::Range(read("a1")), DENIED),
+            (put("a1", "v"), USER_EMPTY),
+        ] {
+            let found = kinds(|sim| {
+                sim.client(member, Some("alice"), request, &[], end);
+            });
+            assert_eq!(found, expected, "{member}");
+        }
+    }
+}
+
+#[test]
+fn lease_with_a_forbidden_key_explains_a_denial() {
+    for (key, expected) in [("x", ""), ("a2", "auth-rejected")] {
+        let found = kinds(|sim| {
+            send(sim, "root", put_lease(key, "v", 7), End::Timeout);
+            send(sim, "alice", put_lease("a1", "v", 7), DENIED);
+        });
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn transaction_needs_the_permissions_of_both_branches() {
+    for (key, expected) in [("a1", ""), ("x", "auth-accepted")] {
+        let get = RangeRequest {
+            serializable: false,
+            ..read(key)
+        };
+        let txn = TxnRequest {
+            failure: vec![TxnOp::Range(get)],
+            ..TxnRequest::default()
+        };
+        let response = TxnResponse {
+            succeeded: true,
+            ..TxnResponse::default()
+        };
+        assert_eq!(
+            kinds(|sim| respond(sim, "alice", Request::Txn(txn), Response::Txn(response))),
+            expected
+        );
+    }
+}
+
+#[test]
+fn deletion_removes_grants_permanently() {
+    let role = || "r".to_owned();
+    for changes in [
+        [delete_user("alice"), add_user("alice")],
+        [A::RoleDelete { role: role() }, A::RoleAdd { role: role() }],
+    ] {
+        let found = kinds(|sim| {
+            for step in changes {
+                change(sim, step);
+            }
+            send(sim, "alice", get("a1"), DENIED);
+            send(sim, "alice", get("a1"), End::Ok);
+        });
+        assert_eq!(found, "read");
+    }
+}
+
+#[test]
+fn lists_must_have_exactly_the_acknowledged_entries() {
+    for (query, right, wrong) in [
+        (Query::Users, &["alice", "root"][..], &["root"][..]),
+        (Query::Roles, &["r"], &["r", "r"]),
+        (
+            Query::User {
+                user: "alice".into(),
+            },
+            &["r"],
+            &["r", "s"],
+        ),
+        (
+            Query::Role { role: "r".into() },
+            &["readwrite a to b"],
+            &["read a to b"],
+        ),
+        (Query::Status, &["on"], &["off"]),
+    ] {
+        assert_eq!(
+            kinds(|sim| list(sim, "root", query.clone(), right, None)),
+            ""
+        );
+        assert_eq!(
+            kinds(|sim| list(sim, "root", query, wrong, None)),
+            "auth-listing"
+        );
+    }
+}
+
+#[test]
+fn user_may_read_only_their_own_account() {
+    for (user, role, expected) in [("alice", "r", ""), ("root", "root", "not-root")] {
+        let query = Query::User { user: user.into() };
+        assert_eq!(
+            kinds(|sim| list(sim, "alice", query, &[role], None)),
+            expected
+        );
+    }
+}
+
+#[test]
+fn timed_out_change_may_take_effect_late() {
+    for (revision, expected) in [(6, "auth-listing"), (7, ""), (8, ""), (9, "auth-listing")] {
+        let found = kinds(|sim| {
+            send(
+                sim,
+                "root",
+                Request::Auth(delete_user("alice")),
+                End::Timeout,
+            );
+            send(sim, "alice", get("a1"), End::Ok);
+            list(sim, "root", Query::Status, &["on"], Some(revision));
+            list(sim, "root", Query::Users, &["root"], None);
+            send(sim, "alice", get("a1"), DENIED);
+        });
+        assert_eq!(found, expected, "{revision}");
+    }
+}
+
+#[test]
+fn grant_may_add_a_second_entry_if_ranges_share_their_key() {
+    let found = kinds(|sim| {
+        for access in [Access::Read, Access::Read, Access::Write] {
+            change(sim, grant(access, "a", "c"));
+        }
+        let listed = [
+            "read a to c",
+            "read a to c",
+            "readwrite a to b",
+            "write a to c",
+        ];
+        list(sim, "root", Query::Role { role: "r".into() }, &listed, None);
+    });
+    assert_eq!(found, "");
+}
+
+#[test]
+fn restore_may_bring_back_a_deleted_user() {
+    for (action, expected) in [("restore", ""), ("sleep", "auth-listing")] {
+        let mut sim = cluster();
+        change(&mut sim, delete_user("alice"));
+        let faults = [FaultPhase::Begin, FaultPhase::End].map(|phase| FaultRecord::Fault {
+            step: 0,
+            at: sim.tick(),
+            action: action.into(),
+            targets: vec![],
+            phase,
+            detail: String::new(),
+        });
+        list(&mut sim, "root", Query::Users, &["alice", "root"], None);
+        let mut records = sim.records();
+        records.faults.list.extend(faults);
+        assert_eq!(kinds_in(&records, Conformance::full()), expected);
+    }
+}
+
+#[test]
+fn consequences_of_an_invalid_change_are_not_reported() {
+    let found = kinds(|sim| {
+        change(sim, delete_user("root"));
+        send(sim, "root", get("x"), End::Ok);
+        change(sim, add_user("eve"));
+    });
+    assert_eq!(found, "auth-accepted");
+}
+
+#[test]
+fn permitted_watch_must_not_be_denied() {
+    for (key, release, expected) in [
+        ("a1", "3.7.4", "auth-rejected"),
+        ("x", "3.7.4", ""),
+        ("a1", "3.4.23", ""),
+    ] {
+        let mut sim = cluster();
+        let watch = WatchRequest {
+            key: key.into(),
+            ..WatchRequest::default()
+        };
+        let id = sim.invoke("m1", Some("alice"), Request::Watch(watch));
+        let response = WatchResponse {
+            canceled: true,
+            cancel_reason: "etcdserver: permission denied".into(),
+            ..WatchResponse::default()
+        };
+        let at = sim.tick();
+        sim.history
+            .push(Record::Watch(WatchDelivery { id, at, response }));
+        let mut conformance = Conformance::full();
+        conformance.release = release.into();
+        assert_eq!(kinds_in(&sim.records(), conformance), expected);
+    }
+}
