@@ -304,7 +304,7 @@ impl<'a> FinalRead<'a> {
 }
 
 /// Whether a key is in a range. An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.
-pub(super) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
+pub(crate) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
     if end.is_empty() {
         return key == start;
     }

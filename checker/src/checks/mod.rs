@@ -21,7 +21,9 @@ mod watch;
 mod at_rest;
 mod findings;
 mod served;
+mod single_history;
 
+pub(crate) use self::at_rest::in_range;
 use self::findings::CheckResult;
 pub(crate) use self::headers::discount_wrong_data;
 pub(crate) use self::permitted::{discount_diverged_accounts, may_forbid_only_reads};

@@ -45,6 +45,9 @@ pub struct Conformance {
     pub flags: Vec<String>,
     /// Whether a user's command starts the members, so that they may have flags besides [`Self::flags`].
     pub has_own_command: bool,
+    /// Whether the history has every watch's creation response, watch ID and cancel request. Imported histories and old
+    /// run directories do not.
+    pub records_watch_protocol: bool,
 }
 
 impl Conformance {

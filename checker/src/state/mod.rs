@@ -8,6 +8,8 @@ pub(crate) mod alarms;
 pub(crate) mod counters;
 pub(crate) mod epochs;
 pub(crate) mod leaders;
+pub(crate) mod lease_keys;
+pub(crate) mod leases;
 pub(crate) mod locks;
 pub(crate) mod members;
 mod register;

@@ -116,7 +116,7 @@ finding_kinds! {
     Atomic "atomic" "a watch split the events of one revision across responses";
     Bookmarkable "bookmarkable" "a progress notification came before an event that it covers";
     LateProgress "late-progress" "a progress notification named an older revision than an earlier event or notification";
-    WatchHeader "watch-header" "a watch response's header has a revision below its events' or above the member's (field `created` if the response only confirms the watch's creation)";
+    WatchHeader "watch-header" "a watch response's header has a revision that does not fit its events or the member's revision (field `created` if the response only confirms the watch's creation)";
     Resumable "resumable" "a watch that starts in the past skipped its first events";
     Reliable "reliable" "a watch skipped an event, or delivered one that never happened";
     PrevKv "prev-kv" "an event has a wrong or missing previous key-value";
@@ -126,6 +126,9 @@ finding_kinds! {
     CanceledTwice "canceled-twice" "a watch was canceled again after its cancellation (field `compact_revision` if both were for compaction)";
     AfterCancel "after-cancel" "a watch received events or progress after its cancellation";
     UnknownWatch "unknown-watch" "a stream delivered a response for a watch that it does not have";
+    NotCreated "not-created" "a watch received messages, but no creation response";
+    CanceledWithoutCause "canceled-without-cause" "a valid watch was rejected, or canceled without a request or a compaction";
+    WatchMessage "watch-message" "a watch message has fields that contradict each other or the watch's options";
 
     // Serializable reads.
     WentBack "went-back" "a running member returned older data than it had returned before";
@@ -145,6 +148,9 @@ finding_kinds! {
     EndedEarly "ended-early" "a lease expired before its TTL had passed";
     Outlived "outlived" "a lease that was not renewed did not expire";
     UntrueTimeLeft "untrue-time-left" "a member reported an impossible remaining TTL";
+    LeaseMissing "lease-missing" "a lease that had to exist was reported as not found, left out of a list, or granted again";
+    PhantomLease "phantom-lease" "a response or error shows a lease that was never granted, or was already gone";
+    LeaseResponse "lease-response" "a lease response has a wrong `id`, `ttl`, `granted_ttl`, `keys` or `leases`, or an `error` without a cause (the field says which)";
 
     // Permissions.
     Unguarded "unguarded" "a request succeeded without a login, or used a lease with keys that the user may not access";

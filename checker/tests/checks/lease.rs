@@ -1,3 +1,4 @@
+mod claims;
 mod expiry;
 
 use checker::history::{

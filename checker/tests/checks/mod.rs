@@ -60,6 +60,18 @@ fn expect(records: &Recorded, guarantee: Guarantee, verdict: Verdict) -> CheckRe
     report
 }
 
+/// The kind and field of each violation, for a store that conforms to etcd in every area.
+fn strict_violations(records: &Recorded, guarantee: Guarantee) -> Vec<String> {
+    let mut run = Run::of(records, About::default());
+    run.conformance = checker::run::Conformance::full();
+    run.conformance.records_watch_protocol = true;
+    let findings = checks::one(&run, guarantee).unwrap().findings;
+    let kinds = findings.into_iter().filter_map(|finding| finding.kind);
+    kinds
+        .map(|kind| format!("{} {}", kind.what, kind.field).trim().to_owned())
+        .collect()
+}
+
 /// Asserts that the title of the first finding contains all of `words`.
 #[track_caller]
 fn says(report: &CheckReport, words: &[&str]) {

@@ -2,6 +2,7 @@
 
 mod progress;
 mod prompt;
+mod protocol;
 mod rewrites;
 mod script;
 mod stray;

@@ -99,6 +99,11 @@ fn of_kind(
                 FindingKind::RenewedWhenGone => "A lease was renewed after it had been revoked.",
                 FindingKind::ShownWhenGone => "A lease is shown as alive after it was revoked.",
                 FindingKind::EndedEarly => "A lease expired before its TTL had elapsed.",
+                FindingKind::LeaseMissing => "A live lease was treated as gone.",
+                FindingKind::PhantomLease => "A member reported a lease that did not exist.",
+                FindingKind::LeaseResponse => {
+                    "A member returned an impossible response about a lease."
+                }
                 FindingKind::Outlived => "A lease that was not renewed did not expire.",
                 FindingKind::UntrueTimeLeft => "A member reported an impossible TTL for a lease.",
                 FindingKind::Refused => {
@@ -347,6 +352,9 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         FindingKind::CanceledTwice => "were canceled more than once",
         FindingKind::AfterCancel => "received messages after the cancellation",
         FindingKind::UnknownWatch => "received messages for an unknown watch ID",
+        FindingKind::NotCreated => "got no creation response",
+        FindingKind::CanceledWithoutCause => "were canceled without a cause",
+        FindingKind::WatchMessage => "received an invalid message",
         FindingKind::PrevKv => "got a wrong previous value",
         FindingKind::IsCreate => "got events that confuse creates and updates",
         FindingKind::Reliable if finding.facts.missing.is_none() => {

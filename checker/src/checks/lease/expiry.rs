@@ -11,19 +11,12 @@ use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, timestamp};
 use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
 use crate::run::{Class, Op, Run};
+use crate::state::leases::Sighting;
 use crate::verdict::Finding;
 
 /// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
 /// looks for expired leases twice a second, and retries a failed revocation after three seconds.
 const LATE_MAX: u64 = 5;
-
-/// Evidence that a lease still existed at some time.
-#[derive(Clone, Copy)]
-pub(super) struct Sighting<'a> {
-    pub(super) op: &'a Op<'a>,
-    /// The lease existed at this time or later.
-    pub(super) at: u64,
-}
 
 pub(super) enum Expiry {
     /// The lease was found gone, and no request can have revoked it.
@@ -59,6 +52,14 @@ impl Deadlines {
             extension: run.about.election_seconds,
             late_max: LATE_MAX + spread(leases),
         }
+    }
+
+    /// Whether one leader kept its deadlines from `from` to `until`.
+    pub(super) fn are_stable(&self, from: u64, until: u64) -> bool {
+        let index = self.periods.partition_point(|period| period.end < until);
+        self.periods
+            .get(index)
+            .is_some_and(|period| period.start < from)
     }
 
     pub(super) fn judge(&self, lease: &Lease<'_>) -> Expiry {

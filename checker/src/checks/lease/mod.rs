@@ -8,42 +8,55 @@
 //!   was revoked or found gone must find it gone, unless a grant of the same ID can have taken effect in between.
 //! * A lease does not expire before the granted TTL has passed since its last renewal was sent.
 //! * It expires soon after that: see [`expiry`].
+//! * Every other response and error fits a state that the lease may have had: see [`claims`] and [`fields`].
 
 mod by_key;
+mod claims;
 mod expiry;
+mod fields;
+mod leader;
 
-use std::collections::{BTreeMap, HashSet};
+use std::cell::LazyCell;
 
-use api::errors::is_lease_not_found;
+use hashbrown::HashSet;
 
-use self::expiry::{Deadlines, Expiry, Sighting};
+use self::expiry::{Deadlines, Expiry};
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms, timestamp};
-use crate::history::{Bytes, Outcome, Purpose, Request, Response};
-use crate::run::{Class, Op, Run};
+use crate::history::{Request, Response};
+use crate::run::{Class, Op, OperationId, Run};
+use crate::state::Window;
+use crate::state::leases::{
+    Deadline, Lease, Leases, SECOND, granted_seconds, grants, is_not_found, leases, revokes,
+};
 use crate::verdict::{Finding, FindingKind};
+
+const NO_LEASE: &str = "no lease was requested in this run";
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     if run.about.differences.expiry_by_key {
         return by_key::judge(run);
     }
-    let leases = leases(run);
-    let with_grants = leases.values().filter(|lease| !lease.granted.is_empty());
-    if with_grants.count() == 0 {
-        return CheckResult::NotRun("no lease was requested in this run");
+    if !run.ops.iter().any(concerns_leases) {
+        return CheckResult::NotRun(NO_LEASE);
     }
+    let leases = leases(run);
+    let deadlines = Deadlines::of(run, leases.len());
     let extra = spread(leases.len()) + run.about.election_seconds;
     let mut asked = 0;
     let mut alive = Vec::new();
     let mut early = Vec::new();
     let mut invalid_ttl = Vec::new();
-    for lease in leases.values() {
+    let mut reported = HashSet::new();
+    for (id, lease) in &leases {
+        let life = LazyCell::new(|| lease.possible(&[]));
+        let before = alive.len() + early.len() + invalid_ttl.len();
         for op in lease.asked.iter().chain(&lease.renewed).copied() {
             let Some(gone) = lease.gone_before(op) else {
                 continue;
             };
             asked += 1;
-            if time_left(op) > 0 && !lease.granted_again(gone, op) {
+            if time_left(op) > 0 && !life.may_exist(Window::linearizable(op)) {
                 alive.push((gone, op));
             }
         }
@@ -51,6 +64,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         early.extend(lease.ended_early());
         invalid_ttl.extend(lease.invalid_ttl(extra));
         invalid_ttl.extend(lease.overlong_renewal(extra));
+        if alive.len() + early.len() + invalid_ttl.len() > before {
+            reported.insert(*id);
+        }
     }
 
     let mut findings = Findings::default();
@@ -64,25 +80,40 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             findings.add_violation(kind, still_alive(gone, op, of_kind.count()));
         }
     }
-    if let Some((renewal, gone)) = early.iter().min_by_key(|(_, gone)| response_time(gone)) {
+    if let Some((deadline, gone)) = early.iter().min_by_key(|(_, gone)| response_time(gone)) {
         findings.add_violation(
             FindingKind::EndedEarly,
-            ended_early_finding(renewal, gone, early.len() - 1),
+            ended_early_finding(deadline, gone, early.len() - 1),
         );
     }
-    let expired = judge_expiry(run, &leases, &mut findings);
+    let expired = judge_expiry(&deadlines, &leases, &mut findings);
     if let Some((op, why)) = invalid_ttl.iter().min_by_key(|(op, _)| op.call) {
         findings.add_violation(
             FindingKind::UntrueTimeLeft,
             invalid_ttl_finding(op, why, invalid_ttl.len() - 1),
         );
     }
+    let mut wrong = fields::judge(run);
+    let claims = claims::judge(run, &leases, &deadlines);
+    let judged = claims.map(|claims| wrong.extend(claims));
+    // A lease that expired early or outlived its revocation contradicts most later responses.
+    wrong.retain(|wrong| !reported.contains(&wrong.lease));
+    report_wrong_responses(wrong, &mut findings);
+    if !findings.has_violation() && leases.values().all(|lease| lease.granted.is_empty()) {
+        return CheckResult::NotRun(NO_LEASE);
+    }
+    let is_list = |op: &&Op<'_>| matches!(op.response(), Some(Response::Leases { .. }));
+    let lists = run.traffic().iter().filter(is_list).count();
+    let queries = leases.values().map(|lease| lease.asked.len()).sum();
+    for (count, what) in [(lists, "lease list"), (queries, "remaining TTL")] {
+        match judged {
+            Ok(()) => findings.judged(count, what),
+            Err(why) => findings.not_judged(count, what, why),
+        }
+    }
     let observed = leases.values().filter(|lease| lease.was_observed()).count();
     findings.judged(observed, "lease");
     findings.judged(expired, "lease expiration");
-    let is_list = |op: &&Op<'_>| matches!(op.request, Request::LeaseList) && op.class == Class::Ok;
-    let lists = run.traffic().iter().filter(is_list).count();
-    findings.not_judged(lists, "lease list", "a member's list may be stale");
     let holds = format!(
         "none of {} ended early; {expired} expired, and none was seen overdue; {} for expired or revoked leases found them gone",
         count(observed, "lease"),
@@ -95,9 +126,55 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &figures)
 }
 
+fn concerns_leases(op: &Op<'_>) -> bool {
+    op.request.kind().starts_with("lease") || op.outcome.is_some_and(is_not_found)
+}
+
+/// A response or error that no state of a lease explains.
+struct WrongResponse<'a> {
+    op: &'a Op<'a>,
+    lease: i64,
+    kind: FindingKind,
+    /// The wrong field, if the kind has several.
+    field: &'static str,
+    /// What the member did, as a phrase that follows its name.
+    what: String,
+    /// The request that contradicts the response.
+    witness: Option<OperationId>,
+}
+
+impl<'a> WrongResponse<'a> {
+    fn in_field(op: &'a Op<'a>, lease: i64, field: &'static str, what: String) -> Self {
+        Self {
+            op,
+            lease,
+            kind: FindingKind::LeaseResponse,
+            field,
+            what,
+            witness: None,
+        }
+    }
+}
+
+/// Reports the first wrong response of each kind and call.
+fn report_wrong_responses(mut all: Vec<WrongResponse<'_>>, findings: &mut Findings) {
+    let group = |wrong: &WrongResponse<'_>| (wrong.kind, wrong.field, wrong.op.request.kind());
+    all.sort_by_key(|wrong| (group(wrong), wrong.op.ret, wrong.op.id, wrong.lease));
+    all.dedup_by_key(|wrong| (group(wrong), wrong.op.id));
+    for alike in all.chunk_by(|a, b| group(a) == group(b)) {
+        let (wrong, op) = (&alike[0], alike[0].op);
+        let title = format!("{} {}", op.member, wrong.what);
+        let (name, sent, at) = (op.name(), timestamp(op.call), timestamp(response_time(op)));
+        let explanation = vec![format!(
+            "The {name} was sent at {sent}, and returned at {at}."
+        )];
+        let found = finding(title, explanation, &[op], alike.len() - 1).citing(wrong.witness);
+        findings.add_field_violation(wrong.kind, wrong.field, found);
+    }
+}
+
 /// Judges the expiry of every lease that was granted. Returns the number of leases that expired.
-fn judge_expiry(run: &Run<'_>, leases: &Leases<'_>, findings: &mut Findings) -> usize {
-    let deadlines = Deadlines::of(run, leases.len());
+fn judge_expiry(deadlines: &Deadlines, leases: &Leases<'_>, findings: &mut Findings) -> usize {
     let (mut expired, mut excused, mut late) = (0, 0, Vec::new());
     for lease in leases.values().filter(|lease| !lease.granted.is_empty()) {
         match deadlines.judge(lease) {
@@ -146,21 +223,6 @@ impl<'a> Lease<'a> {
         gone.filter(|gone| response_time(gone) < op.call)
             .max_by_key(|gone| gone.call)
     }
-
-    /// Whether the lease may have been granted again after `gone` showed that it no longer existed, and before `op`
-    /// returned.
-    fn granted_again(&self, gone: &Op<'_>, op: &Op<'_>) -> bool {
-        let doubtful = self.doubtful(grants);
-        let mut granted = self.granted.iter().copied().chain(doubtful);
-        granted.any(|grant| grant.latest() >= gone.call && grant.call <= op.latest())
-    }
-
-    /// The lease requests of one kind whose responses the linearizability check found invalid, and which are therefore
-    /// not evidence.
-    fn doubtful(&self, is_of_kind: fn(&Request) -> bool) -> impl Iterator<Item = &'a Op<'a>> {
-        let all = self.left_out.iter().copied();
-        all.filter(move |op| is_of_kind(op.request))
-    }
 }
 
 /// The remaining TTL in seconds; 0 if the lease is gone.
@@ -168,158 +230,18 @@ fn time_left(op: &Op<'_>) -> i64 {
     match op.response() {
         Some(Response::LeaseKeepAlive { ttl, .. }) => *ttl,
         // A TTL of 0 is the lease's last second; only -1 means that it is gone.
-        Some(Response::LeaseTimeToLive { ttl, .. }) => ttl + 1,
+        Some(Response::LeaseTimeToLive { ttl, .. }) => ttl.saturating_add(1),
         _ => 0,
     }
-}
-
-fn grants(request: &Request) -> bool {
-    matches!(request, Request::LeaseGrant { .. })
-}
-
-fn revokes(request: &Request) -> bool {
-    matches!(request, Request::LeaseRevoke { .. })
 }
 
 fn renews(op: &Op<'_>) -> bool {
     matches!(op.request, Request::LeaseKeepAlive { .. })
 }
 
-#[derive(Default)]
-struct Lease<'a> {
-    /// Grants that can have taken effect.
-    granted: Vec<&'a Op<'a>>,
-    /// Grants, renewals and revocations that the linearizability check excluded. They prove nothing, but may have taken
-    /// effect.
-    left_out: Vec<&'a Op<'a>>,
-    renewed: Vec<&'a Op<'a>>,
-    revoked: Vec<&'a Op<'a>>,
-    /// Keep-alives and revocations that did not find the lease.
-    gone: Vec<&'a Op<'a>>,
-    asked: Vec<&'a Op<'a>>,
-    /// Responses that prove that the lease still existed at some time.
-    sightings: Vec<Sighting<'a>>,
-    /// Keys that may have been attached to the lease.
-    keys: HashSet<&'a Bytes>,
-}
-
-type Leases<'a> = BTreeMap<i64, Lease<'a>>;
-
-fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
-    let mut leases = Leases::new();
-    for op in &run.ops {
-        let may_have = op.class != Class::Definite;
-        if may_have {
-            for put in op.request.puts().filter(|put| put.lease != 0) {
-                leases.entry(put.lease).or_default().keys.insert(&put.key);
-            }
-        }
-        // An operation that fits no order may still have taken effect.
-        if run.left_out.contains(op.id) {
-            if let Request::LeaseGrant { id, .. }
-            | Request::LeaseKeepAlive { id }
-            | Request::LeaseRevoke { id } = op.request
-                && may_have
-            {
-                leases.entry(*id).or_default().left_out.push(op);
-            }
-            continue;
-        }
-        match (op.request, op.response()) {
-            // If the store chose the ID, only the response has it.
-            (Request::LeaseGrant { .. }, Some(Response::LeaseGrant { id, .. })) => {
-                leases.entry(*id).or_default().granted.push(op);
-            }
-            (Request::LeaseGrant { id, .. }, _) if may_have => {
-                leases.entry(*id).or_default().granted.push(op);
-            }
-            (Request::LeaseRevoke { id }, _) if may_have => {
-                leases.entry(*id).or_default().revoked.push(op);
-            }
-            (Request::LeaseRevoke { id }, _) if op.outcome.is_some_and(is_not_found) => {
-                leases.entry(*id).or_default().gone.push(op);
-            }
-            (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl: ..=0, .. })) => {
-                leases.entry(*id).or_default().gone.push(op);
-            }
-            (Request::LeaseKeepAlive { id }, _) if may_have => {
-                leases.entry(*id).or_default().renewed.push(op);
-            }
-            (Request::LeaseTimeToLive { id }, Some(_)) => {
-                leases.entry(*id).or_default().asked.push(op);
-            }
-            _ => {}
-        }
-    }
-    add_sightings(run, &mut leases);
-    leases
-}
-
-/// Collects the responses that prove that a lease still existed. A remaining TTL in a TimeToLive response is not proof,
-/// because a deposed leader may report it.
-fn add_sightings<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
-    let mut barrier: Option<&Op<'_>> = None;
-    for op in run.ops.iter().filter(|op| !run.left_out.contains(op.id)) {
-        let mut add = |id: i64, at: u64| {
-            if let Some(lease) = leases.get_mut(&id) {
-                lease.sightings.push(Sighting { op, at });
-            }
-        };
-        match (op.request, op.response()) {
-            (Request::LeaseRevoke { id }, Some(_))
-            | (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl: 1.., .. })) => {
-                add(*id, op.call);
-            }
-            (Request::Put(put), Some(_)) => {
-                if put.lease != 0 {
-                    add(put.lease, op.call);
-                }
-                if op.purpose == Some(Purpose::WindDown) {
-                    barrier = Some(op);
-                }
-            }
-            (Request::Range(range), Some(Response::Range(response)))
-                if !range.serializable && range.revision <= 0 =>
-            {
-                let leased = response.kvs.iter().filter(|kv| kv.lease != 0);
-                leased.for_each(|kv| add(kv.lease, op.call));
-            }
-            // A member lists leases from its local state, which includes the last put that it acknowledged.
-            (Request::LeaseList, Some(Response::Leases { leases: listed, .. })) => {
-                let is_before = |put: &&Op<'_>| put.member == op.member && put.latest() <= op.call;
-                let Some(put) = barrier.filter(is_before) else {
-                    continue;
-                };
-                let ids = listed.iter().map(|id| u64::from_str_radix(id, 16));
-                ids.flatten().for_each(|id| add(id as i64, put.call));
-            }
-            _ => {}
-        }
-    }
-}
-
-fn is_not_found(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Ok { .. } => false,
-        Outcome::Error { code, message, .. } => is_lease_not_found(*code, message),
-    }
-}
-
-/// The TTL in seconds that a grant or keep-alive returned. It counts from when the request was sent.
-fn granted_seconds(op: &Op<'_>) -> Option<u64> {
-    match op.response()? {
-        Response::LeaseGrant { ttl, .. } | Response::LeaseKeepAlive { ttl, .. } => {
-            u64::try_from(*ttl).ok()
-        }
-        _ => None,
-    }
-}
-
 fn response_time(op: &Op<'_>) -> u64 {
     op.ret.unwrap_or(u64::MAX)
 }
-
-const SECOND: u64 = 1_000_000_000;
 
 /// The extra seconds that etcd may need to expire this many leases. It revokes at most 1,000 per second, and a new
 /// leader with more leases than that extends some of them so that 750 expire per second.
@@ -331,32 +253,15 @@ fn spread(leases: usize) -> u64 {
 }
 
 impl<'a> Lease<'a> {
-    /// Finds evidence that the lease expired early: a "lease not found" response that arrived before the TTL had
-    /// passed, although no revocation had been sent. Returns the grant or renewal that started the TTL, and that
-    /// response.
-    ///
-    /// TimeToLive responses are not used: they come from the leader, which may not have applied a grant that another
-    /// member acknowledged.
-    fn ended_early(&self) -> Option<(&'a Op<'a>, &'a Op<'a>)> {
-        let deadlines = self.granted.iter().chain(&self.renewed);
-        let deadlines: Vec<_> = deadlines
-            .filter_map(|op| Some((*op, op.call + granted_seconds(op)? * SECOND)))
-            .collect();
-        let mut gone: Vec<_> = self.gone.clone();
-        gone.sort_by_key(|op| response_time(op));
-        gone.into_iter().find_map(|gone| {
-            let mut revoked = self.revoked.iter().copied().chain(self.doubtful(revokes));
-            if revoked.any(|revocation| revocation.call <= response_time(gone)) {
-                return None;
-            }
-            let deadlines = deadlines.iter();
-            deadlines
-                .filter(|(renewal, until)| {
-                    renewal.latest() < gone.call && response_time(gone) < *until
-                })
-                .map(|(renewal, _)| (*renewal, gone))
-                .next()
-        })
+    /// Finds the first renewal or revocation that did not find the lease although it had to exist, with the deadline
+    /// that proves it.
+    fn ended_early(&self) -> Option<(Deadline<'a>, &'a Op<'a>)> {
+        let life = self.certain();
+        let early = self
+            .gone
+            .iter()
+            .filter_map(|gone| Some((life.deadline(Window::linearizable(gone))?, *gone)));
+        early.min_by_key(|(_, gone)| response_time(gone))
     }
 
     /// Finds an impossible TimeToLive response, with the reason. A new leader may have added `extra` seconds to the
@@ -436,9 +341,10 @@ fn finding(title: String, explanation: Vec<String>, ops: &[&Op<'_>], more: usize
     Finding { at, ..found }
 }
 
-fn ended_early_finding(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
+fn ended_early_finding(deadline: &Deadline<'_>, gone: &Op<'_>, more: usize) -> Finding {
+    let renewal = deadline.refresh;
     let seconds = granted_seconds(renewal).unwrap_or_default();
-    let left = (renewal.call + seconds * SECOND).saturating_sub(response_time(gone));
+    let left = deadline.at.saturating_sub(response_time(gone));
     let (id, left, member) = (id(renewal), ms(left), gone.member);
     let title = format!("lease {id} expired at least {left} early, according to {member}");
     let explanation = vec![

@@ -38,6 +38,9 @@ pub(super) enum Property {
     CompactedTwice,
     AfterCancel,
     UnknownWatch,
+    NotCreated,
+    CanceledWithoutCause,
+    Message,
 }
 
 impl Property {
@@ -59,6 +62,9 @@ impl Property {
             Self::CanceledTwice | Self::CompactedTwice => FindingKind::CanceledTwice,
             Self::AfterCancel => FindingKind::AfterCancel,
             Self::UnknownWatch => FindingKind::UnknownWatch,
+            Self::NotCreated => FindingKind::NotCreated,
+            Self::CanceledWithoutCause => FindingKind::CanceledWithoutCause,
+            Self::Message => FindingKind::WatchMessage,
         }
     }
 
@@ -102,6 +108,13 @@ impl Property {
             }
             Self::CanceledTwice | Self::CompactedTwice | Self::AfterCancel => {
                 "A cancellation is the last message of a watch."
+            }
+            Self::NotCreated => "The first message of a watch confirms its creation.",
+            Self::CanceledWithoutCause => {
+                "A valid watch stays open until its client cancels it or its next revision is compacted."
+            }
+            Self::Message => {
+                "A message is a creation response, a cancellation, a progress notification or a list of events, in the form that the watch requested."
             }
             Self::UnknownWatch => {
                 "A stream delivers messages only for the watches that were created on it."

@@ -79,6 +79,16 @@ impl<'a> Deliveries<'a> {
         Some((highest - i64::from(self.unfinished), at))
     }
 
+    /// The first and last revision of which the watch must have delivered every event.
+    pub(super) fn passed(&self) -> Option<(i64, i64)> {
+        let low = match (&self.start, self.first) {
+            (Some(start), Some((first, _))) => first.clamp(*start.start(), *start.end()),
+            (Some(start), None) => *start.end(),
+            (None, first) => first?.0,
+        };
+        Some((low, self.complete().max(self.progress)?.0))
+    }
+
     fn add(
         &mut self,
         property: Property,

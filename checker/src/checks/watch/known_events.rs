@@ -562,6 +562,16 @@ impl<'a> EventIndex<'a> {
         self.writers.get(&revision).map(|(op, _)| op.call)
     }
 
+    /// The acknowledged write that created a revision.
+    pub(super) fn writer_of(&self, revision: i64) -> Option<&Op<'a>> {
+        self.writers.get(&revision).map(|(op, _)| op)
+    }
+
+    /// Whether an acknowledged write accounts for all events of a revision.
+    pub(super) fn is_complete(&self, revision: i64) -> bool {
+        matches!(self.writers.get(&revision), Some((_, true)))
+    }
+
     pub(super) fn acknowledged(&self) -> usize {
         self.writers.len()
     }
@@ -680,6 +690,16 @@ impl<'a> MemberRevisions<'a> {
         let highest = self.0.get(member).map_or(&[][..], |member| &member.highest);
         let before = highest.partition_point(|(ret, _)| *ret < at);
         before.checked_sub(1).map_or(0, |last| highest[last].1)
+    }
+
+    /// Whether a process of the member started in this time span.
+    pub(super) fn has_restarted(&self, member: &str, from: u64, until: u64) -> bool {
+        let highest = self.0.get(member).map_or(&[][..], |member| &member.highest);
+        let later = &highest[highest.partition_point(|(at, _)| *at < from)..];
+        later
+            .iter()
+            .take_while(|(at, _)| *at <= until)
+            .any(|(_, revision)| *revision == 0)
     }
 
     /// An upper bound on a member's revision at a time: the lowest revision that it returned to a later request, with

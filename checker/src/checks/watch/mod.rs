@@ -7,6 +7,7 @@
 //! Evidence: every watch in the history, with its messages. The events of a revision are known from acknowledged
 //! writes, from key-values in responses, and from other watches. A write with an unknown outcome counts once one of
 //! these shows it. An event is reported as missing only if it is known and the watch has passed its revision.
+//! [`vanished`] adds the deletes that no response lists, such as those of expired leases.
 //!
 //! gauntlet adds one guarantee, prompt, with a time limit, because a silent watch satisfies all the others.
 //!
@@ -18,21 +19,27 @@
 
 mod breaches;
 mod delivered;
+mod headers;
 mod known_events;
+mod messages;
 mod progress;
 mod prompt;
 mod stray;
+mod vanished;
 
 use self::breaches::{Property, content};
 use self::delivered::Deliveries;
 use self::known_events::{EventIndex, MemberRevisions};
+use self::messages::MessageRules;
 use self::prompt::{WatchActivity, prompt};
+use self::vanished::VanishedKeys;
 use super::converges::diverged_members;
 use super::findings::{CheckResult, Findings};
 use super::served::was_held;
+use super::single_history::has_single_history;
 use crate::history::words::{count, timestamp};
 use crate::history::{EventKind, Request, Response};
-use crate::run::{Class, Run, Watch};
+use crate::run::{ApiArea, Class, Run, Watch};
 use crate::verdict::Finding;
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
@@ -46,6 +53,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let serving = WatchActivity::of(run, &watches);
     let mut findings = Findings::default();
     let (mut events, mut bookmarks, mut active) = (0, 0, 0);
+    let rules = MessageRules::of(run);
+    let is_consistent = known_events.disputed.is_empty() && has_single_history(run, &diverged);
+    let is_exact =
+        is_consistent && run.conformance.covers(ApiArea::Watches) && !run.shares_cluster();
     // Diverged members come last, so that their events are not evidence against other members.
     let groups: (Vec<_>, Vec<_>) = watches
         .iter()
@@ -56,10 +67,23 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             .iter()
             .map(|(watch, _)| Deliveries::of(watch, &mut known_events, &reached, &run.about))
             .collect();
+        let vanished =
+            (is_consistent && !group.is_empty()).then(|| VanishedKeys::of(run, &known_events));
         for ((watch, strays), mut delivered) in group.into_iter().zip(delivered) {
             events += delivered.events.len();
             bookmarks += delivered.bookmarks;
             missing(watch, &mut delivered, &known_events);
+            if let Some(vanished) = &vanished {
+                vanished.judge(watch, &mut delivered);
+            }
+            // A watch that lost or repeated events has wrong messages and headers as a consequence.
+            if delivered.breaches.is_empty() {
+                rules.judge(watch, &mut delivered.breaches);
+            }
+            if is_exact && delivered.breaches.is_empty() {
+                rules.judge_order(watch, &known_events, &mut delivered.breaches);
+                headers::judge(watch, &mut delivered, &known_events, &reached);
+            }
             prompt(watch, &mut delivered, (&known_events, &reached), &serving);
             active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));
             if delivered.breaches.is_empty() {
@@ -200,29 +224,26 @@ fn first_past(steps: &[(i64, u64)], revision: i64) -> (i64, u64) {
     steps.get(first).copied().unwrap_or_default()
 }
 
+/// Whether events of this kind pass the watch's filters.
+fn wants(watch: &Watch<'_>, kind: EventKind) -> bool {
+    match kind {
+        EventKind::Put => !watch.request.filter_put,
+        EventKind::Delete => !watch.request.filter_delete,
+    }
+}
+
 /// Finds the known events that a watch skipped.
 fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: &EventIndex<'a>) {
     let request = watch.request;
     let first = delivered.first.map(|(revision, _)| revision);
-    let low = match (&delivered.start, first) {
-        (Some(start), Some(first)) => first.clamp(*start.start(), *start.end()),
-        (Some(start), None) => *start.end(),
-        (None, Some(first)) => first,
-        (None, None) => return,
-    };
-    let complete = delivered.complete();
-    let last_event = complete.map_or(0, |(revision, _)| revision);
-    let Some((high, _)) = complete.max(delivered.progress) else {
+    let last_event = delivered.complete().map_or(0, |(revision, _)| revision);
+    let Some((low, high)) = delivered.passed() else {
         return;
     };
     for (revision, key, fact) in
         known_events.within(&request.first_key(), &request.range_end, (low, high))
     {
-        let wanted = match fact.kind {
-            EventKind::Put => !request.filter_put,
-            EventKind::Delete => !request.filter_delete,
-        };
-        if !wanted
+        if !wants(watch, fact.kind)
             || delivered.events.contains(&(revision, key, fact.kind))
             || known_events.may_be_compacted(revision, key, fact.kind)
         {

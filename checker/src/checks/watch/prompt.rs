@@ -25,7 +25,7 @@ const SECOND: u64 = 1_000_000_000;
 const SILENT_MAX: u64 = 5;
 
 /// The maximum number of revisions in one etcd watch message (`watchBatchMaxRevs`).
-const BATCH_MAX: i64 = 1_000;
+pub(super) const BATCH_MAX: i64 = 1_000;
 
 /// A watch may be silent for one more second for each multiple of this many bytes of undelivered values.
 const BYTES_PER_SECOND: usize = 500_000;
@@ -49,6 +49,8 @@ fn is_too_long(seconds: u64, known_events: &EventIndex<'_>, reported: i64) -> bo
 pub(super) struct WatchActivity<'a> {
     members: HashMap<&'a str, ServedSeconds>,
     streams: HashMap<u64, Stream>,
+    /// Whether the history shows when clients were not reading their streams. For a user's programs, it does not.
+    knows_pauses: bool,
 }
 
 #[derive(Default)]
@@ -97,7 +99,11 @@ impl<'a> WatchActivity<'a> {
         streams
             .values_mut()
             .for_each(|stream| stream.messages.sort_unstable());
-        Self { members, streams }
+        Self {
+            members,
+            streams,
+            knows_pauses: !run.has_external_clients(),
+        }
     }
 
     /// Whether the watch was open for long enough to exceed the time limit for delivering events.
@@ -241,7 +247,11 @@ pub(super) fn prompt<'a>(
             }
         }
         let asked = serving.without_progress(watch, reached, &meanwhile);
-        let taken_back = served.between(at.max(meanwhile.read_from), arrived);
+        let taken_back = if serving.knows_pauses {
+            served.between(at.max(meanwhile.read_from), arrived)
+        } else {
+            0
+        };
         let unanswered = [
             (asked, "got no response to its progress requests"),
             (taken_back, "was canceled without a confirmation"),

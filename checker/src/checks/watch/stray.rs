@@ -3,13 +3,14 @@
 //! The recorder files a message for an unknown ID under the first watch of its stream.
 
 use super::breaches::{Property, Violations};
+use super::messages::at_message;
 use crate::history::words::{count, timestamp};
 use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
 use crate::verdict::Finding;
 
 /// The watch ID of a message that is addressed to the whole stream.
-const BROADCAST_ID: i64 = -1;
+pub(super) const BROADCAST_ID: i64 = -1;
 
 /// Removes the stray messages from a watch: those after its cancellation, and those for another watch ID. Returns the
 /// watch without them, and the violations that they prove.
@@ -87,11 +88,10 @@ fn unknown_watch(message: &WatchDelivery) -> Finding {
         describe(&message.response),
         message.response.watch_id
     );
-    let arrival = format!("The message arrived at {}.", timestamp(message.at));
-    Finding::new(title, vec![arrival]).seen(message.at)
+    at_message(message, title)
 }
 
-fn describe(response: &WatchResponse) -> String {
+pub(super) fn describe(response: &WatchResponse) -> String {
     match response.events.len() {
         0 if response.created => "a creation response".to_owned(),
         0 if response.canceled => "a cancellation".to_owned(),

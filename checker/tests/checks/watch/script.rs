@@ -181,6 +181,24 @@ impl Script {
         );
     }
 
+    /// Puts a key with a lease, and deletes it at the next revision without a request.
+    pub(super) fn put_and_expire(&mut self, key: &str, lease: i64) {
+        self.revision += 1;
+        self.write(key, "v");
+        self.log.last_mut().unwrap().kv.lease = lease;
+        let put = PutRequest {
+            lease,
+            ..Self::put_request(key, "v")
+        };
+        let response = PutResponse {
+            header: header(self.revision),
+            prev_kv: None,
+        };
+        self.answered(Request::Put(put), Response::Put(response));
+        self.revision += 1;
+        self.erase(key);
+    }
+
     fn erase(&mut self, key: &str) {
         let old = self.live.remove(key);
         self.log.push(Event {

@@ -1,6 +1,6 @@
 //! Matches the messages of a watch stream to the watches that were created on it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::watch_request::RequestUnion;
@@ -26,8 +26,10 @@ pub(super) struct Watches {
     requests: VecDeque<Option<Operation>>,
     /// Open watches by the store's watch ID, with the number of responses delivered.
     open: BTreeMap<i64, (Operation, u64)>,
-    /// The IDs of open watches that the client has asked to cancel.
-    canceling: BTreeSet<i64>,
+    /// The IDs of open watches that the client has asked to cancel, with the time of the request.
+    canceling: BTreeMap<i64, u64>,
+    /// The time of the first cancel request that may be for a watch whose ID was not known yet.
+    early_cancel: Option<u64>,
     /// The history's IDs of the most recently canceled watches, by the store's ID.
     canceled: BTreeMap<i64, u64>,
     /// Whether some watch is not recorded or no longer remembered. If so, a response with an unknown watch ID may be
@@ -59,10 +61,14 @@ impl Watches {
         };
         match message.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(recorder, user, create).await,
-            Some(RequestUnion::CancelRequest(cancel))
-                if self.open.contains_key(&cancel.watch_id) =>
-            {
-                self.canceling.insert(cancel.watch_id);
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                let now = recorder.tap.now();
+                if self.open.contains_key(&cancel.watch_id) {
+                    self.canceling.entry(cancel.watch_id).or_insert(now);
+                }
+                if !self.requests.is_empty() {
+                    self.early_cancel.get_or_insert(now);
+                }
             }
             _ => {}
         }
@@ -119,7 +125,7 @@ impl Watches {
     }
 
     /// Records a message for the watches that it addresses or, if its ID is unknown, for the stream's first watch.
-    async fn deliver(&mut self, recorder: &mut ConnectionRecorder, message: WatchResponse) {
+    async fn deliver(&mut self, recorder: &mut ConnectionRecorder, mut message: WatchResponse) {
         let (watch_id, canceled) = (message.watch_id, message.canceled);
         if message.created
             && let Some(requested) = self.requests.pop_front()
@@ -138,12 +144,19 @@ impl Watches {
         } else if watch_id == BROADCAST && !self.open.contains_key(&watch_id) {
             // The store may already have removed a watch that is being canceled, so its progress does not cover that watch.
             for (id, (operation, count)) in &mut self.open {
-                if !self.canceling.contains(id) {
+                if !self.canceling.contains_key(id) {
                     *count += 1;
                     recorder.deliver(operation.id, message.clone()).await;
                 }
             }
         } else if let Some((operation, count)) = self.open.get_mut(&watch_id) {
+            let early = self.early_cancel.filter(|_| canceled);
+            message.meanwhile.taken_back = self
+                .canceling
+                .get(&watch_id)
+                .copied()
+                .or(early)
+                .unwrap_or(0);
             *count += 1;
             recorder.deliver(operation.id, message).await;
             if canceled && let Some((operation, count)) = self.open.remove(&watch_id) {

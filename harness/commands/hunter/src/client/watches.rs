@@ -1,8 +1,9 @@
 //! Opens a client's watch streams, and records their responses.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::pb::etcdserverpb as pb;
+use api::pb::etcdserverpb::watch_request::RequestUnion;
 use checker::history::{Meanwhile, Outcome, Response};
 use client::calls::Call;
 use client::rpc::{Session, error_outcome, watch_response};
@@ -74,13 +75,33 @@ async fn follow(
     let mut count = 0;
     let mut begun = Some(begun);
     let mut is_canceled = false;
+    let first_cancel = Arc::new(OnceLock::new());
+    let messages = messages.map({
+        let (shared, first_cancel) = (shared.clone(), first_cancel.clone());
+        move |message| {
+            if is_cancel_request(&message) {
+                first_cancel.get_or_init(|| shared.recorder.clock().now());
+            }
+            message
+        }
+    });
     let reading = async {
         let mut stream = session.stream(&Call::Watch.path(), messages).await?;
         while let Some(message) = stream.message().await? {
             let Ok(message) = pb::WatchResponse::decode(message.as_slice()) else {
                 break;
             };
+            // A progress notification for the whole stream can overtake the creation response.
+            if count == 0 && message.watch_id == -1 && !message.created && !message.canceled {
+                continue;
+            }
+            let mut message = watch_response(message);
             let canceled = message.canceled;
+            if canceled {
+                message.meanwhile.taken_back = first_cancel.get().copied().unwrap_or(0);
+                // The first request may have named another watch, so the confirmation has no time limit.
+                message.meanwhile.read_from = recorder.clock().now();
+            }
             count += 1;
             if let Some(begun) = begun.take() {
                 let _ = begun.send(());
@@ -90,7 +111,7 @@ async fn follow(
                 .await
                 .is_ok_and(|records| *records == HistoryState::Complete);
             if let Some(id) = id.filter(|_| is_whole) {
-                let _ = recorder.delivered(id, watch_response(message)).await;
+                let _ = recorder.delivered(id, message).await;
             }
             if canceled
                 && !std::mem::replace(&mut is_canceled, true)
@@ -113,6 +134,11 @@ async fn follow(
         Err(status) => error_outcome(&status),
     };
     let _ = recorder.returned(id, outcome).await;
+}
+
+fn is_cancel_request(message: &[u8]) -> bool {
+    pb::WatchRequest::decode(message)
+        .is_ok_and(|request| matches!(request.request_union, Some(RequestUnion::CancelRequest(_))))
 }
 
 fn watch_end(messages: u64) -> Outcome {

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{Folder, read_text, text_of};
+use checker::history::{Folder, Reader, Record, StreamRecord as _, read_text, text_of};
 use checker::linearizable;
 use checker::run::{About, ApiArea, Recorded, Run};
 use checker::verdict::{Finding, Guarantee, Judgement};
@@ -43,7 +43,7 @@ pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
 pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
-    let mut run = pair(&plan, &recorded);
+    let mut run = pair(&plan, &recorded, Folder::Dir(dir));
     let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
     test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     Ok(judgement)
@@ -89,13 +89,25 @@ pub(super) fn with_run<T>(
         records = recorded.history.list.len(),
         "checking the history"
     );
-    evaluate(&plan, &mut pair(&plan, &recorded))
+    evaluate(&plan, &mut pair(&plan, &recorded, folder))
 }
 
-fn pair<'a>(plan: &Plan, recorded: &'a Recorded) -> Run<'a> {
+fn pair<'a>(plan: &Plan, recorded: &'a Recorded, folder: Folder<'_>) -> Run<'a> {
     let mut run = Run::of(recorded, about(plan, recorded));
     run.conformance = conformance::of(plan);
+    let since = if plan.is_hunt() || run.has_external_clients() {
+        9
+    } else {
+        8
+    };
+    run.conformance.records_watch_protocol = format_minor(folder) >= Some(since);
     run
+}
+
+/// The minor version of a run directory's format.
+fn format_minor(folder: Folder<'_>) -> Option<u32> {
+    let reader = Reader::<_, Record>::new(folder.open(Record::NAME).ok()?).ok()?;
+    Some(reader.header().minor)
 }
 
 fn judge_with_story(
@@ -238,7 +250,7 @@ pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, St
     output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
     output::check_in(dir, &[(measurements::FILE, OutputKind::RunMeasurements)])?;
     output::check_in(dir, &PAGES)?;
-    let mut run = pair(&plan, &recorded);
+    let mut run = pair(&plan, &recorded, Folder::Dir(dir));
     let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
     let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     measurements::write(dir, &run)?;
@@ -269,7 +281,7 @@ pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     output::check_in(dir, &PAGES)?;
-    let (run, mut judgement) = (pair(&plan, &recorded), judgement.clone());
+    let (run, mut judgement) = (pair(&plan, &recorded, Folder::Dir(dir)), judgement.clone());
     let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     write_pages(dir, &plan, &run, &judgement, test, false)
 }

@@ -1,0 +1,91 @@
+//! Bounds the age of the state from which renewals and TimeToLive requests are served.
+//!
+//! A member forwards them to the member that it takes for the leader, which responds from its local state without a
+//! quorum (`LeaseRenew` and `leaseTimeToLive` in etcd's `etcdserver/v3_server.go`).
+
+use hashbrown::HashMap;
+
+use super::expiry::Deadlines;
+use super::response_time;
+use crate::history::Response;
+use crate::run::{Op, Run};
+use crate::state::Window;
+
+/// With larger values, committed entries may exceed the 1 MB that Raft hands over at a time. A follower can then apply
+/// an entry that the leader does not wait for yet.
+const SMALL_VALUE_MAX: usize = 4096;
+
+pub(super) struct LeaderWindows<'a> {
+    run: &'a Run<'a>,
+    deadlines: &'a Deadlines,
+    /// The time of each member's first response in each term.
+    terms: HashMap<&'a str, HashMap<u64, u64>>,
+    /// Whether a leader applies all committed entries before a TimeToLive request. Early 3.4 and 3.5 releases do not.
+    waits_for_apply: bool,
+}
+
+impl<'a> LeaderWindows<'a> {
+    pub(super) fn of(run: &'a Run<'a>, deadlines: &'a Deadlines) -> Self {
+        let mut terms: HashMap<_, HashMap<_, _>> = HashMap::new();
+        let mut largest = 0;
+        for op in &run.ops {
+            let of_member = terms.entry(op.member).or_default();
+            if let Some(header) = op.response().and_then(Response::header) {
+                let first = of_member.entry(header.raft_term).or_insert(u64::MAX);
+                *first = response_time(op).min(*first);
+            }
+            largest = op
+                .request
+                .puts()
+                .map(|put| put.value.as_slice().len())
+                .sum::<usize>()
+                .max(largest);
+        }
+        let later = run.about.releases.iter().map(|process| &process.release);
+        let is_old = later
+            .chain([&run.conformance.release])
+            .any(|release| release.starts_with("3.4.") || release.starts_with("3.5."));
+        Self {
+            run,
+            deadlines,
+            terms,
+            waits_for_apply: !is_old && largest <= SMALL_VALUE_MAX,
+        }
+    }
+
+    /// Whether the request reached the true leader, and no lease's deadline was reset from `since` until the response.
+    pub(super) fn is_stable(&self, op: &Op<'_>, since: u64) -> bool {
+        let until = response_time(op);
+        let terms = self.terms.values().flatten();
+        let current = terms
+            .filter(|(_, first)| **first <= until)
+            .map(|(term, _)| term)
+            .max();
+        let joined = current.and_then(|term| self.terms.get(op.member)?.get(term));
+        joined.is_some_and(|at| *at < op.call) && self.deadlines.are_stable(since, until)
+    }
+
+    pub(super) fn of_time_to_live(&self, op: &Op<'_>) -> Window {
+        if self.waits_for_apply && self.is_stable(op, op.call) {
+            Window::linearizable(op)
+        } else {
+            self.of_any_member(op)
+        }
+    }
+
+    /// The window of a request that any member may have served from its local state.
+    pub(super) fn of_any_member(&self, op: &Op<'_>) -> Window {
+        let from = |member: &&str| {
+            let forwarded = Op {
+                member,
+                outcome: None,
+                ..*op
+            };
+            self.run.local_windows().window(&forwarded).from
+        };
+        Window {
+            from: self.terms.keys().map(from).min().unwrap_or(0),
+            ..Window::linearizable(op)
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Checks the revisions in the headers of a watch's messages, as exactly as etcd sets them.
+//!
+//! A response to a request has the member's current revision (`recvLoop` in `v3rpc/watch.go`, `progressIfSync`). A message
+//! with events has the revision up to which they were collected (`notify` and `syncWatchers` in
+//! `mvcc/watchable_store.go`).
+
+use std::collections::VecDeque;
+
+use super::breaches::Property;
+use super::delivered::Deliveries;
+use super::known_events::{EventIndex, MemberRevisions};
+use super::messages::at_message;
+use super::prompt::BATCH_MAX;
+use super::stray::BROADCAST_ID;
+use super::wants;
+use crate::history::{WatchDelivery, WatchResponse};
+use crate::run::Watch;
+
+pub(super) fn judge(
+    watch: &Watch<'_>,
+    delivered: &mut Deliveries<'_>,
+    known_events: &EventIndex<'_>,
+    reached: &MemberRevisions<'_>,
+) {
+    let Some(start) = delivered
+        .start
+        .as_ref()
+        .filter(|_| watch.request.start_revision >= 0)
+    else {
+        return;
+    };
+    let mut batch_start = *start.start();
+    let mut requests = RequestTimes::default();
+    for (index, message) in watch.messages.iter().enumerate() {
+        let response = &message.response;
+        let revision = response.header.revision;
+        let requested = requests.earliest(watch, response);
+        let why = if response.compact_revision > 0 {
+            // etcd omits the revision here.
+            (revision != 0 && revision < response.compact_revision)
+                .then(|| "that is below the compact revision".to_owned())
+        } else if known_events
+            .sent_at(revision)
+            .is_some_and(|sent| sent > message.at)
+        {
+            Some("the write of that revision had not been sent yet".to_owned())
+        } else if response.events.is_empty() {
+            requested.and_then(|at| outdated(watch, message, at, reached))
+        } else if response.fragment {
+            None
+        } else {
+            let last = response.events[response.events.len() - 1].kv.mod_revision;
+            let is_one_batch =
+                revision.saturating_sub(std::mem::replace(&mut batch_start, last)) < BATCH_MAX;
+            let next = (is_one_batch && last < revision)
+                .then(|| next_event(watch, index, (last + 1, revision), known_events));
+            next.flatten()
+                .map(|next| format!("it lacks the event of revision {next}"))
+        };
+        if let Some(why) = why {
+            let property = if response.created {
+                Property::CreatedHeader
+            } else {
+                Property::Header
+            };
+            let title = format!("got a message whose header says {revision}, but {why}");
+            delivered.breaches.add(
+                property,
+                at_message(message, title).of_revisions(&[revision]),
+            );
+        }
+    }
+}
+
+/// The reason why a message that was built after `requested` cannot have so low a revision.
+fn outdated(
+    watch: &Watch<'_>,
+    message: &WatchDelivery,
+    requested: u64,
+    reached: &MemberRevisions<'_>,
+) -> Option<String> {
+    let member = watch.op.member;
+    let least = reached.before(member, requested);
+    (message.response.header.revision < least
+        && !reached.has_restarted(member, watch.op.call, message.at))
+    .then(|| format!("{member} had reached revision {least} before the request"))
+}
+
+/// The revision of the watch's next event after the message at `index`, if it is in `revisions`.
+fn next_event(
+    watch: &Watch<'_>,
+    index: usize,
+    revisions: (i64, i64),
+    known_events: &EventIndex<'_>,
+) -> Option<i64> {
+    let mut later = watch.messages[index + 1..].iter();
+    if let Some(next) = later.find_map(|message| message.response.events.first()) {
+        return Some(next.kv.mod_revision).filter(|next| *next <= revisions.1);
+    }
+    let first = watch.request.first_key();
+    let known = known_events.within(&first, &watch.request.range_end, revisions);
+    known
+        .filter(|(.., fact)| wants(watch, fact.kind))
+        .map(|(revision, ..)| revision)
+        .min()
+}
+
+/// Matches a watch's messages to the requests that caused them.
+#[derive(Default)]
+struct RequestTimes {
+    /// The progress requests that may still get a response.
+    progress: VecDeque<u64>,
+    /// The time of a progress request after which their number is unknown.
+    uncounted_since: Option<u64>,
+}
+
+impl RequestTimes {
+    /// The earliest time at which the next message can have been requested.
+    fn earliest(&mut self, watch: &Watch<'_>, response: &WatchResponse) -> Option<u64> {
+        let meanwhile = &response.meanwhile;
+        if meanwhile.asked_first > 0 && self.uncounted_since.is_none() {
+            self.progress.push_back(meanwhile.asked_first);
+            self.uncounted_since =
+                (meanwhile.asked_first != meanwhile.asked_last).then_some(meanwhile.asked_first);
+        }
+        if response.canceled {
+            Some(meanwhile.taken_back.max(watch.op.call))
+        } else if response.created || response.watch_id != BROADCAST_ID {
+            Some(watch.op.call)
+        } else {
+            // Only a stream's first watch has a record of all its progress requests.
+            let sent = self.progress.pop_front().or(self.uncounted_since);
+            watch
+                .request
+                .stream
+                .is_none()
+                .then(|| sent.unwrap_or(watch.op.call))
+        }
+    }
+}

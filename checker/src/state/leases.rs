@@ -1,0 +1,281 @@
+//! Which leases exist at any time.
+//!
+//! A lease may exist from its grant until a response shows that it is gone. It must exist until it is revoked, or its TTL
+//! has passed since the last grant or renewal was sent.
+
+use std::collections::BTreeMap;
+
+use api::errors::is_lease_not_found;
+use hashbrown::HashSet;
+
+use super::{Change, Register, Window};
+use crate::history::{Bytes, Outcome, Purpose, Request, Response};
+use crate::run::{Class, Op, Run};
+
+pub(crate) const SECOND: u64 = 1_000_000_000;
+
+pub(crate) type Leases<'a> = BTreeMap<i64, Lease<'a>>;
+
+/// The history of one lease ID, which can be granted again after a revocation or expiry.
+#[derive(Default)]
+pub(crate) struct Lease<'a> {
+    /// Grants that can have taken effect.
+    pub(crate) granted: Vec<&'a Op<'a>>,
+    /// Grants, renewals and revocations that the linearizability check excluded. They prove nothing, but may have taken
+    /// effect.
+    left_out: Vec<&'a Op<'a>>,
+    pub(crate) renewed: Vec<&'a Op<'a>>,
+    pub(crate) revoked: Vec<&'a Op<'a>>,
+    /// Keep-alives and revocations that did not find the lease.
+    pub(crate) gone: Vec<&'a Op<'a>>,
+    /// TimeToLive requests that got a response.
+    pub(crate) asked: Vec<&'a Op<'a>>,
+    /// Responses that prove that the lease still existed at some time.
+    pub(crate) sightings: Vec<Sighting<'a>>,
+    /// Keys that may have been attached to the lease.
+    pub(crate) keys: HashSet<&'a Bytes>,
+}
+
+/// Evidence that a lease still existed at some time.
+#[derive(Clone, Copy)]
+pub(crate) struct Sighting<'a> {
+    pub(crate) op: &'a Op<'a>,
+    /// The lease existed at this time or later.
+    pub(crate) at: u64,
+}
+
+impl<'a> Lease<'a> {
+    /// The lease requests of one kind whose responses the linearizability check found invalid, and which are therefore
+    /// not evidence.
+    pub(crate) fn doubtful(
+        &self,
+        is_of_kind: fn(&Request) -> bool,
+    ) -> impl Iterator<Item = &'a Op<'a>> {
+        let all = self.left_out.iter().copied();
+        all.filter(move |op| is_of_kind(op.request))
+    }
+
+    /// The lease's grant, if it was acknowledged and no other can have taken effect.
+    pub(crate) fn only_grant(&self) -> Option<&'a Op<'a>> {
+        match self.granted[..] {
+            [grant] if grant.class == Class::Ok && self.doubtful(grants).count() == 0 => {
+                Some(grant)
+            }
+            _ => None,
+        }
+    }
+
+    /// The changes that grants and revocations made to the grant in force.
+    fn requested_changes(&self) -> impl Iterator<Item = Change<Option<&'a Op<'a>>>> {
+        let value = |op: &'a Op<'a>| grants(op.request).then_some(op);
+        let trusted = self.granted.iter().chain(&self.revoked);
+        let doubtful = self.doubtful(|request| grants(request) || revokes(request));
+        let doubtful = doubtful.map(move |op| Change::possible(value(op), op.call, u64::MAX));
+        trusted
+            .map(move |op| Change::by(op, value(op)))
+            .chain(doubtful)
+            .chain([Change::initial(None)])
+    }
+
+    /// When the lease may exist. `absences` are the windows of further responses that did not find it.
+    pub(crate) fn possible(&self, absences: &[Window]) -> PossibleLife<'a> {
+        let gone = self.gone.iter().map(|op| Window::linearizable(op));
+        let observed = gone.chain(absences.iter().copied()).map(|window| Change {
+            is_certain: true,
+            ..Change::possible(None, window.from, window.until)
+        });
+        PossibleLife(self.requested_changes().chain(observed).collect())
+    }
+
+    /// When the lease must exist.
+    pub(crate) fn certain(&self) -> CertainLife<'a> {
+        let refreshes = self.granted.iter().chain(&self.renewed);
+        let shortest = self
+            .granted
+            .iter()
+            .filter_map(|op| granted_seconds(op))
+            .min();
+        let mut deadlines = Vec::from_iter(refreshes.filter_map(|op| {
+            // A renewal can race with a new grant of the same ID.
+            let limit = shortest.filter(|_| !grants(op.request)).unwrap_or(u64::MAX);
+            let ttl = granted_seconds(op)?.min(limit).saturating_mul(SECOND);
+            Some(Deadline {
+                refresh: op,
+                at: op.call.saturating_add(ttl),
+            })
+        }));
+        deadlines.sort_by_key(|deadline| deadline.refresh.latest());
+        let revocations = self.revoked.iter().copied().chain(self.doubtful(revokes));
+        CertainLife {
+            grant: self.requested_changes().collect(),
+            first_revocation: revocations.map(|op| op.call).min().unwrap_or(u64::MAX),
+            deadlines,
+        }
+    }
+}
+
+/// The grant in force, as requests changed it and responses showed it.
+pub(crate) struct PossibleLife<'a>(Register<Option<&'a Op<'a>>>);
+
+impl<'a> PossibleLife<'a> {
+    /// The grants that may have been in force in the window.
+    pub(crate) fn grants(&self, window: Window) -> impl Iterator<Item = &'a Op<'a>> {
+        self.0.visible(window).filter_map(|change| change.value)
+    }
+
+    pub(crate) fn may_exist(&self, window: Window) -> bool {
+        self.0.may(window, Option::is_some)
+    }
+}
+
+/// The earliest time at which a lease may expire after a grant or renewal.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline<'a> {
+    pub(crate) refresh: &'a Op<'a>,
+    pub(crate) at: u64,
+}
+
+pub(crate) struct CertainLife<'a> {
+    /// The grant in force, if leases never expired.
+    grant: Register<Option<&'a Op<'a>>>,
+    first_revocation: u64,
+    /// In the order of the responses.
+    deadlines: Vec<Deadline<'a>>,
+}
+
+impl<'a> CertainLife<'a> {
+    /// The deadline that proves that the lease existed throughout the window, if any.
+    pub(crate) fn deadline(&self, window: Window) -> Option<Deadline<'a>> {
+        let done = self
+            .deadlines
+            .partition_point(|deadline| deadline.refresh.latest() < window.from);
+        let is_applied = |deadline: &&Deadline<'_>| Some(deadline.refresh.id) == window.applied;
+        let last = self
+            .deadlines
+            .get(done)
+            .filter(is_applied)
+            .or(self.deadlines[..done].last())?;
+        let may_be_revoked =
+            self.first_revocation <= window.until && self.grant.may(window, Option::is_none);
+        (window.until < last.at && !may_be_revoked).then_some(*last)
+    }
+}
+
+/// Groups the requests of a run by lease.
+pub(crate) fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
+    let mut leases = Leases::new();
+    for op in &run.ops {
+        let may_have = op.class != Class::Definite;
+        if may_have {
+            for put in op.request.puts().filter(|put| put.lease != 0) {
+                leases.entry(put.lease).or_default().keys.insert(&put.key);
+            }
+        }
+        // An operation that fits no order may still have taken effect.
+        if run.left_out.contains(op.id) {
+            if let Request::LeaseGrant { id, .. }
+            | Request::LeaseKeepAlive { id }
+            | Request::LeaseRevoke { id } = op.request
+                && may_have
+            {
+                leases.entry(*id).or_default().left_out.push(op);
+            }
+            continue;
+        }
+        match (op.request, op.response()) {
+            // If the store chose the ID, only the response has it.
+            (Request::LeaseGrant { id: 0, .. }, Some(Response::LeaseGrant { id, .. })) => {
+                leases.entry(*id).or_default().granted.push(op);
+            }
+            (Request::LeaseGrant { id, .. }, _) if may_have => {
+                leases.entry(*id).or_default().granted.push(op);
+            }
+            (Request::LeaseRevoke { id }, _) if may_have => {
+                leases.entry(*id).or_default().revoked.push(op);
+            }
+            (Request::LeaseRevoke { id }, _) if op.outcome.is_some_and(is_not_found) => {
+                leases.entry(*id).or_default().gone.push(op);
+            }
+            (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl: ..=0, .. })) => {
+                leases.entry(*id).or_default().gone.push(op);
+            }
+            (Request::LeaseKeepAlive { id }, _) if may_have => {
+                leases.entry(*id).or_default().renewed.push(op);
+            }
+            (Request::LeaseTimeToLive { id }, Some(_)) => {
+                leases.entry(*id).or_default().asked.push(op);
+            }
+            _ => {}
+        }
+    }
+    add_sightings(run, &mut leases);
+    leases
+}
+
+/// Collects the responses that prove that a lease still existed. A remaining TTL in a TimeToLive response is not proof,
+/// because a deposed leader may report it.
+fn add_sightings<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
+    let mut barrier: Option<&Op<'_>> = None;
+    for op in run.ops.iter().filter(|op| !run.left_out.contains(op.id)) {
+        let mut add = |id: i64, at: u64| {
+            if let Some(lease) = leases.get_mut(&id) {
+                lease.sightings.push(Sighting { op, at });
+            }
+        };
+        match (op.request, op.response()) {
+            (Request::LeaseRevoke { id }, Some(_))
+            | (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl: 1.., .. })) => {
+                add(*id, op.call);
+            }
+            (Request::Put(put), Some(_)) => {
+                if put.lease != 0 {
+                    add(put.lease, op.call);
+                }
+                if op.purpose == Some(Purpose::WindDown) {
+                    barrier = Some(op);
+                }
+            }
+            (Request::Range(range), Some(Response::Range(response)))
+                if !range.serializable && range.revision <= 0 =>
+            {
+                let leased = response.kvs.iter().filter(|kv| kv.lease != 0);
+                leased.for_each(|kv| add(kv.lease, op.call));
+            }
+            // A member lists leases from its local state, which includes the last put that it acknowledged.
+            (Request::LeaseList, Some(Response::Leases { leases: listed, .. })) => {
+                let is_before = |put: &&Op<'_>| put.member == op.member && put.latest() <= op.call;
+                let Some(put) = barrier.filter(is_before) else {
+                    continue;
+                };
+                let ids = listed.iter().map(|id| u64::from_str_radix(id, 16));
+                ids.flatten().for_each(|id| add(id as i64, put.call));
+            }
+            _ => {}
+        }
+    }
+}
+
+pub(crate) fn is_not_found(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Ok { .. } => false,
+        Outcome::Error { code, message, .. } => is_lease_not_found(*code, message),
+    }
+}
+
+/// The TTL in seconds that a grant or keep-alive returned. It counts from when the request was sent.
+pub(crate) fn granted_seconds(op: &Op<'_>) -> Option<u64> {
+    match op.response()? {
+        Response::LeaseGrant { ttl, .. } | Response::LeaseKeepAlive { ttl, .. } => {
+            u64::try_from(*ttl).ok()
+        }
+        _ => None,
+    }
+}
+
+pub(crate) fn grants(request: &Request) -> bool {
+    matches!(request, Request::LeaseGrant { .. })
+}
+
+pub(crate) fn revokes(request: &Request) -> bool {
+    matches!(request, Request::LeaseRevoke { .. })
+}
