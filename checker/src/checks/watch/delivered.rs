@@ -344,9 +344,15 @@ impl<'a> Deliveries<'a> {
             && let Some((property, why)) = follows(before, event, watch)
         {
             let title = format!("got {}, followed by {words}", describe_event(before));
-            let found = of_event(event, at, title)
+            let mut found = of_event(event, at, title)
                 .because(why)
                 .of_revisions(&[before.kv.mod_revision, revision]);
+            let lost = if kv.version == 1 {
+                EventKind::Delete
+            } else {
+                EventKind::Put
+            };
+            found.facts.missing = (property == Property::Reliable).then_some(lost);
             self.breaches.add(property, found);
         }
         let fact = Fact::of_event(event, Origin::Watch(watch.op));

@@ -171,6 +171,7 @@ fn malformed(
     } = *response;
     let has_events = !response.events.is_empty();
     let is_broadcast = response.watch_id == BROADCAST_ID;
+    let is_rejection = created && canceled;
     let is_progress = !created && !canceled && !has_events;
     let breaks_fragment = |last: &WatchResponse| {
         last.fragment && (!has_events || last.header.revision != response.header.revision)
@@ -190,7 +191,7 @@ fn malformed(
             "a compact revision that does not belong in the message",
         ),
         (
-            !response.cancel_reason.is_empty() && !(created && canceled),
+            !response.cancel_reason.is_empty() && !is_rejection,
             "a cancel reason, although it was not rejected",
         ),
         (
