@@ -49,7 +49,9 @@ fn highest_minimum_ttl(run: &Run<'_>) -> i64 {
             _ => None,
         });
     // Other stores and running clusters need not use the plan's election timeout.
-    let is_configured = !run.conformance.release.is_empty() && !run.shares_cluster();
+    let is_configured = !run.conformance.release.is_empty()
+        && !run.shares_cluster()
+        && !run.conformance.has_own_command;
     let configured = is_configured.then(|| (3 * run.about.election_seconds).div_ceil(2) as i64);
     granted.chain(configured).min().unwrap_or(TTL_MAX)
 }
