@@ -38,10 +38,12 @@ pub enum Request {
         #[serde(with = "id_string")]
         id: i64,
     },
-    /// Lease.LeaseTimeToLive, with keys.
     LeaseTimeToLive {
         #[serde(with = "id_string")]
         id: i64,
+        /// Whether the lease's keys were not requested.
+        #[serde(default, skip_serializing_if = "is_default")]
+        omit_keys: bool,
     },
     LeaseList,
     /// Watch.Watch: the creation of one watcher. Its messages are watch records; the return of
@@ -396,6 +398,9 @@ pub struct WatchRequest {
     /// Whether the stream asks to be closed if the member has no leader.
     #[serde(default, skip_serializing_if = "is_default")]
     pub require_leader: bool,
+    /// The ID that the client chose for the watch; 0 if the store chooses it, or if the choice is not recorded.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub watch_id: i64,
 }
 
 impl WatchRequest {

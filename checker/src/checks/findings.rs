@@ -19,16 +19,17 @@ impl Findings {
     }
 
     /// Adds a violation that concerns one field of a response.
-    pub(super) fn add_field_violation(
-        &mut self,
-        kind: FindingKind,
-        field: &str,
-        mut finding: Finding,
-    ) {
-        finding.kind = Some(Kind {
+    pub(super) fn add_field_violation(&mut self, kind: FindingKind, field: &str, finding: Finding) {
+        let kind = Kind {
             field: field.to_owned(),
             ..Kind::new(kind)
-        });
+        };
+        self.add_classified(kind, finding);
+    }
+
+    /// Adds a violation whose kind may also name a request and its options.
+    pub(super) fn add_classified(&mut self, kind: Kind, mut finding: Finding) {
+        finding.kind = Some(kind);
         self.broken.push(finding);
     }
 

@@ -6,6 +6,7 @@
 mod auth_consistent;
 mod converges;
 mod durable;
+mod errors;
 mod headers;
 mod lease;
 mod live;
@@ -46,6 +47,7 @@ const CHECKS: &[Check] = &[
     Check { guarantee: Guarantee::Quota, engine: "alarms-by-log 2", judge: quota::judge },
     Check { guarantee: Guarantee::ProcessStaysUp, engine: "process-exits 1", judge: process_stays_up::judge },
     Check { guarantee: Guarantee::Live, engine: "serves-within-30s 1", judge: live::judge },
+    Check { guarantee: Guarantee::Errors, engine: "causes-by-request 1", judge: errors::judge },
     Check { guarantee: Guarantee::Headers, engine: "counters-by-process 1", judge: headers::judge },
     Check { guarantee: Guarantee::Locks, engine: "holders-by-name 1", judge: locks::judge },
 ];
@@ -76,6 +78,7 @@ impl Check {
                 | G::Permitted
                 | G::Membership
                 | G::Quota
+                | G::Errors
                 | G::Headers
         )
     }

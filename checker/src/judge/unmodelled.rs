@@ -20,7 +20,7 @@ impl Guarantee {
             UnmodelledEffect::Keys => {
                 matches!(
                     self,
-                    G::Linearizable | G::Durable | G::Watch | G::Lease | G::Locks
+                    G::Linearizable | G::Durable | G::Watch | G::Lease | G::Locks | G::Errors
                 )
             }
             UnmodelledEffect::Availability => self == G::Live,
@@ -87,7 +87,11 @@ pub(super) fn limit_reports(run: &Run<'_>, reports: &mut [CheckReport]) {
         };
         let stands = match guarantee {
             Guarantee::Linearizable => report.verdict == Verdict::Violated,
-            Guarantee::Watch | Guarantee::Lease | Guarantee::Locks | Guarantee::Permitted => {
+            Guarantee::Watch
+            | Guarantee::Lease
+            | Guarantee::Locks
+            | Guarantee::Errors
+            | Guarantee::Permitted => {
                 let before = limit.check_before(run, |prefix| checks::one(prefix, guarantee));
                 if let Some(before) = before {
                     *report = before;

@@ -100,6 +100,7 @@ impl Signature {
         "version",
         "value",
         "lease",
+        "lease_id",
         "ahead",
         "behind",
         "apart",

@@ -201,7 +201,7 @@ pub(super) fn role(request: &Request, seen: CallResult<'_>) -> Result<Role, &'st
         (Request::Delete(_), Response::Delete(_)) => Role::Read(revision),
         (Request::Txn(txn), Response::Txn(answer)) => {
             if !same_shape(txn, answer) {
-                return Err(OTHER_KIND);
+                return Err("does not have one result for each operation of the reported branch");
             }
             match (took_effect(answer), is_serializable(txn)) {
                 (true, _) => Role::Write(revision),

@@ -33,7 +33,7 @@ const SECOND_SEARCH_STEPS: u64 = 1_000_000;
 enum Round {
     Holds(Vec<OrderStep>),
     Violated(Vec<Finding>),
-    /// Responses that etcd could never send. They do not prove a violation by the store.
+    /// Responses that etcd could never send. They prove no violation if the records may be [partial](Options::partial).
     Malformed(Vec<Finding>),
     Inconclusive {
         reached: i64,
@@ -115,7 +115,8 @@ pub(super) fn judge(
                 }
                 (&mut witness, found)
             }
-            Round::Malformed(found) => (&mut malformed, found),
+            Round::Malformed(found) if options.partial => (&mut malformed, found),
+            Round::Malformed(found) => (&mut witness, found),
             Round::Holds(found) => {
                 order = Ok(found);
                 break;
@@ -148,7 +149,7 @@ pub(super) fn judge(
     if order.is_err() {
         left_out.unchecked_since = Some(0);
     }
-    // Malformed responses prove no violation, but the rest cannot be said to hold without them.
+    // Malformed partial responses prove no violation, but the rest cannot be said to hold without them.
     if let Some(first) = malformed.first() {
         order = order.and(Err((1, first.title.clone())));
     }

@@ -101,7 +101,7 @@ pub(crate) fn rule_of(request: &Request, outcome: &Outcome) -> Option<&'static R
     }
 }
 
-fn kind_of(request: &Request) -> RequestKind {
+pub(crate) fn kind_of(request: &Request) -> RequestKind {
     match request {
         Request::Range(_) => RequestKind::Range,
         Request::Put(_) => RequestKind::Put,

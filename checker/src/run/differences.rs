@@ -226,6 +226,25 @@ impl<'a> Run<'a> {
         }
         counts
     }
+
+    /// Counts the clients' failed requests of each kind that never succeeded, apart from [`Self::unimplemented`] ones.
+    pub fn never_succeeded(&self) -> BTreeMap<&'static str, usize> {
+        let mut counts = BTreeMap::new();
+        for op in self.traffic() {
+            if matches!(op.outcome, Some(Outcome::Error { .. })) && !is_unimplemented(op) {
+                *counts.entry(op.request.kind()).or_default() += 1;
+            }
+        }
+        // A watch that was created has succeeded, even if its stream failed later.
+        let created = self
+            .watches
+            .iter()
+            .filter(|watch| !watch.messages.is_empty());
+        let acknowledged = self.traffic().iter().filter(|op| op.response().is_some());
+        let successes = created.map(|watch| &watch.op).chain(acknowledged);
+        counts.retain(|kind, _| !successes.clone().any(|op| op.request.kind() == *kind));
+        counts
+    }
 }
 
 fn is_unimplemented(op: &Op<'_>) -> bool {

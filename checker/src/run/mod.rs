@@ -19,8 +19,8 @@ mod until;
 mod watch;
 
 pub use crate::history::OperationId;
-pub(crate) use class::rule_of;
 pub use class::{Class, class_of, error_text, is_last_word};
+pub(crate) use class::{kind_of, rule_of};
 pub use conformance::{ApiArea, Conformance};
 pub use differences::StoreDifferences;
 pub(crate) use differences::{

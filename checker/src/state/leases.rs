@@ -202,7 +202,7 @@ pub(crate) fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
             (Request::LeaseKeepAlive { id }, _) if may_have => {
                 leases.entry(*id).or_default().renewed.push(op);
             }
-            (Request::LeaseTimeToLive { id }, Some(_)) => {
+            (Request::LeaseTimeToLive { id, .. }, Some(_)) => {
                 leases.entry(*id).or_default().asked.push(op);
             }
             _ => {}

@@ -7,6 +7,7 @@ pub(crate) mod accounts;
 pub(crate) mod alarms;
 pub(crate) mod counters;
 pub(crate) mod epochs;
+pub(crate) mod keys;
 pub(crate) mod leaders;
 pub(crate) mod lease_keys;
 pub(crate) mod leases;

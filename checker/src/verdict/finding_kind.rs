@@ -66,7 +66,7 @@ finding_kinds! {
     Deleted "deleted" "a delete reports the wrong number of keys";
     Refusal "refusal" "a request failed that had to succeed, or the reverse";
     Branch "branch" "a transaction took the wrong branch";
-    Shape "shape" "a response belongs to a different kind of request";
+    Shape "shape" "a response does not have the form that its request asks for, or lacks its revision";
     WrongSuccess "wrong-success" "a request succeeded that had to be rejected";
     NoEffect "no-effect" "a request created a revision without changing a key";
     NoRevision "no-revision" "a lease with keys was revoked without creating a revision";
@@ -198,6 +198,9 @@ finding_kinds! {
     Alarm "alarm" "a response reports the wrong alarms (field `errors` for Status)";
     NoAlarm "no-alarm" "a request was rejected because of an alarm that cannot have been active";
     WrittenWhenCorrupt "written-when-corrupt" "a write succeeded during a CORRUPT alarm";
+
+    // Errors.
+    ImpossibleError "impossible-error" "a request failed with an error whose cause cannot have existed";
 
     // Headers.
     Identity "identity" "a header has the wrong cluster ID or member ID";

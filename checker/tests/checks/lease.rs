@@ -38,7 +38,14 @@ fn left(sim: &mut Sim, ttl: i64, keys: &[&str]) {
         granted_ttl: 60,
         keys: keys.iter().map(|key| (*key).into()).collect(),
     };
-    respond(sim, Request::LeaseTimeToLive { id: 7 }, response);
+    respond(
+        sim,
+        Request::LeaseTimeToLive {
+            id: 7,
+            omit_keys: false,
+        },
+        response,
+    );
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod auth_consistent;
 mod converges;
 mod damaged;
 mod durable;
+mod errors;
 mod headers;
 mod judge;
 mod lease;

@@ -357,7 +357,14 @@ fn watches_and_leases_must_not_leak_forbidden_keys() {
                 granted_ttl: 1,
                 keys: vec![key.into()],
             };
-            answered(&mut sim, Request::LeaseTimeToLive { id: 7 }, left);
+            answered(
+                &mut sim,
+                Request::LeaseTimeToLive {
+                    id: 7,
+                    omit_keys: false,
+                },
+                left,
+            );
             expect(&sim.finish(), Permitted, verdict);
         }
     }
@@ -376,7 +383,14 @@ fn lease_may_show_a_key_that_is_concurrently_reattached() {
         granted_ttl: 1,
         keys: vec!["b/1".into()],
     };
-    answered(&mut sim, Request::LeaseTimeToLive { id: 7 }, left);
+    answered(
+        &mut sim,
+        Request::LeaseTimeToLive {
+            id: 7,
+            omit_keys: false,
+        },
+        left,
+    );
     sim.apply(&put, ALL);
     sim.end(again, "m2", &put, End::Ok);
     let report = expect(&sim.finish(), Permitted, Holds);

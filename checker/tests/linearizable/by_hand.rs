@@ -369,6 +369,15 @@ fn a_missing_lease_hides_nothing_else() {
     let mut history = Builder::default();
     history.op((0, 10), 1, grant(7, 60), granted(1, 7, 60));
     history.op((11, 20), 1, put_lease("a", "1", 7), put_at(2));
+    let mut invented = history.clone();
+    invented.op(
+        (21, 30),
+        2,
+        keys_only("a"),
+        got(2, &[leased(kv("a", "", 2, 2, 1), 8)]),
+    );
+    assert_eq!(rest(&invented).0, ["range content lease_id"]);
+
     history.op((21, 30), 2, keys_only("a"), got(2, &[kv("a", "", 2, 2, 1)]));
     let (found, left) = rest(&history);
     assert_eq!(found, ["range content lease"]);
@@ -475,20 +484,18 @@ fn a_transaction_is_applied_at_one_revision() {
     assert!(left.order.is_ok(), "{left:?}");
 }
 
-/// A malformed response makes the verdict inconclusive, but does not hide other violations.
 #[test]
-fn malformed_response_is_excluded_from_the_check() {
+fn a_malformed_response_is_a_violation_and_hides_no_other() {
     let mut history = Builder::default();
     history.op((0, 10), 1, put("a", "1"), deleted(2, 1));
     history.op((11, 20), 1, put("a", "2"), put_at(3));
-    let outcome = history.check();
-    let Outcome::Inconclusive { why, .. } = &outcome else {
-        panic!("{outcome:#?}")
-    };
-    assert!(why.contains("different kind of request"), "{why}");
+    let (found, left) = rest(&history);
+    assert_eq!(found, ["put shape "]);
+    assert!(left.order.is_ok(), "{left:?}");
     history.op((21, 30), 2, get("a"), got(2, &[kv("a", "1", 2, 2, 1)]));
-    let finding = history.violated();
-    assert!(finding.title.starts_with("stale read"), "{finding:?}");
+    let (mut found, _) = rest(&history);
+    found.sort();
+    assert_eq!(found, [" inversion ", "put shape "]);
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl<'a> Row<'a> {
             Request::LeaseGrant { id, .. }
             | Request::LeaseRevoke { id }
             | Request::LeaseKeepAlive { id }
-            | Request::LeaseTimeToLive { id } => self.tag_lease(*id),
+            | Request::LeaseTimeToLive { id, .. } => self.tag_lease(*id),
             Request::Watch(watch) => {
                 self.watch = Some(self.id.1);
                 self.tag_keys(&watch.key, &watch.range_end);

@@ -127,7 +127,10 @@ impl Story {
                 story.about = about.trim_start().to_owned();
             }
         }
-        if let Some(sentence) = unimplemented(report.run) {
+        for sentence in [never_succeeded(report.run), unimplemented(report.run)]
+            .into_iter()
+            .flatten()
+        {
             story.about = format!("{} {sentence}", story.about)
                 .trim_start()
                 .to_owned();
@@ -174,6 +177,15 @@ impl Story {
     pub fn place(&self) -> String {
         format!("{} on {}", self.scenario, self.store)
     }
+}
+
+/// Names the kinds of request that always failed, if there were any.
+fn never_succeeded(run: &Run<'_>) -> Option<String> {
+    let counts = run.never_succeeded().into_iter();
+    let kinds = Vec::from_iter(
+        counts.map(|(kind, failed)| format!("{kind} ({})", count(failed, "request"))),
+    );
+    (!kinds.is_empty()).then(|| format!("Never succeeded: {}.", kinds.join(", ")))
 }
 
 /// Describes the requests that the store rejected as not implemented, if there were any.

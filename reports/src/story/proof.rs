@@ -328,7 +328,7 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
             .map(String::as_str)
             .filter(|_| !order),
         revision: order,
-        lease: field == "lease",
+        lease: field == "lease" || field == "lease_id",
         count: kind == Some(FindingKind::Count),
     };
     let mut requests: Vec<_> = ops.iter().map(|op| of_op(op, focus)).collect();
@@ -479,7 +479,7 @@ fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
         history::Request::LeaseGrant { ttl, .. } => format!("asks for a lease of {ttl} s"),
         history::Request::LeaseRevoke { id } => format!("revokes lease {id:x}"),
         history::Request::LeaseKeepAlive { id } => format!("renews lease {id:x}"),
-        history::Request::LeaseTimeToLive { id } => format!("asks for lease {id:x}"),
+        history::Request::LeaseTimeToLive { id, .. } => format!("asks for lease {id:x}"),
         history::Request::Watch(watch) => {
             let from = match watch.start_revision {
                 ..=0 => String::new(),

@@ -310,6 +310,7 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
         }
         FindingKind::PhantomRevision => "The revision increased without a write.".into(),
         FindingKind::Deleted => "A delete returned a wrong number of deleted keys.".into(),
+        FindingKind::Shape => "A response is malformed.".into(),
         FindingKind::Previous => "A response has a wrong previous value.".into(),
         FindingKind::Content if field == "lease" && is_keys_only => {
             "Keys-only reads report the wrong lease.".into()

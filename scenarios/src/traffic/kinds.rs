@@ -107,7 +107,7 @@ weights! {
     LeaseGrantNegative lease_grant_negative = 0 [Lease]
     LeaseRevoke lease_revoke = 1 [Lease]
     LeaseKeepAlive lease_keep_alive = 1 [Lease]
-    /// LeaseTimeToLive request that also lists the lease's keys.
+    /// LeaseTimeToLive request that usually also lists the lease's keys.
     LeaseTimeToLive lease_time_to_live = 1 [Lease]
     /// Revocation of a lease that any client has requested.
     LeaseRevokeAny lease_revoke_any = 0 [Lease]
@@ -163,4 +163,6 @@ weights! {
     ElectionLeader election_leader = 0 [Locks]
     /// Revocation of the last lease that any client has requested.
     LeaseRevokeNewest lease_revoke_newest = 0 [Lease]
+    /// A conditional transaction, possibly nested, with serializable reads and a put that keeps the value or the lease.
+    TxnOptions txn_options = 0 [Txn, TxnOptions, PutOptions]
 }

@@ -66,7 +66,7 @@ pub(super) fn was_renewing(
     let expects_expiry = later.any(|request| {
         let is_about_keys = |range: KeyRange<'_>| expiry.keys().any(|kv| range.contains(&kv.key));
         match request.request {
-            Request::LeaseTimeToLive { id } => *id == expiry.lease,
+            Request::LeaseTimeToLive { id, .. } => *id == expiry.lease,
             Request::Watch(watch) => is_about_keys(KeyRange::new(&watch.key, &watch.range_end)),
             other => {
                 request.call < expiry.gone_at.saturating_add(REACTION_TIME)

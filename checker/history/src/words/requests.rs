@@ -24,7 +24,7 @@ pub fn request(request: &Request, detail: Detail) -> String {
         },
         Request::LeaseRevoke { id } => format!("lease revoke {id:x}"),
         Request::LeaseKeepAlive { id } => format!("lease keep-alive {id:x}"),
-        Request::LeaseTimeToLive { id } => format!("lease time-to-live {id:x}"),
+        Request::LeaseTimeToLive { id, .. } => format!("lease time-to-live {id:x}"),
         Request::LeaseList => "lease list".into(),
         Request::Watch(asked) => watch(asked, detail),
         Request::Authenticate { user, password } => {

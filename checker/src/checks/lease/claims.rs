@@ -302,7 +302,7 @@ impl<'a> Claims<'a> {
             }
             (
                 // Exhaustive, because `judge_keys` applies only if the keys were requested.
-                Request::LeaseTimeToLive { id },
+                Request::LeaseTimeToLive { id, omit_keys },
                 Some(Response::LeaseTimeToLive {
                     ttl,
                     granted_ttl,
@@ -315,7 +315,9 @@ impl<'a> Claims<'a> {
                     && self.judge_granted_ttl(op, *id, window, ("granted_ttl", *granted_ttl))
                 {
                     self.judge_remaining_ttl(op, *id, *ttl);
-                    self.judge_keys(op, *id, window, keys);
+                    if !omit_keys {
+                        self.judge_keys(op, *id, window, keys);
+                    }
                 }
             }
             _ => {}

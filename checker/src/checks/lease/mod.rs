@@ -323,7 +323,7 @@ fn id(op: &Op<'_>) -> String {
             Request::LeaseGrant { id, .. }
             | Request::LeaseRevoke { id }
             | Request::LeaseKeepAlive { id }
-            | Request::LeaseTimeToLive { id },
+            | Request::LeaseTimeToLive { id, .. },
             _,
         ) => format!("{id:x}"),
         _ => String::new(),

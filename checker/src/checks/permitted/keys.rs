@@ -236,7 +236,8 @@ impl Violation<'_> {
     /// If not, the member checked permissions against its own stale key list and then returned the leader's list. Every
     /// etcd release does that, so it is reported as a remark and not as a violation.
     fn member_knew(&self, run: &Run<'_>) -> bool {
-        let (Request::LeaseTimeToLive { id }, Some(need)) = (self.op.request, &self.need) else {
+        let (Request::LeaseTimeToLive { id, .. }, Some(need)) = (self.op.request, &self.need)
+        else {
             return true;
         };
         let applied = needs::applied(run, &self.op);

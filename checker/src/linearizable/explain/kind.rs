@@ -125,6 +125,11 @@ impl Explainer<'_, '_> {
             }
             (other, _) => (other.kind(), Vec::new()),
         };
+        // A bug that omits leases from keys-only ranges must not explain an invented lease.
+        let is_invented = field == "lease"
+            && options.contains(&"keys_only")
+            && wrong.is_some_and(|kv| kv.lease != 0);
+        let field = if is_invented { "lease_id" } else { field };
         Kind {
             request: request.to_owned(),
             options: options.into_iter().map(str::to_owned).collect(),

@@ -33,7 +33,9 @@ impl Explainer<'_, '_> {
             format!("{}.", self.full(op)),
             "This is not a valid response in the etcd API, so it is treated as missing.".to_owned(),
         ];
-        self.finding(title, lines, &[op])
+        let mut finding = self.finding(title, lines, &[op]);
+        finding.kind = Some(self.kind(FindingKind::Shape, op, None, None, ""));
+        finding
     }
 
     /// Explains why a compaction, or an error about a compacted or future revision, has no valid position in the order.

@@ -97,7 +97,14 @@ fn only_a_deposed_leader_may_not_know_a_new_lease() {
             granted_ttl: 0,
             keys: Vec::new(),
         };
-        respond(&mut sim, Request::LeaseTimeToLive { id: 7 }, gone);
+        respond(
+            &mut sim,
+            Request::LeaseTimeToLive {
+                id: 7,
+                omit_keys: false,
+            },
+            gone,
+        );
         finds(sim, expected);
     }
 }

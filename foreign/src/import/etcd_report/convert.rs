@@ -178,6 +178,7 @@ impl Converter {
             fragment: false,
             stream: None,
             require_leader: false,
+            watch_id: 0,
         });
         self.history.record(Record::Invoke(Invoke {
             id,

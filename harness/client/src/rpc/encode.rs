@@ -121,7 +121,7 @@ pub fn watch_create(r: &WatchRequest) -> pb::WatchRequest {
                 filters,
                 prev_kv: r.prev_kv,
                 fragment: r.fragment,
-                ..Default::default()
+                watch_id: r.watch_id,
             },
         )),
     }

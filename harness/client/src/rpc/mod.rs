@@ -16,5 +16,5 @@ mod session;
 pub use self::decode::watch_response;
 pub use self::encode::watch_create;
 pub use self::raw::Until;
-pub use self::session::{Credentials, Endpoint, Identities, Session, Tls};
+pub use self::session::{Credentials, Endpoint, Identities, RenewalStream, Session, Tls};
 pub use self::session::{error_outcome, password_name_of};

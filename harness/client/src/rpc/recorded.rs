@@ -47,7 +47,10 @@ pub fn request(call: Call, bytes: &[u8]) -> Option<Request> {
         }
         Call::LeaseTimeToLive => {
             let pb::LeaseTimeToLiveRequest { id, keys } = read(bytes)?;
-            keys.then_some(Request::LeaseTimeToLive { id })?
+            Request::LeaseTimeToLive {
+                id,
+                omit_keys: !keys,
+            }
         }
         Call::LeaseLeases => Request::LeaseList,
         Call::Watch => Request::Watch(watch(read(bytes)?)?),
@@ -256,6 +259,7 @@ fn watch(r: pb::WatchRequest) -> Option<WatchRequest> {
         fragment: r.fragment,
         stream: None,
         require_leader: false,
+        watch_id: 0,
     })
 }
 

@@ -127,7 +127,10 @@ macro_rules! client {
     };
 }
 
+mod renewals;
 mod services;
+
+pub use self::renewals::RenewalStream;
 
 impl Session {
     /// Creates a channel that connects on first use and reconnects after each disconnect. Fails if the address or the
@@ -220,11 +223,7 @@ impl Session {
         if let Request::Authenticate { user, password } = request {
             return self.log_in(user, password, limit).await;
         }
-        match tokio::time::timeout(limit, self.send(request)).await {
-            Ok(Ok(response)) => Outcome::Ok { response },
-            Ok(Err(status)) => error_outcome(&status),
-            Err(_) => deadline_outcome(limit),
-        }
+        outcome_within(limit, self.send(request)).await
     }
 
     fn log_in<'a>(
@@ -271,6 +270,14 @@ impl Session {
             status
         })?);
         Ok(response.header)
+    }
+}
+
+async fn outcome_within(limit: Duration, response: ResponseFuture<'_>) -> Outcome {
+    match tokio::time::timeout(limit, response).await {
+        Ok(Ok(response)) => Outcome::Ok { response },
+        Ok(Err(status)) => error_outcome(&status),
+        Err(_) => deadline_outcome(limit),
     }
 }
 

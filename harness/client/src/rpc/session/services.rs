@@ -12,7 +12,7 @@ use checker::history::{
 use prost::Message;
 use tonic::Status;
 
-use super::{ResponseFuture, Session, password_by_name};
+use super::{RenewalStream, ResponseFuture, Session, password_by_name};
 use crate::calls::Call;
 use crate::rpc::maintenance::SnapshotSummary;
 use crate::rpc::{Until, decode, encode, locks, recorded};
@@ -91,19 +91,13 @@ impl Session {
                 pb::LeaseRevokeRequest { id }.encode_to_vec(),
             ),
             Request::LeaseKeepAlive { id } => {
-                let message = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
-                let responses = self
-                    .exchange(&Call::LeaseKeepAlive.path(), message, Until::First)
-                    .await?;
-                if responses.is_empty() {
-                    return Err(Status::unknown(
-                        "the keep-alive stream closed without a response",
-                    ));
-                }
-                return decode_response(Call::LeaseKeepAlive, &responses);
+                return RenewalStream::default().send(self, id).await;
             }
-            Request::LeaseTimeToLive { id } => {
-                let message = pb::LeaseTimeToLiveRequest { id, keys: true };
+            Request::LeaseTimeToLive { id, omit_keys } => {
+                let message = pb::LeaseTimeToLiveRequest {
+                    id,
+                    keys: !omit_keys,
+                };
                 (Call::LeaseTimeToLive, message.encode_to_vec())
             }
             Request::LeaseList => (Call::LeaseLeases, Vec::new()),
@@ -413,7 +407,7 @@ fn read<A: Message + Default>(response: &[u8]) -> Result<A, Status> {
     A::decode(response).map_err(|error| Status::internal(error.to_string()))
 }
 
-fn decode_response(call: Call, messages: &[Vec<u8>]) -> Result<Response, Status> {
+pub(super) fn decode_response(call: Call, messages: &[Vec<u8>]) -> Result<Response, Status> {
     recorded::response(call, messages)
         .ok_or_else(|| Status::internal(format!("cannot decode the response to {call}")))
 }

@@ -238,6 +238,7 @@ fn function_of(operation: Operation) -> &'static str {
         | Op::TxnMulti
         | Op::TxnAcrossPrefixes
         | Op::TxnNested
+        | Op::TxnOptions
         | Op::TxnPrevKv
         | Op::ListAppend
         | Op::KubeCreate

@@ -85,7 +85,10 @@ impl Nemesis {
 
     /// The TTL with which a lease was granted. `None` once etcd has revoked it.
     async fn granted_ttl(&self, id: i64) -> anyhow::Result<Option<Duration>> {
-        let request = Request::LeaseTimeToLive { id };
+        let request = Request::LeaseTimeToLive {
+            id,
+            omit_keys: false,
+        };
         match self
             .admin
             .insist(Purpose::Nemesis, request, STEP_LIMIT)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use checker::history::{ErrorOrigin, Outcome, Request, Response};
 use client::recorder::{Recorder, RecorderGone};
-use client::rpc::{Credentials, Endpoint, Session};
+use client::rpc::{Credentials, Endpoint, RenewalStream, Session};
 use scenarios::plan::{ClientPlan, TrafficPlan};
 use tokio::task::JoinSet;
 
@@ -24,6 +24,7 @@ pub struct Client {
     watches_max: usize,
     draw: Draw,
     session: Session,
+    renewals: RenewalStream,
     /// The client authenticates with its TLS certificate and needs no token.
     by_certificate: bool,
     recorder: Recorder,
@@ -53,6 +54,7 @@ impl Client {
                 &shared,
             ),
             session,
+            renewals: RenewalStream::default(),
             by_certificate,
             recorder,
             shared,
@@ -160,7 +162,7 @@ impl Client {
         } else {
             None
         };
-        let session = &mut self.session;
+        let (session, mut renewals) = (&mut self.session, std::mem::take(&mut self.renewals));
         let limit = self.request_timeout;
         let outcome = self
             .recorder
@@ -169,9 +171,15 @@ impl Client {
                 &self.plan.member,
                 user.as_deref(),
                 request.clone(),
-                async |r| session.call(r, limit).await,
+                async |request| match request {
+                    Request::LeaseKeepAlive { id } => renewals.renew(session, *id, limit).await,
+                    _ => session.call(request, limit).await,
+                },
             )
             .await?;
+        if self.draw.renews_next() {
+            self.renewals = renewals;
+        }
         self.shared.counters.count(outcome.response().is_some());
         if let Some(response) = outcome.response() {
             self.shared.seen.writes.add(&request, response);

@@ -26,6 +26,9 @@ const OUTGOING_MAX: usize = 4;
 /// The watch ID of a response that applies to all watches on the stream.
 const BROADCAST_WATCH_ID: i64 = -1;
 
+/// The lowest watch ID that clients choose. It is far above the IDs that etcd assigns.
+const FIRST_CHOSEN_WATCH_ID: i64 = 1 << 40;
+
 /// How long a stream is read after its last watch was canceled, so that messages after the cancellation are recorded.
 const LINGER: Duration = Duration::from_millis(50);
 
@@ -154,6 +157,14 @@ impl Watches {
         mut request: WatchRequest,
     ) -> Result<(), RecorderGone> {
         request.stream = self.all.first().map(|first| first.id);
+        // Other stores may not support chosen IDs.
+        let number = i64::from(who.client) + self.all.len() as i64;
+        let chooses_id = self.shared.confirms_in_order && number % 4 == 3;
+        request.watch_id = if chooses_id {
+            FIRST_CHOSEN_WATCH_ID + number
+        } else {
+            0
+        };
         let invocation = Request::Watch(request.clone());
         let id = self
             .recorder

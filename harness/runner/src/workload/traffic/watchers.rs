@@ -247,6 +247,7 @@ impl Watcher {
             fragment: self.rng.random_bool(0.5),
             stream: None,
             require_leader: false,
+            watch_id: 0,
         };
         (start, request)
     }

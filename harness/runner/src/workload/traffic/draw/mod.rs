@@ -58,6 +58,8 @@ pub(super) struct Draw {
     compaction: Compaction,
     seen: BTreeMap<Bytes, KeyValue>,
     held: Vec<i64>,
+    /// A lease to renew next, on the stream of the previous renewal.
+    renewal: Option<i64>,
     lists: Lists,
     /// The remaining requests of an attempt to acquire a lock or win an election.
     attempt: VecDeque<Request>,
@@ -92,6 +94,7 @@ impl Draw {
             compaction: Compaction::default(),
             seen: BTreeMap::new(),
             held: Vec::new(),
+            renewal: None,
             lists: Lists::new(seed, client, profile.keys),
             attempt: VecDeque::new(),
             tombstone: Tombstone::default(),
@@ -112,7 +115,14 @@ impl Draw {
         })
     }
 
+    pub(super) fn renews_next(&self) -> bool {
+        self.renewal.is_some()
+    }
+
     pub(super) async fn next(&mut self) -> Request {
+        if let Some(id) = self.renewal.take() {
+            return Request::LeaseKeepAlive { id };
+        }
         if let Some(next) = self.attempt.pop_front() {
             return next;
         }
@@ -252,6 +262,7 @@ impl Draw {
                 };
                 Request::Txn(txn_of(TxnOp::Txn(txn_of(op))))
             }
+            Operation::TxnOptions => Request::Txn(self.txn_with_options()),
             Operation::TxnPrevKv => {
                 let put = PutRequest {
                     prev_kv: true,
@@ -268,11 +279,17 @@ impl Draw {
             }
             Operation::LeaseKeepAlive if !self.held.is_empty() => {
                 let at = self.rng.random_range(0..self.held.len());
+                if self.rng.random_bool(0.25) {
+                    self.renewal = Some(self.held[(at + 1) % self.held.len()]);
+                }
                 Request::LeaseKeepAlive { id: self.held[at] }
             }
             Operation::LeaseTimeToLive if !self.held.is_empty() => {
                 let at = self.rng.random_range(0..self.held.len());
-                Request::LeaseTimeToLive { id: self.held[at] }
+                Request::LeaseTimeToLive {
+                    id: self.held[at],
+                    omit_keys: self.rng.random_bool(0.25),
+                }
             }
             Operation::LeaseGrant
             | Operation::PutLease
@@ -288,6 +305,7 @@ impl Draw {
             },
             Operation::LeaseTimeToLiveAny => Request::LeaseTimeToLive {
                 id: self.any_lease(),
+                omit_keys: false,
             },
             Operation::LeaseGrantNegative => match self.grant() {
                 Request::LeaseGrant { id, ttl } => Request::LeaseGrant { id: -id, ttl },

@@ -81,6 +81,36 @@ impl Draw {
         }
     }
 
+    /// A conditional [partial put](Self::partial_put) or serializable read, possibly nested in another conditional
+    /// transaction.
+    pub(super) fn txn_with_options(&mut self) -> TxnRequest {
+        let put = self.partial_put();
+        let key = put.key.clone();
+        let read = TxnOp::Range(RangeRequest {
+            key: key.clone(),
+            serializable: self.has_serializable,
+            ..Default::default()
+        });
+        let first = if self.rng.random_bool(0.7) {
+            TxnOp::Put(put)
+        } else {
+            read.clone()
+        };
+        let is_nested = self.rng.random_bool(0.5);
+        let mut conditional = |op| TxnRequest {
+            compare: vec![self.guard(&key)],
+            success: vec![op, read.clone()],
+            failure: vec![read.clone()],
+            ..Default::default()
+        };
+        let txn = conditional(first);
+        if is_nested {
+            conditional(TxnOp::Txn(txn))
+        } else {
+            txn
+        }
+    }
+
     /// A comparison over all keys of a prefix.
     pub(super) fn prefix_guard(&mut self, prefix: &str) -> Compare {
         let key = Bytes::from(prefix);
