@@ -43,7 +43,7 @@ pub struct Conformance {
     pub release: String,
     /// Every flag that the plan passes to any member at any time, besides gauntlet's own.
     pub flags: Vec<String>,
-    /// Whether a user's command starts the members, so that they may have flags besides [`Self::flags`].
+    /// Whether a user's command or environment may configure the members beyond [`Self::flags`].
     pub has_own_command: bool,
     /// Whether the history has every watch's creation response, watch ID and cancel request. Imported histories and old
     /// run directories do not.

@@ -23,7 +23,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     if !run.conformance.covers(ApiArea::Errors) {
         return CheckResult::NotRun("the store is not declared to reject requests as etcd does");
     }
-    let limits = Limits::of(&run.conformance.flags);
+    let limits = Limits::of(&run.conformance);
     let mut violations = Violations::default();
     let (mut responses, mut errors, mut plausible) = (0, 0, Vec::new());
     for op in run.ops.iter().filter(|op| is_single_request(op)) {

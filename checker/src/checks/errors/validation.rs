@@ -5,13 +5,13 @@ use std::ops::{RangeBounds as _, RangeInclusive};
 
 use crate::history::{Bytes, DeleteRequest, PutRequest, Request, TxnOp, TxnRequest};
 use crate::model::bounds;
-use crate::run::Op;
+use crate::run::{Conformance, Op};
 
-/// The limit on a transaction's operations if the plan sets none. The end is etcd's default; the start allows for a
-/// store whose own command lowers it.
-const DEFAULT_TXN_OPS: RangeInclusive<usize> = 16..=128;
-/// The lowest limit on a request's bytes that is assumed if the plan sets none.
-const DEFAULT_REQUEST_BYTES: usize = 16 << 10;
+/// etcd's default `--max-txn-ops`.
+const DEFAULT_TXN_OPS: usize = 128;
+/// etcd's default `--max-request-bytes`.
+const DEFAULT_REQUEST_BYTES: usize = 1536 << 10;
+const UNKNOWN_LIMIT: RangeInclusive<usize> = 0..=usize::MAX;
 /// An upper bound on the encoded size of a message without its keys and values.
 const MESSAGE_BYTES: usize = 256;
 
@@ -22,11 +22,16 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    pub(super) fn of(flags: &[String]) -> Self {
+    pub(super) fn of(conformance: &Conformance) -> Self {
+        let limit = |name: &str, default: usize| {
+            if conformance.has_own_command {
+                return UNKNOWN_LIMIT;
+            }
+            flag_values(&conformance.flags, name).unwrap_or(default..=default)
+        };
         Self {
-            txn_ops: flag_values(flags, "max-txn-ops").unwrap_or(DEFAULT_TXN_OPS),
-            min_request_bytes: flag_values(flags, "max-request-bytes")
-                .map_or(DEFAULT_REQUEST_BYTES, |values| *values.start()),
+            txn_ops: limit("max-txn-ops", DEFAULT_TXN_OPS),
+            min_request_bytes: *limit("max-request-bytes", DEFAULT_REQUEST_BYTES).start(),
         }
     }
 }
@@ -37,7 +42,7 @@ fn flag_values(flags: &[String], name: &str) -> Option<RangeInclusive<usize>> {
         let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
         let key = key.trim_start_matches('-');
         (key == name || key == "config-file")
-            .then(|| value.parse().map_or(0..=usize::MAX, |value| value..=value))
+            .then(|| value.parse().map_or(UNKNOWN_LIMIT, |value| value..=value))
     });
     spans.reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()))
 }

@@ -9,7 +9,12 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     if plan.store.kind == StoreKind::Etcd {
         conformance.release.clone_from(&plan.store.version);
     }
-    conformance.has_own_command = !plan.store.is_started_directly();
+    let has_variables = plan
+        .cluster
+        .env
+        .iter()
+        .any(|entry| entry.starts_with("ETCD_"));
+    conformance.has_own_command = !plan.store.is_started_directly() || has_variables;
     conformance.flags = passed_flags(plan);
     conformance
 }
