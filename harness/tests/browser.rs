@@ -111,9 +111,17 @@ fn judged(run: &str, dir: &Path) -> Judgement {
 fn reports_render_for_every_kind_of_verdict() {
     let mut browser = Browser::start();
     let mut broken = BTreeSet::new();
-    for run in RUNS {
+    for run in RUNS.iter().copied().map(Some).chain([None]) {
         let dir = tempfile::tempdir().expect("a directory");
-        let judgement = judged(run, dir.path());
+        let judgement = if let Some(run) = run {
+            judged(run, dir.path())
+        } else {
+            crate::fields::write_run_with_wrong_responses(dir.path());
+            harness::judging::judge_and_write(dir.path(), false)
+                .unwrap()
+                .0
+        };
+        let run = run.unwrap_or("wrong-responses");
         let violated = judgement
             .checks
             .iter()

@@ -4,6 +4,7 @@ mod browser;
 mod check_file;
 mod console;
 mod docs;
+mod fields;
 mod install;
 mod model;
 mod recorded;

@@ -11,6 +11,11 @@ fn fail(sim: &mut Sim, request: &Value, rule: &str) {
     send(sim, request, End::Error((rule.codes[0], rule.message)));
 }
 
+pub(crate) fn read_that_lacks_a_lease(sim: &mut Sim) {
+    let error = End::Error((5, "etcdserver: requested lease not found"));
+    send(sim, &json!({"op": "range", "key": "k"}), error);
+}
+
 fn send(sim: &mut Sim, request: &Value, end: End) {
     sim.client("m1", None, from_value(request.clone()).unwrap(), &[], end);
 }

@@ -57,6 +57,12 @@ fn call(sim: &mut Sim, member: &str, request: Value, fields: &Value) {
     sim.history.push(from_value(record).unwrap());
 }
 
+pub(crate) fn lock_with_wrong_key_and_cluster(sim: &mut Sim) {
+    let request = json!({"op": "lock", "call": "lock", "name": "n", "lease": "1"});
+    let response = json!({"op": "lock", "key": "other", "header": {"cluster_id": "42"}});
+    call(sim, "m1", request, &response);
+}
+
 fn fail(sim: &mut Sim, request: Value, end: End) {
     sim.client("m2", None, from_value(request).unwrap(), &[], end);
 }

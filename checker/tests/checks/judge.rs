@@ -2,10 +2,10 @@ use checker::history::{
     FaultPhase, FaultRecord, Mark, ObservationRecord, Phase, ProcessEventKind, Purpose, Record,
 };
 use checker::judge::{Options, combine};
-use checker::run::{About, Recorded, Records, Run};
+use checker::run::{About, Conformance, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Exit, Guarantee, Verdict};
 
-use crate::checks::{cut, judge, report};
+use crate::checks::{cut, judge};
 use testkit::cluster::{ALL, BAD_TOKEN, DENIED, End, MS, Sim, delete, get, put};
 
 fn check(guarantee: Guarantee, verdict: Verdict) -> CheckReport {
@@ -128,6 +128,8 @@ pub(crate) fn everything_broken() -> Recorded {
     for request in crate::checks::lease::RENEWED_LATE {
         sim.client("m1", None, request, ALL, End::Ok);
     }
+    crate::checks::errors::read_that_lacks_a_lease(&mut sim);
+    crate::checks::headers::lock_with_wrong_key_and_cluster(&mut sim);
     crate::checks::quota::put_when_full(&mut sim);
     crate::checks::permitted::read_without_log_in(&mut sim);
     sim.process("m3", ProcessEventKind::Exited { code: 2 }, false);
@@ -173,17 +175,15 @@ fn no_check_hides_another() {
     let records = everything_broken();
     let mut guarantees = Guarantee::ALL.to_vec();
     guarantees.retain(|guarantee| *guarantee != Guarantee::Limits);
-    for &guarantee in guarantees.iter().filter(|g| **g != Guarantee::Linearizable) {
-        assert_eq!(
-            report(&records, guarantee).verdict,
-            Verdict::Violated,
-            "{guarantee}"
-        );
-    }
-    let judgement = judge(&records);
-    assert_eq!(judgement.checks.len(), guarantees.len());
-    for (check, guarantee) in judgement.checks.iter().zip(Guarantee::ALL) {
-        assert_eq!(check.guarantee, guarantee, "in the order of reports");
+    let mut run = Run::of(&records, About::default());
+    run.conformance = Conformance::full();
+    let judgement = checker::judge::judge(&mut run, &Options::default());
+    let checks = Vec::from_iter(judgement.checks.iter().map(|check| check.guarantee));
+    assert_eq!(checks, guarantees, "in the order of reports");
+    for check in &judgement.checks {
+        if check.guarantee != Guarantee::Linearizable {
+            assert_eq!(check.verdict, Verdict::Violated, "{}", check.guarantee);
+        }
     }
     assert_eq!((judgement.verdict, judgement.exit), (Verdict::Violated, 1));
 }

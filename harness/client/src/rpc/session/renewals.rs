@@ -14,7 +14,9 @@ use crate::calls::Call;
 
 /// A keep-alive stream that opens on first use. Drop it soon, because it delays a member's graceful shutdown.
 #[derive(Default)]
-pub struct RenewalStream(Option<(mpsc::Sender<Vec<u8>>, Streaming<Vec<u8>>)>);
+pub struct RenewalStream(Option<OpenStream>);
+
+type OpenStream = (mpsc::Sender<Vec<u8>>, Streaming<Vec<u8>>);
 
 impl RenewalStream {
     /// Renews a lease. An error or a timeout closes the stream, so that no response is taken for a later request's.
