@@ -40,7 +40,7 @@ pub(crate) struct LockKey<'a> {
     pub presences: Vec<Presence<'a>>,
     /// Sorted by revision.
     absences: Vec<Absence<'a>>,
-    /// The values that Lock and Election calls may have put.
+    /// The values that requests may have put.
     pub values: HashSet<&'a [u8]>,
     /// The lease in the key's name.
     pub lease: i64,
@@ -103,6 +103,18 @@ struct LeaseRequests<'a> {
 }
 
 impl LeaseRequests<'_> {
+    /// Whether a grant may have been in force at some time during a successful call.
+    fn may_exist(&self, op: &Op<'_>) -> bool {
+        let earlier = self
+            .revocations
+            .iter()
+            .filter(|revocation| revocation.latest() < op.call);
+        let revoked = earlier.map(|revocation| revocation.call).max().unwrap_or(0);
+        self.grants
+            .iter()
+            .any(|(grant, _)| grant.call <= op.latest() && grant.latest() >= revoked)
+    }
+
     /// The time before which the lease that `op` used cannot have expired. Renewals are no evidence, since a deposed
     /// leader may acknowledge them.
     fn unexpired_until(&self, op: &Op<'_>) -> Option<u64> {
@@ -130,6 +142,8 @@ pub(crate) struct Locks<'a> {
     /// The keys under all names.
     pub keys: BTreeMap<Bytes, LockKey<'a>>,
     leases: HashMap<i64, LeaseRequests<'a>>,
+    /// Whether every key and lease comes from a recorded request.
+    pub knows_all_writes: bool,
 }
 
 impl<'a> Locks<'a> {
@@ -139,6 +153,7 @@ impl<'a> Locks<'a> {
             names: names.map(Bytes::as_slice).collect(),
             keys: BTreeMap::new(),
             leases: HashMap::new(),
+            knows_all_writes: !run.about.differences.initial_data && !run.shares_cluster(),
         };
         let ops = run
             .ops
@@ -190,6 +205,31 @@ impl<'a> Locks<'a> {
         })
     }
 
+    /// Whether a successful call needed a lease that was not yet granted or already revoked.
+    pub(crate) fn lacked_lease(&self, op: &Op<'_>) -> bool {
+        let Some(call) = op
+            .lock_request()
+            .filter(|_| op.class == Class::Ok && self.knows_all_writes)
+        else {
+            return false;
+        };
+        // Lock and Campaign adopt an existing key, whatever its lease.
+        let owns_key = || {
+            call.key()
+                .and_then(|name| self.keys.get(&name))
+                .is_some_and(|key| !key.has_other_writers)
+        };
+        let needs_lease =
+            matches!(call, LockRequest::Proclaim { .. }) || call.acquires() && owns_key();
+        let may_exist = |id: i64| {
+            self.leases
+                .get(&id)
+                .is_some_and(|lease| lease.may_exist(op))
+        };
+        // A grant of ID 0 without a response may have created any lease.
+        needs_lease && !call.lease().is_none_or(may_exist) && !may_exist(0)
+    }
+
     /// Whether nothing but the expiry or revocation of its lease can have deleted a failed call's key.
     pub(crate) fn is_only_writer(&self, op: &Op<'_>) -> bool {
         let key = op
@@ -225,7 +265,10 @@ impl<'a> Locks<'a> {
     fn add_writes(&mut self, op: &'a Op<'a>) {
         let removal = (op.latest(), op.call);
         for put in op.request.puts() {
-            self.update(&put.key, |key| key.has_other_writers = true);
+            self.update(&put.key, |key| {
+                key.has_other_writers = true;
+                key.values.insert(put.value.as_slice());
+            });
         }
         for range in deletes(op.request).filter_map(|delete| bounds(&delete.key, &delete.range_end))
         {

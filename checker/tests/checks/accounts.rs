@@ -1,9 +1,9 @@
 //! Auth errors, logins and lists are compared with the recorded changes of accounts.
 
 use checker::history::{
-    Access, AccountsRequest as Query, AuthRequest as A, Bytes, FaultPhase, FaultRecord, Outcome,
-    Purpose, RangeRequest, Record, Request, Response, ResponseHeader, TxnOp, TxnRequest,
-    TxnResponse, WatchDelivery, WatchRequest, WatchResponse,
+    Access, AccountsRequest as Query, AuthRequest as A, Bytes, FaultPhase, FaultRecord,
+    LockRequest, Outcome, Purpose, RangeRequest, Record, Request, Response, ResponseHeader, TxnOp,
+    TxnRequest, TxnResponse, WatchDelivery, WatchRequest, WatchResponse,
 };
 use checker::run::{About, Conformance, Run};
 use checker::verdict::Guarantee::Permitted;
@@ -363,5 +363,71 @@ fn permitted_watch_must_not_be_denied() {
         let mut conformance = Conformance::full();
         conformance.release = release.into();
         assert_eq!(kinds_in(&sim.records(), conformance), expected);
+    }
+}
+
+/// Records a successful request of alice to m1.
+fn serve(sim: &mut Sim, request: Request, response: Response) {
+    sim.record(
+        Purpose::Nemesis,
+        0,
+        "m1",
+        Some("alice"),
+        request,
+        Outcome::Ok { response },
+    );
+}
+
+#[test]
+fn lock_calls_follow_the_permissions_of_their_keys() {
+    for (name, if_denied, if_served) in [("a", "auth-rejected", ""), ("b", "", "auth-accepted")] {
+        for call in [
+            LockRequest::Leader { name: name.into() },
+            LockRequest::Unlock { key: name.into() },
+        ] {
+            let request = Request::Lock(call);
+            assert_eq!(
+                kinds(|sim| send(sim, "alice", request.clone(), DENIED)),
+                if_denied
+            );
+            assert_eq!(
+                kinds(|sim| serve(sim, request, Response::Lock(Box::default()))),
+                if_served
+            );
+        }
+    }
+}
+
+#[test]
+fn a_denied_revocation_does_not_excuse_a_forbidden_renewal() {
+    for (key, is_allowed) in [("a", true), ("z", false)] {
+        let found = kinds(|sim| {
+            send(sim, "root", put_lease(key, "v", 7), End::Ok);
+            sim.client(
+                "m1",
+                Some("eve"),
+                Request::LeaseRevoke { id: 7 },
+                &[],
+                DENIED,
+            );
+            let response = Response::LeaseKeepAlive {
+                header: sim.header("m1"),
+                id: 7,
+                ttl: 5,
+            };
+            serve(sim, Request::LeaseKeepAlive { id: 7 }, response);
+        });
+        assert_eq!(found.is_empty(), is_allowed, "{found}");
+    }
+}
+
+#[test]
+fn a_bare_hash_may_stand_for_an_equivalent_password() {
+    for (label, expected) in [("#01", ""), ("password #01", "wrong-login")] {
+        let login = Request::Authenticate {
+            user: "alice".into(),
+            password: label.into(),
+        };
+        assert_eq!(kinds(|sim| send(sim, "alice", login, End::Ok)), expected);
     }
 }

@@ -5,7 +5,8 @@ use checker::verdict::FindingKind::{
     self, Fencing, LockError, LockState, LockWithoutKey, TwoHolders, WrongHolder,
 };
 use checker::verdict::Guarantee::Locks;
-use checker::verdict::Verdict::{Holds, Violated};
+use checker::verdict::Verdict::{Holds, NotRun, Violated};
+use serde_json::{from_value, json};
 use testkit::builder::{
     Builder, Ends, Error, Unknown, get, got, grant, granted, header, kv, leased, put, put_at,
     revoke, revoked,
@@ -66,6 +67,11 @@ impl Script {
     fn holds(&self) {
         expect(&self.records(), Locks, Holds);
         assert!(self.is_linearizable());
+    }
+
+    #[track_caller]
+    fn passes_without_a_holder(&self) {
+        expect(&self.records(), Locks, NotRun);
     }
 
     #[track_caller]
@@ -314,4 +320,62 @@ fn calls_explain_exactly_their_own_revisions() {
             .send(3000, put("k", "v"), put_at(403))
             .is_linearizable()
     );
+}
+
+#[test]
+fn a_put_needs_a_possible_lease() {
+    let request = Request::Lock(LockRequest::Proclaim {
+        leader: LeaderKey {
+            lease: 7,
+            ..leader_key(1, 2)
+        },
+        value: "b".into(),
+    });
+    let proclaims = |script: Script| script.send(40, request.clone(), done(3));
+    proclaims(led()).violates(LockState);
+    proclaims(led().send(20, grant(7, 10), Unknown)).passes_without_a_holder();
+    Script::new()
+        .send(5, revoke(1), revoked(1))
+        .send(10, lock(1), locked(1, 2))
+        .violates(LockState);
+    Script::new()
+        .send(5, put("n/7", "v"), put_at(2))
+        .send(10, lock(7), locked(7, 2))
+        .passes_without_a_holder();
+}
+
+#[test]
+fn a_key_has_one_create_revision_at_a_time() {
+    led()
+        .send(20, campaign(1, "a"), elected(1, 3))
+        .send(30, proclaim(), done(4))
+        .violates(LockState);
+    led()
+        .send(20, resign(), done(3))
+        .send(30, campaign(1, "a"), elected(1, 4))
+        .holds();
+}
+
+#[test]
+fn observe_is_judged_on_keys_from_ordinary_puts() {
+    let observe = |leaders: [(&str, &str, i64); 2]| {
+        let messages = leaders
+            .map(|(key, value, at)| LockResponse {
+                header: header(at),
+                kv: Some(kv(key, value, 2, 2, 1)),
+                ..Default::default()
+            })
+            .into();
+        let puts = ["n/a", "n/b"].map(|key| json!({"op": "put", "key": key, "value": "v"}));
+        let txn = json!({"op": "txn", "compare": [], "success": puts, "failure": []});
+        let delete = json!({"op": "delete", "key": "n/a"});
+        let request = Request::Lock(LockRequest::Observe { name: "n".into() });
+        Script::new()
+            .send(10, from_value(txn).unwrap(), Unknown)
+            .send(20, from_value(delete).unwrap(), Unknown)
+            .wait((5, 50), request, Ends::Ok(Response::Observe { messages }))
+    };
+    observe([("n/a", "v", 2), ("n/b", "v", 3)]).passes_without_a_holder();
+    observe([("n/a", "v", 2), ("n/b", "w", 3)]).violates(LockState);
+    observe([("n/b", "v", 3), ("n/a", "v", 2)]).violates(FindingKind::LockResponse);
 }

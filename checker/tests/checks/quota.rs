@@ -1,7 +1,7 @@
 //! A store that is out of space accepts no more data, and rejects nothing else.
 
 use checker::history::{
-    MaintenanceRequest, Outcome, PutRequest, PutResponse, Record, Request, Response,
+    LockRequest, MaintenanceRequest, Outcome, PutRequest, PutResponse, Record, Request, Response,
     ResponseHeader, Return, StatusResponse, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use checker::run::{About, Conformance, Recorded, Run};
@@ -280,5 +280,34 @@ fn corrupt_alarm_forbids_writes_unless_an_old_release_replaced_it() {
         sim.put("m2", "k", "v");
         alarms(&mut sim, clear(true), &["2a: Corrupt"]);
         assert_eq!(kinds(sim, release, &[]), expected);
+    }
+}
+
+#[test]
+fn alarms_apply_to_lock_calls() {
+    let lock = Request::Lock(LockRequest::Lock {
+        name: "n".into(),
+        lease: 1,
+    });
+    let unlock = Request::Lock(LockRequest::Unlock { key: "n/1".into() });
+    for (corrupt, alarm, message) in [
+        (
+            false,
+            "2a: Nospace",
+            "etcdserver: mvcc: database space exceeded",
+        ),
+        (true, "2a: Corrupt", "etcdserver: corrupt cluster"),
+    ] {
+        let mut sim = Sim::new();
+        sim.client("m1", None, lock.clone(), &[], End::Error((2, message)));
+        assert_eq!(kinds(sim, "3.7.4", &[]), ["no-alarm"]);
+        for (request, is_forbidden) in [(&lock, true), (&unlock, corrupt)] {
+            let mut sim = Sim::new();
+            alarms(&mut sim, raise(corrupt), &[alarm]);
+            sim.client("m1", None, lock.clone(), &[], End::Error((2, message)));
+            answered(&mut sim, request.clone(), Response::Lock(Box::default()));
+            alarms(&mut sim, clear(corrupt), &[alarm]);
+            assert_eq!(kinds(sim, "3.7.4", &[]).len(), usize::from(is_forbidden));
+        }
     }
 }

@@ -8,6 +8,9 @@ use checker::history::{
 };
 use sha2::{Digest as _, Sha256};
 
+/// bcrypt's 72 bytes, less the 5 by which `password_name_of` may have shortened a password.
+const DISTINCT_PASSWORD_BYTES_MAX: usize = 67;
+
 /// Error for a request that depends on the order of values, which hashes do not preserve.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DependsOnOrder;
@@ -36,6 +39,17 @@ impl Secrets {
         format!("#{prefix:016x}")
     }
 
+    /// Labels a password. bcrypt reads 72 bytes and repeats shorter passwords with NUL as the separator, so different
+    /// passwords can be equivalent. These get a bare hash, which the checker does not compare.
+    fn password(&self, password: &str) -> String {
+        let hash = self.hash(password.as_bytes());
+        if password.len() > DISTINCT_PASSWORD_BYTES_MAX || password.contains('\0') {
+            hash
+        } else {
+            format!("password {hash}")
+        }
+    }
+
     fn value(&self, value: &mut Bytes) {
         if !self.keep_values && !value.is_empty() {
             *value = Bytes::from(self.hash(value.as_slice()));
@@ -61,7 +75,7 @@ impl Secrets {
             | Request::Auth(
                 AuthRequest::UserAdd { password, .. }
                 | AuthRequest::UserChangePassword { password, .. },
-            ) if !password.is_empty() => *password = self.hash(password.as_bytes()),
+            ) if !password.is_empty() => *password = self.password(password),
             _ => {}
         }
         Ok(())
@@ -135,6 +149,13 @@ mod tests {
     use checker::history::{Compare, PutRequest};
 
     use super::*;
+
+    #[test]
+    fn passwords_that_bcrypt_may_confuse_get_a_bare_hash() {
+        let is_bare = |password: &str| Secrets::new(true).password(password).starts_with('#');
+        assert!(is_bare(&"p".repeat(73)) && is_bare("p\0p"));
+        assert!(!is_bare(&"p".repeat(64)));
+    }
 
     #[test]
     fn values_are_hashed_consistently_and_order_comparisons_are_rejected() {

@@ -60,6 +60,15 @@ pub(super) fn check<'a>(
         all.insert(*name, tenures);
     }
     for op in calls {
+        if locks.lacked_lease(op) {
+            let title = format!(
+                "a {} call succeeded with a lease that did not exist",
+                op.request.kind()
+            );
+            let rule =
+                "Lock, Campaign and Proclaim attach their key to the lease, which must exist.";
+            violations.add(FindingKind::LockState, &[op], title, rule);
+        }
         if let Some((title, holder)) = false_error(locks, &all, op) {
             let ops = Vec::from_iter(holder.into_iter().chain([*op]));
             let rule = "A lock key lasts until it is deleted, or its lease expires or is revoked.";

@@ -15,7 +15,7 @@ pub(super) fn check(
     violations: &mut Violations,
 ) {
     for (name, key) in &locks.keys {
-        check_key(name, key, violations);
+        check_key(locks, name, key, violations);
     }
     for (name, ops) in by_name {
         let queue = Queue::of(locks, name);
@@ -38,7 +38,7 @@ pub(super) fn check(
 
 /// Unlock is a delete. Proclaim and Resign are a put and a delete that compare the create revision. Leader and Observe
 /// return the results of reads and watches.
-fn check_key(name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
+fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
     let mut report = |ops: &[&Op<'_>], claim: String| {
         let rule = "Lock and Election calls read and write ordinary keys.";
         violations.add(
@@ -52,6 +52,11 @@ fn check_key(name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
         .presences
         .iter()
         .filter_map(|presence| Some((presence.modified?, presence)))
+        .collect();
+    let creations: BTreeMap<_, _> = key
+        .presences
+        .iter()
+        .map(|presence| (presence.created, presence.op))
         .collect();
     for presence in &key.presences {
         let Presence {
@@ -73,6 +78,15 @@ fn check_key(name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
                     first.created
                 ),
             );
+        } else if let Some((again, other)) = creations.range((Excluded(created), Unbounded)).next()
+            && (*again < at || *again == at && !is_observe(op))
+        {
+            report(
+                &[op, other],
+                format!(
+                    "was reported with the create revisions {created} and {again} at revision {again}"
+                ),
+            );
         }
         let Some(kv) = presence.kv else { continue };
         let same = puts[&kv.mod_revision];
@@ -90,8 +104,9 @@ fn check_key(name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
                     kv.mod_revision
                 ),
             );
-        } else if !key.has_other_writers
-            && (kv.lease != key.lease || !key.values.contains(kv.value.as_slice()))
+        } else if !key.has_other_writers && kv.lease != key.lease
+            || (locks.knows_all_writes || !key.has_other_writers)
+                && !key.values.contains(kv.value.as_slice())
         {
             report(
                 &[op],
@@ -99,6 +114,11 @@ fn check_key(name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
             );
         }
     }
+}
+
+/// Observe passes on events, which may show a key as it was in the middle of a transaction.
+fn is_observe(op: &Op<'_>) -> bool {
+    matches!(op.lock_request(), Some(LockRequest::Observe { .. }))
 }
 
 /// `Mutex.Lock` returns the header of a request that found its key, once that key was the oldest. In 3.4.23 it does not

@@ -21,10 +21,16 @@ fn defect(op: &Op<'_>) -> Option<&'static str> {
         return Some("belongs to a different kind of request");
     }
     // `Election.observe` follows one key until it is deleted, and then reads the oldest one.
-    let leaders = messages(op).iter().flat_map(|message| &message.kv);
-    let is_ordered = leaders.is_sorted_by(|earlier, later| {
+    let leaders = messages(op)
+        .iter()
+        .filter_map(|message| Some((message.kv.as_ref()?, message.header.revision)));
+    let is_ordered = leaders.is_sorted_by(|(earlier, earlier_at), (later, later_at)| {
         earlier.create_revision <= later.create_revision
-            && (earlier.key != later.key || earlier.mod_revision <= later.mod_revision)
+            && if earlier.key == later.key {
+                earlier.mod_revision <= later.mod_revision
+            } else {
+                earlier_at <= later_at
+            }
     });
     let defect = messages(op)
         .iter()

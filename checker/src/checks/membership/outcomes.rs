@@ -103,6 +103,20 @@ impl<'a> Model<'a> {
                     "all members have started",
                 )
             }
+            // The arms above cover every call that can return these errors.
+            Cluster(_)
+                if [
+                    errors::is_bad_member_urls,
+                    errors::is_peer_url_exists,
+                    errors::is_member_exists,
+                    errors::is_too_many_learners,
+                    errors::is_member_not_learner,
+                ]
+                .into_iter()
+                .any(|is_error| op.failed_with(is_error)) =>
+            {
+                (false, "that error does not apply to this call")
+            }
             Maintenance(MoveLeader { .. }) if op.failed_with(errors::is_not_leader) => {
                 (!self.leaders.is_leader(op), "it was the leader")
             }

@@ -11,12 +11,12 @@ use std::collections::HashMap;
 use super::is_local;
 use crate::checks::at_rest::in_range;
 use crate::history::{
-    Access, Bytes, Compare, DeleteRequest, PutRequest, RangeRequest, Request, Response, TxnOp,
-    TxnOpResponse, TxnRequest, TxnResponse,
+    Access, Bytes, Compare, DeleteRequest, LockRequest, PutRequest, RangeRequest, Request,
+    Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::run::{Class, Op, Run};
 use crate::state::Window;
-use crate::state::accounts::Accounts;
+use crate::state::accounts::{Accounts, AuthError};
 
 /// The way in which a request accessed keys. These are told apart because etcd releases have omitted the permission
 /// check for particular ways.
@@ -187,6 +187,16 @@ pub(crate) fn may_forbid_only_reads(accounts: &Accounts<'_>, op: &Op<'_>) -> boo
     !can_read && (can_write || is_nested)
 }
 
+/// The access, key and range end of the read or write that a Lock or Election call consists of or starts with.
+pub(super) fn of_lock_call(call: &LockRequest) -> Option<(Access, Bytes, Bytes)> {
+    if let LockRequest::Leader { name } = call {
+        let prefix = Bytes::from([name.as_slice(), b"/"].concat());
+        let end = prefix.prefix_end();
+        return Some((Access::Read, prefix, end));
+    }
+    Some((Access::Write, call.key()?, Bytes::EMPTY))
+}
+
 /// The leases that a request used, and the access to their keys that this requires.
 pub(super) fn used(request: &Request, response: &Response) -> Option<(Access, Vec<i64>)> {
     match (request, response) {
@@ -248,12 +258,18 @@ pub(super) fn was_attached_throughout(
 ) -> bool {
     let knew = || applied(run, used) >= put.revision();
     let same_time = |op: &&Op<'_>| op.latest() > put.call && op.call < used.latest();
+    // Even if other members applied such a request, the member that rejected it did not.
+    let was_denied = |op: &Op<'_>| {
+        op.member == used.member
+            && AuthError::of(op) == Some(AuthError::PermissionDenied)
+            && run.local_windows().is_same_process(op.call, used)
+    };
     let others = run
         .ops
         .iter()
         .filter(|op| op.id != put.id && op.id != used.id);
     let mut others = others
-        .filter(|op| op.class != Class::Definite)
+        .filter(|op| op.class != Class::Definite && !was_denied(op))
         .filter(same_time);
     (!is_local(used.request) || knew()) && !others.any(|op| may_write(op.request, key, lease))
 }

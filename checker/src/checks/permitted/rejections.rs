@@ -7,7 +7,7 @@ use api::errors::{code, messages};
 use super::needs::{self, NO_RANGE_END};
 use super::successes::needs_root;
 use super::{Context, Contradiction, Release, is_key_request, preconditions, quote_request};
-use crate::history::{Access, Bytes, ClusterRequest, ErrorOrigin, Outcome, Request};
+use crate::history::{Access, Bytes, ClusterRequest, ErrorOrigin, LockRequest, Outcome, Request};
 use crate::run::{Class, Op, Run, Watch, error_text};
 use crate::state::accounts::{AuthError, ROOT};
 use crate::verdict::FindingKind;
@@ -153,6 +153,20 @@ fn may_lack_permission(context: &Context<'_>, op: &Op<'_>, user: &str) -> bool {
             may_forbid_lease(*id, Access::Write)
         }
         Request::LeaseTimeToLive { id, .. } => may_forbid_lease(*id, Access::Read),
+        // The other calls also watch, and a watch may report a bad token as "permission denied".
+        Request::Lock(call) if !call.acquires() => {
+            needs::of_lock_call(call).is_none_or(|(access, key, end)| {
+                let may_lack = |access| !state.must_allow(user, access, (&key, &end));
+                may_lack(access)
+                    || match call {
+                        LockRequest::Proclaim { leader, .. } => {
+                            may_lack(Access::Read) || may_forbid_lease(leader.lease, Access::Write)
+                        }
+                        LockRequest::Resign { .. } => may_lack(Access::Read),
+                        _ => false,
+                    }
+            })
+        }
         Request::LeaseList | Request::Lock(_) | Request::Txn(_) => true,
         Request::Watch(watch) => {
             !state.must_allow(user, Access::Read, (&watch.key, &watch.range_end))

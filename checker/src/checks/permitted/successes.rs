@@ -126,6 +126,11 @@ fn certain_failure(context: &Context<'_>, op: &Op<'_>) -> Option<AuthError> {
     } else if is_auth_call(op.request) {
         let mut failures = preconditions::failures(context, op).into_iter();
         failures.find_map(|(error, cause)| cause.is_certain().then_some(error))
+    } else if let Some(call) = op.lock_request() {
+        let (access, key, end) = needs::of_lock_call(call)?;
+        let state = context.state(op);
+        (state.is_enabled().is_certain() && !state.may_allow(op.user?, access, (&key, &end)))
+            .then_some(AuthError::PermissionDenied)
     } else {
         forbids_only_other_branch(context, op).then_some(AuthError::PermissionDenied)
     }

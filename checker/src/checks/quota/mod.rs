@@ -8,12 +8,14 @@
 mod reports;
 mod sizes;
 
-use api::errors::{is_corrupt, is_no_space};
+use api::errors::{code, is_corrupt, is_no_space};
 
 use self::sizes::Sizes;
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, timestamp};
-use crate::history::{Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse};
+use crate::history::{
+    LockRequest, Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+};
 use crate::run::{ApiArea, Class, Op, Run};
 use crate::state::Window;
 use crate::state::alarms::{AlarmKind, Alarms};
@@ -40,19 +42,30 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             .iter()
             .filter(|op| epoch.contains(op) && !op.is_implied())
         {
-            match op.class {
-                Class::Ok => check.judge_success(&alarms, op),
-                _ if op.failed_with(is_no_space) => {
-                    check.judge_error(&alarms, op, AlarmKind::NoSpace)
-                }
-                _ if op.failed_with(is_corrupt) => {
-                    check.judge_error(&alarms, op, AlarmKind::Corrupt)
-                }
-                _ => {}
+            if op.class == Class::Ok {
+                check.judge_success(&alarms, op);
+            } else if let Some(kind) = claimed_alarm(op) {
+                check.judge_error(&alarms, op, kind);
             }
         }
     }
     check.finish()
+}
+
+/// The alarm that a request's error names. The Lock and Election services pass errors on without their code.
+fn claimed_alarm(op: &Op<'_>) -> Option<AlarmKind> {
+    let is_lock = op.lock_request().is_some();
+    if op.failed_with(is_no_space)
+        || is_lock && op.failed_with(|_, message| is_no_space(code::RESOURCE_EXHAUSTED, message))
+    {
+        Some(AlarmKind::NoSpace)
+    } else if op.failed_with(is_corrupt)
+        || is_lock && op.failed_with(|_, message| is_corrupt(code::DATA_LOSS, message))
+    {
+        Some(AlarmKind::Corrupt)
+    } else {
+        None
+    }
 }
 
 struct QuotaCheck<'a> {
@@ -89,6 +102,16 @@ impl<'a> QuotaCheck<'a> {
         {
             self.breaches
                 .extend(self.prove_full(alarms, op).map(|proof| (kind, proof, op)));
+        }
+        // These calls bypass `quotaKVServer`, so the database size proves nothing.
+        if self.is_exact
+            && op
+                .lock_request()
+                .is_some_and(|call| call.acquires() || matches!(call, LockRequest::Proclaim { .. }))
+            && let Some(proof) = self.prove_enforced(alarms, op, AlarmKind::NoSpace)
+        {
+            self.breaches
+                .push((FindingKind::Added, OutOfSpaceProof::Alarm(proof), op));
         }
         if self.is_exact
             && changes_data(op.request)
@@ -204,6 +227,7 @@ fn finding(op: &Op<'_>, predicate: &str) -> Finding {
 /// Whether a CORRUPT alarm forbids a request.
 fn changes_data(request: &Request) -> bool {
     request.writes()
+        || matches!(request, Request::Lock(call) if call.key().is_some())
         || matches!(
             request,
             Request::Compact { .. } | Request::LeaseGrant { .. } | Request::LeaseRevoke { .. }
@@ -242,6 +266,7 @@ fn adds_no_data(request: &Request) -> bool {
     match request {
         Request::Range(_) | Request::Delete(_) | Request::Compact { .. } => true,
         Request::LeaseRevoke { .. } => true,
+        Request::Lock(LockRequest::Unlock { .. } | LockRequest::Leader { .. }) => true,
         Request::Txn(_) => request.puts().next().is_none(),
         _ => false,
     }

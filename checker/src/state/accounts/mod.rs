@@ -137,7 +137,10 @@ impl<'a> AccountsView<'a> {
             return No;
         };
         // bcrypt repeats a password with NUL as the separator.
-        let may_collide = |label: &str| label.len() > DISTINCT_LABEL_BYTES || label.contains('\0');
+        // A bare hash may stand for any password; see `Secrets::password` in the client crate.
+        let may_collide = |label: &str| {
+            label.starts_with('#') || label.len() > DISTINCT_LABEL_BYTES || label.contains('\0')
+        };
         Truth::unanimous(
             user.password
                 .visible(self.window)

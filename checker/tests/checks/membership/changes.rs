@@ -241,3 +241,27 @@ fn some_errors_are_possible_only_on_a_follower() {
         }
     }
 }
+
+#[test]
+fn an_error_of_another_call_is_impossible() {
+    for (request, violations) in [
+        (Remove { id: NEW }, 1),
+        (Promote { id: NEW }, 1),
+        (
+            Add {
+                peer_urls: vec!["bad".into()],
+                learner: true,
+            },
+            0,
+        ),
+    ] {
+        let mut sim = with_learner();
+        reject(
+            &mut sim,
+            Request::Cluster(request),
+            3,
+            "given member URLs are invalid",
+        );
+        assert_eq!(kinds(sim, "3.7.4").len(), violations);
+    }
+}

@@ -296,46 +296,79 @@ fn route(target: &str) -> Option<Call> {
     };
     let path = percent_encoding::percent_decode_str(path.split('?').next()?).decode_utf8_lossy();
     let mut prefixes = ["/v3/", "/v3beta/", "/v3alpha/"].into_iter();
-    Some(
-        match prefixes.find_map(|prefix| path.strip_prefix(prefix))? {
-            "kv/range" => Call::Range,
-            "kv/put" => Call::Put,
-            "kv/deleterange" => Call::DeleteRange,
-            "kv/txn" => Call::Txn,
-            "kv/compaction" => Call::Compact,
-            "watch" => Call::Watch,
-            "lease/grant" => Call::LeaseGrant,
-            "lease/revoke" | "kv/lease/revoke" => Call::LeaseRevoke,
-            "lease/keepalive" => Call::LeaseKeepAlive,
-            "lease/timetolive" | "kv/lease/timetolive" => Call::LeaseTimeToLive,
-            "lease/leases" | "kv/lease/leases" => Call::LeaseLeases,
-            "cluster/member/add" => Call::MemberAdd,
-            "cluster/member/remove" => Call::MemberRemove,
-            "cluster/member/update" => Call::MemberUpdate,
-            "cluster/member/promote" => Call::MemberPromote,
-            "maintenance/alarm" => Call::Alarm,
-            "maintenance/downgrade" => Call::Downgrade,
-            "auth/enable" => Call::AuthEnable,
-            "auth/disable" => Call::AuthDisable,
-            "auth/authenticate" => Call::Authenticate,
-            "auth/user/add" => Call::UserAdd,
-            "auth/user/delete" => Call::UserDelete,
-            "auth/user/changepw" => Call::UserChangePassword,
-            "auth/user/grant" => Call::UserGrantRole,
-            "auth/user/revoke" => Call::UserRevokeRole,
-            "auth/role/add" => Call::RoleAdd,
-            "auth/role/delete" => Call::RoleDelete,
-            "auth/role/grant" => Call::RoleGrantPermission,
-            "auth/role/revoke" => Call::RoleRevokePermission,
-            "lock/lock" => Call::Lock,
-            "lock/unlock" => Call::Unlock,
-            "election/campaign" => Call::Campaign,
-            "election/leader" => Call::Leader,
-            "election/observe" => Call::Observe,
-            "election/proclaim" => Call::Proclaim,
-            "election/resign" => Call::Resign,
-            // The other calls are neither recorded nor change anything that is checked.
-            _ => return None,
-        },
-    )
+    let path = prefixes.find_map(|prefix| path.strip_prefix(prefix))?;
+    ROUTES
+        .iter()
+        .find_map(|(known, call)| (*known == path).then_some(*call))
+}
+
+/// The gateway's paths, without the version prefix.
+const ROUTES: &[(&str, Call)] = &[
+    ("kv/range", Call::Range),
+    ("kv/put", Call::Put),
+    ("kv/deleterange", Call::DeleteRange),
+    ("kv/txn", Call::Txn),
+    ("kv/compaction", Call::Compact),
+    ("watch", Call::Watch),
+    ("lease/grant", Call::LeaseGrant),
+    ("lease/revoke", Call::LeaseRevoke),
+    ("kv/lease/revoke", Call::LeaseRevoke),
+    ("lease/keepalive", Call::LeaseKeepAlive),
+    ("lease/timetolive", Call::LeaseTimeToLive),
+    ("kv/lease/timetolive", Call::LeaseTimeToLive),
+    ("lease/leases", Call::LeaseLeases),
+    ("kv/lease/leases", Call::LeaseLeases),
+    ("cluster/member/add", Call::MemberAdd),
+    ("cluster/member/remove", Call::MemberRemove),
+    ("cluster/member/update", Call::MemberUpdate),
+    ("cluster/member/promote", Call::MemberPromote),
+    ("cluster/member/list", Call::MemberList),
+    ("maintenance/alarm", Call::Alarm),
+    ("maintenance/downgrade", Call::Downgrade),
+    ("maintenance/status", Call::Status),
+    ("maintenance/defragment", Call::Defragment),
+    ("maintenance/hash", Call::Hash),
+    ("maintenance/hashkv", Call::HashKV),
+    ("maintenance/snapshot", Call::Snapshot),
+    ("maintenance/transfer-leadership", Call::MoveLeader),
+    ("auth/status", Call::AuthStatus),
+    ("auth/enable", Call::AuthEnable),
+    ("auth/disable", Call::AuthDisable),
+    ("auth/authenticate", Call::Authenticate),
+    ("auth/user/add", Call::UserAdd),
+    ("auth/user/get", Call::UserGet),
+    ("auth/user/list", Call::UserList),
+    ("auth/user/delete", Call::UserDelete),
+    ("auth/user/changepw", Call::UserChangePassword),
+    ("auth/user/grant", Call::UserGrantRole),
+    ("auth/user/revoke", Call::UserRevokeRole),
+    ("auth/role/add", Call::RoleAdd),
+    ("auth/role/get", Call::RoleGet),
+    ("auth/role/list", Call::RoleList),
+    ("auth/role/delete", Call::RoleDelete),
+    ("auth/role/grant", Call::RoleGrantPermission),
+    ("auth/role/revoke", Call::RoleRevokePermission),
+    ("lock/lock", Call::Lock),
+    ("lock/unlock", Call::Unlock),
+    ("election/campaign", Call::Campaign),
+    ("election/leader", Call::Leader),
+    ("election/observe", Call::Observe),
+    ("election/proclaim", Call::Proclaim),
+    ("election/resign", Call::Resign),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_call_that_the_gateway_serves_has_a_route() {
+        let routed = Vec::from_iter(
+            ROUTES
+                .iter()
+                .filter_map(|(path, _)| route(&format!("/v3/{path}"))),
+        );
+        let missing = Call::ALL.iter().filter(|call| !routed.contains(call));
+        assert_eq!(Vec::from_iter(missing), [&Call::RangeStream]);
+    }
 }
