@@ -104,6 +104,7 @@ impl Signature {
         "ahead",
         "behind",
         "apart",
+        "old-term",
         "progress",
         "created",
     ];

@@ -28,6 +28,9 @@ pub(crate) struct Lease<'a> {
     pub(crate) revoked: Vec<&'a Op<'a>>,
     /// Keep-alives and revocations that did not find the lease.
     pub(crate) gone: Vec<&'a Op<'a>>,
+    /// Such requests at a time when the lease had to exist, with the proof. They are not in `gone`, because a wrong
+    /// response is not evidence against later ones.
+    pub(crate) missed: Vec<(Deadline<'a>, &'a Op<'a>)>,
     /// TimeToLive requests that got a response.
     pub(crate) asked: Vec<&'a Op<'a>>,
     /// Responses that prove that the lease still existed at some time.
@@ -209,6 +212,16 @@ pub(crate) fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
         }
     }
     add_sightings(run, &mut leases);
+    for lease in leases.values_mut().filter(|lease| !lease.gone.is_empty()) {
+        let life = lease.certain();
+        lease.gone.retain(|op| {
+            let deadline = life.deadline(Window::linearizable(op));
+            lease
+                .missed
+                .extend(deadline.map(|deadline| (deadline, *op)));
+            deadline.is_none()
+        });
+    }
     leases
 }
 

@@ -148,7 +148,7 @@ finding_kinds! {
     EndedEarly "ended-early" "a lease expired before its TTL had passed";
     Outlived "outlived" "a lease that was not renewed did not expire";
     UntrueTimeLeft "untrue-time-left" "a member reported an impossible remaining TTL";
-    LeaseMissing "lease-missing" "a lease that had to exist was reported as not found, left out of a list, or granted again";
+    LeaseMissing "lease-missing" "a lease that had to exist was reported as not found, left out of a list, or granted again (field `old-term` for a renewal through a member in an old term)";
     PhantomLease "phantom-lease" "a response or error shows a lease that was never granted, or was already gone";
     LeaseResponse "lease-response" "a lease response has a wrong `id`, `ttl`, `granted_ttl`, `keys` or `leases`, or an `error` without a cause (the field says which)";
 

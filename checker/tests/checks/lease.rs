@@ -62,6 +62,29 @@ fn revoked_lease_must_not_be_renewed_or_reported_alive() {
 }
 
 #[test]
+fn wrong_rejection_is_not_evidence_against_a_later_renewal() {
+    for (terms_behind, kind) in [(0, "ended-early"), (1, "lease-missing old-term")] {
+        let mut sim = asked(&[(GRANT, End::Ok)]);
+        let mut header = sim.header("m2");
+        header.raft_term -= terms_behind;
+        respond(
+            &mut sim,
+            RENEW,
+            Response::LeaseKeepAlive {
+                header,
+                id: 7,
+                ttl: 0,
+            },
+        );
+        sim.client("m3", None, RENEW, ALL, End::Ok);
+        assert_eq!(
+            crate::checks::strict_violations(&sim.finish(), Lease),
+            [kind]
+        );
+    }
+}
+
+#[test]
 fn renewal_may_succeed_before_or_concurrently_with_the_revocation() {
     let before = asked(&[(GRANT, End::Ok), (RENEW, End::Ok), (REVOKE, End::Ok)]);
     expect(&before.finish(), Lease, Holds);

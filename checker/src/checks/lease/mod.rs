@@ -46,6 +46,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut asked = 0;
     let mut alive = Vec::new();
     let mut early = Vec::new();
+    let mut stale_renewals = Vec::new();
     let mut invalid_ttl = Vec::new();
     let mut reported = HashSet::new();
     for (id, lease) in &leases {
@@ -60,8 +61,27 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                 alive.push((gone, op));
             }
         }
-        asked += lease.gone.len();
-        early.extend(lease.ended_early());
+        asked += lease.gone.len() + lease.missed.len();
+        let missed = lease.missed.iter().copied();
+        let (stale, current): (Vec<_>, Vec<_>) =
+            missed.partition(|(deadline, op)| is_stale_renewal(op, deadline.refresh));
+        early.extend(
+            current
+                .into_iter()
+                .min_by_key(|(_, gone)| response_time(gone)),
+        );
+        stale_renewals.extend(stale.into_iter().map(|(deadline, op)| WrongResponse {
+            kind: FindingKind::LeaseMissing,
+            witness: Some(deadline.refresh.id),
+            ..WrongResponse::in_field(
+                op,
+                *id,
+                "old-term",
+                format!(
+                    "was still in an old term, and rejected a renewal of the live lease {id:x}"
+                ),
+            )
+        }));
         invalid_ttl.extend(lease.invalid_ttl(extra));
         invalid_ttl.extend(lease.overlong_renewal(extra));
         if alive.len() + early.len() + invalid_ttl.len() > before {
@@ -94,6 +114,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         );
     }
     let mut wrong = fields::judge(run);
+    wrong.extend(stale_renewals);
     let claims = claims::judge(run, &leases, &deadlines);
     let judged = claims.map(|claims| wrong.extend(claims));
     // A lease that expired early or outlived its revocation contradicts most later responses.
@@ -239,6 +260,12 @@ fn renews(op: &Op<'_>) -> bool {
     matches!(op.request, Request::LeaseKeepAlive { .. })
 }
 
+/// Whether `op` is a renewal whose member had not reached the term of an earlier response.
+fn is_stale_renewal(op: &Op<'_>, earlier: &Op<'_>) -> bool {
+    let term = |op: &Op<'_>| Some(op.response()?.header()?.raft_term);
+    renews(op) && term(op) < term(earlier)
+}
+
 fn response_time(op: &Op<'_>) -> u64 {
     op.ret.unwrap_or(u64::MAX)
 }
@@ -253,17 +280,6 @@ fn spread(leases: usize) -> u64 {
 }
 
 impl<'a> Lease<'a> {
-    /// Finds the first renewal or revocation that did not find the lease although it had to exist, with the deadline
-    /// that proves it.
-    fn ended_early(&self) -> Option<(Deadline<'a>, &'a Op<'a>)> {
-        let life = self.certain();
-        let early = self
-            .gone
-            .iter()
-            .filter_map(|gone| Some((life.deadline(Window::linearizable(gone))?, *gone)));
-        early.min_by_key(|(_, gone)| response_time(gone))
-    }
-
     /// Finds an impossible TimeToLive response, with the reason. A new leader may have added `extra` seconds to the
     /// TTL.
     fn invalid_ttl(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
