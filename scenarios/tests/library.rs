@@ -311,3 +311,13 @@ fn scenarios_in_the_documentation_can_be_run() {
         plan(&scenario, 1, &Overrides::default()).unwrap();
     }
 }
+
+/// `random` is one of the initial members, and so may be the member that was removed.
+#[test]
+fn no_scenario_targets_a_random_member_after_a_removal() {
+    for scenario in scenarios::library() {
+        let mut later = scenario.text.split("\"member_remove\"").skip(1);
+        let is_wrong = later.any(|steps| steps.contains("\"random\""));
+        assert!(!is_wrong, "{}", scenario.name);
+    }
+}
