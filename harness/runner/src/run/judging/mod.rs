@@ -124,7 +124,12 @@ fn judge_with_story(
         judgement: &judgement,
         dir: &dir.display().to_string(),
     };
-    let (mut story, _) = story::read(dir, &report, test.as_ref());
+    // The members' logs can take longer to read than the history, and add nothing to the summary of a pass.
+    let mut story = if judgement.verdict == checker::verdict::Verdict::Holds && test.is_none() {
+        Story::of(&report)
+    } else {
+        story::read(dir, &report, test.as_ref()).0
+    };
     if let Some(test) = test {
         story.lead_with(test);
     }
