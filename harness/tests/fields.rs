@@ -12,7 +12,7 @@ use client::calls::Call;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
 
-/// Fields whose recorded names differ by more than their case. An empty name means that the field is merged into its
+/// Fields whose recorded names differ. An empty name means that the field is merged into its
 /// parent.
 const RECORDED_NAMES: &[(&str, &str)] = &[
     ("AuthRoleGetResponse.perm", "listed"),
@@ -21,14 +21,14 @@ const RECORDED_NAMES: &[(&str, &str)] = &[
     ("AuthUserGetResponse.roles", "listed"),
     ("AuthUserListResponse.users", "listed"),
     ("DowngradeInfo.enabled", "downgrade_to"),
-    ("DowngradeInfo.targetVersion", "downgrade_to"),
+    ("DowngradeInfo.target_version", "downgrade_to"),
     ("Event.type", "kind"),
-    ("Member.isLearner", "learner"),
+    ("Member.is_learner", "learner"),
     ("MemberAddResponse.member", "added"),
     ("RangeStreamResponse.range_response", ""),
     ("SnapshotResponse.blob", "bytes"),
-    ("StatusResponse.downgradeInfo", ""),
-    ("StatusResponse.isLearner", "learner"),
+    ("StatusResponse.downgrade_info", ""),
+    ("StatusResponse.is_learner", "learner"),
 ];
 
 /// The paths to all scalar fields. A message is not entered again from within itself.
@@ -55,14 +55,7 @@ fn recorded_name(field: &FieldDescriptor) -> String {
     if let Some((_, name)) = RECORDED_NAMES.iter().find(|(name, _)| *name == qualified) {
         return (*name).to_owned();
     }
-    let mut name = String::new();
-    for letter in field.name().chars() {
-        if letter.is_uppercase() && name.ends_with(char::is_lowercase) {
-            name.push('_');
-        }
-        name.push(letter);
-    }
-    name.to_lowercase()
+    field.name().to_owned()
 }
 
 /// Edits the first occurrence of a field in a recorded message. Returns false if there is none.
@@ -93,10 +86,10 @@ fn edit(message: &mut Value, path: &[FieldDescriptor]) -> bool {
 /// Edits a field of an alarm, a permission or a listed lease, each of which is recorded as one string.
 fn edit_text(text: &str, field: &FieldDescriptor) -> String {
     let edited = match field.name() {
-        "ID" => "2a".to_owned(),
-        "memberID" => "2a: NOSPACE".to_owned(),
-        "alarm" => text.replace("NOSPACE", "CORRUPT"),
-        "permType" => checker::history::Access::Read.list_entry(&"a".into(), &"c".into()),
+        "id" => "2a".to_owned(),
+        "member_id" => "2a: NOSPACE".to_owned(),
+        "alarm" => text.replace("Nospace", "Corrupt"),
+        "perm_type" => checker::history::Access::Read.list_entry(&"a".into(), &"c".into()),
         "key" => checker::history::Access::ReadWrite.list_entry(&"b".into(), &"c".into()),
         "range_end" => checker::history::Access::ReadWrite.list_entry(&"a".into(), &"b".into()),
         name => panic!("no edit for {name} in {text:?}"),

@@ -79,8 +79,10 @@ pub(super) fn check(
         for process in &epoch.processes {
             check_future_errors(process, &too_early, violations);
         }
+        if run.about.flips.is_empty() {
+            check_equal(epoch, data, violations);
+        }
         if data == DataState::Converged && run.about.flips.is_empty() {
-            check_equal(epoch, violations);
             let is_fresh = |op: &Op<'_>, wanted| {
                 known_compactions(op).is_some_and(|known| !known.may_be_at(wanted, op.latest()))
             };
@@ -206,7 +208,7 @@ fn check_future_errors(
 }
 
 /// After a compaction, a hash may include revisions that the member has not deleted yet.
-fn check_equal(epoch: &Epoch<'_>, violations: &mut Violations) {
+fn check_equal(epoch: &Epoch<'_>, data: DataState, violations: &mut Violations) {
     let mut known = BTreeMap::new();
     for (reading, wanted, hash) in
         hashes(epoch).filter(|(.., hash)| hash.compact_revision == UNCOMPACTED)
@@ -216,7 +218,10 @@ fn check_equal(epoch: &Epoch<'_>, violations: &mut Violations) {
         } else {
             wanted
         };
-        let (other, first) = *known.entry(revision).or_insert((hash.hash, reading));
+        let member = (data != DataState::Converged).then_some(reading.op.member);
+        let (other, first) = *known
+            .entry((member, revision))
+            .or_insert((hash.hash, reading));
         if revision > 0 && other != hash.hash {
             violations.conflict(EQUAL, [first, reading], || {
                 [other, hash.hash].map(|hash| format!("hash {hash:08x} of revision {revision}"))

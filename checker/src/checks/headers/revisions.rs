@@ -104,6 +104,12 @@ fn check_order(
 ) {
     let (mut of_all, mut of_other_calls) = (HighWater::new(), HighWater::new());
     for reading in readings {
+        // An Observe message may be old. It may also announce a write just before reads can see it.
+        if let Request::Lock(LockRequest::Observe { .. }) = reading.op.request {
+            let reached = reading.header.revision.saturating_sub(1);
+            of_all.add(reached, reading);
+            of_other_calls.add(reached, reading);
+        }
         let Some(revision @ 1..) = revision(reading) else {
             continue;
         };
