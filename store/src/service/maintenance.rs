@@ -101,7 +101,8 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
             raft_term: status.term,
             raft_applied_index: status.applied,
             errors: no_leader.into_iter().chain(alarms).chain(planted).collect(),
-            db_size_in_use: server.backend().size_in_use(),
+            // etcd reports whole pages, and at least one.
+            db_size_in_use: (server.backend().size_in_use() / 4096).max(1) * 4096,
             is_learner: server.is_learner(),
             ..Default::default()
         }))

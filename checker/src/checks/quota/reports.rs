@@ -66,7 +66,9 @@ fn judge_status(
         let is_alarm = |text: &str| {
             text.is_empty() || text.starts_with("memberID:") || text.starts_with("alarm:")
         };
-        if let Some(text) = errors().find(|text| !is_no_leader(text) && !is_alarm(text)) {
+        // The embedded store names its planted bugs here, also when it stands in for an etcd binary.
+        let mut others = errors().filter(|text| !text.starts_with("planted bug #"));
+        if let Some(text) = others.find(|text| !is_no_leader(text) && !is_alarm(text)) {
             return Some(format!("reports the unknown error {}", quote(text)));
         }
     }
