@@ -2,10 +2,10 @@ use checker::history::{
     FaultPhase, FaultRecord, Mark, ObservationRecord, Phase, ProcessEventKind, Purpose, Record,
 };
 use checker::judge::{Options, combine};
-use checker::run::{About, Conformance, Recorded, Records, Run};
+use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Exit, Guarantee, Verdict};
 
-use crate::checks::{cut, judge};
+use crate::checks::{cut, judge, strict_violations};
 use testkit::cluster::{ALL, BAD_TOKEN, DENIED, End, MS, Sim, delete, get, put};
 
 fn check(guarantee: Guarantee, verdict: Verdict) -> CheckReport {
@@ -175,16 +175,13 @@ fn no_check_hides_another() {
     let records = everything_broken();
     let mut guarantees = Guarantee::ALL.to_vec();
     guarantees.retain(|guarantee| *guarantee != Guarantee::Limits);
-    let mut run = Run::of(&records, About::default());
-    run.conformance = Conformance::full();
-    let judgement = checker::judge::judge(&mut run, &Options::default());
+    for &guarantee in guarantees.iter().filter(|g| **g != Guarantee::Linearizable) {
+        let violations = strict_violations(&records, guarantee);
+        assert!(!violations.is_empty(), "{guarantee}");
+    }
+    let judgement = judge(&records);
     let checks = Vec::from_iter(judgement.checks.iter().map(|check| check.guarantee));
     assert_eq!(checks, guarantees, "in the order of reports");
-    for check in &judgement.checks {
-        if check.guarantee != Guarantee::Linearizable {
-            assert_eq!(check.verdict, Verdict::Violated, "{}", check.guarantee);
-        }
-    }
     assert_eq!((judgement.verdict, judgement.exit), (Verdict::Violated, 1));
 }
 

@@ -83,9 +83,10 @@ fn write(records: &Recorded, dir: &Path) {
 
 #[test]
 fn run_directory_round_trips_with_the_same_verdict() {
-    let records = everything_broken();
+    let mut records = everything_broken();
     let dir = directory("whole");
     write(&records, &dir);
+    records.add_implied_requests();
     let loaded = Recorded::read(&dir).unwrap();
     assert_eq!(loaded, records);
     assert_eq!(judge(&loaded), judge(&records));

@@ -173,20 +173,21 @@ fn known_bugs_are_allowed_and_shrunk_only_on_request() {
 #[test]
 fn different_responses_from_two_stores_are_a_finding() {
     let gauntlet = Gauntlet::new();
-    let put = json!({"success": [{"requestPut": {"key": "YQ=="}}]});
+    let puts = ["YQ==", "Yg=="].map(|key| json!({"requestPut": {"key": key}}));
     let lines = [
         json!({"members": 1, "clients": 1, "twin": {"store": "embedded"}}),
-        json!({"call": "Maintenance/Alarm", "request": {"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "$member1"}}),
-        json!({"call": "KV/Txn", "request": {"success": [{"requestTxn": put}]}}),
+        json!({"call": "KV/Txn", "request": {"success": puts}}),
     ];
     write(&gauntlet, "r.jsonl", &lines);
     let replay = "hunt --replay r.jsonl --store embedded";
     let (code, printed) = call(&gauntlet, replay);
     assert_eq!(code, 0, "{printed}");
-    // The bug is planted only in the first store.
-    let output = gauntlet.call(&Vec::from_iter(
-        replay.split(' ').chain(["--bug", "PR 22139"]),
-    ));
+    // Neither store violates a guarantee.
+    let binary = env!("CARGO_BIN_EXE_gauntlet");
+    let limited = format!("cmd:'{binary}' store {{etcd_flags}} --max-txn-ops=1");
+    let output = gauntlet.call(&[
+        "hunt", "--replay", "r.jsonl", "--store", &limited, "--store", "embedded",
+    ]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let verdict = text(&gauntlet.out.path().join("hunt/replays/latest/verdict.json"));
     assert!(

@@ -419,7 +419,7 @@ fn acknowledged_writes_prove_missed_events_without_an_order() {
     let report = reopen(script, WATCHER, 0).report();
     assert_eq!(report.findings[0].title, "A watch of job/* missed 3 events");
     assert!(
-        report.limits[0].ends_with("linearizable, durable, watch and lease."),
+        report.limits[0].ends_with("linearizable, durable, watch, lease, errors and locks."),
         "{report:?}"
     );
 }

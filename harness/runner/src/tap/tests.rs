@@ -132,9 +132,10 @@ async fn gateway_calls_and_streams_are_recorded_however_they_are_split() {
     for piece in [1, 7, 4096] {
         let recorded = record_http(&exchanges, piece).await;
         let run = Run::of(&recorded, About::default());
-        let [put, revoke, watch] = run.traffic() else {
+        let [status, put, revoke, watch] = run.traffic() else {
             panic!("{:?}", run.traffic())
         };
+        assert_eq!(status.request.kind(), "maintenance");
         assert!(
             matches!(put.request, Request::Put(put) if put.key == "~~~a".into()),
             "{put:?}"
