@@ -16,11 +16,13 @@ use super::wants;
 use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
 
+/// `fills_batches` is false for stores other than etcd, which may end a batch of events after any revision.
 pub(super) fn judge(
     watch: &Watch<'_>,
     delivered: &mut Deliveries<'_>,
     known_events: &EventIndex<'_>,
     reached: &MemberRevisions<'_>,
+    fills_batches: bool,
 ) {
     let Some(start) = delivered
         .start
@@ -46,7 +48,7 @@ pub(super) fn judge(
             Some("the write of that revision had not been sent yet".to_owned())
         } else if response.events.is_empty() {
             requested.and_then(|at| outdated(watch, message, at, reached))
-        } else if response.fragment {
+        } else if response.fragment || !fills_batches {
             None
         } else {
             let last = response.events[response.events.len() - 1].kv.mod_revision;

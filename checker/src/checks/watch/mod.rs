@@ -82,7 +82,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             }
             if is_exact && delivered.breaches.is_empty() {
                 rules.judge_order(watch, &known_events, &mut delivered.breaches);
-                headers::judge(watch, &mut delivered, &known_events, &reached);
+                let is_etcd = !run.conformance.release.is_empty();
+                headers::judge(watch, &mut delivered, &known_events, &reached, is_etcd);
             }
             prompt(watch, &mut delivered, (&known_events, &reached), &serving);
             active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));

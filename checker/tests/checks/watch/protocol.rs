@@ -46,7 +46,7 @@ fn each_field_of_a_message_is_judged() {
         (|_| {}, &[]),
         (|all| drop(all.remove(0)), &["not-created"]),
         (|all| all[0].header.revision = 7, &["watch-header created"]),
-        (|all| all[1].header.revision = 8, &["watch-header"]),
+        (|all| all[1].header.revision = 8, &[]),
         (|all| all[1].header.revision = 7, &[]),
         (|all| all[1].fragment = true, &["watch-message"]),
         (|all| all[1].watch_id = -1, &["watch-message"]),
@@ -115,5 +115,24 @@ fn only_an_invalid_watch_is_rejected() {
             vec![rejected],
         );
         finds(&script, expected);
+    }
+}
+
+#[test]
+fn only_etcd_must_fill_a_batch_of_events() {
+    let mut script = Script::new();
+    script.put("k/1", "a");
+    script.put("k/1", "b");
+    let [mut first, second] = [2, 3].map(|at| message(&script.events(at, at)));
+    first.header.revision = 3;
+    script.watch(since(2), vec![created(3), first, second]);
+    let records = script.records();
+    for (release, violations) in [("", 0), ("3.7.4", 1)] {
+        let mut run = checker::run::Run::of(&records, Default::default());
+        run.conformance = checker::run::Conformance::full();
+        run.conformance.records_watch_protocol = true;
+        run.conformance.release = release.into();
+        let report = checker::checks::one(&run, Watch).unwrap();
+        assert_eq!(report.findings.len(), violations, "{release}");
     }
 }
