@@ -159,6 +159,8 @@ impl Investigation {
             new_dir,
             base_dir,
             reason: None,
+            story: None,
+            related: None,
         })
     }
 

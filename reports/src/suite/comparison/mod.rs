@@ -34,6 +34,8 @@ pub struct Comparison {
     /// The differences between the two builds, with regressions first.
     pub differences: Vec<Difference>,
     pub functions: ChangedFunctions,
+    /// The source lines whose code differs. Empty if they are unknown, or the builds differ by more than a patch.
+    pub lines: Vec<ChangedLines>,
     pub coverage: Coverage,
 }
 
@@ -64,6 +66,26 @@ pub struct Difference {
     /// The reason in the `--known` file, if the difference is accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// For a violation, the summary of the new build's run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub story: Option<crate::Story>,
+    /// The ID of the more serious difference that the same runs showed. Reports fold this one below it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub related: Option<String>,
+}
+
+/// Consecutive source lines whose code only one build has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangedLines {
+    pub file: String,
+    pub first: u32,
+    pub last: u32,
+    pub function: String,
+    /// Whether the lines are the base build's.
+    pub removed: bool,
+    /// Whether a member executed them.
+    pub reached: bool,
 }
 
 /// The kind of difference between two builds, ordered from the most to the least serious.
@@ -83,13 +105,14 @@ pub enum DifferenceKind {
     Log,
 }
 
-/// Whether a difference makes the new build better or worse than the base build. A change that is not evidently an
-/// improvement counts as worse.
+/// Whether a difference makes the new build better or worse than the base build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
     Worse,
     Better,
+    /// The difference harms neither clients nor operators.
+    Changed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -122,6 +145,14 @@ pub struct ChangedFunctions {
 #[serde(default)]
 pub struct Coverage {
     pub runs: u64,
+    /// The number of runs that only retested a difference.
+    pub retests: u64,
+    /// The number of surveyed values that were stable, and so were compared exactly.
+    pub values: u64,
+    /// The variations of configuration, clients and timing under which the builds were compared.
+    pub variations: Vec<String>,
+    /// The number of run pairs that tried to reach a changed error path by failing a call.
+    pub error_faults: u64,
     /// The scenarios on which the builds were compared.
     pub scenarios: Vec<String>,
     /// Scenarios that ran only on the new build, because they reached no changed function.
@@ -160,6 +191,7 @@ impl Difference {
         match (self.status, self.effect) {
             (Status::Confirmed, Effect::Worse) => "Worse",
             (Status::Confirmed, Effect::Better) => "Better",
+            (Status::Confirmed, Effect::Changed) => "Changed",
             (Status::Accepted, _) => "Accepted",
             (Status::Unconfirmed, _) => "Unconfirmed",
         }

@@ -180,7 +180,7 @@ impl<'a> Scheduler<'a> {
             (Effect::Worse, DifferenceKind::Violation) => 100.0,
             (Effect::Worse, DifferenceKind::Response | DifferenceKind::Endpoint) => 10.0,
             (Effect::Worse, _) | (Effect::Better, DifferenceKind::Violation) => 1.0,
-            (Effect::Better, _) => 0.1,
+            (Effect::Better | Effect::Changed, _) => 0.1,
         };
         let repeats = f64::from(1 + 4 * suspect.matches);
         weight * repeats * suspect.strength(starved) / (1.0 + dismissals).powi(2)
@@ -539,6 +539,7 @@ impl<'a> Scheduler<'a> {
             false_alarm_rate: FALSE_ALARM_RATE,
             differences,
             functions: self.changes.report(),
+            lines: Vec::new(),
             coverage,
         };
         Ok((comparison, open))
