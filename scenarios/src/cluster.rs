@@ -43,6 +43,85 @@ pub struct ClusterPlan {
     /// flag.
     #[serde(default)]
     pub env: Vec<String>,
+    #[serde(default)]
+    pub configured_by: ConfiguredBy,
+    /// The listeners of every member besides its advertised client port.
+    #[serde(default)]
+    pub listeners: Vec<ListenerKind>,
+}
+
+/// How members receive their settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConfiguredBy {
+    #[default]
+    Flags,
+    /// `--config-file`.
+    File,
+    /// `ETCD_*` variables.
+    Environment,
+}
+
+impl ConfiguredBy {
+    const ALL: [(&str, Self); 3] = [
+        ("flags", Self::Flags),
+        ("file", Self::File),
+        ("environment", Self::Environment),
+    ];
+}
+
+/// Parts of the names of flags that a configuration file lacks, or has under an unrelated key.
+const NOT_IN_FILE: [&str; 5] = [
+    "-crl-file",
+    "--raft-",
+    "-cert-allowed-",
+    "-san-verification",
+    "--discovery-",
+];
+
+/// An additional listener for clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ListenerKind {
+    /// Another port on 127.0.0.1.
+    Second,
+    /// A Unix socket in the member's directory.
+    Unix,
+    /// A port on `::1`.
+    Ipv6,
+    /// A port for HTTP. The client ports then serve only gRPC.
+    Http,
+    /// A port for `/metrics` and the health checks.
+    Metrics,
+}
+
+impl ListenerKind {
+    const ALL: [Self; 5] = [
+        Self::Second,
+        Self::Unix,
+        Self::Ipv6,
+        Self::Http,
+        Self::Metrics,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Second => "second",
+            Self::Unix => "unix",
+            Self::Ipv6 => "ipv6",
+            Self::Http => "http",
+            Self::Metrics => "metrics",
+        }
+    }
+
+    /// The flag of etcd that takes the listener's URL.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Self::Second | Self::Unix | Self::Ipv6 => "--listen-client-urls",
+            Self::Http => "--listen-client-http-urls",
+            Self::Metrics => "--listen-metrics-urls",
+        }
+    }
 }
 
 impl ClusterPlan {
@@ -60,6 +139,29 @@ impl ClusterPlan {
         }
         if self.network == Network::Namespaces && self.peer_proxies {
             flaws.push("peers in namespaces have no proxies; omit peer_proxies".into());
+        }
+        if self.network == Network::Namespaces && !self.listeners.is_empty() {
+            flaws.push("members in namespaces have only one client port; omit listeners".into());
+        }
+        for kind in ListenerKind::ALL {
+            if self
+                .listeners
+                .iter()
+                .filter(|other| **other == kind)
+                .count()
+                > 1
+            {
+                flaws.push(format!("listeners repeats {:?}; list it once", kind.name()));
+            }
+        }
+        for name in self.flags.iter().map(|flag| flags::name(flag)) {
+            if self.configured_by == ConfiguredBy::File
+                && NOT_IN_FILE.iter().any(|part| name.contains(part))
+            {
+                flaws.push(format!(
+                    "{name} cannot be written to a configuration file; omit it or configured_by"
+                ));
+            }
         }
         if self.snapshot_count == 0 {
             flaws.push("snapshot_count is 0; allowed: 1 or more".into());
@@ -137,9 +239,22 @@ pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan 
             .take("env")
             .map(|field| environment(&field))
             .unwrap_or_default(),
+        configured_by: f
+            .take("configured_by")
+            .and_then(|field| field.word("", &ConfiguredBy::ALL))
+            .unwrap_or_default(),
+        listeners: f
+            .take("listeners")
+            .map(|field| listeners_of(&field))
+            .unwrap_or_default(),
     };
     f.finish();
     plan
+}
+
+fn listeners_of(field: &Field<'_>) -> Vec<ListenerKind> {
+    let kinds = ListenerKind::ALL.map(|kind| (kind.name(), kind));
+    field.known(&field.strings(), "listener", &kinds)
 }
 
 fn members_of(field: &Field<'_>) -> Dist {

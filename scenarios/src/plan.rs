@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use failpoints::trace::{Act, Edge, Returns};
 pub use measure::limits::Limit;
 
-pub use crate::cluster::{AuthPlan, ClusterPlan, UserPlan};
+pub use crate::cluster::{AuthPlan, ClusterPlan, ConfiguredBy, ListenerKind, UserPlan};
 pub use crate::steps::{
     About, Action, Arm, Binding, Clients, Cut, DiskFault, DropConnections, Event, Network, Place,
     PowerLoss, RecordPart, Shape, SlowLink, Step, StepPhase, Target, When, about,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::AuthPlan;
 use crate::error::{Error, Problem};
-use crate::plan::{ClusterPlan, PLAN_MAJOR, Plan, Profile, TrafficPlan};
+use crate::plan::{ClusterPlan, ConfiguredBy, PLAN_MAJOR, Plan, Profile, TrafficPlan};
 use crate::stores::pin::{StoreKind, StorePin};
 
 impl Plan {
@@ -135,6 +135,8 @@ impl Plan {
             snapshot_count,
             flags,
             env,
+            configured_by,
+            listeners,
         } = cluster;
         text.push_str("\n[cluster]\n");
         line(&mut text, "members", members);
@@ -150,6 +152,12 @@ impl Plan {
         line(&mut text, "snapshot_count", snapshot_count);
         line(&mut text, "flags", flags);
         line(&mut text, "env", env);
+        if *configured_by != ConfiguredBy::default() {
+            line(&mut text, "configured_by", configured_by);
+        }
+        if !listeners.is_empty() {
+            line(&mut text, "listeners", listeners);
+        }
 
         if let Some(AuthPlan { users }) = auth {
             text.push_str("\n[auth]\n");

@@ -37,7 +37,7 @@ pub struct FlagSet {
 pub enum Spelling {
     /// The store accepts the flag in this form.
     Accepted(String),
-    /// The release predates the flag, so the scenario runs without the flag.
+    /// The release predates the flag or no longer needs it, so the scenario runs without the flag.
     TooNew,
     /// The store rejects the flag with this error message.
     Rejected(String),
@@ -99,6 +99,46 @@ impl FlagSet {
         self.own_build
     }
 
+    /// The feature gates that the binary's `--help` lists, each with its default.
+    pub fn feature_gates(&self) -> Vec<(String, bool)> {
+        let help = self
+            .probe
+            .as_ref()
+            .and_then(|probe| run(&probe.binary, &["--help".to_owned()]));
+        let help = help.unwrap_or_default();
+        let gates = help
+            .lines()
+            .filter_map(|line| line.trim().split_once("=true|false ("));
+        gates
+            .filter(|(name, _)| !["AllAlpha", "AllBeta"].contains(name))
+            .map(|(name, stage)| (name.to_owned(), stage.contains("default=true")))
+            .collect()
+    }
+
+    /// Probes these flags with one start of the binary, plus one for each flag that it rejects. This spares
+    /// [`FlagSet::spell`] a start for each flag.
+    pub fn probe_together(&self, wanted: &[String]) {
+        let Some(probe) = &self.probe else { return };
+        let spellings = wanted
+            .iter()
+            .map(|flag| flags::spellings(flag, &self.release).swap_remove(0));
+        let mut batch: Vec<_> = spellings.collect();
+        while let Some(output) = run(&probe.binary, &[&probe.arguments[..], &batch].concat()) {
+            if rejection(&output, UNKNOWN_FLAG).is_some() {
+                let mut cache = probe
+                    .rejections
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
+                return cache.extend(batch.into_iter().map(|flag| (flag, None)));
+            }
+            let before = batch.len();
+            batch.retain(|flag| rejection(&output, flag).is_none());
+            if batch.len() == before {
+                return;
+            }
+        }
+    }
+
     /// Finds the spelling under which the store accepts a scenario's flag. Each spelling is probed only once.
     pub fn spell(&self, flag: &str) -> Spelling {
         let by_table = flags::called(flag, &self.release);
@@ -116,7 +156,7 @@ impl FlagSet {
                 Some(error) => errors.push(error),
             }
         }
-        if by_table.is_empty() && !self.own_build {
+        if (by_table.is_empty() && !self.own_build) || flags::is_obsolete(flag, &self.release) {
             return Spelling::TooNew;
         }
         // An error about the value is more useful than an error about a guessed spelling.

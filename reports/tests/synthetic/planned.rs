@@ -66,6 +66,8 @@ pub fn plan(shape: Shape) -> Plan {
             snapshot_count: 100_000,
             flags: vec!["--backend-batch-interval=10s".into()],
             env: Vec::new(),
+            configured_by: scenarios::plan::ConfiguredBy::Flags,
+            listeners: Vec::new(),
         },
         auth: None,
         planted: None,

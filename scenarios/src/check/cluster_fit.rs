@@ -10,8 +10,9 @@ use crate::plan::Plan;
 use crate::steps::{Action, Clients, Cut, DropConnections, Shape, SlowLink, Step, Target};
 
 /// The files that members find in their working directory when `tls` is on.
-const TLS_FILES: [&str; 7] = [
+const TLS_FILES: [&str; 8] = [
     "authority",
+    "crl",
     "key",
     "public-key",
     "ed25519-key",

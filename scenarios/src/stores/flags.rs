@@ -50,7 +50,7 @@ flags! {
     Harness "--name={name}" "*" "the harness sets it"
     Harness "--data-dir={data_dir}" "*" "the harness sets it"
     Nobody "--wal-dir" "*" "the harness sets it"
-    Nobody "--config-file" "*" "it would override every other flag"
+    Nobody "--config-file" "*" "use cluster.configured_by"
     Harness "--listen-client-urls={client_url}" "*" "the harness sets it"
     Harness "--advertise-client-urls={advertised_client_url}" "*" "the harness sets it"
     Harness "--listen-peer-urls={peer_url}" "*" "the harness sets it"
@@ -172,6 +172,11 @@ pub fn spellings(flag: &str, release: &Version) -> Vec<String> {
         }
     }
     spellings
+}
+
+/// Whether builds of this version may lack the flag because they no longer need it.
+pub fn is_obsolete(flag: &str, release: &Version) -> bool {
+    name(flag) == "--max-snapshots" && is_in(">3.7", release)
 }
 
 /// Adds the `experimental-` prefix to a flag, or removes it.

@@ -22,12 +22,12 @@ use super::{ConnectOptions, RESPONSE_TIMEOUT, tls};
 const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const SETTINGS_FRAME: u8 = 4;
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 #[derive(Clone)]
-pub(super) struct Dialer {
+pub(crate) struct Dialer {
     url: ClientUrl,
     tls: Option<(TlsConnector, ServerName<'static>)>,
 }
@@ -53,6 +53,15 @@ impl Dialer {
             ));
         }
         Ok(Self { url, tls })
+    }
+
+    /// A dialer for a Unix socket, without TLS.
+    pub(crate) fn for_socket(path: &str) -> Self {
+        let url = ClientUrl {
+            socket: Socket::Unix(path.to_owned()),
+            transport: Transport::Plaintext,
+        };
+        Self { url, tls: None }
     }
 
     /// Creates a channel that connects on first use and reconnects after each disconnect.

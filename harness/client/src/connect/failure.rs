@@ -15,7 +15,7 @@ use super::tls::{SUPPORTED_KEYS, algorithm_name};
 const CHECK_URL: &str = "check that this is a member's client URL, and whether it needs https, --cacert, --cert and --key";
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectionFailure {
+pub(crate) enum ConnectionFailure {
     #[error("{}", root_cause(.0))]
     Unreachable(io::Error),
     #[error("no response within {} s", .0.as_secs())]

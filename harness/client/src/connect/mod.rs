@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tracing::debug;
 
-use self::dial::Dialer;
+pub(crate) use self::dial::Dialer;
 use self::endpoint::ClientUrl;
 pub use self::endpoint::Transport;
 use self::failure::{ConnectionFailure, is_broken_connection};

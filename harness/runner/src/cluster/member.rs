@@ -13,6 +13,7 @@ use failpoints::process::{ExitStatus, Process};
 
 use super::Program;
 use super::ends::{InjectedDiskFault, InjectedFaults};
+use super::listeners::ExtraListener;
 use super::remote::RemoteState;
 use super::services::ServiceState;
 
@@ -41,6 +42,9 @@ pub(super) enum Control {
 pub(super) struct Member {
     pub(super) control: Control,
     pub(super) client: PortLease,
+    pub(super) listeners: Vec<ExtraListener>,
+    /// The number of clients that have been assigned to one of the member's listeners.
+    pub(super) clients: usize,
     pub(super) peer: PortLease,
     pub(super) proxy: Option<PortLease>,
     /// The port of the proxy through which clients reach this member, if there is one.

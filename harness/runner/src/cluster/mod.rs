@@ -18,6 +18,7 @@ mod flip_bit;
 mod functions;
 pub mod launcher;
 mod links;
+mod listeners;
 pub(crate) mod log_time;
 pub(crate) mod logs;
 mod member;
@@ -29,6 +30,7 @@ mod releases;
 mod remote;
 mod removal;
 mod services;
+mod settings;
 pub mod sparse;
 mod stacks;
 mod starved;
@@ -59,12 +61,16 @@ pub(crate) use self::database::has_valid_checksum;
 use self::environment::Environment;
 pub(crate) use self::exit_watch::ExitWatch;
 pub use self::functions::{Unfit, check_faults};
+use self::listeners::ExtraListener;
+pub(crate) use self::listeners::has_ipv6_loopback;
+pub use self::listeners::{Listener, TlsIdentity};
 pub use self::logs::LogTail;
 pub use self::member::Life;
 use self::member::{Control, Member};
 pub use self::processes::MemberEnded;
 pub(crate) use self::processes::ShutdownHang;
 pub use self::reach::ReachProbe;
+pub(crate) use self::settings::CONFIG_FILE;
 pub(crate) use self::starved::Waits;
 pub(crate) use self::template::member_placeholders;
 pub use self::template::{Program, Template, TemplateError};
@@ -434,6 +440,10 @@ fn new_member(
         dir: absolute(&dir)?,
         program: options.program.clone(),
         gofail: ports.lease_if(options.failpoints)?,
+        listeners: (options.plan.listeners.iter())
+            .map(|kind| ExtraListener::new(*kind, ports.lease()?, &dir))
+            .collect::<anyhow::Result<_>>()?,
+        clients: 0,
         id: 0,
         learner: false,
         life: Life::Down,

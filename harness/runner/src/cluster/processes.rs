@@ -13,7 +13,7 @@ use scenarios::plan::{Planted, PlantedBy, StoreKind};
 use super::ends::InjectedFaults;
 use super::flip_bit::tear_at_sector;
 use super::member::{Life, Member, Running};
-use super::{Cluster, LogTail, find, find_mut, logs, points, starved};
+use super::{Cluster, LogTail, find, find_mut, logs, points, settings, starved};
 
 /// How long a member may take to exit after SIGTERM, in addition to four election timeouts. etcd waits for open
 /// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
@@ -90,9 +90,12 @@ impl Cluster {
         let flags = self.flags(name, member, planted.into_iter().chain(flag).collect());
         let binary = &member.program.binary;
         let mut spec = SpawnSpec::new(&inner.options.launcher, binary, member.log());
-        let arguments = member.program.arguments.fill(&flags);
-        spec.args = arguments.into_iter().map(Into::into).collect();
+        let mut arguments = member.program.arguments.fill(&flags);
+        for listener in &member.listeners {
+            listener.add_to(&mut arguments, flags.plan.tls);
+        }
         spec.envs = self.env(&flags);
+        settings::pass(&arguments, flags.plan.configured_by, &member.dir, &mut spec)?;
         spec.envs.extend(points::environment(member));
         let log_from = std::fs::metadata(member.log()).map_or(0, |log| log.len());
         // A command without `{data_dir}` keeps its data in its working directory, where disk faults must reach it.

@@ -212,6 +212,8 @@ mod tests {
             snapshot_count: 100,
             flags: vec!["--compaction-batch-limit=1".into()],
             env: Vec::new(),
+            configured_by: scenarios::plan::ConfiguredBy::Flags,
+            listeners: Vec::new(),
         };
         let (_, template) = Template::parse(command, &release.parse().unwrap()).unwrap();
         template.fill(&Flags {
@@ -297,6 +299,7 @@ mod tests {
             ca: "a".into(),
             ca_pem: String::new(),
             identities: Arc::default(),
+            root_certificates: Vec::new(),
         };
         let args = filled_by("etcd {etcd_flags}", "3.8.0", Some(&files));
         assert!(!has(&args, "--trusted-ca-file"));

@@ -6,9 +6,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use client::rpc::Identities;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    RevokedCertParams,
 };
+
+use super::TlsIdentity;
 
 #[derive(Clone, Debug)]
 pub(super) struct MemberFiles {
@@ -18,6 +21,8 @@ pub(super) struct MemberFiles {
     pub(super) ca_pem: String,
     /// Client certificates, if members require them.
     pub(super) identities: Arc<Identities>,
+    /// A valid and a revoked client certificate for root, each with its key.
+    pub(super) root_certificates: Vec<(TlsIdentity, (String, String))>,
 }
 
 /// The file names by which a scenario's flags refer to the CA certificate and the members' keys, relative to a
@@ -32,12 +37,16 @@ const KEYS: [&str; 6] = [
     "rsa-public-key",
 ];
 
+/// The file name of the certificate revocation list, and the serial number of the only certificate on it.
+const CRL: &str = "crl";
+const REVOKED_SERIAL: u64 = 1;
+
 const CA_FILE: &str = "ca.pem";
 const CERT_FILE: &str = "member.pem";
 
 /// Whether gauntlet writes a file of this name to a run's TLS directory, or links it into a member's directory.
 pub(crate) fn is_tls_file(name: &str) -> bool {
-    [AUTHORITY, CA_FILE, CERT_FILE].contains(&name) || KEYS.contains(&name)
+    [AUTHORITY, CRL, CA_FILE, CERT_FILE].contains(&name) || KEYS.contains(&name)
 }
 
 /// A fixed, publicly known key pair, because gauntlet cannot generate RSA keys.
@@ -49,8 +58,11 @@ const RSA: [&str; 2] = [
 impl MemberFiles {
     /// Links the TLS files into a member's directory, unless they are already there.
     pub(super) fn show(&self, member: &Path) -> anyhow::Result<()> {
-        let keys = KEYS.map(|name| (name, self.key.with_file_name(name)));
-        for (name, file) in [(AUTHORITY, self.ca.clone())].into_iter().chain(keys) {
+        let files = KEYS
+            .into_iter()
+            .chain([CRL])
+            .map(|name| (name, self.key.with_file_name(name)));
+        for (name, file) in [(AUTHORITY, self.ca.clone())].into_iter().chain(files) {
             let link = member.join(name);
             if !link.exists() {
                 std::os::unix::fs::symlink(&file, &link)
@@ -61,7 +73,7 @@ impl MemberFiles {
     }
 }
 
-/// Generates a CA and a certificate for `localhost`, `127.0.0.1` and `addresses`, and writes them to `dir`. The
+/// Generates a CA and a certificate for the loopback addresses and `addresses`, and writes them to `dir`. The
 /// certificate is valid for both server and client use, since peers are both. Each of `users` gets a client
 /// certificate with the user's name.
 pub(super) fn make(
@@ -80,7 +92,7 @@ pub(super) fn make(
     let ca = authority.self_signed(&authority_key)?;
     let issuer = Issuer::from_params(&authority, &authority_key);
 
-    let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+    let mut names = ["localhost", "127.0.0.1", "::1"].map(String::from).to_vec();
     names.extend_from_slice(addresses);
     let mut member = CertificateParams::new(names)?;
     member
@@ -95,32 +107,71 @@ pub(super) fn make(
 
     let mut identities = Identities::new();
     for user in users {
-        let mut client = CertificateParams::new(Vec::<String>::new())?;
-        client
-            .distinguished_name
-            .push(DnType::CommonName, user.as_str());
-        client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate()?;
-        let cert = client.signed_by(&key, &issuer)?;
-        identities.insert(user.clone(), (cert.pem(), key.serialize_pem()));
+        identities.insert(user.clone(), client_certificate(user, None, &issuer)?);
     }
+    let root_certificates = vec![
+        (
+            TlsIdentity::Valid,
+            client_certificate("root", None, &issuer)?,
+        ),
+        (
+            TlsIdentity::Revoked,
+            client_certificate("root", Some(REVOKED_SERIAL), &issuer)?,
+        ),
+    ];
 
-    let write = |name: &str, text: &str| -> anyhow::Result<PathBuf> {
+    let write = |name: &str, content: &[u8]| -> anyhow::Result<PathBuf> {
         let path = dir.join(name);
-        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        std::fs::write(&path, content)
+            .with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     };
     let token_key = KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
     let pairs = [&member_key, &token_key].map(|key| [key.serialize_pem(), key.public_key_pem()]);
     let pairs = pairs.as_flattened().iter().map(String::as_str);
     for (name, key) in KEYS.iter().zip(pairs.chain(RSA)) {
-        write(name, key)?;
+        write(name, key.as_bytes())?;
     }
+    write(CRL, &revocation_list(&issuer)?)?;
     Ok(MemberFiles {
-        ca: write(CA_FILE, &ca.pem())?,
-        cert: write(CERT_FILE, &cert.pem())?,
+        ca: write(CA_FILE, ca.pem().as_bytes())?,
+        cert: write(CERT_FILE, cert.pem().as_bytes())?,
         key: dir.join(KEYS[0]),
         ca_pem: ca.pem(),
         identities: Arc::new(identities),
+        root_certificates,
     })
+}
+
+/// Returns a client certificate for `user` and its key, in PEM format.
+fn client_certificate(
+    user: &str,
+    serial: Option<u64>,
+    issuer: &Issuer<'_, &KeyPair>,
+) -> anyhow::Result<(String, String)> {
+    let mut client = CertificateParams::new(Vec::<String>::new())?;
+    client.distinguished_name.push(DnType::CommonName, user);
+    client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    client.serial_number = serial.map(Into::into);
+    let key = KeyPair::generate()?;
+    Ok((client.signed_by(&key, issuer)?.pem(), key.serialize_pem()))
+}
+
+/// Returns a CRL that revokes [`REVOKED_SERIAL`]. It is in DER format, because newer releases do not read PEM.
+fn revocation_list(issuer: &Issuer<'_, &KeyPair>) -> anyhow::Result<Vec<u8>> {
+    let validity = CertificateParams::default();
+    let list = CertificateRevocationListParams {
+        this_update: validity.not_before,
+        next_update: validity.not_after,
+        crl_number: 1.into(),
+        issuing_distribution_point: None,
+        revoked_certs: vec![RevokedCertParams {
+            serial_number: REVOKED_SERIAL.into(),
+            revocation_time: validity.not_before,
+            reason_code: None,
+            invalidity_date: None,
+        }],
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    Ok(list.signed_by(issuer)?.der().to_vec())
 }

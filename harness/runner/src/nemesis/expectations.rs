@@ -187,7 +187,7 @@ impl Nemesis {
             expected,
         };
         let within = Duration::from_millis(expect.within_ms);
-        let http = HttpClient::new(&self.admin.cluster().endpoint(member).await?)?;
+        let http = HttpClient::new(&self.admin.cluster().http_endpoint(member).await?)?;
         match &expect.condition {
             Condition::Page {
                 path,

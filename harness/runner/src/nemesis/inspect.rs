@@ -37,7 +37,7 @@ impl Nemesis {
         if self.store == StoreKind::Embedded {
             return Ok(hash);
         }
-        let http = HttpClient::new(&self.admin.cluster().endpoint(member).await?)?;
+        let http = HttpClient::new(&self.admin.cluster().http_endpoint(member).await?)?;
         let served = served_pages(&http).await;
         if !served.is_empty() {
             Ok(format!("{hash}; pages: {}", served.join(" ")))

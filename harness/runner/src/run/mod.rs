@@ -429,7 +429,7 @@ where
         found = present.wait_for(|names| names.contains(&member)) => { found?; }
         () = shared.wait_stopped() => return Ok(()),
     }
-    let endpoint = cluster.client_endpoint(&member).await?;
+    let endpoint = cluster.next_client_endpoint(&member).await?;
     let (stop, stopped) = watch::channel(false);
     let own = Shared {
         stop: stopped,

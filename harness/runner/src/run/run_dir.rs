@@ -13,9 +13,9 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use serde::Serialize;
 
-use crate::cluster::SERVICES_DIR;
 use crate::cluster::environment::COMMANDS_LOG;
 use crate::cluster::tls::is_tls_file;
+use crate::cluster::{CONFIG_FILE, SERVICES_DIR};
 use crate::system::console::errln;
 use crate::system::output;
 use crate::system::output::OutputKind;
@@ -48,7 +48,7 @@ const CONTENTS: [&str; 19] = [
 
 /// The entries that gauntlet creates in `members/<name>`, besides links to TLS files. Their contents belong to the
 /// store.
-const MEMBER_CONTENTS: [&str; 4] = ["coverage", "data", "data.unsynced", "log"];
+const MEMBER_CONTENTS: [&str; 5] = [CONFIG_FILE, "coverage", "data", "data.unsynced", "log"];
 
 pub fn create(out: &Path, scenario: &str, seed: u64, private: bool) -> anyhow::Result<PathBuf> {
     let parent = out.join(scenario);

@@ -1,10 +1,10 @@
 //! Adapts a plan to the flags that its members' binaries accept.
 
 use install::{FlagSet, Spelling};
-use scenarios::plan::{Action, Plan, StoreKind};
+use scenarios::plan::{Action, ConfiguredBy, ListenerKind, Plan, StoreKind};
 use scenarios::stores::flags;
 
-use crate::cluster::Program;
+use crate::cluster::{Program, has_ipv6_loopback};
 
 /// The flags that every binary must accept. Without them, members would share etcd's default ports and directory.
 pub(super) const REQUIRED_FLAGS: [&str; 7] = [
@@ -38,7 +38,7 @@ pub fn fit_flags<'a>(
     programs: impl IntoIterator<Item = &'a Program>,
     is_stated: impl Fn(&str) -> bool,
 ) -> Vec<MissingFlag> {
-    let mut missing = Vec::new();
+    let mut missing = Vec::from_iter(unsupported_setting(plan));
     for program in programs {
         let Some(set) = program.arguments.flag_set() else {
             continue;
@@ -63,7 +63,20 @@ pub fn fit_flags<'a>(
         }
         let forces = |action: &Action| matches!(action, Action::ForceNewCluster { .. });
         let of_steps = has_step(plan, forces).then(|| "--force-new-cluster".to_owned());
-        for flag in plan.cluster.flags.clone().into_iter().chain(of_steps) {
+        let of_listeners = plan
+            .cluster
+            .listeners
+            .clone()
+            .into_iter()
+            .map(listener_flag);
+        for flag in plan
+            .cluster
+            .flags
+            .clone()
+            .into_iter()
+            .chain(of_steps)
+            .chain(of_listeners)
+        {
             match set.spell(&flag) {
                 Spelling::Accepted(_) => {}
                 Spelling::TooNew => plan.note_omitted_flag(flags::name(&flag), &store),
@@ -72,6 +85,32 @@ pub fn fit_flags<'a>(
         }
     }
     missing
+}
+
+/// A flag that a binary accepts if it supports this kind of listener.
+pub(super) fn listener_flag(kind: ListenerKind) -> String {
+    format!("{}=http://127.0.0.1:0", kind.flag())
+}
+
+/// Finds a field of `[cluster]` that this kind of store or this machine does not support.
+fn unsupported_setting(plan: &Plan) -> Option<MissingFlag> {
+    let (cluster, is_etcd) = (&plan.cluster, plan.store.kind == StoreKind::Etcd);
+    let (field, need) = if !is_etcd && cluster.configured_by != ConfiguredBy::Flags {
+        ("cluster.configured_by", "a binary of etcd as the store")
+    } else if !is_etcd && !cluster.listeners.is_empty() {
+        ("cluster.listeners", "a binary of etcd as the store")
+    } else if cluster.listeners.contains(&ListenerKind::Ipv6) && !has_ipv6_loopback() {
+        (
+            "cluster.listeners",
+            "the address ::1, which this machine lacks",
+        )
+    } else {
+        return None;
+    };
+    Some(MissingFlag {
+        flag: field.to_owned(),
+        message: format!("{field} needs {need}"),
+    })
 }
 
 /// Enables etcd's assertions if one of the binaries is a custom build rather than a release.

@@ -45,15 +45,35 @@ pub struct Tls {
 
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// Host and port, for example `127.0.0.1:20001`.
+    /// Host and port, for example `127.0.0.1:20001`, or the absolute path of a Unix socket.
     pub address: String,
     pub tls: Option<Tls>,
 }
 
 impl Endpoint {
     pub fn url(&self) -> String {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{}", self.address)
+        self.url_of(if self.is_unix() { "unix" } else { "http" }, &self.address)
+    }
+
+    pub fn is_unix(&self) -> bool {
+        self.address.starts_with('/')
+    }
+
+    /// The URL that requests name.
+    fn origin(&self) -> String {
+        self.url_of(
+            "http",
+            if self.is_unix() {
+                "localhost"
+            } else {
+                &self.address
+            },
+        )
+    }
+
+    fn url_of(&self, scheme: &str, address: &str) -> String {
+        let suffix = if self.tls.is_some() { "s" } else { "" };
+        format!("{scheme}{suffix}://{address}")
     }
 }
 
@@ -141,7 +161,7 @@ impl Session {
 
     /// Like [`new`](Self::new), but presents `user`'s client certificate. Also returns whether the user has one.
     pub fn of(endpoint: &Endpoint, user: &str) -> anyhow::Result<(Self, bool)> {
-        let builder = Channel::from_shared(endpoint.url())?.connect_timeout(CONNECT_TIMEOUT);
+        let builder = Channel::from_shared(endpoint.origin())?.connect_timeout(CONNECT_TIMEOUT);
         let known = endpoint
             .tls
             .as_ref()
@@ -152,7 +172,7 @@ impl Session {
     /// Like [`new`](Self::new), but with an 8 KiB window per stream, so that unread responses apply backpressure to
     /// the member.
     pub fn with_small_window(endpoint: &Endpoint) -> anyhow::Result<Self> {
-        let builder = Channel::from_shared(endpoint.url())?
+        let builder = Channel::from_shared(endpoint.origin())?
             .connect_timeout(CONNECT_TIMEOUT)
             .initial_stream_window_size(SMALL_WINDOW);
         Self::connect_lazily(builder, endpoint, "")
@@ -171,6 +191,10 @@ impl Session {
                 config = config.identity(Identity::from_pem(certificate, key));
             }
             builder = builder.tls_config(config)?;
+        }
+        if endpoint.is_unix() {
+            let dialer = crate::connect::Dialer::for_socket(&endpoint.address);
+            return Ok(Self::on(builder.connect_with_connector_lazy(dialer)));
         }
         Ok(Self::on(builder.connect_lazy()))
     }

@@ -40,7 +40,7 @@ pub(super) async fn poll(
             if !polled.insert(member.clone()) {
                 continue;
             }
-            let http = HttpClient::new(&admin.cluster().endpoint(&member).await?)?;
+            let http = HttpClient::new(&admin.cluster().http_endpoint(&member).await?)?;
             for &(path, interval) in &paths {
                 let endpoint = HealthEndpoint {
                     admin: admin.clone(),

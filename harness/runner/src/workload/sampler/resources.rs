@@ -58,7 +58,7 @@ async fn sample_member(
     }
     // The embedded store serves only gRPC.
     if plan.store.kind != StoreKind::Embedded {
-        let http = HttpClient::new(&cluster.endpoint(member).await?)?;
+        let http = HttpClient::new(&cluster.http_endpoint(member).await?)?;
         read_endpoints(&http, plan, &mut sample).await;
     }
     sample.db_size = match sample.metrics.get(DB_SIZE) {
