@@ -1,6 +1,7 @@
 //! Tests of the reports. They share one executable, since each has to be compiled and linked.
 
 mod browse;
+mod comparison;
 mod context;
 mod coverage;
 mod pages;

@@ -6,7 +6,7 @@ use reports::suite::{
 };
 use reports::{Bug, Story};
 
-fn story() -> Story {
+pub(crate) fn story() -> Story {
     let story = serde_json::json!({
         "verdict": "violated",
         "scenario": "apply-crash",
@@ -71,7 +71,7 @@ fn cell(scenario: &str, store: usize, outcomes: &[Outcome]) -> Cell {
     }
 }
 
-fn suite(cells: Vec<Cell>) -> Suite {
+pub(crate) fn suite(cells: Vec<Cell>) -> Suite {
     let store = |version: &str| Store {
         spec: format!("etcd@{version}"),
         name: format!("etcd {version}"),

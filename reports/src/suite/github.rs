@@ -72,13 +72,18 @@ fn surprise(suite: &Suite, cell: &Cell) -> String {
     text
 }
 
-/// Renders a shell command, in a fence that is longer than any run of backticks in the command.
+/// Renders a shell command.
 pub(super) fn code_block(command: &str) -> String {
+    fenced("sh", command)
+}
+
+/// Renders code in a fence that is longer than any run of backticks in the code.
+pub(super) fn fenced(language: &str, code: &str) -> String {
     let mut fence = "```".to_owned();
-    while command.contains(&fence) {
+    while code.contains(&fence) {
         fence.push('`');
     }
-    format!("{fence}sh\n{}\n{fence}\n", truncate(command))
+    format!("{fence}{language}\n{}\n{fence}\n", truncate(code))
 }
 
 /// Renders Markdown that says whether a run's violation is a known bug, when it began, and how it affects clients.
@@ -199,12 +204,21 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
 }
 
 pub(super) fn command(kind: &str, title: &str, message: &str) -> String {
+    command_with(kind, &[("title", title)], message)
+}
+
+/// Formats a workflow command with properties such as `title`, `file` and `line`.
+pub(super) fn command_with(kind: &str, properties: &[(&str, &str)], message: &str) -> String {
     let data = |text: &str| {
         let text = text.replace('%', "%25").replace('\r', "%0D");
         text.replace('\n', "%0A")
     };
-    let title = data(title).replace(':', "%3A").replace(',', "%2C");
-    format!("::{kind} title={title}::{}", data(message))
+    let properties = properties.iter().map(|(name, value)| {
+        let value = data(value).replace(':', "%3A").replace(',', "%2C");
+        format!("{name}={value}")
+    });
+    let properties = Vec::from_iter(properties).join(",");
+    format!("::{kind} {properties}::{}", data(message))
 }
 
 pub(super) fn escape(text: &str) -> String {

@@ -22,14 +22,23 @@ impl Suite {
         self.reproduce_run(store, &format!("{dir}/run"))
     }
 
+    fn reproduce_run(&self, store: Option<&Store>, dir: &str) -> String {
+        let failures = self.runs().1.get(&Outcome::New).unwrap_or(&0) + self.finds.len();
+        self.reproduce_command(store, dir, failures > 1)
+    }
+
     /// The command for the run in `dir`. It names the run if this job or another shard may have other failures.
-    pub(super) fn reproduce_run(&self, store: Option<&Store>, dir: &str) -> String {
+    pub(super) fn reproduce_command(
+        &self,
+        store: Option<&Store>,
+        dir: &str,
+        has_others: bool,
+    ) -> String {
         let scope = self.scope.as_ref();
         let artifact = scope.and_then(|scope| scope.artifact.as_deref());
         let mut words = vec!["gauntlet", "reproduce", artifact.unwrap_or("ARTIFACT")];
         words.extend(store.iter().flat_map(|store| ["--store", &store.spec]));
-        let failures = self.runs().1.get(&Outcome::New).unwrap_or(&0) + self.finds.len();
-        if failures > 1 || scope.is_some_and(|scope| scope.shard.is_some()) {
+        if has_others || scope.is_some_and(|scope| scope.shard.is_some()) {
             words.extend(["--run", dir]);
         }
         Vec::from_iter(words.into_iter().map(quoted)).join(" ")

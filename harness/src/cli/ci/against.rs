@@ -80,7 +80,8 @@ pub(super) fn main(
     for difference in &results.comparison.differences {
         let dirs = difference.new_dir.iter().chain(&difference.base_dir);
         for dir in dirs.map(|dir| out.join(dir)) {
-            if difference.is_regression() && !uploader.has(&dir) {
+            let is_wanted = difference.is_regression() || difference.failed_run().is_some();
+            if is_wanted && !uploader.has(&dir) {
                 uploader.send(&dir, &difference.scenario);
             }
         }
@@ -131,7 +132,7 @@ fn progress_printer() -> impl FnMut(Progress<'_>) {
     move |progress| {
         let differences = progress.differences.iter();
         for regression in differences
-            .filter(|found| found.is_regression())
+            .filter(|found| found.is_regression() && found.related.is_none())
             .skip(printed)
         {
             let summary = checker::history::words::printable(&regression.summary);

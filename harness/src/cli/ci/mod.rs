@@ -38,9 +38,10 @@ bug that did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not r
 store (with --strict: a scenario was skipped), 70 gauntlet or an upload failed. A violation fails the suite \
 even if later runs pass.
 
-With --against: 0 no regression, 1 the build is worse than the base, 2 too little was compared, 4 nothing \
-could be compared. Bugs that both builds have are not reported. The --known file can accept differences with \
-[[accept]]. docs/comparing.md describes the comparison.
+With --against: 0 no regression, 1 the build is worse than the base, 2 a violation is unconfirmed or too little \
+was compared, 4 nothing could be compared. Bugs that both builds have are not reported. Harmless changes are \
+listed, and fail only with --strict. The --known file can accept differences with [[accept]]. docs/comparing.md \
+describes the comparison.
 
 docs/ci.md has examples for GitHub, Prow, GitLab and Jenkins.";
 
@@ -56,7 +57,7 @@ pub(super) struct Args {
     #[arg(long, default_value = EMBEDDED)]
     pub(super) store: Vec<String>,
     /// Compare --store with this base build, and report only what differs. With --for, the remaining time is spent
-    /// on the scenarios that are most likely to exercise the changed functions.
+    /// on the scenarios that are most likely to exercise the changed lines.
     #[arg(long, value_name = "STORE", requires = "store")]
     against: Option<String>,
     /// Number of runs of each scenario on each store [default: 1; nightly: 10].
@@ -73,7 +74,7 @@ pub(super) struct Args {
     pub(super) shard: Option<Shard>,
     #[command(flatten)]
     upload: super::upload::Args,
-    /// Exit with 4 if a scenario could not run here.
+    /// Exit with 4 if a scenario could not run here. With --against, also fail on harmless changes.
     #[arg(long)]
     strict: bool,
     /// Seed of the first run; later runs count up from it [default: random].

@@ -3,11 +3,13 @@
 //! [`Results`] is the content of `results.json`. [`text()`], [`html()`], [`junit()`], [`github_summary`] and
 //! [`github_annotations`] render it.
 
+mod outline;
 mod page;
 mod pipelines;
+mod reach;
 mod text;
 
-use checker::history::words::count;
+use checker::history::words::{count, printable};
 use checker::verdict::Exit;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +19,10 @@ use crate::grouped;
 pub use page::html;
 pub use pipelines::{github_annotations, github_summary, junit};
 pub use text::text;
+
+/// The maximum number of characters of a value in a list of differences.
+const BRIEF_VALUE_MAX: usize = 80;
+const ACCEPT_HINT: &str = "If this is intended, add to the --known file:";
 
 /// The content of a comparison's `results.json`: the comparison, and a suite header that names the two builds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -181,10 +187,50 @@ impl Difference {
 
     /// The directory of the new build's run, if that run alone shows the difference: a violation that is not accepted.
     pub fn failed_run(&self) -> Option<&str> {
-        let is_violation = (self.kind, self.effect) == (DifferenceKind::Violation, Effect::Worse);
-        self.new_dir
-            .as_deref()
-            .filter(|_| is_violation && self.status != Status::Accepted)
+        self.new_dir.as_deref().filter(|_| self.is_new_violation())
+    }
+
+    /// Whether reports lead with this difference. A violation needs no confirmation for that.
+    fn is_finding(&self) -> bool {
+        self.is_regression() || self.is_new_violation()
+    }
+
+    fn is_new_violation(&self) -> bool {
+        (self.kind, self.effect) == (DifferenceKind::Violation, Effect::Worse)
+            && self.status != Status::Accepted
+    }
+
+    /// The headline of the run's own report, or else the summary.
+    fn title(&self) -> &str {
+        self.story
+            .as_ref()
+            .map_or(&self.summary, |story| &story.sentence)
+    }
+
+    /// The ID and both values, for a list.
+    fn brief(&self) -> String {
+        let shorten = |value: &str| match value.char_indices().nth(BRIEF_VALUE_MAX) {
+            Some((end, _)) => format!("{}…", &value[..end]),
+            None => value.to_owned(),
+        };
+        let id = &self.id;
+        match &self.reason {
+            Some(reason) => format!("{id}: {} Reason: {reason}", self.summary),
+            None => format!(
+                "{id}: {} (base: {})",
+                shorten(&self.new),
+                shorten(&self.base)
+            ),
+        }
+    }
+
+    /// The `--known` entry that accepts this difference, if it can fail a comparison and is confirmed. The file is
+    /// rejected until the user fills in the reason.
+    fn accept_entry(&self) -> Option<String> {
+        (self.status == Status::Confirmed && self.effect != Effect::Better).then(|| {
+            let id = toml_string(&self.id);
+            format!("[[accept]]\ndifference = {id}\nreason = \"\"  # say why this is intended")
+        })
     }
 
     fn label(&self) -> &'static str {
@@ -203,11 +249,17 @@ impl Difference {
         let (differing, scenario) = (self.pairs_differing, &self.scenario);
         let is_unconfirmed = self.status == Status::Unconfirmed;
         let cause = if is_unconfirmed {
-            "; retesting stopped before that was enough"
+            ", which is too few to confirm it"
         } else {
             ""
         };
-        let mut facts = vec![
+        let stories = self.story.iter();
+        let mut facts = Vec::from_iter(
+            stories
+                .flat_map(|story| [("Details", story.about.clone()), ("Bug", story.fix.clone())]),
+        );
+        facts.retain(|(_, value)| !value.is_empty());
+        facts.extend([
             ("New", self.new.clone()),
             ("Base", self.base.clone()),
             (
@@ -215,34 +267,20 @@ impl Difference {
                 format!("in {differing} of {pairs} of runs of {scenario}{cause}"),
             ),
             ("ID", self.id.clone()),
-        ];
+        ]);
         facts.extend(self.reason.clone().map(|reason| ("Reason", reason)));
         facts
     }
 }
 
-impl ChangedFunctions {
-    fn sentence(&self) -> String {
-        if let Some(why) = &self.unaimed {
-            return format!("Changed functions are unknown: {why}.");
-        }
-        let counts = self.lists().into_iter().filter(|(_, all)| !all.is_empty());
-        let counts = counts
-            .map(|(label, all)| format!("{} {}", grouped(all.len() as u64), label.to_lowercase()));
-        match Vec::from_iter(counts).join(", ") {
-            counts if counts.is_empty() => "No function differs between the builds.".into(),
-            counts => format!("Changed functions: {counts}."),
-        }
-    }
-
-    fn lists(&self) -> [(&'static str, &[String]); 4] {
-        [
-            ("Reached", &self.reached),
-            ("Not reached", &self.not_reached),
-            ("Not watched", &self.not_watched),
-            ("Removed", &self.removed),
-        ]
-    }
+/// Quotes `text` as a one-line TOML string of printable characters, so that it can be copied from any report.
+fn toml_string(text: &str) -> String {
+    let escaped = text.chars().map(|char| match char.to_string() {
+        _ if matches!(char, '"' | '\\') => format!("\\{char}"),
+        plain if printable(&plain) == plain => plain,
+        _ => format!("\\U{:08X}", u32::from(char)),
+    });
+    format!("\"{}\"", String::from_iter(escaped))
 }
 
 /// A function's name without the directories of its package.
@@ -265,14 +303,26 @@ impl Results {
         differences.filter(|difference| difference.is_regression())
     }
 
-    /// The command that reproduces the new build's violation from the job's artifact, if it had one.
-    fn reproduce_command(&self) -> Option<String> {
-        let dir = self
-            .comparison
-            .differences
-            .iter()
-            .find_map(Difference::failed_run)?;
-        Some(self.suite.reproduce_run(self.suite.stores.first(), dir))
+    /// The labelled commands that reproduce a violation from the job's artifact, and that compare the builds again.
+    fn commands(&self, difference: &Difference) -> Vec<(&'static str, String)> {
+        let reproduce = difference.failed_run().map(|dir| {
+            let mut failures = self
+                .comparison
+                .differences
+                .iter()
+                .filter_map(Difference::failed_run);
+            let has_others = failures.any(|other| other != dir);
+            (
+                "Reproduce",
+                self.suite
+                    .reproduce_command(self.suite.stores.first(), dir, has_others),
+            )
+        });
+        Vec::from_iter(
+            reproduce
+                .into_iter()
+                .chain([("Run again", difference.command.clone())]),
+        )
     }
 
     fn store_name(&self, index: usize) -> &str {
@@ -281,9 +331,23 @@ impl Results {
 
     fn headline(&self) -> String {
         let (new, base) = (self.store_name(0), self.store_name(1));
+        let has_violation = self
+            .comparison
+            .differences
+            .iter()
+            .any(Difference::is_new_violation);
         match Exit::of(self.suite.exit) {
-            Exit::Violated => format!("✕ {new} is worse than {base}"),
-            Exit::Holds => format!("✓ No regression in {new} against {base}"),
+            Exit::Violated if has_violation || self.regressions().next().is_some() => {
+                format!("✕ {new} is worse than {base}")
+            }
+            Exit::Violated => format!("✕ {new} differs from {base}"),
+            Exit::Holds => format!(
+                "✓ No regression in {new} against {base}{}",
+                self.comparison.reach_clause()
+            ),
+            Exit::Inconclusive if has_violation => {
+                format!("✕ Inconclusive: {new} had a violation that was not seen on {base}")
+            }
             Exit::NothingRan => format!("✕ Not compared: {new} against {base}"),
             Exit::Inconclusive => format!("✕ Inconclusive: {new} against {base}"),
             _ => format!("✕ gauntlet failed to compare {new} with {base}"),
@@ -308,6 +372,12 @@ impl Results {
             super::rows::took(&self.suite),
         );
         for (amount, noun, label) in [
+            (coverage.values, "value", "Compared exactly"),
+            (
+                coverage.variations.len() as u64,
+                "variation",
+                "Applied to both builds",
+            ),
             (
                 coverage.probed.len() as u64,
                 "scenario",
@@ -318,6 +388,12 @@ impl Results {
                 "pair",
                 "Held or killed a member in a changed function",
             ),
+            (
+                coverage.error_faults,
+                "pair",
+                "Tried to reach a changed error path",
+            ),
+            (coverage.retests, "run", "Retests"),
             (coverage.dismissed, "difference", "Did not reproduce"),
             (coverage.not_retested, "difference", "Not retested"),
         ] {

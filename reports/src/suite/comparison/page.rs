@@ -1,8 +1,9 @@
-//! Renders a comparison's `index.html`: the differences, then the changed functions and the coverage.
+//! Renders a comparison's `index.html`: the differences, then the changed code and the coverage.
 
 use maud::{Markup, html};
 
-use super::{Difference, Results};
+use super::outline::Outline;
+use super::{ACCEPT_HINT, ChangedLines, Difference, Results};
 use crate::document::{self, Document, report};
 use crate::suite::page::{SCRIPT, STYLE};
 
@@ -17,6 +18,14 @@ pub fn html(results: &Results) -> String {
     let (headline, coverage) = (results.headline(), &comparison.coverage);
     let skipped = coverage.skipped.iter();
     let skipped = Vec::from_iter(skipped.map(|(name, why)| format!("{name}: {why}")));
+    let outline = Outline::new(&comparison.differences);
+    let lines = |reached| {
+        Vec::from_iter(
+            comparison
+                .lines_by_reach(reached)
+                .map(ChangedLines::describe),
+        )
+    };
     let document = Document {
         title: &format!("{headline} · gauntlet"),
         build: &suite.build,
@@ -28,38 +37,79 @@ pub fn html(results: &Results) -> String {
         main {
             p.small { "gauntlet compared two builds, " (suite.began) }
             h1 { span.odd[suite.exit != 0] { (headline) } }
-            p.note { (results.coverage()) }
             @for problem in &suite.problems { p.note { (problem.message) } }
-            @if let Some(command) = results.reproduce_command() { (document::command(&command)) }
-            @for difference in &comparison.differences { (section(difference)) }
-            section.surprise {
-                h2 { (comparison.functions.sentence()) }
-                @for (label, functions) in comparison.functions.lists() { (list(label, functions)) }
+            @for finding in &outline.findings {
+                section.surprise {
+                    h2 { span.odd { (finding.main.label()) ": " } (finding.main.title()) }
+                    (evidence(results, finding.main))
+                    (folded_list(results, "Related differences", &finding.related, false))
+                }
+            }
+            @if !outline.harmless.is_empty() {
+                section.surprise {
+                    (folded_list(results, "Differences that are not regressions", &outline.harmless, true))
+                }
             }
             section.surprise {
-                h2 { "Scenarios" }
-                (list("Compared", &coverage.scenarios))
+                h2 { (comparison.reach_summary()) }
+                (list("Lines not reached", &lines(false)))
+                (list("Lines reached", &lines(true)))
+                @for (label, functions) in comparison.functions.lists() {
+                    (list(&format!("Functions {}", label.to_lowercase()), functions))
+                }
+            }
+            section.surprise {
+                h2 { "Coverage" }
+                p { (results.coverage()) }
+                (list("Scenarios", &coverage.scenarios))
+                (list("Variations", &coverage.variations))
                 (list("Reached no changed function", &coverage.probed))
                 (list("Not compared", &skipped))
+                (folded_list(results, "Unconfirmed differences", &outline.unconfirmed, false))
             }
         }
     })
 }
 
-fn section(difference: &Difference) -> Markup {
+/// A difference's values, reports, commands and `[[accept]]` entry.
+fn evidence(results: &Results, difference: &Difference) -> Markup {
     let runs = [("new", &difference.new_dir), ("base", &difference.base_dir)];
     html! {
-        section.surprise {
-            h2 { span.odd[difference.is_regression()] { (difference.label()) ": " } (difference.summary) }
-            dl.facts {
-                @for (name, value) in difference.facts() { dt { (name) } dd { (value) } }
-                @for (build, dir) in runs {
-                    @if let Some(dir) = dir {
-                        dt { "Report" } dd { a href=(report(dir)) { "a run of the " (build) " build" } }
-                    }
+        dl.facts {
+            @for (name, value) in difference.facts() { dt { (name) } dd { (value) } }
+            @for (build, dir) in runs {
+                @if let Some(dir) = dir {
+                    dt { "Report" } dd { a href=(report(dir)) { "a run of the " (build) " build" } }
                 }
             }
-            (document::command(&difference.command))
+        }
+        @for (_, command) in results.commands(difference) { (document::command(&command)) }
+        @if let Some(entry) = difference.accept_entry() {
+            p.small { (ACCEPT_HINT) }
+            div.again.accept { code { (entry) } button.copy type="button" hidden { "Copy" } }
+        }
+    }
+}
+
+/// A line for each difference, which expands to its evidence.
+fn folded_list(
+    results: &Results,
+    label: &str,
+    differences: &[&Difference],
+    may_expand: bool,
+) -> Markup {
+    html! {
+        @if !differences.is_empty() {
+            details.names open[may_expand && differences.len() <= EXPANDED_MAX] {
+                summary { (label) " (" (differences.len()) ")" }
+                @for difference in differences.iter().take(NAMES_MAX) {
+                    details {
+                        summary { (difference.label()) ": " (difference.summary) }
+                        (evidence(results, difference))
+                    }
+                }
+                @if differences.len() > NAMES_MAX { p { "results.json lists the others." } }
+            }
         }
     }
 }

@@ -4,49 +4,71 @@ use std::fmt::Write as _;
 
 use maud::{PreEscaped, html};
 
-use super::{Difference, Effect, Results, Status, short_name};
-use crate::suite::github::{ANNOTATIONS_MAX, LISTED_MAX, code_block, command, escape, truncate};
+use super::outline::{Finding, Outline};
+use super::{ACCEPT_HINT, ChangedLines, Difference, Results, Status};
+use crate::suite::github::{
+    ANNOTATIONS_MAX, LISTED_MAX, code_block, command, command_with, escape, fenced, truncate,
+};
 use crate::suite::junit::{sanitize, seconds};
 
-/// Formats a difference's value on each build and the command that reproduces it, one per line.
-fn details(results: &Results, difference: &Difference) -> String {
-    let mut text = format!("{}\n", difference.summary);
-    for (name, value) in difference.facts() {
-        let _ = writeln!(text, "{name}: {value}");
-    }
-    if let Some(command) = results
-        .reproduce_command()
-        .filter(|_| difference.is_regression())
-    {
-        let _ = writeln!(text, "Reproduce: {command}");
-    }
-    text + "Run again: " + &difference.command
+/// The maximum number of findings that a step summary shows in full.
+const DETAILED_MAX: usize = 5;
+
+/// Formats a difference's values, commands, `[[accept]]` entry and related differences as plain lines.
+fn details(results: &Results, difference: &Difference, related: &[&Difference]) -> String {
+    let mut lines = vec![difference.title().to_owned()];
+    let facts = difference
+        .facts()
+        .into_iter()
+        .chain(results.commands(difference));
+    lines.extend(facts.map(|(name, value)| format!("{name}: {value}")));
+    lines.extend(
+        difference
+            .accept_entry()
+            .map(|entry| format!("{ACCEPT_HINT}\n{entry}")),
+    );
+    lines.extend(
+        related
+            .iter()
+            .map(|other| format!("Related: {}", other.brief())),
+    );
+    lines.join("\n")
 }
 
-/// Renders JUnit XML with a test case for each difference, each scenario without a regression, and each skipped
-/// scenario. The document has a failure or an error if and only if the exit code is not 0.
+/// Renders JUnit XML with a test case for each difference that is not folded below another, each scenario without a
+/// regression or violation, and each skipped scenario. The document has a failure or an error if and only if the exit
+/// code is not 0.
 pub fn junit(results: &Results) -> String {
     let (suite, comparison) = (&results.suite, &results.comparison);
-    let (differences, coverage) = (&comparison.differences, &comparison.coverage);
-    let has_regression = |name: &String| results.regressions().any(|found| found.scenario == *name);
-    let passed = Vec::from_iter(
-        coverage
-            .scenarios
+    let (outline, coverage) = (Outline::new(&comparison.differences), &comparison.coverage);
+    let findings = outline
+        .findings
+        .iter()
+        .map(|finding| (finding.main, &finding.related[..]));
+    let others = outline.harmless.iter().chain(&outline.unconfirmed);
+    let differences = Vec::from_iter(findings.chain(others.map(|other| (*other, &[][..]))));
+    let has_finding = |name: &String| {
+        comparison
+            .differences
             .iter()
-            .filter(|name| !has_regression(name)),
-    );
+            .any(|found| found.is_finding() && found.scenario == *name)
+    };
+    let passed = Vec::from_iter(coverage.scenarios.iter().filter(|name| !has_finding(name)));
     let is_skipped = |difference: &Difference| difference.status != Status::Confirmed;
-    let skipped = differences.iter().filter(|found| is_skipped(found)).count();
+    let count =
+        |test: fn(&Difference) -> bool| differences.iter().filter(|(found, _)| test(found)).count();
+    let (skipped, failures) = (count(is_skipped), count(Difference::is_regression));
     let tests = differences.len() + passed.len() + coverage.skipped.len() + suite.problems.len();
     let document = html! {
         (PreEscaped("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n"))
         testsuites name={ "gauntlet " (sanitize(&suite.suite)) } time=(seconds(suite.took_ms)) {
             testsuite name={ (sanitize(results.store_name(0))) " against " (sanitize(results.store_name(1))) }
-                tests=(tests) failures=(results.regressions().count()) errors=(suite.problems.len())
+                tests=(tests) failures=(failures) errors=(suite.problems.len())
                 skipped=(skipped + coverage.skipped.len())
                 time=(seconds(suite.took_ms)) timestamp=(suite.began.trim_end_matches('Z')) {
-                @for difference in differences {
-                    @let (summary, details) = (sanitize(&difference.summary), sanitize(&details(results, difference)));
+                @for (difference, related) in differences {
+                    @let summary = sanitize(difference.title());
+                    @let details = sanitize(&details(results, difference, related));
                     "\n"
                     testcase classname="gauntlet.difference" name=(sanitize(&difference.id)) {
                         @if difference.is_regression() {
@@ -69,7 +91,13 @@ pub fn junit(results: &Results) -> String {
                     }
                 }
                 "\n"
-                system-out { (results.coverage()) " " (sanitize(&comparison.functions.sentence())) }
+                system-out {
+                    (sanitize(&results.coverage())) " " (sanitize(&comparison.reach_summary()))
+                    @for lines in &comparison.lines {
+                        @if lines.reached { "\nReached: " } @else { "\nNot reached: " }
+                        (sanitize(&lines.describe()))
+                    }
+                }
             }
         }
     };
@@ -79,58 +107,111 @@ pub fn junit(results: &Results) -> String {
 /// Renders the Markdown for `GITHUB_STEP_SUMMARY`.
 pub fn github_summary(results: &Results) -> String {
     let comparison = &results.comparison;
-    let (headline, coverage) = (escape(&results.headline()), escape(&results.coverage()));
-    let mut text = format!("## {headline}\n\n{coverage}\n\n");
+    let outline = Outline::new(&comparison.differences);
+    let mut text = format!("## {}\n\n", escape(&results.headline()));
     for problem in results.suite.problems.iter().take(LISTED_MAX) {
         let _ = writeln!(text, "**{}**\n", escape(&problem.message));
     }
-    if let Some(command) = results.reproduce_command() {
-        let _ = writeln!(text, "{}", code_block(&command));
+    for finding in outline.findings.iter().take(DETAILED_MAX) {
+        text += &finding_section(results, finding);
     }
-    for difference in comparison.differences.iter().take(LISTED_MAX) {
-        let (label, summary) = (difference.label(), escape(&difference.summary));
-        let _ = writeln!(text, "### {label}: {summary}\n");
-        for (name, value) in difference.facts() {
-            let _ = writeln!(text, "* **{name}:** {}", escape(&value));
-        }
-        let _ = writeln!(text, "\n{}", code_block(&difference.command));
+    let others = outline.findings.iter().skip(DETAILED_MAX);
+    let listed = Vec::from_iter(others.map(|finding| finding.main).chain(outline.harmless));
+    text += &bullet_list(&listed);
+    let _ = writeln!(text, "{}\n", escape(&comparison.reach_summary()));
+    for (label, all) in comparison.reach_lists() {
+        let mut names = Vec::from_iter(all.iter().take(LISTED_MAX).map(|name| escape(name)));
+        names.extend((all.len() > LISTED_MAX).then(|| "…".into()));
+        let _ = writeln!(text, "* **{label}:** {}", names.join(", "));
     }
-    if comparison.differences.len() > LISTED_MAX {
-        let more = comparison.differences.len() - LISTED_MAX;
-        let _ = writeln!(text, "And {more} more.\n");
-    }
-    let _ = writeln!(text, "{}\n", escape(&comparison.functions.sentence()));
-    for (label, functions) in &comparison.functions.lists()[..2] {
-        if !functions.is_empty() {
-            let names = functions.iter().take(LISTED_MAX);
-            let mut names = Vec::from_iter(names.map(|name| escape(short_name(name))));
-            names.extend((functions.len() > LISTED_MAX).then(|| "…".into()));
-            let _ = writeln!(text, "* **{label}:** {}", names.join(", "));
-        }
-    }
-    text + "\nThe full report is `index.html` in this job's artifacts.\n"
+    let _ = writeln!(text, "\n{}\n", escape(&results.coverage()));
+    text += &folded_list("Unconfirmed differences", &outline.unconfirmed);
+    text + "The full report is `index.html` in this job's artifacts.\n"
 }
 
-/// Workflow commands that annotate the job: an error for each reason to fail, and a warning for each regression that
-/// was seen but not confirmed.
+fn finding_section(results: &Results, Finding { main, related }: &Finding<'_>) -> String {
+    let mut text = format!("### {}: {}\n\n", main.label(), escape(main.title()));
+    for (name, value) in main.facts() {
+        let _ = writeln!(text, "* **{name}:** {}", escape(&value));
+    }
+    text.push('\n');
+    for (_, command) in results.commands(main) {
+        let _ = writeln!(text, "{}", code_block(&command));
+    }
+    if let Some(entry) = main.accept_entry() {
+        let _ = writeln!(text, "{ACCEPT_HINT}\n\n{}", fenced("toml", &entry));
+    }
+    text + &folded_list("Related differences", related)
+}
+
+fn bullet_list(differences: &[&Difference]) -> String {
+    let mut text = String::new();
+    for difference in differences.iter().take(LISTED_MAX) {
+        let _ = writeln!(
+            text,
+            "* **{}:** {}",
+            difference.label(),
+            escape(&difference.brief())
+        );
+    }
+    if differences.len() > LISTED_MAX {
+        let _ = writeln!(text, "* And {} more.", differences.len() - LISTED_MAX);
+    }
+    text + "\n"
+}
+
+fn folded_list(label: &str, differences: &[&Difference]) -> String {
+    if differences.is_empty() {
+        return String::new();
+    }
+    let (number, list) = (differences.len(), bullet_list(differences));
+    format!("<details><summary>{label} ({number})</summary>\n\n{list}</details>\n\n")
+}
+
+/// Workflow commands that annotate the job: an error for each violation, regression and problem, a warning for changed
+/// lines that did not run, and a notice for changed lines that ran.
 pub fn github_annotations(results: &Results) -> Vec<String> {
-    let annotate = |level, difference: &Difference| {
-        let title = format!("{}: {}", difference.label(), difference.id);
-        command(
-            level,
-            &truncate(&title),
-            &truncate(&details(results, difference)),
-        )
-    };
+    let comparison = &results.comparison;
+    let findings = Outline::new(&comparison.differences).findings.into_iter();
+    let findings = findings.map(|Finding { main, related }| {
+        let title = truncate(&format!("{}: {}", main.label(), main.id));
+        let is_error = results.suite.exit != 0;
+        let level = if is_error { "error" } else { "warning" };
+        command(level, &title, &truncate(&details(results, main, &related)))
+    });
     let problems = results.suite.problems.iter().map(|problem| {
         let title = format!("gauntlet: {}", problem.title);
         command("error", &title, &truncate(&problem.message))
     });
-    let errors = results.regressions().map(|found| annotate("error", found));
-    let differences = results.comparison.differences.iter();
-    let warnings = differences
-        .filter(|found| (found.status, found.effect) == (Status::Unconfirmed, Effect::Worse))
-        .map(|found| annotate("warning", found));
-    let errors = errors.chain(problems).take(ANNOTATIONS_MAX);
-    errors.chain(warnings.take(ANNOTATIONS_MAX)).collect()
+    let lines = |reached| {
+        comparison
+            .lines_by_reach(reached)
+            .map(annotate_lines)
+            .take(ANNOTATIONS_MAX)
+    };
+    let errors = findings.chain(problems).take(ANNOTATIONS_MAX);
+    errors.chain(lines(false)).chain(lines(true)).collect()
+}
+
+fn annotate_lines(lines: &ChangedLines) -> String {
+    let (level, title, subject) = if lines.reached {
+        ("notice", "Changed lines reached", "A member")
+    } else {
+        ("warning", "Changed lines not reached", "No member")
+    };
+    // GitHub annotates the new file, in which removed lines have no extent and only an approximate position.
+    let last = if lines.removed {
+        lines.first
+    } else {
+        lines.last
+    };
+    let (first, last) = (lines.first.to_string(), last.to_string());
+    let properties = [
+        ("file", lines.file.as_str()),
+        ("line", &first),
+        ("endLine", &last),
+        ("title", title),
+    ];
+    let message = format!("{subject} executed {}.", lines.describe());
+    command_with(level, &properties, &truncate(&message))
 }

@@ -1,14 +1,19 @@
 //! Renders a comparison for a terminal or log.
 
-use super::{Difference, Results, Status, short_name};
+use checker::history::words::count;
+use checker::verdict::Exit;
+
+use super::outline::{Finding, Outline};
+use super::{ACCEPT_HINT, Difference, Results};
 use crate::text::Text;
 
 const WIDTH: usize = 80;
 const LABEL_WIDTH: usize = 13;
 /// The maximum number of differences that the terminal shows in full. Up to `LISTED_MAX` are shown as one line each.
 /// The HTML page lists all differences.
-const DETAILED_MAX: usize = 6;
+const DETAILED_MAX: usize = 3;
 const LISTED_MAX: usize = 12;
+const RELATED_MAX: usize = 3;
 const NAMES_MAX: usize = 8;
 
 /// Renders the final summary. `place` is the directory of `results.json`.
@@ -20,64 +25,81 @@ pub fn text(results: &Results, place: &str) -> String {
         text.end();
         text.paragraph("  ", &problem.message);
     }
-    let has_regression = results.regressions().next().is_some();
-    let is_detailed = |difference: &&Difference| match difference.status {
-        Status::Confirmed => true,
-        Status::Unconfirmed => !has_regression,
-        Status::Accepted => false,
-    };
-    let (mut detailed, mut listed): (Vec<_>, Vec<_>) =
-        comparison.differences.iter().partition(is_detailed);
-    listed.splice(..0, detailed.split_off(DETAILED_MAX.min(detailed.len())));
-    for difference in detailed {
-        add_details(&mut text, difference, place);
+    let mut outline = Outline::new(&comparison.differences);
+    for finding in outline.findings.iter().take(DETAILED_MAX) {
+        add_finding(&mut text, results, finding, place);
+    }
+    let others = outline.findings.iter().skip(DETAILED_MAX);
+    let mut listed = Vec::from_iter(others.map(|finding| finding.main).chain(outline.harmless));
+    if outline.findings.is_empty() && Exit::of(results.suite.exit) == Exit::Inconclusive {
+        // An unfinished retest may be the reason for the exit code.
+        listed.append(&mut outline.unconfirmed);
     }
     if !listed.is_empty() {
         text.end();
-    }
-    for difference in listed.iter().take(LISTED_MAX) {
-        let Difference { id, new, base, .. } = difference;
-        let line = match &difference.reason {
-            Some(reason) => format!("{id}: {} Reason: {reason}", difference.summary),
-            None => format!("{id}: {new:.80} (base: {base:.80})"),
-        };
-        text.paragraph(&label(difference.label()), &line);
-    }
-    if listed.len() > LISTED_MAX {
-        text.line(&format!("  And {} more.", listed.len() - LISTED_MAX));
+        add_list(&mut text, &listed, LISTED_MAX, Difference::label);
     }
     text.end();
-    text.paragraph("  ", &comparison.functions.sentence());
-    for (title, functions) in &comparison.functions.lists()[..2] {
-        if !functions.is_empty() {
-            let names = functions.iter().map(|name| short_name(name));
-            text.paragraph(&label(title), &first_names(names.collect()));
-        }
+    text.paragraph("  ", &comparison.reach_summary());
+    for (title, names) in comparison.reach_lists() {
+        text.paragraph(
+            &label(title),
+            &first_names(names.iter().map(String::as_str).collect()),
+        );
     }
     text.end();
     text.paragraph("  ", &results.coverage());
+    if !outline.unconfirmed.is_empty() {
+        let number = count(outline.unconfirmed.len(), "unconfirmed difference");
+        text.paragraph("  ", &format!("The summary page also lists {number}."));
+    }
     if !comparison.coverage.skipped.is_empty() {
         let skipped = comparison.coverage.skipped.iter();
         let names = first_names(skipped.map(|(name, _)| name.as_str()).collect());
         text.paragraph(&label("Not compared"), &names);
     }
-    if let Some(command) = results.reproduce_command() {
-        text.command(&label("Reproduce"), &command);
-    }
     text.line(&format!("{}{place}/index.html", label("Summary")));
     text.text(false)
 }
 
-fn add_details(text: &mut Text<'_>, difference: &Difference, place: &str) {
+fn add_finding(text: &mut Text<'_>, results: &Results, finding: &Finding<'_>, place: &str) {
+    let difference = finding.main;
     text.end();
-    text.paragraph(&label(difference.label()), &difference.summary);
+    text.paragraph(&label(difference.label()), difference.title());
     for (name, value) in difference.facts() {
         text.paragraph(&label(name), &value);
     }
+    add_list(text, &finding.related, RELATED_MAX, |_| "Related");
     if let Some(dir) = &difference.new_dir {
         text.line(&format!("{}{place}/{dir}/report.html", label("Run report")));
     }
-    text.command(&label("Run again"), &difference.command);
+    for (name, command) in results.commands(difference) {
+        text.command(&label(name), &command);
+    }
+    if let Some(entry) = difference.accept_entry() {
+        text.paragraph(&label("Accept"), ACCEPT_HINT);
+        for line in entry.lines() {
+            text.line(&(label("") + line));
+        }
+    }
+}
+
+fn add_list(
+    text: &mut Text<'_>,
+    differences: &[&Difference],
+    limit: usize,
+    name: fn(&Difference) -> &'static str,
+) {
+    for difference in differences.iter().take(limit) {
+        text.paragraph(&label(name(difference)), &difference.brief());
+    }
+    if differences.len() > limit {
+        text.line(&format!(
+            "{}And {} more.",
+            label(""),
+            differences.len() - limit
+        ));
+    }
 }
 
 fn label(name: &str) -> String {

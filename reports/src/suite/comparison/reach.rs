@@ -1,0 +1,141 @@
+//! Describes how much of the changed code ran.
+
+use std::collections::BTreeMap;
+
+use checker::history::words::count;
+
+use super::{ChangedFunctions, ChangedLines, Comparison, short_name};
+use crate::grouped;
+
+impl Comparison {
+    /// The end of the headline of a pass. Empty if no code is known to differ.
+    pub(super) fn reach_clause(&self) -> String {
+        let functions = &self.functions;
+        let (reached, missed, unknown, noun) = if self.lines.is_empty() {
+            (
+                functions.reached.len(),
+                functions.not_reached.len(),
+                functions.not_watched.len(),
+                "changed function",
+            )
+        } else {
+            let (reached, missed) = self.count_lines();
+            (reached, missed, 0, "changed line")
+        };
+        let share = format!(
+            "{} of {}",
+            grouped(reached as u64),
+            count(reached + missed + unknown, noun)
+        );
+        match (reached, missed, unknown) {
+            (0, 0, 0) => String::new(),
+            (0, _, 0) => format!(", but no {noun} ran"),
+            (0, _, _) => format!(", but no {noun} is known to have run"),
+            (_, _, 0) => format!("; {share} ran"),
+            _ => format!("; at least {share} ran"),
+        }
+    }
+
+    /// The numbers of changed lines that ran and did not run. A line that is inlined in several functions counts once.
+    fn count_lines(&self) -> (usize, usize) {
+        let mut is_reached = BTreeMap::<_, bool>::new();
+        for lines in &self.lines {
+            for line in lines.first..=lines.last {
+                *is_reached
+                    .entry((&lines.file, lines.removed, line))
+                    .or_default() |= lines.reached;
+            }
+        }
+        let reached = is_reached.values().filter(|reached| **reached).count();
+        (reached, is_reached.len() - reached)
+    }
+
+    /// The numbers of changed lines and functions.
+    pub(super) fn reach_summary(&self) -> String {
+        let functions = self.functions.sentence();
+        match self.count_lines() {
+            (0, 0) => functions,
+            (reached, missed) => {
+                format!("Changed lines: {reached} reached, {missed} not reached. {functions}")
+            }
+        }
+    }
+
+    /// Labelled lists of the changed lines, or of the changed functions if the lines are unknown. No list is empty.
+    pub(super) fn reach_lists(&self) -> Vec<(&'static str, Vec<String>)> {
+        let list = |reached, functions| {
+            if self.lines.is_empty() {
+                return interleave_packages(functions);
+            }
+            self.lines_by_reach(reached)
+                .map(ChangedLines::location)
+                .collect()
+        };
+        let mut lists = vec![
+            ("Not reached", list(false, &self.functions.not_reached)),
+            ("Reached", list(true, &self.functions.reached)),
+        ];
+        lists.retain(|(_, names)| !names.is_empty());
+        lists
+    }
+
+    pub(super) fn lines_by_reach(&self, reached: bool) -> impl Iterator<Item = &ChangedLines> {
+        self.lines
+            .iter()
+            .filter(move |lines| lines.reached == reached)
+    }
+}
+
+/// Short function names, ordered so that the first few span many packages, starting with etcd's own.
+fn interleave_packages(functions: &[String]) -> Vec<String> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    let mut ranked = Vec::from_iter(functions.iter().map(|function| {
+        let name = short_name(function);
+        let rank = counts.entry(name.split('.').next()).or_default();
+        *rank += 1;
+        (
+            *rank,
+            !function.starts_with("go.etcd.io/etcd/server/"),
+            name,
+        )
+    }));
+    ranked.sort_unstable();
+    Vec::from_iter(ranked.into_iter().map(|(.., name)| name.to_owned()))
+}
+
+impl ChangedLines {
+    /// The file and line numbers, such as `server/embed/serve.go:133-137`.
+    fn location(&self) -> String {
+        let last = String::from_iter((self.last > self.first).then(|| format!("-{}", self.last)));
+        let build = if self.removed { " (base)" } else { "" };
+        format!("{}:{}{last}{build}", self.file, self.first)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        format!("{} in {}", self.location(), short_name(&self.function))
+    }
+}
+
+impl ChangedFunctions {
+    fn sentence(&self) -> String {
+        if let Some(why) = &self.unaimed {
+            return format!("Changed functions are unknown: {why}.");
+        }
+        let counts = self.lists().into_iter().filter(|(_, all)| !all.is_empty());
+        let counts = counts
+            .map(|(label, all)| format!("{} {}", grouped(all.len() as u64), label.to_lowercase()));
+        match Vec::from_iter(counts).join(", ") {
+            counts if counts.is_empty() => "No function differs between the builds.".into(),
+            counts => format!("Changed functions: {counts}."),
+        }
+    }
+
+    pub(super) fn lists(&self) -> [(&'static str, &[String]); 4] {
+        [
+            ("Reached", &self.reached),
+            ("Not reached", &self.not_reached),
+            ("Not watched", &self.not_watched),
+            ("Removed", &self.removed),
+        ]
+    }
+}

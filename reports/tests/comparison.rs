@@ -1,0 +1,185 @@
+//! The reports of a comparison of two builds.
+
+use checker::verdict::Exit;
+use reports::suite::Problem;
+use reports::suite::comparison::{
+    ChangedLines, Comparison, Difference, Results, github_annotations, github_summary, html, junit,
+    text,
+};
+
+use crate::suite::{story, suite};
+
+fn difference(id: &str, effect: &str, status: &str, related: Option<&str>) -> Difference {
+    let difference = serde_json::json!({
+        "id": id, "kind": id.split(':').next(), "effect": effect, "status": status, "related": related,
+        "summary": format!("The builds differ in {id}."), "new": "present", "base": "absent",
+        "scenario": "steady", "seed": "1", "pairs": 7, "pairs_differing": 7, "new_dir": "new/1",
+        "command": "gauntlet ci steady --store etcd@3.4.23 --against etcd@3.5.1",
+    });
+    serde_json::from_value(difference).unwrap()
+}
+
+fn results(differences: Vec<Difference>, problem: Option<Exit>) -> Results {
+    let comparison = Comparison {
+        differences,
+        ..Comparison::default()
+    };
+    let mut results = Results {
+        suite: suite(Vec::new()),
+        comparison,
+    };
+    results.suite.problems =
+        Vec::from_iter(problem.map(|exit| Problem::new(exit, "problem", "A problem.")));
+    results.suite.exit = results.exit_code().code();
+    results
+}
+
+fn lines(first: u32, last: u32, removed: bool, reached: bool) -> ChangedLines {
+    let (file, function) = (
+        "server/a,b.go".into(),
+        "go.etcd.io/etcd/server/v3/embed.serve".into(),
+    );
+    ChangedLines {
+        file,
+        first,
+        last,
+        function,
+        removed,
+        reached,
+    }
+}
+
+fn all_formats(results: &Results) -> [String; 5] {
+    [
+        text(results, "runs"),
+        html(results),
+        junit(results),
+        github_summary(results),
+        github_annotations(results).join("\n"),
+    ]
+}
+
+#[track_caller]
+fn assert_headline_ends(results: &Results, end: &str) {
+    let summary = github_summary(results);
+    assert!(summary.lines().next().unwrap().ends_with(end), "{summary}");
+}
+
+#[test]
+fn a_regression_is_shown_once_with_its_story() {
+    let mut differences = vec![
+        difference(
+            "log:corrupt",
+            "worse",
+            "confirmed",
+            Some("violation:durable"),
+        ),
+        difference("violation:durable", "worse", "confirmed", None),
+        difference(
+            "measurement:errors",
+            "worse",
+            "unconfirmed",
+            Some("log:corrupt"),
+        ),
+        difference("measurement:noise", "worse", "unconfirmed", None),
+        difference("endpoint:/debug", "changed", "confirmed", None),
+    ];
+    differences[1].story = Some(story());
+    let mut results = results(differences, None);
+    results.comparison.lines = vec![lines(3, 5, false, true), lines(9, 9, true, false)];
+    for report in all_formats(&results) {
+        for part in [
+            "m3 has different data",
+            "[[accept]]",
+            "Related",
+            "measurement:errors",
+            "gauntlet reproduce",
+            "b.go:3-5",
+            "b.go:9 (base)",
+        ] {
+            assert!(report.contains(part), "{part}: {report}");
+        }
+    }
+    let [text, html, junit, _, annotations] = all_formats(&results);
+    assert!(
+        text.contains("Changed      endpoint:/debug") && !text.contains("noise"),
+        "{text}"
+    );
+    assert!(html.contains("noise") && !html.contains("<script>alert"));
+    assert_eq!(junit.matches("<failure").count(), 1);
+    assert!(junit.contains(r#"tests="3" failures="1""#), "{junit}");
+    assert_eq!(annotations.matches("::error").count(), 1);
+    assert!(!annotations.contains("noise"));
+}
+
+#[test]
+fn an_unconfirmed_violation_leads_and_hides_no_regression() {
+    let violation = difference("violation:durable", "worse", "unconfirmed", None);
+    let alone = results(vec![violation.clone()], Some(Exit::Inconclusive));
+    assert_headline_ends(&alone, "had a violation that was not seen on etcd 3.5.1");
+    assert!(!text(&alone, "runs").contains("[[accept]]"));
+    for related in ["violation:durable", "log:corrupt", "log:missing"] {
+        let regression = difference("log:corrupt", "worse", "confirmed", Some(related));
+        let results = results(vec![regression, violation.clone()], None);
+        assert_eq!(junit(&results).matches("<failure").count(), 1);
+        for report in all_formats(&results) {
+            assert!(
+                report.find("violation:durable").unwrap() < report.find("log:corrupt").unwrap()
+            );
+        }
+    }
+}
+
+#[test]
+fn a_harmless_change_is_never_called_worse() {
+    let change = vec![difference("endpoint:/debug", "changed", "confirmed", None)];
+    let passed = results(change.clone(), None);
+    assert_eq!(
+        (passed.suite.exit, github_annotations(&passed).len()),
+        (0, 0)
+    );
+    assert_headline_ends(
+        &results(change, Some(Exit::Violated)),
+        "differs from etcd 3.5.1",
+    );
+}
+
+#[test]
+fn the_accept_entry_can_be_pasted() {
+    let id = "log:m{a=\"b\\c\"}  it's ```\n\t\u{1b}\u{7f}\u{202e}é".repeat(4);
+    let results = results(vec![difference(&id, "worse", "confirmed", None)], None);
+    for report in [text(&results, "runs"), github_summary(&results)] {
+        let entry = report[report.find("[[accept]]").unwrap()..].lines().take(3);
+        let entry: toml::Table = Vec::from_iter(entry).join("\n").parse().unwrap();
+        assert_eq!(entry["accept"][0]["difference"].as_str(), Some(id.as_str()));
+    }
+}
+
+#[test]
+fn a_pass_says_how_much_of_the_change_ran() {
+    let mut results = results(Vec::new(), None);
+    assert_headline_ends(&results, "against etcd 3.5.1");
+    results.comparison.functions.not_watched = vec!["a.A".into()];
+    assert_headline_ends(&results, "but no changed function is known to have run");
+    results.comparison.functions.reached = vec!["a.B".into()];
+    assert_headline_ends(&results, "at least 1 of 2 changed functions ran");
+    results.comparison.lines = vec![lines(3, 5, false, false)];
+    assert_headline_ends(&results, "but no changed line ran");
+    results
+        .comparison
+        .lines
+        .extend([lines(5, 5, false, true), lines(5, 6, true, true)]);
+    assert_headline_ends(&results, "; 3 of 5 changed lines ran");
+    let annotations = github_annotations(&results);
+    assert!(annotations[0].starts_with("::warning file=server/a%2Cb.go,line=3,endLine=5,"));
+    assert!(annotations[2].starts_with("::notice file=server/a%2Cb.go,line=5,endLine=5,"));
+}
+
+#[test]
+fn one_package_does_not_fill_the_list_of_functions() {
+    let mut results = results(Vec::new(), None);
+    let reached = &mut results.comparison.functions.reached;
+    reached.extend((0..20).map(|number| format!("go.etcd.io/bbolt.f{number}")));
+    reached.push("go.etcd.io/etcd/server/v3/wal.Open".into());
+    assert!(text(&results, "runs").contains("wal.Open, bbolt.f0"));
+}
