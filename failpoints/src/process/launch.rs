@@ -19,12 +19,15 @@ use nix::unistd::{Pid, dup2_stdin, getppid, setpgid};
 
 pub(super) const SUBCOMMAND: &str = "__launch";
 
+/// The argument that makes the member stop for its parent at exec, before its first instruction.
+pub(super) const PAUSED: &str = "--paused";
+
 /// The byte that the launcher sends to its parent just before exec. If it never arrives, the executable did not call
 /// [`launcher_main`].
 pub(super) const READY: u8 = b'R';
 
 /// Execs the member if this process was started as a launcher
-/// (`… __launch <parent pid> [<namespace file>…] -- <binary> <argument>…`); otherwise returns.
+/// (`… __launch <parent pid> [--paused] [<namespace file>…] -- <binary> <argument>…`); otherwise returns.
 ///
 /// Call it first in `main`, before any thread, runtime or argument parser. It requests SIGKILL on the parent's death,
 /// creates its own process group, checks that the parent is still alive, enters the namespaces, allows a sibling
@@ -58,6 +61,8 @@ fn become_member(
         .and_then(|pid| pid.to_str()?.parse().ok())
         .map(Pid::from_raw)
         .ok_or("the parent's pid is missing")?;
+    let mut args = args.peekable();
+    let is_paused = args.next_if(|arg| arg == PAUSED).is_some();
     let mut namespaces = Vec::new();
     loop {
         let arg = args.next().ok_or("`--` is missing")?;
@@ -80,6 +85,10 @@ fn become_member(
     report
         .write_all(&[READY])
         .map_err(|e| format!("cannot write to the report pipe: {e}"))?;
+    if is_paused {
+        // If tracing is not allowed, the parent's SIGSTOP stops the member slightly later.
+        let _ = nix::sys::ptrace::traceme();
+    }
     let error = Command::new(&binary).args(args).exec();
     Err(format!("{}: {error}", binary.display()))
 }

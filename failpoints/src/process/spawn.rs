@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
 use tokio::sync::oneshot;
 
 use super::Process;
-use super::launch::{READY, SUBCOMMAND};
+use super::launch::{PAUSED, READY, SUBCOMMAND};
 
 /// Timeout for a launcher to exec the member. It takes milliseconds; the margin is for a heavily loaded machine.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -77,6 +80,7 @@ pub enum SpawnError {
 
 struct Request {
     spec: SpawnSpec,
+    is_paused: bool,
     reply: oneshot::Sender<Result<Process, SpawnError>>,
 }
 
@@ -96,8 +100,13 @@ impl Spawner {
             .name("spawner".into())
             .spawn(move || {
                 // This thread must not own a sender, or the loop would never end; `Process` keeps one instead.
-                for Request { spec, reply } in requests {
-                    let _ = reply.send(launch(&spec));
+                for Request {
+                    spec,
+                    is_paused,
+                    reply,
+                } in requests
+                {
+                    let _ = reply.send(launch(&spec, is_paused));
                 }
             })
             .map_err(|error| SpawnError::Thread(error.to_string()))?;
@@ -109,8 +118,17 @@ impl Spawner {
     /// If the wait is cancelled, the process is killed. Errors name the missing file. A binary that starts and then
     /// fails is not an error here: see [`Handle::exit`](super::Handle::exit).
     pub async fn spawn(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
-        let response = self.request(spec)?.await;
+        let response = self.request(spec, false)?.await;
         self.attach_spawner(response)
+    }
+
+    /// Like [`spawn`](Self::spawn), but the process waits before its first instruction until it is
+    /// [resumed](super::Handle::resume).
+    pub async fn spawn_paused(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
+        let process = self.attach_spawner(self.request(spec, true)?.await)?;
+        // This counts the pause, so that others can nest in it. It fails only if the process has exited.
+        let _ = process.handle().pause();
+        Ok(process)
     }
 
     /// [`spawn`](Self::spawn) for callers outside a runtime.
@@ -119,17 +137,22 @@ impl Spawner {
     ///
     /// Inside a runtime, where blocking is not allowed.
     pub fn spawn_blocking(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
-        let response = self.request(spec)?.blocking_recv();
+        let response = self.request(spec, false)?.blocking_recv();
         self.attach_spawner(response)
     }
 
     fn request(
         &self,
         spec: SpawnSpec,
+        is_paused: bool,
     ) -> Result<oneshot::Receiver<Result<Process, SpawnError>>, SpawnError> {
         let (reply, response) = oneshot::channel();
         self.queue
-            .send(Request { spec, reply })
+            .send(Request {
+                spec,
+                is_paused,
+                reply,
+            })
             .map_err(|_| SpawnError::Thread("it has exited".into()))?;
         Ok(response)
     }
@@ -144,7 +167,7 @@ impl Spawner {
     }
 }
 
-fn launch(spec: &SpawnSpec) -> Result<Process, SpawnError> {
+fn launch(spec: &SpawnSpec, is_paused: bool) -> Result<Process, SpawnError> {
     let log = if spec.log.as_os_str().is_empty() {
         None
     } else {
@@ -159,6 +182,7 @@ fn launch(spec: &SpawnSpec) -> Result<Process, SpawnError> {
     command
         .arg(SUBCOMMAND)
         .arg(std::process::id().to_string())
+        .args(is_paused.then_some(PAUSED))
         .args(&spec.namespaces)
         .arg("--")
         .arg(&spec.binary)
@@ -194,12 +218,26 @@ fn launch(spec: &SpawnSpec) -> Result<Process, SpawnError> {
         }),
         Err(error) => Some(launcher_failed(error)),
     };
+    if is_paused && failure.is_none() {
+        stop_at_exec(&child);
+    }
     match failure {
         None => Process::adopt(child).map_err(|error| SpawnError::Thread(error.to_string())),
         Some(error) => {
             discard(&mut child);
             Err(error)
         }
+    }
+}
+
+/// Turns the ptrace stop of a child that has just exec'd into an ordinary stop, so that a tracer can attach.
+fn stop_at_exec(child: &Child) {
+    let pid = Pid::from_raw(child.id().cast_signed());
+    if kill(pid, Signal::SIGSTOP).is_ok() {
+        let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+        while waitid(Id::Pid(pid), flags) == Err(Errno::EINTR) {}
+        // This fails only if the child has exited or is not traced.
+        let _ = nix::sys::ptrace::detach(pid, None);
     }
 }
 

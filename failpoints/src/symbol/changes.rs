@@ -128,7 +128,7 @@ impl Symbols {
     }
 
     /// A function's bytes without its padding.
-    fn code(&self, function: Function<'_>) -> &[u8] {
+    pub(super) fn code(&self, function: Function<'_>) -> &[u8] {
         let length = (function.end - function.entry) as usize;
         let code = self.image.at(function.entry, length).unwrap_or_default();
         // The last instruction may itself end with the padding byte, so a few of these bytes are kept.
@@ -138,7 +138,7 @@ impl Symbols {
 
     /// The name of the function that contains `address`, and the offset within it. If the address holds a function
     /// pointer, as a Go closure does, returns the function that it points to.
-    fn function_at(&self, address: u64) -> Option<(&str, u64)> {
+    pub(super) fn function_at(&self, address: u64) -> Option<(&str, u64)> {
         let direct = |address| {
             if !self.image.is_code(address, address.saturating_add(1)) {
                 return None;
@@ -152,7 +152,7 @@ impl Symbols {
 
     /// The string constant at an address. At least 8 bytes there must be text, which rules out pointers and type
     /// descriptors.
-    fn text_at(&self, address: u64, length: u64) -> Option<&str> {
+    pub(super) fn text_at(&self, address: u64, length: u64) -> Option<&str> {
         let bytes = self.image.at(address, length.max(8) as usize)?;
         let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
         let text = bytes.iter().all(is_text).then(|| &bytes[..length as usize]);
@@ -253,7 +253,7 @@ fn displacement_field(instruction: &Instruction, bytes: &[u8], address: u64) -> 
 
 /// If the instruction at `index` loads the address of a Go string, returns the string's length, which a nearby
 /// instruction passes or stores with the address.
-fn string_length(instructions: &[Instruction], index: usize) -> Option<u64> {
+pub(super) fn string_length(instructions: &[Instruction], index: usize) -> Option<u64> {
     let (load, next) = (&instructions[index], instructions.get(index + 1)?);
     if load.mnemonic() != Mnemonic::Lea || next.mnemonic() != Mnemonic::Mov {
         return None;

@@ -174,6 +174,12 @@ impl ElfImage {
         self.bytes.get(self.range(vaddr, len)?)
     }
 
+    /// The bytes from an address to the end of its segment.
+    pub(super) fn rest(&self, vaddr: u64) -> Option<&[u8]> {
+        let segment = self.segment(vaddr)?;
+        self.at(vaddr, segment.len - (vaddr - segment.vaddr) as usize)
+    }
+
     pub(super) fn word(&self, vaddr: u64) -> Option<u64> {
         word(self.at(vaddr, 8)?, 0)
     }

@@ -8,14 +8,19 @@
 //! Every length and offset in the file is checked: a damaged table is an error.
 
 mod build_info;
+mod calls;
 mod changes;
 mod code;
 mod elf;
 mod error;
+mod flow;
+mod listing;
 mod locations;
+mod operation;
 mod pattern;
 mod process;
 mod results;
+mod source;
 mod table;
 
 use std::fs::File;
@@ -25,7 +30,10 @@ use std::path::{Path, PathBuf};
 pub use changes::{FunctionChanges, References};
 pub use code::Returns;
 pub use error::SymbolError;
+pub use listing::{ChangedLine, CheckedCall, Listing, import_root};
+pub use operation::{Precision, unnumbered};
 pub use results::ResultUse;
+pub use source::{SourceLine, SourceMap};
 pub use table::Layout;
 
 use elf::ElfImage;

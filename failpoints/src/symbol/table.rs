@@ -64,7 +64,7 @@ pub(super) struct FunctionEntry {
     /// The offset of the name from the table's start, and its length.
     name: (u32, u32),
     /// The offset of the function's `_func` record from the table's start.
-    record: u32,
+    pub(super) record: u32,
     /// Bytes of arguments and results on the stack; negative if unknown.
     pub(super) args: i32,
 }
@@ -72,7 +72,7 @@ pub(super) struct FunctionEntry {
 #[derive(Debug)]
 pub(super) struct FunctionTable {
     pub(super) layout: Layout,
-    vaddr: u64,
+    pub(super) vaddr: u64,
     /// The start and end offsets of Go's `functab` (the array of function addresses) within `pclntab`.
     functab: (u64, u64),
     /// The functions, sorted by address.
@@ -253,7 +253,7 @@ impl FunctionTable {
 
 /// The offset of `minpc`, `maxpc` and `text` in the runtime's `moduledata` since Go 1.16: after the pointer to the
 /// header, six slices and a pointer.
-const MINPC: u64 = 8 + 6 * 24 + 8;
+pub(super) const MINPC: u64 = 8 + 6 * 24 + 8;
 
 /// The number of functions that are checked for linker padding before their entry, to confirm a guessed start of the
 /// code. At most one function in 16 lacks padding, because its predecessor ends exactly on a 16- or 32-byte boundary.

@@ -84,7 +84,7 @@ pub struct Arm {
     /// The number of hits that trigger the action; 0 means no limit. Other hits are only reported. A fault that holds
     /// threads at a breakpoint removes the breakpoint after its last hold, because every hit stops all threads.
     pub times: u64,
-    /// Restricts a breakpoint to certain callers: a hit counts only if one of the 32 innermost return addresses on the
+    /// Restricts a fault to certain callers: a hit counts only if one of the 32 innermost return addresses on the
     /// stack is in one of these ranges. Empty means any caller. Needs frame pointers, which Go on amd64 has had since
     /// 1.7.
     pub called_from: Vec<Range<u64>>,

@@ -43,6 +43,21 @@ fn is_dead(pid: i32) -> bool {
 }
 
 #[tokio::test]
+async fn a_process_that_starts_paused_runs_nothing_until_it_is_resumed() {
+    let dir = tempfile::tempdir().unwrap();
+    let spec = spec(dir.path(), "/bin/sh", &["-c", "exit 7"]);
+    let process = Spawner::new().unwrap().spawn_paused(spec).await.unwrap();
+    let read = |file| fs::read_to_string(format!("/proc/{}/{file}", process.pid())).unwrap();
+    assert!(!read("maps").contains("libc.so"), "the loader has run");
+    assert!(read("status").contains("TracerPid:\t0\n"));
+    process.resume().unwrap();
+    assert_eq!(
+        timeout(PATIENCE, process.exit()).await,
+        Ok(ExitStatus::Code(7))
+    );
+}
+
+#[tokio::test]
 async fn a_member_dies_with_the_process_that_started_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut parent = Command::new(SUBJECT)

@@ -194,6 +194,37 @@ async fn hits_are_filtered_by_caller() {
     assert!(of_defrag > 0 && of_defrag < all, "{of_defrag} of {all}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ETCD"]
+async fn system_calls_are_filtered_by_call_site() {
+    let symbols = Symbols::open(&etcd()).unwrap();
+    let calls = |callee| symbols.return_addresses(&format!("backend.(*backend).defrag > {callee}"));
+    assert!(calls("main.main").is_err());
+    let member = Member::start().await;
+    let tracer = tracer(&member).await;
+    let point = Point::Syscall {
+        calls: vec!["fdatasync".into()],
+        path: None,
+        at: Edge::Entry,
+    };
+    let mut arm = Arm::new("copy", point, Act::Report);
+    arm.called_from = calls("defragdb").unwrap();
+    let arm = tracer.arm(arm).await.unwrap();
+    member
+        .ask(|client| client.put("k", "v"))
+        .join()
+        .unwrap()
+        .unwrap();
+    assert!(tracer.is_running().await && tracer.acted(arm).is_none());
+    member
+        .ask(|client| client.defragment())
+        .join()
+        .unwrap()
+        .unwrap();
+    tracer.disarm(arm).await.unwrap();
+    assert!(tracer.acted(arm).is_some());
+}
+
 /// The inode of the backend's `db`, and the temporary files that would replace it.
 fn backend(member: &Member) -> (u64, Vec<PathBuf>) {
     let db = fs::metadata(member.file("snap/db")).unwrap().ino();

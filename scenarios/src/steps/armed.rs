@@ -25,6 +25,7 @@ pub struct Arm {
     /// How many times the fault fires; 0 means unlimited.
     pub times: u64,
     /// Fire only on calls made, directly or indirectly, by a function that matches this pattern.
+    /// `CALLER > CALLEE` narrows this to the direct calls from one function to another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub called_from: Option<String>,
     pub act: Act,
@@ -79,8 +80,8 @@ impl Arm {
         let always = matches!(act, Some("skip" | "report"));
         let times = f.count("times", 0..=1_000_000, u64::from(!always));
         let called_from = f.optional("called_from");
-        if called_from.is_some() && !matches!(at, Some(Place::Symbol { .. })) {
-            f.problem("\"called_from\" requires \"symbol\"");
+        if called_from.is_some() && at.is_none() {
+            f.problem("\"called_from\" requires \"symbol\" or \"call\"");
         }
         let arm = Self {
             fault,

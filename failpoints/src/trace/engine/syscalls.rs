@@ -7,10 +7,10 @@ use nix::sys::ptrace;
 use nix::unistd::Pid;
 
 use super::holds::{Decision, monotonic};
-use super::paths;
 use super::paths::errno_of;
 use super::thread::{AtExit, ResumeAction, SyscallChange};
 use super::tracee::Tracee;
+use super::{frames, paths};
 use crate::trace::sys::{self, SyscallSide};
 use crate::trace::{Act, Edge, Event, Returns};
 
@@ -69,6 +69,13 @@ impl Tracee {
                     found => found,
                 },
             };
+            let callers = &armed.arm.called_from;
+            let has_caller = |registers: libc::user_regs_struct| {
+                frames::called_from(&self.memory, false, registers.rsp, registers.rbp, callers)
+            };
+            if !callers.is_empty() && !ptrace::getregs(Pid::from_raw(tid)).is_ok_and(has_caller) {
+                continue;
+            }
             let rest = armed.cut.take_if(|fd| *fd == args[0]);
             let (count, acted) = armed.count();
             self.out.event(Event::Hit {

@@ -320,9 +320,6 @@ fn prepare(arm: Arm) -> Result<ArmedFault, String> {
             }
         }
         Point::Syscall { calls, path, at } => {
-            if !armed.arm.called_from.is_empty() {
-                return Err("`called_from` applies only to code points".into());
-            }
             armed.calls = paths::numbers(calls)?;
             let pattern = path.as_deref().map(Pattern::new).transpose();
             armed.pattern = pattern.map_err(|e| format!("path: {e}"))?;

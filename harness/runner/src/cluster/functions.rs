@@ -122,8 +122,10 @@ fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
 }
 
 fn check_fault(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
-    let Binding::Place(Place::Symbol { symbol, .. }) = arm.binding(&plan.store)? else {
-        return Ok(());
+    let symbol = match arm.binding(&plan.store)? {
+        Binding::Place(Place::Symbol { symbol, .. }) => Some(symbol),
+        Binding::Place(_) if arm.called_from.is_some() => None,
+        _ => return Ok(()),
     };
     // After a swap, members may run a different binary.
     if !plan.swaps.is_empty() {
@@ -131,10 +133,12 @@ fn check_fault(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
     }
     let find = || {
         let symbols = of(binary)?;
-        first(&symbols, symbol)?;
+        if let Some(symbol) = symbol {
+            first(&symbols, symbol)?;
+        }
         arm.called_from
             .iter()
-            .try_for_each(|from| symbols.find(from).map(drop))
+            .try_for_each(|from| symbols.return_addresses(from).map(drop))
     };
     find().map_err(|error: SymbolError| format!("{:?} cannot be armed: {error}", arm.fault))
 }

@@ -113,11 +113,11 @@ impl Cluster {
         spec.namespaces.extend(disks);
         ::tracing::debug!(member = name, binary = %binary.display(), args = ?spec.args, "starting a member");
         let started = Instant::now();
-        let process = inner
-            .spawner
-            .spawn(spec)
-            .await
-            .with_context(|| format!("cannot start member {name}"))?;
+        let process = match inner.tracing.reach {
+            Some(_) => inner.spawner.spawn_paused(spec).await,
+            None => inner.spawner.spawn(spec).await,
+        };
+        let process = process.with_context(|| format!("cannot start member {name}"))?;
         let pid = process.pid().unsigned_abs();
         if let (Some(proxies), true) = (&inner.proxies, inner.options.plan.peer_proxies) {
             proxies.register(name, process.pid())?;

@@ -1,4 +1,4 @@
-//! Records which of a set of functions the members of a run execute, with a one-shot breakpoint on each.
+//! Records which of a set of instructions the members of a run execute, with a one-shot breakpoint on each.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -16,13 +16,13 @@ tokio::task_local! {
     static CURRENT: Arc<ReachProbe>;
 }
 
-/// The functions that get breakpoints in one run, and those that were executed.
+/// The instructions that get breakpoints in one run, and those that were executed.
 #[derive(Debug)]
 pub struct ReachProbe {
     symbols: Arc<Symbols>,
-    /// The functions' entry addresses, as they appear in the binary file.
+    /// The addresses, as they appear in the binary file.
     entries: Vec<u64>,
-    /// The entry addresses that were executed, or why a process could not be traced.
+    /// The addresses that were executed, or why a process could not be traced.
     reached: Mutex<Result<BTreeSet<u64>, String>>,
 }
 
@@ -52,7 +52,7 @@ impl ReachProbe {
         change(&mut self.reached.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sets breakpoints in a process that has just started. A failure does not affect the run.
+    /// Sets breakpoints in a process that was started paused, and resumes it. A failure does not affect the run.
     pub(super) async fn attach(
         self: &Arc<Self>,
         process: &Handle,
@@ -66,10 +66,11 @@ impl ReachProbe {
             }
             Err(_) => Vec::new(),
         });
-        if remaining.is_empty() || binary != self.symbols.path() || process.pause().is_err() {
-            return;
-        }
-        let armed = self.arm(&remaining, process, tracers).await;
+        let armed = if remaining.is_empty() || binary != self.symbols.path() {
+            Ok(())
+        } else {
+            self.arm(&remaining, process, tracers).await
+        };
         let is_running = process.resume().is_ok() && process.is_running();
         if let (Err(error), true) = (armed, is_running) {
             self.update(|reached| *reached = Err(format!("{error:#}")));

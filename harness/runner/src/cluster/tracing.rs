@@ -164,7 +164,7 @@ impl Tracing {
     pub(super) async fn prepare(&self, skip: &Skip, binary: &Path) -> anyhow::Result<()> {
         let symbols = symbols(binary).await?;
         if let Some(from) = &skip.called_from {
-            symbols.find(from)?;
+            symbols.return_addresses(from)?;
         }
         let function = first(&symbols, &skip.function)?;
         self.check_skip(&symbols, function, skip.returns).await
@@ -236,7 +236,7 @@ impl Tracing {
         process: &Handle,
         binary: &Path,
     ) -> anyhow::Result<trace::Arm> {
-        Ok(match place {
+        let mut arm = match place {
             Place::Symbol { symbol, edge } => {
                 let symbols = symbols(binary).await?;
                 let function = first(&symbols, symbol)?;
@@ -254,10 +254,6 @@ impl Tracing {
                 };
                 let mut arm = trace::Arm::new(name, point, act.clone());
                 arm.go = true;
-                if let Some(pattern) = called_from {
-                    let caller = symbols.find(pattern)?;
-                    arm.called_from.push(caller.entry + bias..caller.end + bias);
-                }
                 arm
             }
             Place::Syscall { call, path, edge } => {
@@ -268,7 +264,16 @@ impl Tracing {
                 };
                 trace::Arm::new(name, point, act.clone())
             }
-        })
+        };
+        if let Some(pattern) = called_from {
+            let symbols = symbols(binary).await?;
+            let bias = symbols.bias_in(process.pid())?;
+            let ranges = symbols.return_addresses(pattern)?.into_iter();
+            arm.called_from = ranges
+                .map(|range| range.start + bias..range.end + bias)
+                .collect();
+        }
+        Ok(arm)
     }
 }
 

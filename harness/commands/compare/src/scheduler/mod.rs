@@ -198,7 +198,7 @@ impl<'a> Scheduler<'a> {
         let pair = self.next_pair;
         self.next_pair += 1;
         let is_traced = retest.is_none() && !matches!(trial.workload, Workload::FunctionFault(_));
-        let mut breakpoints = self.changes.breakpoints().filter(|_| is_traced);
+        let mut breakpoints = self.changes.breakpoints(NEW).filter(|_| is_traced);
         let is_probing = trial.is_probe && breakpoints.is_some();
         let builds: &[usize] = match (is_probing, self.order.below(2)) {
             (true, _) => &[NEW],
@@ -223,7 +223,7 @@ impl<'a> Scheduler<'a> {
     pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
         self.coverage.runs += u64::from(!matches!(run.status, RunStatus::Skipped(_)));
         if let Some(reached) = &run.reached {
-            self.changes.record(job.trial.name(), reached);
+            self.changes.record(job.trial.name(), job.build, reached);
         }
         let ids = run.signals.keys();
         self.exported[job.build].extend(ids.filter(|id| id.starts_with(METRIC_FAMILY)).cloned());

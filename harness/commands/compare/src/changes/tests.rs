@@ -1,0 +1,93 @@
+use super::*;
+
+#[test]
+fn functions_are_classified_by_their_names() {
+    for (name, standard, initializer) in [
+        ("runtime.mallocgc", true, false),
+        ("net/http.(*conn).serve", true, false),
+        ("slices.Sort[go.shape.*example.org/a.T]", true, false),
+        ("type:.eq.example.org/a.T", true, false),
+        ("main.main", false, false),
+        ("example.org/a.init.0", false, true),
+        ("example.org/a.init.func1", false, false),
+        ("example.org/a.(*T).init", false, false),
+    ] {
+        let found = (is_standard(name), is_initializer(name));
+        assert_eq!(found, (standard, initializer), "{name}");
+    }
+}
+
+const PROGRAM: &str = r#"package main
+import "os"
+func limit(n int) int {
+    return n * 1001
+}
+//go:noinline
+func save(path string) error {
+    println(limit(len(path)))
+    if err := os.WriteFile(path, nil, 0o600); err != nil {
+        os.Unsetenv(path)
+        return err
+    }
+    return nil
+}
+func main() { save(os.Args[0]) }
+"#;
+
+fn compile(source: &str) -> Symbols {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("main.go"), source).unwrap();
+    let mut go = std::process::Command::new("go");
+    go.args(["build", "-trimpath", "-ldflags=-s -w", "main.go"])
+        .env("CGO_ENABLED", "0");
+    assert!(go.current_dir(&dir).status().unwrap().success());
+    Symbols::open(&dir.path().join("main")).unwrap()
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn inlined_edits_and_deleted_error_paths_are_found_although_lines_shift() {
+    let edited = format!("\n\n{PROGRAM}")
+        .replace("1001", "1003")
+        .replace("os.Unsetenv(path)", "");
+    let mut changes = Changes::between_binaries([compile(&edited), compile(PROGRAM)]);
+    let lines = |changes: &Changes| {
+        Vec::from_iter(
+            changes
+                .lines()
+                .iter()
+                .map(|lines| (lines.first, lines.last, lines.removed, lines.reached)),
+        )
+    };
+    assert_eq!(
+        lines(&changes),
+        [
+            (6, 6, false, false),
+            (4, 4, true, false),
+            (10, 10, true, false)
+        ]
+    );
+    assert!(changes.error_faults().is_empty());
+
+    let (symbols, addresses) = changes.breakpoints(NEW).unwrap();
+    let entry = symbols.find("main.save").unwrap().entry;
+    changes.record("entry", NEW, &Ok([entry].into()));
+    changes.record("lines", NEW, &Ok(BTreeSet::from_iter(addresses)));
+    assert_eq!(
+        lines(&changes)[..2],
+        [(6, 6, false, true), (4, 4, true, false)]
+    );
+    assert_eq!(changes.workloads_reaching("main.save"), ["lines", "entry"]);
+
+    let [fault] = &changes.error_faults()[..] else {
+        panic!("{:?}", changes.error_faults())
+    };
+    assert_eq!(fault.id, "main.save > os.WriteFile");
+    let text = format!(
+        "{}\n[[step]]\n{}",
+        scenarios::find("steady").unwrap().text,
+        fault.step
+    );
+    let scenario = scenarios::Scenario::parse("scenario.toml", &text).unwrap();
+    scenarios::plan(&scenario, 1, &Default::default()).unwrap();
+}
