@@ -49,6 +49,7 @@ const LEFT_OUT: &[&str] = &[
     "request",
     "expect",
     "token_lifetime",
+    "survey",
     "force_new_cluster",
     "clients_pause",
     "clients_resume",

@@ -76,6 +76,7 @@ mod smaller;
 mod steps;
 pub mod stores;
 pub mod stream;
+mod survey;
 mod text;
 mod traffic;
 
@@ -90,6 +91,7 @@ pub use expect::{Comparison, Subject, expectation};
 pub use library::{find, library};
 pub use planner::{plan, refuse_step};
 pub use scenario::{Overrides, Scenario};
+pub use survey::SURVEYS;
 pub use traffic::{PROFILES, profile};
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::clients::{self, client_scenarios};
 use crate::error::Error;
 use crate::names::suggest;
 use crate::scenario::Scenario;
+use crate::survey::{self, SURVEYS};
 
 macro_rules! library {
     ($($name:literal),* $(,)?) => {
@@ -132,7 +133,9 @@ impl Scenario {
     /// The argument that selects this scenario on a command line: its file, or its name if it is built in or generated.
     pub fn argument(&self) -> &str {
         let file = (self.file.as_str(), self.text.as_str());
-        let is_built_in = files().contains(&file) || clients::FILES.contains(&file);
+        let is_built_in = files().contains(&file)
+            || clients::FILES.contains(&file)
+            || survey::FILES.contains(&file);
         if is_built_in || !Path::new(&self.file).exists() {
             &self.name
         } else {
@@ -155,6 +158,10 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
                 source,
             })?;
         return Scenario::parse(name_or_path, &text);
+    }
+    if let Some(index) = SURVEYS.iter().position(|name| *name == name_or_path) {
+        let (file, text) = survey::FILES[index];
+        return Scenario::built_in(file, text);
     }
     let built_in = || library().iter().chain(client_scenarios());
     let names: Vec<_> = built_in().map(|s| s.name.as_str()).collect();

@@ -17,6 +17,7 @@ pub use crate::steps::{
 };
 pub use crate::steps::{Condition, ExpectStep, FirstReleases, RequestStep, Rpc};
 pub use crate::stores::pin::{StoreKind, StorePin};
+pub use crate::survey::SurveyScope;
 pub use crate::traffic::{
     ClientPlan, Operation, Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan, Weights,
 };

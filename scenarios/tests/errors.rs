@@ -22,7 +22,7 @@ const ACTIONS: &str = "\
     lease_churn, sorted_reads, power_cycle, force_new_cluster, rolling_restart, swap, downgrade, \
     downgrade_cancel, wait_cluster_version, gofail, \
     power_loss, flip_bit, corrupt_value, repair_value, restore, request, expect, token_lifetime, \
-    disk_fault, disk_heal, heal, clients_pause, clients_resume, sleep";
+    disk_fault, disk_heal, heal, clients_pause, clients_resume, sleep, survey";
 
 #[test]
 fn invalid_toml_is_rejected() {
@@ -319,7 +319,7 @@ fn time_without_a_unit_is_rejected() {
 fn number_out_of_bounds_is_rejected() {
     refused(
         "[traffic]\nclients = [2, 99]\n",
-        "my.toml:4:11: traffic: clients: 99 is out of bounds; allowed: 1 to 64",
+        "my.toml:4:11: traffic: clients: 99 is out of bounds; allowed: 0 to 64",
     );
 }
 

@@ -175,7 +175,10 @@ impl RunningCluster {
         );
         for action in plan.steps.iter().map(|step| &step.action) {
             if control_for(action).is_some()
-                || matches!(action, Action::Inspect { .. } | Action::Request(_))
+                || matches!(
+                    action,
+                    Action::Inspect { .. } | Action::Survey { .. } | Action::Request(_)
+                )
             {
                 parts.insert(format!("the step {}", action.name()));
             }

@@ -4,7 +4,7 @@
 //!
 //! * [`system`] is the terminal, signals and output files;
 //! * [`cluster`] starts and stops members, and [`subject`] finds the store that they run;
-//! * [`workload`] sends requests, and [`nemesis`] injects faults;
+//! * [`workload`] sends requests, [`survey`] records values for exact comparison, and [`nemesis`] injects faults;
 //! * [`run`] takes one plan through all of its phases, and writes the verdict and the report;
 //! * [`tap`] records a run whose clients are the user's programs;
 //! * [`campaign`] schedules many runs, for the commands that repeat or compare them.
@@ -19,6 +19,7 @@ pub mod cluster;
 pub mod nemesis;
 pub mod run;
 pub mod subject;
+pub mod survey;
 pub mod system;
 pub mod tap;
 pub mod workload;

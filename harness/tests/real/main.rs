@@ -4,6 +4,7 @@
 //! `.ci/run` runs them. They install the releases that they need.
 
 mod support;
+mod survey;
 
 mod against;
 mod armed;

@@ -144,7 +144,10 @@ fn traffic(plan: &Plan) -> Vec<String> {
         profile.prefixes.is_empty() || profile.keys == 0,
         "there are no keys; name at least one prefix and one key",
     );
-    flaw(traffic.clients.is_empty(), "there are no clients");
+    flaw(
+        traffic.clients.is_empty() && !plan.has_survey(),
+        "there are no clients; set traffic.clients to 1 or more",
+    );
     flaw(traffic.request_timeout_ms == 0, "the request timeout is 0");
     let known = all_members(plan);
     let mut ids = BTreeSet::new();

@@ -32,6 +32,7 @@ pub(crate) use target::TargetScope;
 use crate::draw::{HOUR, MS, SECOND};
 use crate::fields::Fields;
 use crate::stores::Feature;
+use crate::survey::SurveyScope;
 
 actions! { f;
     /// Defragment the members' databases (Maintenance.Defragment).
@@ -228,6 +229,12 @@ actions! { f;
     ClientsResume "clients_resume" [quiet = true]
     /// Do nothing. The step only waits for its `after` delay.
     Sleep "sleep" [quiet = true]
+    /// Record a member's responses, metrics and files for comparison with another build. `state` labels the values.
+    Survey "survey" [one = true, needs = &[Feature::Monitoring], quiet = true] {
+        target: Target = f.target(),
+        state: String = f.string("state"),
+        scope: SurveyScope = f.pick("scope", "scope", &SurveyScope::ALL)
+    }
 }
 
 impl Action {

@@ -116,7 +116,7 @@ pub(crate) fn read(
         "clients",
         "clients_a_member",
         COUNT,
-        1..=64,
+        0..=64,
         Dist::Range(2, 4),
     );
     let rate = f.number("rate", "clients.*.rate", COUNT, 0..=100_000, 0) as u32;

@@ -55,20 +55,35 @@ impl HttpClient {
     /// only once.
     pub fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Option<HttpResponse>> {
         Box::pin(async move {
-            let response = timeout(self.limit, self.request(path)).await;
+            let response = timeout(self.limit, self.send("GET", path, "")).await;
             let response = response.unwrap_or_else(|elapsed| Err(elapsed.into()));
             let member = self.dialer.authority();
             response
                 .inspect_err(|error| debug!(member, "GET {path} failed: {error:#}"))
                 .ok()
+                .map(|response| HttpResponse {
+                    status: response.status().as_u16(),
+                    body: response.into_body(),
+                })
         })
     }
 
-    async fn request(&self, path: &str) -> anyhow::Result<HttpResponse> {
+    /// Sends a request that is safe to repeat. The caller limits the time.
+    pub async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> anyhow::Result<hyper::Response<String>> {
+        let request = hyper::Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", self.dialer.authority())
+            .body(body.to_owned())?;
         let idle = self.idle.lock().await.pop();
         // An idle connection fails if the member has restarted.
         if let Some(connection) = idle
-            && let Ok(response) = self.exchange(connection, path).await
+            && let Ok(response) = self.exchange(connection, request.clone()).await
         {
             return Ok(response);
         }
@@ -76,27 +91,23 @@ impl HttpClient {
         let (connection, driver) = handshake(stream).await?;
         // The task exits when the connection and its response are dropped.
         tokio::spawn(driver);
-        self.exchange(connection, path).await
+        self.exchange(connection, request).await
     }
 
     async fn exchange(
         &self,
         mut connection: Connection,
-        path: &str,
-    ) -> anyhow::Result<HttpResponse> {
-        let request = hyper::Request::get(path)
-            .header("host", self.dialer.authority())
-            .body(String::new())?;
+        request: hyper::Request<String>,
+    ) -> anyhow::Result<hyper::Response<String>> {
         connection.ready().await?;
-        let response = connection.send_request(request).await?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), MAX_PAGE_BYTES).collect();
+        let (head, body) = connection.send_request(request).await?.into_parts();
+        let body = Limited::new(body, MAX_PAGE_BYTES).collect();
         let body = body.await.map_err(|error| anyhow!(error))?.to_bytes();
         self.idle.lock().await.push(connection);
-        Ok(HttpResponse {
-            status,
-            body: String::from_utf8_lossy(&body).into_owned(),
-        })
+        Ok(hyper::Response::from_parts(
+            head,
+            String::from_utf8_lossy(&body).into_owned(),
+        ))
     }
 }
 

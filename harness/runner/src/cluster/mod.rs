@@ -313,6 +313,10 @@ impl Cluster {
         self.names_where(Member::is_present).await
     }
 
+    pub(crate) async fn names_with_removed(&self) -> Vec<String> {
+        self.names_where(|member| !member.is_service()).await
+    }
+
     pub async fn voters(&self) -> Vec<String> {
         self.names_where(Member::is_voter).await
     }
@@ -384,6 +388,16 @@ impl Cluster {
     /// The member's ID, or 0 if it is not known yet.
     pub async fn id(&self, name: &str) -> u64 {
         self.of(name, |member| member.id).await.unwrap_or(0)
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.inner.options
+    }
+
+    /// The member's advertised peer URL. Empty if there is no such member.
+    pub(crate) async fn peer_url(&self, name: &str) -> String {
+        let url = self.of(name, |member| member.peer_url(self.inner.tls.is_some()));
+        url.await.unwrap_or_default()
     }
 
     /// The member's advertised peer port, or 0 if there is no such member.

@@ -156,6 +156,9 @@ impl Nemesis {
                 self.clients.open().await;
                 Ok(String::new())
             }
+            Action::Survey { state, scope, .. } => {
+                on.each(|member| self.survey(member, state, *scope)).await
+            }
             Action::Sleep => Ok(String::new()),
         }
     }

@@ -6,6 +6,7 @@ use anyhow::bail;
 use api::errors::{is_member_not_found, is_member_not_learner, messages};
 use checker::history::{ClusterRequest, Purpose, Request, Response};
 use futures_util::future::{join_all, try_join_all};
+use scenarios::plan::SurveyScope;
 
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
 use crate::cluster::MemberEnded;
@@ -36,6 +37,19 @@ impl Nemesis {
         let pid = self.admin.cluster().terminate(member).await?;
         self.verify_down(member, "after SIGTERM").await?;
         Ok(describe_pid(member, pid))
+    }
+
+    pub(super) async fn survey(
+        &self,
+        member: &str,
+        state: &str,
+        scope: SurveyScope,
+    ) -> anyhow::Result<String> {
+        let description = crate::survey::run(&self.admin, member, state, scope).await?;
+        if scope == SurveyScope::Shutdown {
+            self.restart(member, None, true).await?;
+        }
+        Ok(description)
     }
 
     pub async fn pause(&self, member: &str) -> anyhow::Result<String> {

@@ -329,7 +329,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         never = stop_at_shortage => never,
         walked = sampler.during(&shared.gate, traffic) => walked.and_then(|walked| walked),
         hung = hangs::wait_for_hang(admin, plan) => hung.map(|()| Tally::default()),
-        never = status_poller::watch(admin, Duration::from_millis(plan.traffic.time_ms)) => match never {},
+        never = status_poller::watch(admin, Duration::from_millis(plan.traffic.time_ms)), if !plan.has_survey() => match never {},
     };
     stop.send_replace(true);
     end_clients(clients, admin).await?;

@@ -24,7 +24,8 @@ use crate::system::output::OutputKind;
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 19] = [
+const CONTENTS: [&str; 20] = [
+    crate::survey::FILE,
     COMMANDS_LOG,
     SERVICES_DIR,
     "evidence.json",

@@ -34,7 +34,7 @@ pub(crate) fn has_timed_out(sent: Instant) -> bool {
 /// Waits until a member stops serving while no fault is active, and records that traffic ends early. The liveness check
 /// then decides whether it recovers.
 pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    if may_block_members(plan) {
+    if may_block_members(plan) || plan.has_survey() {
         return std::future::pending().await;
     }
     let (admin, cluster) = (admin.apart(), admin.cluster());

@@ -36,7 +36,7 @@ const READ_LIMIT: Duration = Duration::from_secs(30);
 /// The actions that only a scenario file can use: the user's test command cannot request them with `gauntlet fault`.
 /// Some need preparation before the run, some must be in the plan for the checker to know about them, and some act on
 /// gauntlet's own clients.
-const SCENARIO_ONLY: [&str; 14] = [
+const SCENARIO_ONLY: [&str; 15] = [
     "arm",
     "clients_pause",
     "clients_resume",
@@ -49,6 +49,7 @@ const SCENARIO_ONLY: [&str; 14] = [
     "repair_value",
     "request",
     "sleep",
+    "survey",
     "swap",
     "token_lifetime",
 ];

@@ -29,7 +29,7 @@ pub(super) async fn poll(
     clients: &Gate,
 ) -> anyhow::Result<()> {
     let paths = paths_to_poll(plan, at_start);
-    if paths.is_empty() {
+    if paths.is_empty() || plan.has_survey() {
         return Ok(());
     }
     let mut present = admin.cluster().present();

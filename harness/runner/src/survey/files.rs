@@ -1,0 +1,61 @@
+//! Lists the names and modes of a member's data files.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use super::facts::Values;
+
+/// The mode of every file and directory below `dir`. A name's index becomes `*`, as in `member/wal/*.wal`.
+pub(super) fn list(dir: &Path) -> Values {
+    let mut values = Values::new();
+    let mut pending = vec![(dir.to_owned(), String::new())];
+    while let Some((dir, prefix)) = pending.pop() {
+        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+            // The member may have removed the file meanwhile.
+            let Ok(metadata) = entry.metadata() else {
+                continue;
+            };
+            let path = format!("{prefix}{}", pattern(&entry.file_name().to_string_lossy()));
+            let mode = format!("{:04o}", metadata.permissions().mode() & 0o7777);
+            // Of the files that match one pattern, the most permissive counts.
+            let widest = values.entry(format!("file:{path}:mode")).or_default();
+            *widest = mode.max(std::mem::take(widest));
+            if metadata.is_dir() {
+                pending.push((entry.path(), format!("{path}/")));
+            }
+        }
+    }
+    values
+}
+
+fn pattern(name: &str) -> String {
+    let parts = name.split('.').map(|part| {
+        if part.contains(|c: char| c.is_ascii_digit()) {
+            "*"
+        } else {
+            part
+        }
+    });
+    Vec::from_iter(parts).join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbered_files_share_a_name_and_show_the_most_permissive_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("wal")).unwrap();
+        for (name, mode) in [("wal/00-0a.wal", 0o644), ("wal/01-ff.wal", 0o600)] {
+            let file = std::fs::File::create(dir.path().join(name)).unwrap();
+            file.set_permissions(std::fs::Permissions::from_mode(mode))
+                .unwrap();
+        }
+        let values = list(dir.path());
+        assert_eq!(
+            (values.len(), values["file:wal/*.wal:mode"].as_str()),
+            (2, "0644")
+        );
+    }
+}
