@@ -65,6 +65,11 @@ fn is_release(store: &str) -> bool {
 /// Whether text is free of characters such as `/`, `.` and `:`, so that it cannot name a path outside the member's
 /// working directory, a domain name or a port.
 fn is_harmless(text: &str) -> bool {
+    let mut versions = ["-version=TLS1.2", "-version=TLS1.3"].into_iter();
+    let text = versions
+        .find_map(|version| text.strip_suffix(version))
+        .filter(|rest| ["--tls-min", "--tls-max"].contains(rest))
+        .unwrap_or(text);
     text.bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_=,+ ".contains(&byte))
 }

@@ -39,6 +39,7 @@
 //! 7. [`bugs`]: the known-bug list, the expectations derived from it, and planting bugs.
 //! 8. [`expectation`]: the expected verdict for a version.
 //! 9. [`stores`]: flags by release, and the etcd features that a store may lack.
+//! 10. [`variation`]: other settings and idle time for any scenario.
 //!
 //! # Seed stability
 //!
@@ -79,6 +80,7 @@ pub mod stream;
 mod survey;
 mod text;
 mod traffic;
+pub mod variation;
 
 #[doc = include_str!("../../docs/scenarios.md")]
 pub mod format {}

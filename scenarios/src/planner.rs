@@ -10,8 +10,9 @@ use crate::draft::Draft;
 use crate::error::{At, Error, Flaw, Problem};
 use crate::field::{Source, Table};
 use crate::fields::Fields;
-use crate::plan::{PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
+use crate::plan::{ExpectedVerdict, PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
 use crate::stores::pin::StorePin;
+use crate::variation::{KEEPS_KNOWN_BUGS, VARIATIONS};
 use crate::{Overrides, Scenario, bugs, check, cluster, edit, library, overrides, steps, traffic};
 
 /// The number of seeds with which a scenario file is validated: enough to sample every option of a field that has only
@@ -234,9 +235,19 @@ impl GeneratedPlan {
             });
         }
         let limits = f.take("limit");
+        let keeps_known_bugs = read_variations(&mut f);
         f.finish();
-        let shadows_built_in = library::shadows_built_in(&name, root.source.text);
-        let expect = bugs::expectations_of(&name, shadows_built_in);
+        let shadows_built_in =
+            !keeps_known_bugs && library::shadows_built_in(&name, root.source.text);
+        let mut expect = bugs::expectations_of(&name, shadows_built_in);
+        // A variation may remove the trigger of a bug.
+        if keeps_known_bugs
+            && expect
+                .iter()
+                .any(|row| row.verdict == ExpectedVerdict::Violated)
+        {
+            expect.clear();
+        }
         let mut plan = Plan {
             typed: Vec::new(),
             major: PLAN_MAJOR,
@@ -294,6 +305,20 @@ impl<'t> Fields<'t, '_> {
         self.draft.origin(at, table.place.clone(), name);
         self.of(table, format!("{name}."))
     }
+}
+
+/// Records the variations of a varied scenario, and returns whether it keeps the known bugs of its name. The fields are
+/// taken only if present, so that errors never suggest them.
+fn read_variations(f: &mut Fields<'_, '_>) -> bool {
+    if f.table
+        .content
+        .is_none_or(|file| file.get(VARIATIONS).is_none())
+    {
+        return false;
+    }
+    let names = f.strings(VARIATIONS).unwrap_or_default();
+    f.draft.note(VARIATIONS, names.join(", "));
+    f.boolean(KEEPS_KNOWN_BUGS, false)
 }
 
 /// The stores that members are upgraded or downgraded to. The command line can override the scenario's list.

@@ -120,8 +120,8 @@ fn invalid_overrides_are_rejected() {
         "cluster.snapshot_cout",
         "50",
         "--set cluster.snapshot_cout=50: unknown field \"snapshot_cout\"; did you mean \
-         \"snapshot_count\"? Allowed: client_proxies, election_ms, env, flags, heartbeat_ms, \
-         members, network, peer_proxies, snapshot_count, tls",
+         \"snapshot_count\"? Allowed: client_proxies, configured_by, election_ms, env, flags, heartbeat_ms, \
+         listeners, members, network, peer_proxies, snapshot_count, tls",
     );
     set_refused(
         "cluster.snapshot_count",

@@ -32,4 +32,5 @@ mod reproduce;
 mod shrink;
 mod test;
 mod together;
+mod variations;
 mod verdicts;

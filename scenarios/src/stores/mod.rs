@@ -12,7 +12,7 @@ pub use features::Feature;
 pub use without::{Without, lacks};
 
 /// Whether a release matches a version requirement. A pre-release also matches as its final release.
-fn is_in(releases: &str, release: &Version) -> bool {
+pub(crate) fn is_in(releases: &str, release: &Version) -> bool {
     let leads_to = Version::new(release.major, release.minor, release.patch);
     VersionReq::parse(releases)
         .is_ok_and(|releases| releases.matches(release) || releases.matches(&leads_to))

@@ -119,8 +119,12 @@ impl Work {
                 *number as u32,
             )?,
             Self::Plan(seed) => {
-                let scenario = Reproducer::Scenario(scenarios::compose((*seed).into()));
-                on(*seed as usize % runners.len(), &scenario, *seed)?
+                let at = *seed as usize % runners.len();
+                on(
+                    at,
+                    &worker::compose_scenario(&runners[at], (*seed).into())?,
+                    *seed,
+                )?
             }
             Self::Replay(at, entry) => on(*at, &entry.repro, entry.finding.seed)?,
             Self::Finish(entry, by) => {

@@ -105,6 +105,18 @@ pub(crate) fn run_session(
 /// A request that triggers a finding, and the percentage of sessions that avoid it.
 pub type Avoided = (RequestShape, u64);
 
+/// Composes a scenario at random, and applies each variation that the store supports with a probability of 1 in 8.
+pub(crate) fn compose_scenario(runner: &HuntRunner, seed: u64) -> anyhow::Result<Reproducer> {
+    let composed = Scenario::parse("scenario.toml", &scenarios::compose(seed))?;
+    let mut stream = Stream::new(seed, "hunt/variations");
+    let supported = runner::subject::variations(&[&runner.subject]);
+    let sampled = Vec::from_iter(supported.iter().filter(|_| stream.below(8) == 0));
+    let varied = scenarios::variation::apply(&composed, &sampled);
+    Ok(Reproducer::Scenario(
+        varied.map_or(composed.text, |(scenario, _)| scenario.text),
+    ))
+}
+
 /// Generates and runs a sequence; if `plain`, on one member without flags or faults. Also returns the store's index.
 pub(crate) fn requests(
     runners: &[HuntRunner],

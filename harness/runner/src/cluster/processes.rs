@@ -19,6 +19,9 @@ use super::{Cluster, LogTail, find, find_mut, logs, points, settings, starved};
 /// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
 const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
 
+/// How long etcd waits for the streams of each further listener, in addition to two election timeouts.
+const LISTENER_LIMIT: Duration = Duration::from_secs(5);
+
 /// While a member is starved of CPU time, its time limit for shutting down is extended by up to this factor.
 const STARVED_LIMITS_MAX: u32 = 4;
 
@@ -236,7 +239,9 @@ impl Cluster {
             self.resume(name).await?;
         }
         let election = Duration::from_millis(self.inner.options.plan.election_ms);
-        let (start, limit) = (Instant::now(), TERMINATE_LIMIT + 4 * election);
+        let listeners = u32::try_from(self.inner.options.plan.listeners.len())?;
+        let limit = TERMINATE_LIMIT + 4 * election + listeners * (LISTENER_LIMIT + 2 * election);
+        let start = Instant::now();
         let had_fault = self.may_delay_shutdown(name).await?;
         let waits = self.waits().await;
         let _ = tokio::time::timeout(limit, handle.exit()).await;

@@ -72,6 +72,8 @@ fn file_content(flags: &[String]) -> Value {
             &mut file[format!("{side}-transport-security")][key]
         } else if let Some(option) = name.strip_prefix("socket-") {
             &mut file["socket-options"][option]
+        } else if name == "experimental-snapshot-catchup-entries" {
+            &mut file["experimental-snapshot-catch-up-entries"]
         } else {
             &mut file[name]
         };

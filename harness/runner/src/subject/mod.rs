@@ -7,6 +7,7 @@
 mod commands;
 mod deployed;
 mod fit;
+mod variations;
 
 pub use deploy::CLUSTER_WIDE;
 use install::{self, FlagSet, InstallError, Spelling, Store};
@@ -17,6 +18,7 @@ use semver::Version;
 pub(crate) use self::deployed::fit_topology;
 pub use self::deployed::{running_cluster, running_cluster_with_budget};
 pub use self::fit::{enable_assertions, fit_flags};
+pub use self::variations::variations;
 use crate::cluster::{Program, Template, TemplateError};
 
 pub const EMBEDDED: &str = "embedded";

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use checker::verdict::Guarantee;
-use scenarios::plan::{Action, Operation, Plan, StoreKind, UserPlan};
+use scenarios::plan::{Action, ConfiguredBy, Operation, Plan, StoreKind, UserPlan};
 use scenarios::stores::flags;
 
 use super::shell::{functions_for, member_number, seconds, user_name, word, words};
@@ -105,7 +105,15 @@ pub(super) fn omissions(plan: &Plan) -> Vec<String> {
         )
     });
     let tls = plan.cluster.tls.then(|| "The members use TLS.".to_owned());
-    planted.chain(tls).chain(Steps::of(plan).omitted).collect()
+    let is_plain =
+        plan.cluster.listeners.is_empty() && plan.cluster.configured_by == ConfiguredBy::Flags;
+    let settings = (!is_plain)
+        .then(|| "The members have further listeners, or are not configured by flags.".to_owned());
+    planted
+        .chain(tls)
+        .chain(settings)
+        .chain(Steps::of(plan).omitted)
+        .collect()
 }
 
 fn last_member(plan: &Plan) -> u8 {
