@@ -99,7 +99,7 @@ pub(crate) fn executable(path: &Path) -> bool {
 pub fn has_gofail(path: &Path) -> Result<bool, InstallError> {
     const VARIABLE: &[u8] = b"GOFAIL_HTTP";
     let binary = fs::read(path).io_context("read", path)?;
-    Ok(binary.windows(VARIABLE.len()).any(|part| part == VARIABLE))
+    Ok(memchr::memmem::find(&binary, VARIABLE).is_some())
 }
 
 pub fn sha256_of(path: &Path) -> Result<String, InstallError> {

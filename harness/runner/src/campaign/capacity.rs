@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long processor use is measured before one more run starts.
+/// How long processor use is measured before more runs start.
 pub(crate) const SAMPLE: Duration = Duration::from_millis(500);
-/// `--jobs auto` starts another run only if at least this many CPUs were idle during the last measurement.
+/// `--jobs auto` starts a run for each multiple of this many CPUs that were idle during the last measurement.
 const MIN_IDLE: f64 = 0.4;
 const MAX_RUNS_PER_PROCESSOR: usize = 4;
 /// Memory that is reserved for each run: three members, their clients and the checker.
@@ -68,11 +68,13 @@ impl Capacity {
             .zip(before.quota)
             .map(|((limit, used), (_, before))| limit * seconds - (used - before));
         // Without any measurement only `max_runs` applies.
-        let mut idle = machine.into_iter().chain(quota);
-        self.extra = if idle.any(|idle| idle < MIN_IDLE * seconds) {
+        let idle = machine.into_iter().chain(quota).reduce(f64::min);
+        let room = idle.map_or(1, |idle| (idle / (MIN_IDLE * seconds)) as usize);
+        self.extra = if room == 0 {
             self.extra.saturating_sub(1)
         } else {
-            (running + 1).saturating_sub(self.processors)
+            // A run is busiest while its members start, so at most one for each processor starts at a time.
+            (running + room.min(self.processors)).saturating_sub(self.processors)
         };
     }
 }
@@ -222,6 +224,27 @@ mod tests {
         write(root.path(), &[(file, &format.replace('N', after))]);
         capacity.sample(2, 1.0);
         capacity.extra > 0
+    }
+
+    #[test]
+    fn more_idle_time_starts_more_runs() {
+        for (idle_ticks, extra) in [(30, 0), (50, 1), (130, 3), (390, 4)] {
+            let root = tempfile::tempdir().unwrap();
+            write(
+                root.path(),
+                &[
+                    ("proc/self/status", "Cpus_allowed_list: 0-3"),
+                    ("proc/stat", "cpu0 0 0 0 0"),
+                ],
+            );
+            let mut capacity = Capacity::at(root.path(), 4);
+            write(
+                root.path(),
+                &[("proc/stat", &format!("cpu0 0 0 0 {idle_ticks}"))],
+            );
+            capacity.sample(4, 1.0);
+            assert_eq!(capacity.extra, extra, "{idle_ticks}");
+        }
     }
 
     #[test]

@@ -36,7 +36,9 @@ use crate::cluster::environment::Topology;
 use crate::cluster::launcher::launcher;
 use crate::cluster::{Program, Unfit, check_faults};
 use crate::run::progress::Progress;
-use crate::run::{Interrupted, RunOptions, RunSummary, capabilities, run as run_plan};
+use crate::run::{
+    Interrupted, RunOptions, RunSummary, capabilities, run as run_plan, run_unreported,
+};
 use crate::subject::{self, Subject};
 use crate::system::console::{causes, errln};
 use crate::system::signals;
@@ -253,11 +255,28 @@ impl PreparedRun {
 
     /// Runs the plan. A harness failure is returned as an outcome; an interruption by a signal is returned as an error.
     pub fn run(&self, progress: &Progress) -> anyhow::Result<Outcome> {
+        self.complete(run_plan(&self.plan, &self.options, progress), progress)
+    }
+
+    /// Like [`run`](Self::run), but writes only the verdict and the measurements. If the run is kept,
+    /// [`judge_and_write`](crate::run::judging::judge_and_write) adds its report.
+    pub fn run_unreported(&self, progress: &Progress) -> anyhow::Result<Outcome> {
+        self.complete(
+            run_unreported(&self.plan, &self.options, progress),
+            progress,
+        )
+    }
+
+    fn complete(
+        &self,
+        run: impl Future<Output = anyhow::Result<RunSummary>>,
+        progress: &Progress,
+    ) -> anyhow::Result<Outcome> {
         if !self.missing.is_empty() {
             let missing = self.missing.join("; ");
             return Ok(Outcome::without(&self.plan, Exit::NothingRan, missing));
         }
-        let result = runtime()?.block_on(run_plan(&self.plan, &self.options, progress));
+        let result = runtime()?.block_on(run);
         progress.finish();
         match result {
             Ok(summary) => Ok(Outcome::judged(&self.plan, summary)),

@@ -86,6 +86,29 @@ pub async fn run(
     options: &RunOptions,
     progress: &Progress,
 ) -> anyhow::Result<RunSummary> {
+    let typed = options.typed;
+    let judge = move |dir: &Path| judging::judge_and_write(dir, typed);
+    run_and_judge(plan, options, progress, Box::new(judge)).await
+}
+
+/// Like [`run`], but writes no report.
+pub(crate) async fn run_unreported(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+) -> anyhow::Result<RunSummary> {
+    run_and_judge(plan, options, progress, Box::new(judging::judge_unreported)).await
+}
+
+/// Checks a run directory and writes the results.
+type Judge = Box<dyn FnOnce(&Path) -> anyhow::Result<(Judgement, Story)> + Send>;
+
+async fn run_and_judge(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+    judge: Judge,
+) -> anyhow::Result<RunSummary> {
     let start = Instant::now();
     let phases = async |admin: &Admin| phases(plan, admin, progress).await;
     let Driven {
@@ -95,8 +118,8 @@ pub async fn run(
     } = record(plan, options, progress, phases).await?;
 
     progress.now("judging");
-    let (judged_dir, typed) = (dir.clone(), options.typed);
-    let judged = signals::abandon_on_signal(move || judging::judge_and_write(&judged_dir, typed));
+    let judged_dir = dir.clone();
+    let judged = signals::abandon_on_signal(move || judge(&judged_dir));
     let (judgement, story) = match judged.await {
         Ok(result) => result?,
         Err(signal) => return Err(Interrupted { signal, dir }.into()),

@@ -264,6 +264,18 @@ pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, St
     Ok((judgement, story))
 }
 
+/// Checks a scenario's run, and writes only `verdict.json` and `measurements.json`. The summary is based on the verdict
+/// alone.
+pub(super) fn judge_unreported(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
+    with_run(dir, Folder::Dir(dir), |plan, run| {
+        let judgement = judge_run(plan, run, Evidence::new());
+        measurements::write(dir, run)?;
+        write_verdict(dir, &judgement)?;
+        let story = Story::by_verdict(plan, &judgement);
+        Ok((judgement, story))
+    })
+}
+
 fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
     output::write(
         &dir.join("verdict.json"),
