@@ -44,6 +44,7 @@ const LEFT_OUT: &[&str] = &[
     "disk_heal",
     "power_loss",
     "flip_bit",
+    "unhelpful_clients",
     "corrupt_value",
     "restore",
     "request",

@@ -19,7 +19,7 @@ const ACTIONS: &str = "\
     member_update, accounts, grant_permission, revoke_permission, puts, fill_log, compact, wait_caught_up, arm, disarm, \
     release, snapshot, inspect, move_leader, alarm_raise, alarm_clear, corrupt_alarm, \
     auth_disable, auth_enable, \
-    lease_churn, sorted_reads, power_cycle, force_new_cluster, rolling_restart, swap, downgrade, \
+    lease_churn, sorted_reads, unhelpful_clients, power_cycle, force_new_cluster, rolling_restart, swap, downgrade, \
     downgrade_cancel, wait_cluster_version, gofail, \
     power_loss, flip_bit, corrupt_value, repair_value, restore, request, expect, token_lifetime, \
     disk_fault, disk_heal, heal, clients_pause, clients_resume, sleep, survey";

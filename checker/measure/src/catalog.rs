@@ -7,7 +7,8 @@ use crate::measurement::{Tolerance, Unit, Worse};
 pub const GROWTH: &str = "_growth";
 
 pub(crate) struct Definition {
-    /// The measurement's name. A name that ends in `:` is a prefix, which an HTTP path or a metric name follows.
+    /// The measurement's name. A name that ends in `:` is a prefix, which an HTTP path, a metric name or a
+    /// kind of call follows.
     pub(crate) name: &'static str,
     pub(crate) unit: Unit,
     pub(crate) worse: Worse,
@@ -64,6 +65,9 @@ definitions! {
     "write_latency_p99" Seconds Higher 0.05 1.0 Traffic None "the 99th percentile of the latency of acknowledged writes";
     "read_latency_p50" Seconds Higher 0.002 0.5 Traffic None "the median latency of successful linearizable reads";
     "read_latency_p99" Seconds Higher 0.05 1.0 Traffic None "the 99th percentile of the latency of successful linearizable reads";
+    "call_latency_p50:" Seconds Higher 0.015 3.0 TrafficAndSteps None "the median latency of one kind of call";
+    "call_latency_p90:" Seconds Higher 0.1 4.0 TrafficAndSteps None "the 90th percentile of the latency of one kind of call";
+    "call_error_ratio:" Ratio Higher 0.3 2.0 TrafficAndSteps None "the share of one kind of call that timed out or found the store unavailable";
     "cpu_per_request" Seconds Higher 0.0001 0.5 Traffic None "the CPU time of all members per successful client request";
     "step_time" Seconds Higher 0.3 1.0 Steps None "the time that a step took, such as a restart until the member serves";
     "elections" Count Higher 0.5 0.0 TrafficAndSteps None "the growth of the raft term";
@@ -73,6 +77,9 @@ definitions! {
     "leader_watch_end_time" Seconds Higher 0.5 0.5 Steps Max "the time until a member had ended its require-leader watches";
     "exit_time" Seconds Higher 0.5 1.0 TrafficAndSteps Max "the time from SIGTERM or removal to the member's exit";
     "forced_exits" Count Higher 0.5 0.0 TrafficAndSteps Sum "members that had to be killed after SIGTERM or removal";
+    "held_connections" Count Higher 8.0 0.2 Steps Max "connections and files that the member keeps open for unhelpful clients";
+    "held_goroutines" Count Higher 15.0 0.2 Steps Max "goroutines that the member keeps for unhelpful clients";
+    "held_watchers" Count Higher 15.0 0.2 Steps Max "watchers that the member keeps for unhelpful clients";
     "health_ok" Ratio Different 0.3 0.0 TrafficAndSteps Min "the share of requests to `/health` that got status 200";
     "readyz_ok" Ratio Different 0.3 0.0 TrafficAndSteps Min "the share of requests to `/readyz` that got status 200";
     "livez_ok" Ratio Different 0.3 0.0 TrafficAndSteps Min "the share of requests to `/livez` that got status 200";

@@ -4,6 +4,7 @@
 //! each measurement.
 #![forbid(unsafe_code)]
 
+mod calls;
 mod catalog;
 mod exits;
 mod health;
@@ -22,7 +23,7 @@ mod windows;
 pub use catalog::{GROWTH, describe, names};
 pub use health::HEALTH_PATHS;
 pub use measurement::{Measurement, Measurements, Tolerance, Unit, Worse};
-pub use resources::{HTTP_PATHS, is_settled, parse_metrics};
+pub use resources::{HTTP_PATHS, is_resource_family, is_settled, parse_metrics};
 pub use timeline::{Bucket, Latency, Timeline};
 pub use windows::is_wait;
 
@@ -54,6 +55,7 @@ fn read_all(run: &Run<'_>, windows: &Windows<'_>, delays: &MachineDelays) -> Rea
     leadership::read(run, windows, delays, &mut readings);
     exits::read(run, windows, delays, &mut readings);
     health::read(run, windows, &mut readings);
+    resources::read_held(run, windows, &mut readings);
     resources::read(&resources::samples(run), &mut readings);
     readings
 }

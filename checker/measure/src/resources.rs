@@ -1,13 +1,14 @@
 //! Measures the resources that members hold once they have settled after traffic, and the growth since its start.
+//! Also measures what they hold for unhelpful clients during a step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::history::{ObservationRecord, ResourceSample};
+use checker::history::{ObservationRecord, Phase, ResourceSample};
 use checker::run::Run;
 
 use crate::catalog::GROWTH;
 use crate::readings::Readings;
-use crate::windows::{Interval, Window};
+use crate::windows::{Interval, Window, Windows};
 
 /// The HTTP paths whose status code is recorded after traffic. A GET on a `/v3` path shows whether the gRPC gateway
 /// routes it.
@@ -38,6 +39,13 @@ const FROM_METRICS: [(&str, &str); 4] = [
     ("watch_streams", WATCH_STREAMS),
     ("goroutines", "go_goroutines"),
     ("db_size_in_use", "etcd_mvcc_db_total_size_in_use_in_bytes"),
+];
+
+/// The measurements of a resource's growth during a step, with that resource.
+const HELD: [(&str, &str); 3] = [
+    ("held_connections", "open_files"),
+    ("held_goroutines", "goroutines"),
+    ("held_watchers", "watchers"),
 ];
 
 /// The maximum number of metric families that are kept from one response.
@@ -94,13 +102,50 @@ pub fn is_settled(sample: &ResourceSample) -> bool {
     [WATCHERS, WATCH_STREAMS].iter().all(is_zero)
 }
 
-pub(crate) fn samples<'a>(run: &Run<'a>) -> Vec<&'a ResourceSample> {
+/// Whether a resource is read from this family of `/metrics`.
+pub fn is_resource_family(family: &str) -> bool {
+    FROM_METRICS.iter().any(|(_, source)| *source == family)
+}
+
+fn all_samples<'a>(run: &Run<'a>) -> impl Iterator<Item = &'a ResourceSample> {
     let records = run.recorded.observations.list.iter();
-    let samples = records.filter_map(|record| match record {
+    records.filter_map(|record| match record {
         ObservationRecord::Resources(sample) => Some(sample),
         _ => None,
-    });
-    samples.collect()
+    })
+}
+
+/// The samples from before traffic and at rest.
+pub(crate) fn samples<'a>(run: &Run<'a>) -> Vec<&'a ResourceSample> {
+    let start = run.phase_at(Phase::Traffic).unwrap_or(u64::MAX);
+    all_samples(run)
+        .filter(|sample| sample.at_rest || sample.at <= start)
+        .collect()
+}
+
+/// Compares the samples from the start and the end of each `unhelpful_clients` step.
+pub(crate) fn read_held(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings) {
+    let samples = Vec::from_iter(all_samples(run));
+    for window in &windows.steps {
+        let (Some((_, "unhelpful_clients")), Some(done)) = (window.step, window.done) else {
+            continue;
+        };
+        let step = Interval::new(window.interval.from, done);
+        for member in window.targets {
+            let own = samples
+                .iter()
+                .filter(|sample| sample.member == *member && step.contains(sample.at));
+            let mut resources = own.map(|sample| resources_of(sample));
+            let Some((before, after)) = resources.next().zip(resources.next_back()) else {
+                continue;
+            };
+            for (name, resource) in HELD {
+                if let Some((before, after)) = before.get(resource).zip(after.get(resource)) {
+                    readings.add(name, window, Some(member), (after - before).max(0.0));
+                }
+            }
+        }
+    }
 }
 
 /// A member's sample from before traffic.

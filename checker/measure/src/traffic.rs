@@ -24,9 +24,12 @@ pub(crate) enum RequestKind {
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     member: &'a str,
+    /// The kind of call, as in the names of measurements.
+    pub(crate) name: &'static str,
     pub(crate) kind: Option<RequestKind>,
     pub(crate) interval: Interval,
     pub(crate) succeeded: bool,
+    pub(crate) timed_out: bool,
     /// Whether the request timed out or found the store unavailable. An invalid or unauthorized request does not count.
     pub(crate) unserved: bool,
 }
@@ -54,6 +57,17 @@ fn call_of<'a>(op: &Op<'a>) -> Option<Call<'a>> {
     };
     Some(Call {
         member: op.member,
+        name: match op.request {
+            Request::Range(range) if range.serializable => crate::calls::SERIALIZABLE_RANGE,
+            request => request.kind(),
+        },
+        timed_out: matches!(
+            op.outcome?,
+            Outcome::Error {
+                origin: ErrorOrigin::Deadline,
+                ..
+            }
+        ),
         kind,
         interval: Interval::new(op.call, op.ret?),
         succeeded: op.class == Class::Ok,
@@ -78,6 +92,7 @@ pub(crate) fn read(
         return;
     };
     read_rates(&calls, traffic, delays, readings);
+    crate::calls::read(&calls, windows, delays, readings);
     let mut by_member: BTreeMap<Option<&str>, Vec<Call<'_>>> = BTreeMap::new();
     for call in &calls {
         by_member.entry(Some(call.member)).or_default().push(*call);
@@ -126,15 +141,28 @@ fn read_latency(
     let served = calls
         .iter()
         .filter(|call| call.succeeded && call.kind == Some(kind));
-    let (mut latencies, mut undelayed): (Vec<_>, Vec<_>) = served
-        .map(|call| (call.interval.length(), delays.undelayed(call.interval)))
-        .unzip();
+    let intervals = Vec::from_iter(served.map(|call| call.interval));
     for percent in [50, 99] {
-        let value = percentile(&mut latencies, percent);
-        if let Some((value, undelayed)) = value.zip(percentile(&mut undelayed, percent)) {
-            let name = format!("{prefix}_latency_p{percent}");
-            readings.add(&name, traffic, None, seconds(value)).undelayed = seconds(undelayed);
-        }
+        let name = format!("{prefix}_latency_p{percent}");
+        add_percentile((&name, percent), &intervals, traffic, delays, readings);
+    }
+}
+
+/// Adds a percentile of the intervals' lengths, if there are any.
+pub(crate) fn add_percentile(
+    (name, percent): (&str, usize),
+    intervals: &[Interval],
+    window: &Window<'_>,
+    delays: &MachineDelays,
+    readings: &mut Readings,
+) {
+    let (mut lengths, mut undelayed): (Vec<_>, Vec<_>) = intervals
+        .iter()
+        .map(|interval| (interval.length(), delays.undelayed(*interval)))
+        .unzip();
+    let value = percentile(&mut lengths, percent);
+    if let Some((value, undelayed)) = value.zip(percentile(&mut undelayed, percent)) {
+        readings.add(name, window, None, seconds(value)).undelayed = seconds(undelayed);
     }
 }
 

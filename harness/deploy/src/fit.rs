@@ -33,6 +33,7 @@ fn control_for(action: &Action) -> Option<Control> {
         | Action::Gofail { .. }
         | Action::PowerLoss(_)
         | Action::DiskFault(_)
+        | Action::UnhelpfulClients(_)
         | Action::FlipBit { .. }
         | Action::CorruptValue { .. }
         | Action::Restore { .. }

@@ -140,3 +140,22 @@ fn a_store_that_freezes_ends_a_long_run_with_a_verdict() {
     let faults = text(&dir_of(line).join("faults.jsonl"));
     assert!(faults.contains("traffic was stopped early"), "{faults}");
 }
+
+#[test]
+#[ignore = "needs etcd 3.5.16"]
+fn unhelpful_clients_are_measured_and_violate_nothing() {
+    let rest = r#"
+        tls = true
+        [[step]]
+        do = "unhelpful_clients"
+        target = "m1"
+        kinds = ["silent", "half_handshake", "half_request", "watch", "lock"]
+    "#;
+    let (line, code) = run(&Gauntlet::new(), "etcd@3.5.16", rest);
+    assert_eq!(code, 0, "{line}");
+    for name in ["held_connections", "held_goroutines", "held_watchers"] {
+        let mut list = line["measurements"].as_array().unwrap().iter();
+        let held = list.find(|entry| entry["name"] == name).unwrap();
+        assert!(held["value"].as_f64().unwrap() >= 20.0, "{held}");
+    }
+}

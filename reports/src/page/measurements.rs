@@ -13,7 +13,9 @@ const MEMBERS_MAX: usize = 12;
 
 pub(super) fn table(recorded: &Recorded<'_>) -> Markup {
     let measurements = measure::measure(recorded.run);
-    let listed: Vec<_> = measurements.without_metrics().collect();
+    // Each kind of call in each step would crowd out the other rows.
+    let is_listed = |value: &&Measurement| value.step.is_none() || !value.name.starts_with("call_");
+    let listed: Vec<_> = measurements.without_metrics().filter(is_listed).collect();
     let members = listed.iter().filter_map(|value| value.member.as_deref());
     let members = Vec::from_iter(BTreeSet::from_iter(members).into_iter().take(MEMBERS_MAX));
     let rows: Vec<_> = listed

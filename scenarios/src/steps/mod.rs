@@ -10,6 +10,7 @@ pub(crate) mod rounds;
 mod step;
 mod table;
 mod target;
+mod unhelpful;
 
 use std::any::Any;
 
@@ -28,6 +29,7 @@ pub use table::About;
 use table::actions;
 pub use target::Target;
 pub(crate) use target::TargetScope;
+pub use unhelpful::{UnhelpfulClients, UnhelpfulKind};
 
 use crate::draw::{HOUR, MS, SECOND};
 use crate::fields::Fields;
@@ -165,6 +167,8 @@ actions! { f;
         target: Target = f.target(),
         count: u32 = f.count("count", 1..=10_000, 1) as u32
     }
+    /// Stall connections to the members' client and peer ports, and cancel or abandon calls in bulk.
+    UnhelpfulClients "unhelpful_clients" [effect = "had unhelpful clients"] (UnhelpfulClients)
     /// Kill every member with SIGKILL at the same time, then restart all of them with their existing data.
     PowerCycle "power_cycle" [effect = "was killed with all others"] { down_ms: u64 = f.millis("down", 0..=HOUR, 100 * MS) }
     /// SIGKILL every member at once, and restart one with `--force-new-cluster`. The others stay down permanently.

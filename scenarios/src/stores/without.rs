@@ -81,6 +81,12 @@ impl Without {
             needed.extend(row.needs.iter().map(of));
         }
         for step in &plan.steps {
+            if let Action::UnhelpfulClients(clients) = &step.action {
+                let features = clients.kinds.iter().flat_map(|kind| kind.needs());
+                needed.extend(
+                    features.map(|feature| (*feature, format!("the step {}", step.action.name()))),
+                );
+            }
             let Action::Request(request) = &step.action else {
                 continue;
             };

@@ -102,6 +102,17 @@ impl Limit {
                 r#"write a path, as in "http_status:/readyz""#.into(),
             ));
         }
+        if let Some((_, kind)) = subject
+            .strip_prefix("call_")
+            .and_then(|name| name.split_once(':'))
+            && !crate::calls::KINDS.contains(&kind)
+        {
+            let allowed = crate::calls::KINDS.join(", ");
+            problems.push((
+                "measure",
+                format!("unknown kind of call {kind:?}; allowed: {allowed}"),
+            ));
+        }
         if subject.starts_with("metric") && subject.contains('{') {
             let message = "labels are not supported; a metric is summed over its labels";
             problems.push(("measure", message.into()));

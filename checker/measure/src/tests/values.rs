@@ -281,3 +281,52 @@ broken NaN
     let expected = expected.map(|(name, value)| (name.to_owned(), value));
     assert_eq!(parse_metrics(text), expected.into());
 }
+
+#[test]
+fn each_kind_of_call_is_measured_in_the_step_in_which_it_was_sent() {
+    let mut script = Script::new();
+    script.step("compact", "", [5_000, 6_000]);
+    for at in 0..10 {
+        script.write("m1", [at, at + 2]);
+        script.write("m1", [5_000 + at, 5_040 + at]);
+        let renewal = Request::LeaseKeepAlive { id: 1 };
+        script.request("m1", [4_900 + at, 5_900 + at], renewal, timeout());
+    }
+    for (label, value) in [
+        ("call_latency_p50:put", Some(0.002)),
+        ("call_latency_p50:put during step 1 (compact)", Some(0.04)),
+        ("call_latency_p90:put", None),
+        ("call_error_ratio:put", Some(0.0)),
+        ("call_latency_p50:lease_keep_alive", Some(1.0)),
+        ("call_error_ratio:lease_keep_alive", Some(1.0)),
+        (
+            "call_error_ratio:lease_keep_alive during step 1 (compact)",
+            None,
+        ),
+    ] {
+        assert_eq!(script.value(label), value, "{label}");
+    }
+}
+
+#[test]
+fn held_resources_need_both_samples_of_a_step() {
+    let mut script = Script::new();
+    script.step("unhelpful_clients", "m1", [1_000, 2_000]);
+    script.step("unhelpful_clients", "m1", [3_000, 4_000]);
+    for (at, files) in [(1_001, 20), (1_999, 50), (3_001, 25), (11_000, 21)] {
+        script.observe(ObservationRecord::Resources(ResourceSample {
+            at: at * MS,
+            member: "m1".into(),
+            at_rest: at > 10_000,
+            open_files: Some(files),
+            ..ResourceSample::default()
+        }));
+    }
+    let held = |step| {
+        script.value(&format!(
+            "held_connections during step {step} (unhelpful_clients)"
+        ))
+    };
+    assert_eq!((held(1), held(2)), (Some(30.0), None));
+    assert_eq!(script.value("open_files_growth"), None);
+}

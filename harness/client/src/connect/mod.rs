@@ -5,6 +5,7 @@ mod dial;
 mod endpoint;
 mod failure;
 mod http;
+mod stalled;
 mod tls;
 
 use std::fmt;
@@ -25,6 +26,7 @@ pub use self::endpoint::Transport;
 use self::failure::{ConnectionFailure, is_broken_connection};
 pub use self::failure::{explain, query_failure};
 pub use self::http::{HttpClient, HttpResponse};
+pub use self::stalled::{StallPoint, StalledConnection};
 use crate::rpc::Session;
 
 /// How long a member may take to accept a connection, or to respond to a request that reads no keys.

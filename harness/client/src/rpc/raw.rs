@@ -15,6 +15,7 @@ use tonic::{Status, Streaming};
 
 use super::Session;
 use super::session::MAX_RESPONSE_BYTES;
+use crate::calls::Call;
 
 /// When to stop reading the responses of a call.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +59,14 @@ impl Session {
         let messages: Pin<Box<dyn Stream<Item = Vec<u8>> + Send>> = Box::pin(messages);
         let opened = client.streaming(self.with_token(messages), path.clone(), Bytes);
         Ok(opened.await?.into_inner())
+    }
+
+    /// Starts a call and never reads its responses. Dropping the future cancels the call.
+    pub async fn abandon(self, call: Call, messages: Vec<Vec<u8>>) {
+        let (messages, open) = held_open(messages);
+        let _open = call.is_client_streaming().then_some(open);
+        let _responses = self.stream(&call.path(), messages).await;
+        std::future::pending().await
     }
 
     /// Sends a message and collects the responses.

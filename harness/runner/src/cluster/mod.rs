@@ -400,6 +400,15 @@ impl Cluster {
         url.await.unwrap_or_default()
     }
 
+    /// A member's peer listener, bypassing its proxy. `None` unless it is on this machine's loopback interface.
+    pub(crate) async fn peer_endpoint(&self, name: &str) -> Option<Endpoint> {
+        let endpoint = |member: &Member| {
+            let is_local = matches!(member.control, Control::Local) && member.namespace.is_none();
+            is_local.then(|| self.endpoint_at(&member.peer))
+        };
+        self.of(name, endpoint).await.flatten()
+    }
+
     /// The member's advertised peer port, or 0 if there is no such member.
     pub async fn peer_port(&self, name: &str) -> u16 {
         let port = self.of(name, |member| member.advertised_peer_port()).await;

@@ -107,6 +107,10 @@ impl Nemesis {
             Action::SortedReads { count, .. } => {
                 on.each(|member| self.sorted_reads(member, *count)).await
             }
+            Action::UnhelpfulClients(clients) => {
+                on.each(|member| self.unhelpful_clients(clients, member))
+                    .await
+            }
             Action::PowerCycle { down_ms } => {
                 self.power_cycle(Duration::from_millis(*down_ms)).await
             }

@@ -18,11 +18,12 @@ mod requested;
 mod requests;
 mod targets;
 mod tokens;
+mod unhelpful;
 mod verify;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use checker::history::FaultPhase;
@@ -70,6 +71,8 @@ pub struct Nemesis {
     /// Set once a step has failed or an expectation was not met. Later expectations are not judged.
     off_course: Arc<AtomicBool>,
     spare_ports: probes::SparePorts,
+    /// The number of clients that `unhelpful_clients` steps have added to the history.
+    lock_clients: Arc<AtomicU32>,
     /// The TTL of simple auth tokens, if the plan sets it.
     token_ttl: Option<Duration>,
 }
@@ -114,6 +117,7 @@ impl Nemesis {
             client_faults,
             off_course: Arc::default(),
             spare_ports: probes::SparePorts::default(),
+            lock_clients: Arc::default(),
             token_ttl: (plan.auth_token_ttl()).map(|seconds| Duration::from_secs(seconds.into())),
         }
     }

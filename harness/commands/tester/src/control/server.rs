@@ -36,7 +36,7 @@ const READ_LIMIT: Duration = Duration::from_secs(30);
 /// The actions that only a scenario file can use: the user's test command cannot request them with `gauntlet fault`.
 /// Some need preparation before the run, some must be in the plan for the checker to know about them, and some act on
 /// gauntlet's own clients.
-const SCENARIO_ONLY: [&str; 15] = [
+const SCENARIO_ONLY: [&str; 16] = [
     "arm",
     "clients_pause",
     "clients_resume",
@@ -52,6 +52,7 @@ const SCENARIO_ONLY: [&str; 15] = [
     "survey",
     "swap",
     "token_lifetime",
+    "unhelpful_clients",
 ];
 
 /// An HTTP status, and the reason for it.

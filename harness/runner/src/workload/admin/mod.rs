@@ -240,6 +240,29 @@ impl Admin {
             .await
     }
 
+    /// Opens a separate connection with a small flow-control window, as root if auth is enabled. Fails if the member does
+    /// not respond on it.
+    pub(crate) async fn open_slow_session(&self, member: &str) -> anyhow::Result<Session> {
+        let mut session = Session::with_small_window(&self.cluster.endpoint(member).await?)?;
+        let request = if self.auth_is_on() {
+            Request::Authenticate {
+                user: "root".into(),
+                password: Credentials::of("root").password_name(),
+            }
+        } else {
+            Request::Maintenance(MaintenanceRequest::Status)
+        };
+        let outcome = self
+            .send(&mut session, Purpose::Watchdog, 0, member, None, request)
+            .await?;
+        anyhow::ensure!(
+            outcome.response().is_some(),
+            "cannot connect to {member}: {}",
+            checker::run::error_text(&outcome)
+        );
+        Ok(session)
+    }
+
     /// Sends a request with a token that no member issued.
     pub async fn ask_with_forged_token(
         &self,

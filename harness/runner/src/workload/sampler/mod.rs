@@ -11,6 +11,7 @@ use checker::history::{ObservationRecord, ResourceSample};
 use measure::limits::are_met_at_rest;
 use scenarios::plan::Plan;
 
+pub(crate) use self::resources::record_held_resources;
 use self::scheduler::SchedulerSampler;
 use crate::run::measurements::limit_settings;
 use crate::workload::admin::Admin;

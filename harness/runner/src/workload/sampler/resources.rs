@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use checker::history::{LogMatches, Purpose, ResourceSample};
+use checker::history::{LogMatches, ObservationRecord, Purpose, ResourceSample};
 use client::connect::{HttpClient, HttpResponse};
 use futures_util::future::try_join_all;
 use measure::limits::Settings;
@@ -69,6 +69,32 @@ async fn sample_member(
         }
     };
     Ok(Some(sample))
+}
+
+/// Records the resources that a member can hold for its clients. Two such samples within a step yield its `held_*`
+/// measurements.
+pub(crate) async fn record_held_resources(admin: &Admin, member: &str) -> anyhow::Result<()> {
+    let cluster = admin.cluster();
+    let Some(pid) = cluster.pid(member).await else {
+        return Ok(());
+    };
+    let mut sample = ResourceSample {
+        at: admin.recorder().clock().now(),
+        member: member.to_owned(),
+        open_files: tokio::task::spawn_blocking(move || usage::open_files(pid)).await?,
+        ..ResourceSample::default()
+    };
+    let http = HttpClient::new(&cluster.http_endpoint(member).await?)?;
+    if let Some(response) = http.get("/metrics").await {
+        sample.metrics = measure::parse_metrics(&response.body);
+        sample
+            .metrics
+            .retain(|family, _| measure::is_resource_family(family));
+    }
+    Ok(admin
+        .recorder()
+        .observe(ObservationRecord::Resources(sample))
+        .await?)
 }
 
 /// Reads `/metrics` and the status codes of other paths. Stops at the first request without a response.

@@ -1,0 +1,244 @@
+//! The `unhelpful_clients` action: stalls connections, cancels and abandons calls, and samples what a member holds for
+//! them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::ensure;
+use api::pb::etcdserverpb::watch_request::RequestUnion;
+use api::pb::{etcdserverpb as pb, v3electionpb};
+use checker::history::{Bytes, LockRequest, Outcome, Request};
+use checker::run::error_text;
+use client::calls::Call;
+use client::connect::{StallPoint, StalledConnection};
+use client::recorder::Recorder;
+use client::rpc::Session;
+use futures_util::future::{join_all, try_join_all};
+use prost::Message as _;
+use scenarios::plan::{UnhelpfulClients, UnhelpfulKind};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::Nemesis;
+use crate::workload::admin::ASK_LIMIT;
+use crate::workload::sampler::record_held_resources;
+
+/// The name of the observed election, and the prefix of the locks' names.
+const NAME: &str = "gauntlet/unhelpful";
+
+/// The ID of a lease that is never granted. The leases of lock calls have higher IDs.
+const UNKNOWN_LEASE: i64 = 0x756e << 48;
+
+/// The TTL of the leases of lock calls, in seconds. Longer than a run.
+const LEASE_TTL_S: i64 = 86_400;
+
+const WATCHES_PER_STREAM: i64 = 8;
+
+/// Each canceled lock call makes two writes at unknown times, whose order the checker must search for.
+const LOCK_WAITERS_MAX: u32 = 6;
+
+/// A client ID above those of a plan's clients.
+const FIRST_LOCK_CLIENT: u32 = 1_000_000;
+
+/// How long a call runs before it is canceled.
+const CANCEL_AFTER: Duration = Duration::from_millis(200);
+
+/// The clients of one member. They leave when this is dropped.
+#[derive(Default)]
+struct OpenClients {
+    connections: Vec<StalledConnection>,
+    abandoned: JoinSet<()>,
+    to_cancel: JoinSet<()>,
+}
+
+impl Nemesis {
+    pub(super) async fn unhelpful_clients(
+        &self,
+        step: &UnhelpfulClients,
+        member: &str,
+    ) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        let pid = cluster.pid(member).await;
+        record_held_resources(&self.admin, member).await?;
+        let mut canceled = 0;
+        if step.kinds.contains(&UnhelpfulKind::Lock) {
+            canceled = self.cancel_lock_calls(member, step.count).await?;
+        }
+        let mut clients = self.open_clients(step, member).await?;
+        canceled += clients.to_cancel.len();
+
+        let time = Duration::from_millis(step.for_ms);
+        let until_cancel = CANCEL_AFTER.min(time / 2);
+        sleep(until_cancel).await;
+        clients.to_cancel.shutdown().await;
+        let mut stopped = self.stopped.subscribe();
+        let _ = timeout(time - until_cancel, stopped.wait_for(|stopped| *stopped)).await;
+        if cluster.pid(member).await == pid {
+            record_held_resources(&self.admin, member).await?;
+        }
+        Ok(format!(
+            "{member}: {} connections stalled, {} calls abandoned, {canceled} canceled",
+            clients.connections.len(),
+            clients.abandoned.len()
+        ))
+    }
+
+    async fn open_clients(
+        &self,
+        step: &UnhelpfulClients,
+        member: &str,
+    ) -> anyhow::Result<OpenClients> {
+        let mut clients = OpenClients::default();
+        for point in step.kinds.iter().filter_map(stall_point) {
+            clients
+                .connections
+                .extend(self.stall_connections(member, point, step.count).await?);
+        }
+        for (call, messages) in step.kinds.iter().filter_map(stream_request) {
+            let session = self.admin.open_slow_session(member).await?;
+            for _ in 0..step.count {
+                for calls in [&mut clients.abandoned, &mut clients.to_cancel] {
+                    calls.spawn(session.clone().abandon(call, messages.clone()));
+                }
+            }
+        }
+        Ok(clients)
+    }
+
+    /// Opens `count` connections to each port. Some may be rejected, since not every store listens on its peer port.
+    async fn stall_connections(
+        &self,
+        member: &str,
+        point: StallPoint,
+        count: u32,
+    ) -> anyhow::Result<Vec<StalledConnection>> {
+        let cluster = self.admin.cluster();
+        let listeners = cluster.listeners(member).await?.into_iter();
+        let mut endpoints = Vec::from_iter(listeners.map(|listener| listener.endpoint));
+        endpoints.extend(cluster.peer_endpoint(member).await);
+        let mut connections = Vec::new();
+        for endpoint in &endpoints {
+            let attempts =
+                (0..count).map(|_| timeout(ASK_LIMIT, StalledConnection::open(endpoint, point)));
+            connections.extend(join_all(attempts).await.into_iter().flatten().flatten());
+        }
+        ensure!(!connections.is_empty(), "{member} accepted no connection");
+        Ok(connections)
+    }
+
+    /// Acquires a lock, and cancels calls that wait for it. Returns their number.
+    async fn cancel_lock_calls(&self, member: &str, count: u32) -> anyhow::Result<usize> {
+        let session = self.admin.open_slow_session(member).await?;
+        let new_client = || LockClient {
+            id: FIRST_LOCK_CLIENT + self.lock_clients.fetch_add(1, Ordering::Relaxed),
+            member,
+            session: session.clone(),
+            recorder: self.admin.recorder(),
+        };
+        let holder = new_client();
+        let waiters = Vec::from_iter((0..count.min(LOCK_WAITERS_MAX)).map(|_| new_client()));
+        let leases = Vec::from_iter(waiters.iter().chain([&holder]).map(LockClient::lease));
+        let lock = |lease| {
+            let name = Bytes::from(format!("{NAME}/{}", holder.id));
+            Request::Lock(LockRequest::Lock { name, lease })
+        };
+        for &id in &leases {
+            holder
+                .require_success(Request::LeaseGrant {
+                    id,
+                    ttl: LEASE_TTL_S,
+                })
+                .await?;
+        }
+        holder.require_success(lock(holder.lease())).await?;
+        let calls = waiters
+            .iter()
+            .map(|waiter| waiter.send(lock(waiter.lease()), CANCEL_AFTER));
+        try_join_all(calls).await?;
+        for id in leases {
+            holder.require_success(Request::LeaseRevoke { id }).await?;
+        }
+        Ok(waiters.len())
+    }
+}
+
+/// A client whose calls are in the history, from which the checker derives the writes of lock calls.
+struct LockClient<'a> {
+    id: u32,
+    member: &'a str,
+    session: Session,
+    recorder: &'a Recorder,
+}
+
+impl LockClient<'_> {
+    fn lease(&self) -> i64 {
+        UNKNOWN_LEASE + i64::from(self.id)
+    }
+
+    async fn send(&self, request: Request, limit: Duration) -> anyhow::Result<Outcome> {
+        let mut session = self.session.clone();
+        let user = session.has_token().then_some("root");
+        let call = async move |request: &Request| session.call(request, limit).await;
+        Ok(self
+            .recorder
+            .operation(self.id, self.member, user, request, call)
+            .await?)
+    }
+
+    async fn require_success(&self, request: Request) -> anyhow::Result<()> {
+        let (kind, member) = (request.kind(), self.member);
+        let outcome = self.send(request, ASK_LIMIT).await?;
+        ensure!(
+            outcome.response().is_some(),
+            "{kind} through {member} failed: {}",
+            error_text(&outcome)
+        );
+        Ok(())
+    }
+}
+
+fn stall_point(kind: &UnhelpfulKind) -> Option<StallPoint> {
+    match kind {
+        UnhelpfulKind::Silent => Some(StallPoint::BeforeFirstByte),
+        UnhelpfulKind::HalfHandshake => Some(StallPoint::InHandshake),
+        UnhelpfulKind::HalfRequest => Some(StallPoint::InRequest),
+        _ => None,
+    }
+}
+
+/// The call and the messages of a stream. They do not change the store, so they need not be recorded.
+fn stream_request(kind: &UnhelpfulKind) -> Option<(Call, Vec<Vec<u8>>)> {
+    let (call, message) = match kind {
+        UnhelpfulKind::Watch => return Some((Call::Watch, watch_messages())),
+        UnhelpfulKind::KeepAlive => (
+            Call::LeaseKeepAlive,
+            pb::LeaseKeepAliveRequest { id: UNKNOWN_LEASE }.encode_to_vec(),
+        ),
+        UnhelpfulKind::Snapshot => (Call::Snapshot, Vec::new()),
+        UnhelpfulKind::Observe => (
+            Call::Observe,
+            v3electionpb::LeaderRequest { name: NAME.into() }.encode_to_vec(),
+        ),
+        _ => return None,
+    };
+    Some((call, vec![message]))
+}
+
+/// Creates watches of all keys, from the current and the first revision in turn, and cancels half of them.
+fn watch_messages() -> Vec<Vec<u8>> {
+    let creations = (1..=WATCHES_PER_STREAM).map(|watch_id| {
+        RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key: vec![0],
+            range_end: vec![0],
+            start_revision: watch_id % 2,
+            watch_id,
+            ..Default::default()
+        })
+    });
+    let cancellations = (1..=WATCHES_PER_STREAM / 2)
+        .map(|watch_id| RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
+    let requests = creations.chain(cancellations).map(Some);
+    requests
+        .map(|request_union| pb::WatchRequest { request_union }.encode_to_vec())
+        .collect()
+}
