@@ -20,6 +20,9 @@ use super::functions::{self, first};
 use super::points::Point;
 use super::{Cluster, Happening, ReachProbe, ends, find_mut, points};
 
+/// Go's messages for `EIO` and `ENOSPC`.
+const DISK_ERRORS: [&str; 2] = ["input/output error", "no space left on device"];
+
 /// The members' tracers, and the state for planting bugs.
 pub(super) struct Tracing {
     pub(super) tracers: Arc<Tracers>,
@@ -407,6 +410,18 @@ impl Cluster {
             by: ArmedBy::Tracer { id, tracer },
         };
         Ok((armed, Happenings(EventSource::Tracer(id, events))))
+    }
+
+    /// Whether an error from a member reports a disk error, and one was injected into its current process.
+    pub(crate) async fn is_injected_error(&self, name: &str, error: &str) -> bool {
+        let injected = {
+            let members = self.inner.members.lock().await;
+            match super::find(&members, name).map(|member| &member.running) {
+                Ok(Some(running)) => running.injected.clone(),
+                _ => return false,
+            }
+        };
+        DISK_ERRORS.iter().any(|text| error.contains(text)) && injected.had_injected_errors().await
     }
 
     /// How often the planted bug's function has been skipped. `None` if no function is skipped.

@@ -38,6 +38,10 @@ impl Nemesis {
                 _ => format!("{member} responded"),
             });
         }
+        let error = error_text(&outcome);
+        if self.admin.cluster().is_injected_error(member, &error).await {
+            return Ok(format!("{member} returned the injected error: {error}"));
+        }
         if class_of(&request, &outcome) == Class::Unknown && process.has_exited().await {
             return Ok(format!("{member} exited before it responded"));
         }
@@ -46,7 +50,7 @@ impl Nemesis {
         } else {
             "did not respond"
         };
-        bail!("{member} {did}: {}", error_text(&outcome))
+        bail!("{member} {did}: {error}")
     }
 
     /// Transfers leadership to this member, unless it is the leader already.
