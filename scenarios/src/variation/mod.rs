@@ -12,7 +12,8 @@ use serde::Deserialize;
 use toml::{Table, Value};
 
 use crate::library::shadows_built_in;
-use crate::plan::{ListenerKind, about};
+use crate::plan::ListenerKind;
+use crate::steps::UnhelpfulKind;
 use crate::stores::{Feature, is_in};
 use crate::{Overrides, Scenario};
 
@@ -95,14 +96,16 @@ impl Variation {
             .unwrap_or_default()
     }
 
-    /// The features that its steps and its use of TLS need.
+    /// The features that its unhelpful clients and its use of TLS need.
     pub fn features(&self) -> impl Iterator<Item = Feature> {
-        let actions = self
+        let lists = self
             .steps
             .iter()
-            .filter_map(|step| about(step.get("do")?.as_str()?));
+            .filter_map(|step| step.get("kinds").cloned());
+        let kinds =
+            lists.flat_map(|list| Vec::<UnhelpfulKind>::deserialize(list).unwrap_or_default());
         let tls = self.cluster.contains_key("tls").then_some(Feature::Tls);
-        actions.flat_map(|action| action.needs).copied().chain(tls)
+        kinds.flat_map(UnhelpfulKind::needs).copied().chain(tls)
     }
 }
 
