@@ -9,11 +9,12 @@ use toml::Spanned;
 
 /// The valid prefixes of accepted IDs: one for each kind of difference, and one for changed functions that runs need
 /// not execute.
-const PREFIXES: [&str; 7] = [
+const PREFIXES: [&str; 8] = [
     "violation:",
     "response:",
     "endpoint:",
     "failure:",
+    "file:",
     "measurement:",
     "log:",
     "unreached:",

@@ -3,21 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use reports::quoted;
 use reports::suite::comparison::{Difference, DifferenceKind, Effect, Status};
+use reports::{Story, quoted};
 use runner::run::{judging, run_dir};
 
 use crate::evidence::ErrorBudget;
 use crate::observation::Observation;
 use crate::suspect::{BASE, NEW, Suspect};
-use crate::trial::{Builds, Trial, Workload};
+use crate::trial::{Builds, Trial};
 
 /// A difference is usually confirmed once it has repeated this often. After that, only two retests run at a time.
-const CONFIRMING_MATCHES: u32 = 6;
-/// The score from which a suspected difference counts as large. For a measurement, the score is the difference divided
-/// by the measurement's tolerance.
-const LARGE_STRENGTH: f64 = 5.0;
+const CONFIRMING_MATCHES: u32 = 7;
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";
 const REQUESTS_FILE: &str = "requests.jsonl";
@@ -27,7 +25,9 @@ pub(crate) struct Investigation {
     /// The suspected differences that are neither confirmed nor dismissed yet.
     pub(crate) suspects: Vec<Suspect>,
     /// The pair of runs, one per build, in which the suspected differences were found.
-    first_pair: [Observation; 2],
+    pub(crate) first_pair: [Observation; 2],
+    /// The summary of the new build's first run, once a difference is reported.
+    story: Option<Story>,
     /// Whether a reported difference refers to the first pair's directories.
     is_reported: bool,
     started: u32,
@@ -44,6 +44,7 @@ impl Investigation {
             suspects: Vec::new(),
             first_pair,
             is_reported: false,
+            story: None,
             started: 0,
             recorded: 0,
             finished: BTreeMap::new(),
@@ -54,18 +55,9 @@ impl Investigation {
         self.first_pair.iter().any(|run| run.starved)
     }
 
-    /// Whether a suspected difference is probably a regression: machine load cannot cause it, it repeats steadily, or
-    /// it is large and has repeated every time. After the time limit, a large difference that has not been retested yet
-    /// also counts, so that it gets one retest.
-    pub(crate) fn is_urgent(&self, is_time_up: bool) -> bool {
-        self.suspects.iter().any(|suspect| {
-            let is_exact = suspect.kind() <= DifferenceKind::Endpoint;
-            let is_steady = suspect.matches >= 2 && 4 * suspect.matches >= 3 * suspect.retests;
-            let is_large = suspect.strength(self.was_starved()) >= LARGE_STRENGTH
-                && suspect.matches == suspect.retests
-                && (suspect.matches > 0 || is_time_up);
-            suspect.effect == Effect::Worse && (is_exact || is_steady || is_large)
-        })
+    /// How long a retest is expected to take.
+    pub(crate) fn run_time(&self) -> Duration {
+        self.first_pair[NEW].took.max(self.first_pair[BASE].took)
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -73,8 +65,8 @@ impl Investigation {
         let is_violation = |suspect: &Suspect| suspect.kind() == DifferenceKind::Violation;
         let limit = match matches {
             None => 0,
-            Some(0 | 1) if !self.suspects.iter().any(is_violation) => 1,
-            Some(0) => 2,
+            Some(0) => 1,
+            Some(1) if !self.suspects.iter().any(is_violation) => 1,
             Some(matches) => CONFIRMING_MATCHES.saturating_sub(matches).max(2),
         };
         self.started - self.recorded < limit
@@ -92,6 +84,7 @@ impl Investigation {
         number: u32,
         pair: [Observation; 2],
         budget: &mut ErrorBudget,
+        must_stay: impl Fn(&Suspect) -> bool,
     ) -> Vec<Suspect> {
         self.finished.insert(number, pair);
         let mut decided = Vec::new();
@@ -100,8 +93,9 @@ impl Investigation {
             for suspect in &mut self.suspects {
                 suspect.retest(&pair, budget);
             }
-            let is_decided =
-                |suspect: &mut Suspect| suspect.is_confirmed() || suspect.is_dismissed();
+            let is_decided = |suspect: &mut Suspect| {
+                suspect.is_confirmed() || suspect.is_dismissed() && !must_stay(suspect)
+            };
             decided.extend(self.suspects.extract_if(.., is_decided));
         }
         decided
@@ -129,11 +123,13 @@ impl Investigation {
                 .display()
                 .to_string()
         };
-        let input = match &self.trial.workload {
-            Workload::Scenario(scenario) => scenario.argument().to_owned(),
-            Workload::FunctionFault(_) => file(SCENARIO_FILE),
-            Workload::Requests(_) => file(REQUESTS_FILE),
+        let input = match self.trial.workload.scenario() {
+            _ if self.trial.derived_scenario().is_some() => file(SCENARIO_FILE),
+            Some(scenario) => scenario.argument().to_owned(),
+            None => file(REQUESTS_FILE),
         };
+        let is_violation =
+            (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Worse);
         let [new, base] = builds
             .subjects
             .each_ref()
@@ -159,25 +155,28 @@ impl Investigation {
             new_dir,
             base_dir,
             reason: None,
-            story: None,
+            story: self.story.clone().filter(|_| is_violation),
+            variations: self.trial.variations.clone(),
             related: None,
         })
     }
 
-    /// Adds files for the user to the directories of the first pair of runs: the scenario or requests that ran and, for
-    /// generated requests, a report.
-    fn complete_run_dirs(&self) -> anyhow::Result<()> {
-        for dir in self.first_pair.iter().filter_map(|run| run.dir.as_ref()) {
-            match &self.trial.workload {
-                Workload::Scenario(_) => {}
-                Workload::FunctionFault(scenario) => {
-                    run_dir::write_whole(&dir.join(SCENARIO_FILE), scenario.text.as_bytes())?;
-                }
-                Workload::Requests(sequence) => {
-                    // A run that ended early has stored only the requests that it sent.
-                    run_dir::write_whole(&dir.join(REQUESTS_FILE), sequence.text().as_bytes())?;
-                    judging::judge_and_write(dir, false)?;
-                }
+    /// Adds files for the user to the directories of the first pair of runs: the scenario or requests, and a report.
+    fn complete_run_dirs(&mut self) -> anyhow::Result<()> {
+        for (build, run) in self.first_pair.iter().enumerate() {
+            let Some(dir) = &run.dir else {
+                continue;
+            };
+            if let Some(scenario) = self.trial.derived_scenario() {
+                run_dir::write_whole(&dir.join(SCENARIO_FILE), scenario.text.as_bytes())?;
+            }
+            if let Some(sequence) = self.trial.sequence() {
+                // A run that ended early has stored only the requests that it sent.
+                run_dir::write_whole(&dir.join(REQUESTS_FILE), sequence.text().as_bytes())?;
+            }
+            let (_, story) = judging::judge_and_write(dir, false)?;
+            if build == NEW {
+                self.story = Some(story);
             }
         }
         Ok(())

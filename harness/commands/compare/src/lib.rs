@@ -1,8 +1,9 @@
 //! Compares two builds of a store, and reports only what differs between them.
 //!
-//! - `changes` finds the functions that differ, and `relevance` ranks scenarios by them.
+//! - `changes` finds the functions and lines that differ, and `relevance` ranks scenarios by them.
 //! - `agenda` chooses each `trial`: a scenario or a request sequence with a seed, which runs once on each build.
 //! - `observation` reduces a run to comparable values, and `suspect` finds those that differ in a pair of runs.
+//! - `harm`, `noise` and `violations` say how serious and how credible a suspect is.
 //! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides.
 //! - `scheduler` divides the time between new trials and retests.
 #![forbid(unsafe_code)]
@@ -11,13 +12,17 @@ mod accept;
 mod agenda;
 mod changes;
 mod evidence;
+mod function_fault;
+mod harm;
 mod investigation;
 mod logs;
+mod noise;
 mod observation;
 mod relevance;
 mod scheduler;
 mod suspect;
 mod trial;
+mod violations;
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -27,7 +32,7 @@ use checker::history::words::{and, count};
 use checker::verdict::Exit;
 use hunter::sequence::Sequence;
 use reports::suite::Problem;
-use reports::suite::comparison::{Comparison, Difference};
+use reports::suite::comparison::{Comparison, Difference, Effect, Status};
 use runner::campaign::shard::Shard;
 use runner::campaign::{self, Jobs};
 use runner::cluster::ReachProbe;
@@ -38,7 +43,7 @@ use scenarios::Scenario;
 pub use crate::accept::AcceptedDifferences;
 use crate::changes::Changes;
 use crate::observation::Observation;
-use crate::scheduler::{Job, Scheduler};
+use crate::scheduler::{Job, Scheduler, Unresolved};
 use crate::trial::Builds;
 
 /// The settings of a comparison.
@@ -57,7 +62,7 @@ pub struct Options<'a> {
     pub seed: u64,
     pub jobs: Jobs,
     pub shard: Option<Shard>,
-    /// Whether a required scenario that could not be compared prevents a pass.
+    /// Whether a required scenario that could not be compared, or a harmless change, prevents a pass.
     pub strict: bool,
     /// The ID of a known bug to plant in the new build.
     pub bug: Option<&'a str>,
@@ -113,38 +118,66 @@ pub fn compare(
         }
         end => end?,
     }
-    let (comparison, open) = scheduler.into_inner().finish()?;
+    let (comparison, unresolved) = scheduler.into_inner().finish()?;
     tidy(options.out);
     if problems.is_empty() && !comparison.differences.iter().any(Difference::is_regression) {
+        problems.extend(unresolved_problem(&unresolved));
+        problems.extend(change_problem(&comparison).filter(|_| options.strict));
         problems.extend(coverage_problem(&comparison, options));
         problems.extend(reach_problem(&comparison, options));
         problems.extend(expectation_problem(&comparison, options));
-        if !open.is_empty() {
-            let message = format!(
-                "The time was up before these differences were confirmed or dismissed: {}. Run their commands, or pass a longer --for",
-                and(&open)
-            );
-            problems.push(Problem::new(
-                Exit::Inconclusive,
-                "unfinished test",
-                &message,
-            ));
-        }
     }
     Ok((comparison, problems))
 }
 
 fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
-    let breakpoints = job.breakpoints.take();
+    let (start, breakpoints) = (Instant::now(), job.breakpoints.take());
     let run = || job.trial.run(builds, job.build);
-    let Some((symbols, entries)) = breakpoints else {
-        return run();
+    let (observation, reached) = match breakpoints {
+        Some((symbols, addresses)) => {
+            let (observation, reached) = ReachProbe::observe(symbols, addresses, run);
+            (observation, Some(reached))
+        }
+        None => (run(), None),
     };
-    let (observation, reached) = ReachProbe::observe(symbols, entries, run);
     Ok(Observation {
-        reached: Some(reached),
+        reached,
+        took: start.elapsed(),
         ..observation?
     })
+}
+
+fn unresolved_problem(Unresolved { violations, tests }: &Unresolved) -> Option<Problem> {
+    let (title, ids, what) = if violations.is_empty() {
+        (
+            "unfinished test",
+            tests,
+            "The time was up before these differences were confirmed or dismissed",
+        )
+    } else {
+        (
+            "rare violation",
+            violations,
+            "Only the new build had these violations, but too rarely to prove that the base build lacks them",
+        )
+    };
+    let message = format!(
+        "{what}: {}. Run their commands, or pass a longer --for",
+        and(ids)
+    );
+    (!ids.is_empty()).then(|| Problem::new(Exit::Inconclusive, title, &message))
+}
+
+/// Returns a problem if a harmless change is confirmed and not accepted.
+fn change_problem(comparison: &Comparison) -> Option<Problem> {
+    let mut differences = comparison.differences.iter();
+    let change = differences
+        .find(|found| (found.status, found.effect) == (Status::Confirmed, Effect::Changed))?;
+    let message = format!(
+        "With --strict, a harmless change also fails the comparison. Accept {} in the --known file if it is intended",
+        change.id
+    );
+    Some(Problem::new(Exit::Violated, "changed", &message))
 }
 
 /// Removes the dangling links and the empty directories that deleted runs leave behind.
@@ -155,7 +188,7 @@ fn tidy(out: &Path) {
         .map(|scenario| scenario.name.as_str())
         .chain(["hunt"])
     {
-        for suffix in ["", "-hold", "-kill"] {
+        for suffix in ["", "-hold", "-kill", "-fail"] {
             // Fails, as intended, if the directory contains a run.
             let _ = std::fs::remove_dir(out.join(format!("{name}{suffix}")));
         }

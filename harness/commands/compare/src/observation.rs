@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use checker::history::{FaultPhase, FaultRecord};
 use checker::known::{Failure, Symptom};
@@ -9,7 +10,7 @@ use checker::run::Recorded;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use hunter::transcript::Transcript;
 use measure::limits::AFTER_FAILURE;
-use measure::{Measurement, Worse};
+use measure::{Measurement, Tolerance, Worse};
 use reports::suite::comparison::DifferenceKind;
 use runner::campaign::Outcome;
 use runner::run::{judging, measurements};
@@ -24,6 +25,14 @@ pub(crate) const METRIC_FAMILY: &str = "endpoint:/metrics:";
 pub(crate) const LIMIT_VIOLATION: &str = "violation:limits:";
 /// The prefix of etcd's counters of health checks, which count only gauntlet's own probes.
 const HEALTH_COUNTERS: &str = "metric:etcd_server_health";
+
+/// The tolerance for counts. An event counts as a difference if only one build has it, and a count of log lines does if
+/// it is more than ten times that of the other build.
+const COUNT_TOLERANCE: Tolerance = Tolerance {
+    absolute: 0.5,
+    relative: 9.0,
+};
+const EXCESS_MAX: f64 = 30.0;
 
 /// One value on which runs are compared: an event, a count of logged errors or a measurement.
 #[derive(Clone, Debug)]
@@ -51,6 +60,20 @@ impl Signal {
             known_bug: None,
         }
     }
+
+    /// Smaller differences between the builds are ignored.
+    pub(crate) fn tolerance(&self) -> Tolerance {
+        self.measurement
+            .as_ref()
+            .map_or(COUNT_TOLERANCE, |measurement| measurement.tolerance)
+    }
+
+    /// The difference between two values, as a multiple of the tolerance.
+    pub(crate) fn excess(&self, left: f64, right: f64) -> f64 {
+        let Tolerance { absolute, relative } = self.tolerance();
+        let allowed = absolute.max(relative * left.abs().min(right.abs()));
+        ((left - right).abs() / allowed.max(f64::MIN_POSITIVE)).min(EXCESS_MAX)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,13 +93,16 @@ pub(crate) struct Observation {
     pub(crate) status: RunStatus,
     /// The run's compared values, keyed by the ID under which a difference in them would be reported.
     pub(crate) signals: BTreeMap<String, Signal>,
+    /// The surveyed values, by context and ID.
+    pub(crate) facts: BTreeMap<String, BTreeMap<String, String>>,
     pub(crate) transcript: Option<Transcript>,
+    pub(crate) took: Duration,
     /// The number of steps whose expectations were skipped after an earlier step failed.
     pub(crate) skipped_expectations: u64,
     /// Whether members had to wait for a processor.
     pub(crate) starved: bool,
     pub(crate) dir: Option<PathBuf>,
-    /// The addresses of the changed functions that ran, or why tracing failed. `None` if no breakpoints were set.
+    /// The addresses of the changed code that ran, or why tracing failed. `None` if no breakpoints were set.
     pub(crate) reached: Option<Result<BTreeSet<u64>, String>>,
 }
 
@@ -133,6 +159,13 @@ impl Observation {
                 observation.add_failures(dir, &judgement)?;
             }
             observation.add_logs(dir);
+            for fact in runner::survey::read(dir)? {
+                observation
+                    .facts
+                    .entry(fact.context)
+                    .or_default()
+                    .insert(fact.id, fact.value);
+            }
             let measurements = measurements::read(dir)?;
             observation.starved = measurements.starved;
             // Leaders differ between runs, so the rows of single members are not comparable.
@@ -169,11 +202,19 @@ impl Observation {
         let function = symptom.site.split(" < ").next().unwrap_or_default();
         let parts = [&guarantee, &symptom.call, &symptom.what, function];
         let id = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(":");
-        self.signals.entry(id).or_insert_with(|| Signal {
-            guarantee: Some(guarantee),
-            known_bug: known,
-            ..Signal::event(DifferenceKind::Violation, title)
-        });
+        // A known bug must not hide an unexplained violation of the same kind.
+        if self
+            .signals
+            .get(&id)
+            .is_none_or(|first| first.known_bug.is_some() && known.is_none())
+        {
+            let signal = Signal {
+                guarantee: Some(guarantee),
+                known_bug: known,
+                ..Signal::event(DifferenceKind::Violation, title)
+            };
+            self.signals.insert(id, signal);
+        }
     }
 
     /// Records the first failed step or, if there is none, the inconclusive checks. Later failures are likely
@@ -261,6 +302,29 @@ impl Observation {
             };
             self.signals.insert(id, signal);
         }
+    }
+
+    /// A surveyed value. `None` if it is absent, or the context was not surveyed.
+    pub(crate) fn fact(&self, id: &str, context: &str) -> Option<&str> {
+        self.facts.get(context)?.get(id).map(String::as_str)
+    }
+
+    /// The ID and context of each value that differs in a context that both runs surveyed.
+    pub(crate) fn differing_facts<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let shared = self
+            .facts
+            .iter()
+            .filter_map(|(context, own)| Some((context, own, other.facts.get(context)?)));
+        shared
+            .filter(|(_, own, others)| own != others)
+            .flat_map(|(context, own, others)| {
+                let ids = BTreeSet::from_iter(own.keys().chain(others.keys())).into_iter();
+                ids.filter(|id| own.get(*id) != others.get(*id))
+                    .map(|id| (id.as_str(), context.as_str()))
+            })
     }
 
     pub(crate) fn has_verdict(&self) -> bool {

@@ -126,10 +126,16 @@ impl Vocabulary {
 
     /// The relevance of each scenario.
     pub(crate) fn scores(&self, scenarios: &[&Scenario]) -> Vec<f64> {
-        let documents = scenarios.iter().map(|scenario| {
-            let title = format!("{} {} ", scenario.name, scenario.title).repeat(TITLE_WEIGHT);
+        self.text_scores(scenarios.iter().map(|scenario| {
+            format!("{} {} ", scenario.name, scenario.title).repeat(TITLE_WEIGHT) + &scenario.text
+        }))
+    }
+
+    /// The relevance of each text.
+    pub(crate) fn text_scores(&self, texts: impl Iterator<Item = String>) -> Vec<f64> {
+        let documents = texts.map(|text| {
             let mut counts = BTreeMap::<String, f64>::new();
-            for word in words(&(title + &scenario.text)) {
+            for word in words(&text) {
                 *counts.entry(word).or_default() += 1.0;
             }
             let length: f64 = counts.values().sum();

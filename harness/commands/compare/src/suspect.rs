@@ -1,28 +1,24 @@
 //! Finds the differences between two runs, and follows each through the fresh pairs of runs that retest it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::count;
 use hunter::sequence::Sequence;
 use hunter::transcript::ResponseDifference;
-use measure::{Tolerance, Unit, Worse};
+use measure::Unit;
 use reports::suite::comparison::{DifferenceKind, Effect};
 use serde_json::Value;
 
 use crate::evidence::{ErrorBudget, PairResult, SequentialTest};
+use crate::harm::{self, Severity};
 use crate::logs::without_numbers;
+use crate::noise::Noise;
 use crate::observation::{LIMIT_VIOLATION, METRIC_FAMILY, Observation, Signal};
 
 /// The index of the new build's run in a pair of runs, one per build.
 pub(crate) const NEW: usize = 0;
 pub(crate) const BASE: usize = 1;
 
-/// The tolerance for counts. An event counts as a difference if only one build has it, and a count of log lines does if
-/// it is more than ten times that of the other build.
-const COUNT_TOLERANCE: Tolerance = Tolerance {
-    absolute: 0.5,
-    relative: 9.0,
-};
 /// The maximum number of pairs of runs that retest a suspected difference.
 const PAIRS_MAX: u32 = 40;
 /// A suspected violation is dismissed unless it repeats within this many retests. Other differences must repeat in half
@@ -43,7 +39,9 @@ pub(crate) struct Suspect {
     retested_id: String,
     /// The request that differs, and each build's first response.
     response: Option<Box<(ResponseDifference, [Value; 2])>>,
-    new_is_higher: bool,
+    /// For a surveyed value, the contexts in which it differs. The statistical test uses the first.
+    facts: Vec<FactDifference>,
+    pub(crate) new_is_higher: bool,
     /// Each build's values so far.
     samples: [Vec<f64>; 2],
     /// The number of retests so far, and the number of them that showed the difference again.
@@ -54,8 +52,79 @@ pub(crate) struct Suspect {
     test: Option<SequentialTest>,
 }
 
+/// A surveyed value in one context, on each build.
+#[derive(Clone, Debug)]
+struct FactDifference {
+    context: String,
+    values: [Option<String>; 2],
+}
+
+impl FactDifference {
+    /// The build whose value the run has, if any.
+    fn build_of(&self, id: &str, run: &Observation) -> Option<usize> {
+        let value = run.facts.get(&self.context)?.get(id);
+        self.values.iter().position(|first| first.as_ref() == value)
+    }
+}
+
+/// The surveyed values that differ in a pair of runs, unless the base build's own runs disagree on them.
+fn find_in_facts(pair: &[Observation; 2], noise: &Noise) -> Vec<Suspect> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    let differing = pair[NEW].differing_facts(&pair[BASE]);
+    for (id, context) in differing.filter(|(id, context)| noise.is_stable(id, context)) {
+        let values = pair.each_ref().map(|run| run.fact(id, context));
+        groups
+            .entry((id, harm::effect_of_fact(id, values)))
+            .or_default()
+            .push(FactDifference {
+                context: context.to_owned(),
+                values: values.map(|value| value.map(str::to_owned)),
+            });
+    }
+    let suspects = groups.into_iter().map(|((id, effect), facts)| {
+        let (kind, subject) = match id.split_once(':') {
+            _ if id.starts_with(METRIC_FAMILY) => (
+                DifferenceKind::Endpoint,
+                format!("The metric {}", &id[METRIC_FAMILY.len()..]),
+            ),
+            Some(("response", call)) => (
+                DifferenceKind::Response,
+                format!("The response to {}", with_field(call)),
+            ),
+            Some((noun, name)) => (
+                DifferenceKind::Endpoint,
+                format!("The {noun} {}", with_field(name)),
+            ),
+            None => (DifferenceKind::Endpoint, id.to_owned()),
+        };
+        Suspect {
+            new_is_higher: facts[0].values[NEW] > facts[0].values[BASE],
+            facts,
+            ..Suspect::new(
+                id.to_owned(),
+                effect,
+                Signal::event(kind, &subject),
+                [1.0, 0.0],
+            )
+        }
+    });
+    suspects.collect()
+}
+
+/// Rewrites `NAME:FIELD` as `NAME (FIELD)`.
+fn with_field(text: &str) -> String {
+    text.split_once(':').map_or_else(
+        || text.to_owned(),
+        |(name, field)| format!("{name} ({field})"),
+    )
+}
+
 /// The differences in a pair of runs. `sequence` has the requests, if they were generated.
-pub(crate) fn find(pair: &[Observation; 2], sequence: Option<&Sequence>) -> Vec<Suspect> {
+pub(crate) fn find(
+    pair: &[Observation; 2],
+    sequence: Option<&Sequence>,
+    noise: &Noise,
+) -> Vec<Suspect> {
     let ids = BTreeSet::from_iter(pair.iter().flat_map(|run| run.signals.keys()));
     let mut suspects = Vec::from_iter(
         ids.into_iter()
@@ -78,9 +147,15 @@ pub(crate) fn find(pair: &[Observation; 2], sequence: Option<&Sequence>) -> Vec<
     let is_fix = |suspect: &Suspect| {
         (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Better)
     };
+    if suspects.iter().any(is_fix) {
+        return suspects;
+    }
+    // After a failed step, the members are not in the states that the survey names.
+    if !pair.iter().any(|run| run.has_kind(DifferenceKind::Failure)) {
+        suspects.extend(find_in_facts(pair, noise));
+    }
     if let (Some(sequence), Some(new), Some(base)) =
         (sequence, &pair[NEW].transcript, &pair[BASE].transcript)
-        && !suspects.iter().any(is_fix)
     {
         for difference in new.differences(base, sequence) {
             let responses = [new, base].map(|transcript| transcript.response(difference.line));
@@ -98,6 +173,7 @@ impl Suspect {
             effect,
             signal,
             response: None,
+            facts: Vec::new(),
             new_is_higher: values[NEW] > values[BASE],
             samples: values.map(|value| vec![value]),
             retests: 0,
@@ -106,25 +182,17 @@ impl Suspect {
         }
     }
 
-    fn of_signal(id: &str, pair: &[Observation; 2]) -> Option<Self> {
+    pub(crate) fn of_signal(id: &str, pair: &[Observation; 2]) -> Option<Self> {
         let signal = pair.iter().find_map(|run| run.signals.get(id))?;
         let new = pair[NEW].value(id, signal.kind)?;
-        let base = pair[BASE].value(id, signal.kind)?;
-        if !tolerance(signal).is_exceeded(new, base) {
+        // A violation counts even if the base build's run has no verdict.
+        let base = pair[BASE]
+            .value(id, signal.kind)
+            .or(signal.guarantee.as_ref().map(|_| 0.0))?;
+        if !signal.tolerance().is_exceeded(new, base) {
             return None;
         }
-        let is_better = match (signal.kind, &signal.measurement) {
-            (DifferenceKind::Endpoint, Some(_)) => (200.0..300.0).contains(&new),
-            (DifferenceKind::Endpoint, None) => new > base,
-            (_, Some(measurement)) if measurement.worse == Worse::Different => false,
-            (_, Some(measurement)) if measurement.worse == Worse::Lower => new > base,
-            _ => new < base,
-        };
-        let effect = if is_better {
-            Effect::Better
-        } else {
-            Effect::Worse
-        };
+        let effect = harm::effect_of_number(id, signal.measurement.as_ref(), [new, base]);
         let mut suspect = Self::new(id.to_owned(), effect, signal.clone(), [new, base]);
         if let Some(guarantee) = &signal.guarantee
             && pair
@@ -154,6 +222,28 @@ impl Suspect {
         self.signal.kind
     }
 
+    pub(crate) fn severity(&self) -> Severity {
+        Severity::of(&self.id, self.kind())
+    }
+
+    /// Whether the value is compared without a tolerance.
+    pub(crate) fn is_exact(&self) -> bool {
+        matches!(
+            self.kind(),
+            DifferenceKind::Response | DifferenceKind::Endpoint
+        )
+    }
+
+    pub(crate) fn is_surveyed(&self) -> bool {
+        !self.facts.is_empty()
+    }
+
+    /// Whether a difference with this ID counts as a repetition of the suspect.
+    pub(crate) fn is_retested_by(&self, id: &str) -> bool {
+        id.strip_prefix(&self.retested_id)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+    }
+
     /// Whether two suspected differences are the same, so that retesting one also retests the other.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.effect == other.effect
@@ -165,16 +255,17 @@ impl Suspect {
     pub(crate) fn strength(&self, starved: bool) -> f64 {
         let Some(measurement) = &self.signal.measurement else {
             return match self.kind() {
-                DifferenceKind::Log => self.signal.value.sqrt().min(4.0),
+                DifferenceKind::Log => self.signal.value.sqrt().min(4.0) / 2.0,
+                // A metric with labels appears at its first event, which may depend on timing.
+                DifferenceKind::Endpoint if self.facts.is_empty() => 2.0,
                 _ => 10.0,
             };
         };
-        let (new, base) = (self.samples[NEW][0], self.samples[BASE][0]);
-        let Tolerance { absolute, relative } = measurement.tolerance;
-        let allowed = absolute.max(relative * new.abs().min(base.abs()));
-        let excess = ((new - base).abs() / allowed.max(f64::MIN_POSITIVE)).min(10.0);
+        let excess = self
+            .signal
+            .excess(self.samples[NEW][0], self.samples[BASE][0]);
         match measurement.unit {
-            Unit::Seconds | Unit::PerSecond if starved => excess / 4.0,
+            Unit::Seconds | Unit::PerSecond if starved => excess / 2.0,
             // There are hundreds of metrics, and many count events that depend on timing.
             _ if measurement.name.starts_with("metric:") => excess.min(2.0) / 2.0,
             _ => excess,
@@ -210,13 +301,12 @@ impl Suspect {
         samples[samples.len() / 2]
     }
 
-    /// Records a fresh pair of runs.
-    pub(crate) fn retest(&mut self, pair: &[Observation; 2], budget: &mut ErrorBudget) {
+    fn compare_values(&mut self, pair: &[Observation; 2]) -> PairResult {
         let values = [NEW, BASE].map(|build| self.value_in(&pair[build]));
         let threshold = self.threshold();
         let is_like_new = |value: f64| (value > threshold) == self.new_is_higher;
         let result = match values {
-            [Some(new), Some(base)] if tolerance(&self.signal).is_exceeded(new, base) => {
+            [Some(new), Some(base)] if self.signal.tolerance().is_exceeded(new, base) => {
                 match (is_like_new(new), is_like_new(base)) {
                     (true, false) => PairResult::Match,
                     (false, true) => PairResult::Contradiction,
@@ -228,6 +318,35 @@ impl Suspect {
         for (samples, value) in self.samples.iter_mut().zip(values) {
             samples.extend(value);
         }
+        result
+    }
+
+    fn compare_facts(&mut self, pair: &[Observation; 2]) -> PairResult {
+        let repeats = |fact: &FactDifference| {
+            [NEW, BASE]
+                .into_iter()
+                .all(|build| fact.build_of(&self.id, &pair[build]) == Some(build))
+        };
+        // The context must be chosen before the test starts.
+        let tested = if self.test.is_some() {
+            &self.facts[..1]
+        } else {
+            &self.facts
+        };
+        if !tested.iter().any(repeats) {
+            return PairResult::Tie;
+        }
+        self.facts.retain(repeats);
+        PairResult::Match
+    }
+
+    /// Records a fresh pair of runs.
+    pub(crate) fn retest(&mut self, pair: &[Observation; 2], budget: &mut ErrorBudget) {
+        let result = if self.facts.is_empty() {
+            self.compare_values(pair)
+        } else {
+            self.compare_facts(pair)
+        };
         self.retests += 1;
         self.matches += u32::from(result == PairResult::Match);
         match &mut self.test {
@@ -253,10 +372,17 @@ impl Suspect {
             let other_build = if self.new_is_higher { BASE } else { NEW };
             self.retests >= VIOLATION_PATIENCE * (self.matches + 1)
                 || 2 * self.runs_with_event(other_build) > self.matches as usize + 1
-        } else {
+        } else if self.facts.is_empty() {
             self.retests > 2 * self.matches
+        } else {
+            // A survey omits what it cannot observe in time, so a real difference may miss a pair.
+            3 * self.retests > 4 * self.matches + 1
         };
-        is_too_rare || self.evidence() < EVIDENCE_MIN || self.retests >= PAIRS_MAX
+        is_too_rare || self.evidence() < EVIDENCE_MIN || !self.has_retests_left()
+    }
+
+    pub(crate) fn has_retests_left(&self) -> bool {
+        self.retests < PAIRS_MAX
     }
 
     pub(crate) fn runs_with_event(&self, build: usize) -> usize {
@@ -267,6 +393,15 @@ impl Suspect {
     /// The difference in one sentence.
     pub(crate) fn summary(&self) -> String {
         let text = self.signal.text.trim_end_matches('.');
+        if let Some((fact, others)) = self.facts.split_first() {
+            let others = (!others.is_empty())
+                .then(|| format!(", and in {}", count(others.len(), "other case")));
+            return format!(
+                "{text} differs on {}{}.",
+                fact.context,
+                others.unwrap_or_default()
+            );
+        }
         let build = if self.new_is_higher { "new" } else { "base" };
         let [new, base] = [NEW, BASE].map(|build| match &self.signal.measurement {
             Some(measurement) => measurement.unit.format(self.median(build)),
@@ -300,6 +435,9 @@ impl Suspect {
 
     /// A build's value over all runs.
     pub(crate) fn describe_value(&self, build: usize) -> String {
+        if let Some(fact) = self.facts.first() {
+            return format!("{:.300}", fact.values[build].as_deref().unwrap_or("absent"));
+        }
         if let Some((difference, _)) = self.response.as_deref() {
             return format!("{:.300}", [&difference.new, &difference.base][build]);
         }
@@ -327,10 +465,4 @@ impl Suspect {
         };
         format!("{event} in {} of {runs}", self.runs_with_event(build))
     }
-}
-
-/// The tolerance of a compared value: smaller differences between the builds are ignored.
-fn tolerance(signal: &Signal) -> Tolerance {
-    let measurement = signal.measurement.as_ref();
-    measurement.map_or(COUNT_TOLERANCE, |measurement| measurement.tolerance)
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use hunter::sequence::{Sequence, Setup};
 use hunter::session::HuntRunner;
@@ -16,15 +17,15 @@ use runner::subject::Subject;
 use runner::system::console::causes;
 use scenarios::Scenario;
 use scenarios::plan::StoreKind;
-use toml::{Table, Value};
 
 use crate::observation::Observation;
 use crate::suspect::{BASE, NEW};
 
 /// The name that reports show, instead of a scenario's name, for a sequence of generated requests.
 pub(crate) const REQUESTS: &str = "generated requests";
-/// The environment setting for members that keeps one paused thread from stopping their other threads.
-const HOLD_ENVIRONMENT: [&str; 2] = ["GOMAXPROCS=8", "GOGC=off"];
+/// Typical times to start and check a cluster, and to execute a step.
+const SETUP_TIME: Duration = Duration::from_secs(3);
+const STEP_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Workload {
@@ -32,13 +33,34 @@ pub(crate) enum Workload {
     /// A scenario with an added fault in a changed function. That fault may upset the other steps, so only violations
     /// are compared.
     FunctionFault(Scenario),
+    /// The same, with a call that fails in order to reach a changed error path.
+    ErrorFault(Scenario),
     Requests(Sequence),
+}
+
+impl Workload {
+    pub(crate) fn scenario(&self) -> Option<&Scenario> {
+        match self {
+            Self::Scenario(scenario)
+            | Self::FunctionFault(scenario)
+            | Self::ErrorFault(scenario) => Some(scenario),
+            Self::Requests(_) => None,
+        }
+    }
+
+    fn name(&self) -> &str {
+        self.scenario().map_or(REQUESTS, |scenario| &scenario.name)
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct Trial {
     pub(crate) workload: Workload,
     pub(crate) seed: u64,
+    /// The names of the variations that were applied to the scenario.
+    pub(crate) variations: Vec<String>,
+    /// The name under which the changed code that this trial reaches is recorded.
+    pub(crate) label: String,
     /// Whether the builds must be compared on this workload, however little time there is.
     pub(crate) is_required: bool,
     /// Whether the base build runs only if the new build reaches a changed function.
@@ -121,6 +143,8 @@ pub(crate) fn equalize(mut subjects: [Subject; 2]) -> anyhow::Result<[Subject; 2
 impl Trial {
     pub(crate) fn new(workload: Workload, seed: u64) -> Self {
         Self {
+            label: workload.name().to_owned(),
+            variations: Vec::new(),
             workload,
             seed,
             is_required: false,
@@ -130,10 +154,27 @@ impl Trial {
     }
 
     pub(crate) fn name(&self) -> &str {
-        match &self.workload {
-            Workload::Scenario(scenario) | Workload::FunctionFault(scenario) => &scenario.name,
-            Workload::Requests(_) => REQUESTS,
-        }
+        self.workload.name()
+    }
+
+    pub(crate) fn has_added_fault(&self) -> bool {
+        matches!(
+            self.workload,
+            Workload::FunctionFault(_) | Workload::ErrorFault(_)
+        )
+    }
+
+    /// The scenario, if it exists in no file because it was derived from another.
+    pub(crate) fn derived_scenario(&self) -> Option<&Scenario> {
+        self.workload
+            .scenario()
+            .filter(|_| self.has_added_fault() || !self.variations.is_empty())
+    }
+
+    pub(crate) fn planned_time(&self) -> Duration {
+        self.workload
+            .scenario()
+            .map_or(SETUP_TIME, |scenario| planned_time(scenario, self.seed))
     }
 
     pub(crate) fn sequence(&self) -> Option<&Sequence> {
@@ -147,7 +188,9 @@ impl Trial {
     pub(crate) fn run(&self, builds: &Builds<'_>, build: usize) -> anyhow::Result<Observation> {
         let result = match &self.workload {
             Workload::Scenario(scenario) => self.run_scenario(scenario, builds, build, false),
-            Workload::FunctionFault(scenario) => self.run_scenario(scenario, builds, build, true),
+            Workload::FunctionFault(scenario) | Workload::ErrorFault(scenario) => {
+                self.run_scenario(scenario, builds, build, true)
+            }
             Workload::Requests(sequence) => self.run_requests(sequence, builds, build),
         };
         match result {
@@ -166,7 +209,7 @@ impl Trial {
         let prepare = || prepare(scenario, self.seed, builds).map_err(|error| causes(&error));
         match self.prepared.get_or_init(prepare) {
             Ok(runs) => {
-                let outcome = runs[build].run(&Progress::new("", true))?;
+                let outcome = runs[build].run_unreported(&Progress::new("", true))?;
                 Observation::of_outcome(&outcome, violations_only)
             }
             Err(why) => Ok(Observation::skipped(why.clone())),
@@ -204,78 +247,13 @@ fn prepare(
     Ok([new, base])
 }
 
-/// A fault in a changed function.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FunctionFault {
-    HoldAtEntry,
-    KillAtReturn,
-    HoldAtReturn,
-    KillAtEntry,
-}
-
-impl FunctionFault {
-    pub(crate) const ALL: [Self; 4] = [
-        Self::HoldAtEntry,
-        Self::KillAtReturn,
-        Self::HoldAtReturn,
-        Self::KillAtEntry,
-    ];
-
-    /// Derives a scenario that first arms this fault. `None` if the scenario's other steps do not allow it.
-    pub(crate) fn add_to(self, scenario: &Scenario, function: &str) -> Option<Scenario> {
-        let (act, edge) = match self {
-            Self::HoldAtEntry => ("hold", "entry"),
-            Self::KillAtReturn => ("kill", "return"),
-            Self::HoldAtReturn => ("hold", "return"),
-            Self::KillAtEntry => ("kill", "entry"),
-        };
-        let settings = if act == "hold" {
-            "target = \"all\"\nfor = \"50..300 ms\"\ntimes = 3"
-        } else {
-            "target = \"random\"\nhit = [1, 1, 2, 5, 20]"
-        };
-        let step = format!(
-            "do = \"arm\"\nfault = \"changed function\"\nsymbol = {}\nedge = \"{edge}\"\nact = \"{act}\"\n\
-             optional = true\n{settings}",
-            Value::from(function)
-        );
-        let mut file: Table = scenario.text.parse().ok()?;
-        // The original's expectations do not apply with another fault.
-        file.retain(|key, _| !["limit", "expect", "tests", "issue"].contains(&key));
-        file.insert("name".into(), format!("{}-{act}", scenario.name).into());
-        let title = format!(
-            "{}, with a {act} at the {edge} of {function}",
-            scenario.title
-        );
-        file.insert("title".into(), title.into());
-        let steps = file.entry("step").or_insert(Value::Array(Vec::new()));
-        let steps = steps.as_array_mut()?;
-        let is_setup = |step: &&Value| step.get("phase").and_then(Value::as_str) == Some("setup");
-        let first = steps.iter().take_while(is_setup).count();
-        steps.insert(first, Value::Table(step.parse().ok()?));
-        let cluster = file.entry("cluster").or_insert(Value::Table(Table::new()));
-        if act == "hold" {
-            let environment = Value::from(HOLD_ENVIRONMENT.to_vec());
-            cluster.as_table_mut()?.entry("env").or_insert(environment);
-        }
-        Scenario::parse("scenario.toml", &toml::to_string(&file).ok()?).ok()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use scenarios::plan::Action;
-
-    use super::*;
-
-    #[test]
-    fn a_fault_in_a_function_is_armed_before_a_scenarios_own_steps() {
-        let scenario = scenarios::find("defrag-crash").unwrap();
-        for fault in FunctionFault::ALL {
-            let derived = fault.add_to(&scenario, "example.org/a.(*T).run").unwrap();
-            let plan = scenarios::plan(&derived, 1, &Default::default()).unwrap();
-            assert!(matches!(&plan.steps[0].action, Action::Arm(arm) if arm.optional));
-            assert_eq!(plan.steps[1].action.name(), "defragment");
-        }
-    }
+/// Estimates how long a run takes on an idle machine. Zero if the scenario has no plan.
+pub(crate) fn planned_time(scenario: &Scenario, seed: u64) -> Duration {
+    scenarios::plan(scenario, seed, &Default::default()).map_or(Duration::ZERO, |plan| {
+        let steps = plan
+            .steps
+            .iter()
+            .map(|step| Duration::from_micros(step.after_us) + STEP_TIME);
+        SETUP_TIME + Duration::from_millis(plan.traffic.time_ms).max(steps.sum())
+    })
 }

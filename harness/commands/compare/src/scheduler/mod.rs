@@ -1,10 +1,13 @@
 //! Decides which run starts next, and turns finished pairs of runs into differences and coverage.
 
+mod clock;
+mod coverage;
+mod retests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use checker::history::words::count;
 use failpoints::symbol::Symbols;
 use reports::quoted;
 use reports::suite::comparison::{
@@ -12,21 +15,19 @@ use reports::suite::comparison::{
 };
 use scenarios::stream::Stream;
 
+use self::clock::Clock;
 use crate::Options;
 use crate::agenda::Agenda;
 use crate::changes::Changes;
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
+use crate::harm::Severity;
 use crate::investigation::Investigation;
+use crate::noise::Noise;
 use crate::observation::{METRIC_FAMILY, Observation, RunStatus};
 use crate::suspect::{self, BASE, NEW, Suspect};
 use crate::trial::{Builds, Trial, Workload};
+use crate::violations::BaseViolations;
 
-/// While there is time, one run in this many may retest a difference that is probably noise or an improvement.
-const BACKGROUND_SHARE: u64 = 4;
-/// After this fraction of the time limit, retests of low-priority differences run before searches for new ones.
-const RETESTS_FIRST_AFTER: f64 = 0.85;
-/// How long probable regressions are still retested after the time is up.
-const GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// The maximum number of suspected differences kept per trial, and of trials that wait for retests. The weakest are
 /// dropped.
 const SUSPECTS_MAX: usize = 32;
@@ -34,12 +35,21 @@ const INVESTIGATIONS_MAX: usize = 40;
 /// The comparison is inconclusive if it ends while an unconfirmed regression has at least this e-value.
 const OPEN_EVIDENCE_MIN: f64 = 8.0;
 
+/// The IDs of the differences that rule out a pass, although they are not confirmed.
+#[derive(Debug, Default)]
+pub(crate) struct Unresolved {
+    /// Violations of safety guarantees that only the new build had.
+    pub(crate) violations: BTreeSet<String>,
+    /// Probable regressions whose tests did not finish.
+    pub(crate) tests: BTreeSet<String>,
+}
+
 /// One run to execute.
 pub(crate) struct Job {
     pair: u64,
     pub(crate) build: usize,
     pub(crate) trial: Arc<Trial>,
-    /// The symbol table and the addresses of the changed functions on which this run sets breakpoints.
+    /// The symbol table and the addresses of the changed code on which this run sets breakpoints.
     pub(crate) breakpoints: Option<(Arc<Symbols>, Vec<u64>)>,
 }
 
@@ -65,11 +75,9 @@ pub(crate) struct Scheduler<'a> {
     /// The differences that are being retested, by the ID of the pair of runs that first showed them.
     investigations: BTreeMap<u64, Investigation>,
     budget: ErrorBudget,
-    background_runs: u64,
-    /// How often each suspected difference was dismissed because it did not repeat.
-    dismissals: BTreeMap<String, u32>,
-    /// The violations that the base build had in any run.
-    base_violations: BTreeSet<String>,
+    clock: Clock,
+    noise: Noise,
+    base_violations: BaseViolations,
     /// The IDs of the metrics that each build exported in any run.
     exported: [BTreeSet<String>; 2],
     pub(crate) differences: Vec<Difference>,
@@ -89,117 +97,76 @@ impl<'a> Scheduler<'a> {
             next_pair: 0,
             investigations: BTreeMap::new(),
             budget: ErrorBudget::default(),
-            background_runs: 0,
-            dismissals: BTreeMap::new(),
-            base_violations: BTreeSet::new(),
+            clock: Clock::new(options.time),
+            noise: Noise::default(),
+            base_violations: BaseViolations::new(&builds.subjects[BASE].pin),
             exported: Default::default(),
             differences: Vec::new(),
             coverage: Coverage::default(),
         }
     }
 
-    fn has_regression(&self) -> bool {
-        self.differences.iter().any(Difference::is_regression)
+    fn worst_regression(&self) -> Option<Severity> {
+        let regressions = self
+            .differences
+            .iter()
+            .filter(|found| found.is_regression());
+        regressions
+            .map(|found| Severity::of(&found.id, found.kind))
+            .max()
+    }
+
+    /// Whether a regression is confirmed that ends the search.
+    fn is_ending(&self) -> bool {
+        self.worst_regression() > Some(Severity::Telemetry)
     }
 
     /// The next run, or `None` if there is none until another finishes.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Job> {
-        if self.has_regression() && self.changes.is_patch() {
-            return None;
-        }
+        self.clock.elapsed = now.saturating_duration_since(self.options.start);
         if self.jobs.is_empty() {
-            self.start_pair(now.saturating_duration_since(self.options.start));
+            if let Some(id) = self.next_retest() {
+                self.start_retest(id);
+            } else if let Some(trial) = self.next_trial() {
+                self.queue_pair(Arc::new(trial), None);
+            } else if !self.clock.has_limit() {
+                self.start_retest(self.next_background_retest()?);
+            }
         }
         self.jobs.pop_front()
     }
 
-    fn start_pair(&mut self, elapsed: Duration) {
-        let time = self.options.time;
-        let is_within =
-            |limit: fn(Duration) -> Duration| time.is_some_and(|time| elapsed < limit(time));
-        let may_retest = time.is_none() || is_within(|time| time.saturating_add(GRACE_PERIOD));
-        // Different releases may differ in many ways. The first to be confirmed must not hide a violation.
-        let is_ending = self.has_regression();
-        let is_violation = |suspect: &Suspect| {
-            (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Worse)
-        };
-        let may_be_another_bug = |investigation: &Investigation| {
-            let mut regressions = self
-                .differences
-                .iter()
-                .filter(|found| found.is_regression());
-            investigation.suspects.iter().any(is_violation)
-                && !regressions.any(|found| {
-                    found.kind == DifferenceKind::Violation
-                        && found.scenario == investigation.trial.name()
-                })
-        };
-        let is_time_up = time.is_some_and(|time| elapsed >= time);
-        let urgent = self.strongest(|investigation| {
-            investigation.is_urgent(is_time_up) && (!is_ending || may_be_another_bug(investigation))
-        });
-        if let Some(id) = urgent.filter(|_| may_retest) {
-            return self.start_retest(id);
+    fn next_trial(&mut self) -> Option<Trial> {
+        if self.is_ending() {
+            // Different releases may differ in many ways. The first to be confirmed must not hide a violation.
+            return self
+                .agenda
+                .next_required()
+                .filter(|_| !self.changes.is_patch());
         }
-        let has_time = is_within(|time| time) && !is_ending;
-        let background = self.strongest(|_| !is_ending && (has_time || time.is_none()));
-        let is_due = self.background_runs * BACKGROUND_SHARE < self.coverage.runs
-            || has_time && !is_within(|time| time.mul_f64(RETESTS_FIRST_AFTER));
-        let trial = match background {
-            Some(_) if is_due => None,
-            _ if has_time => self.agenda.next(&self.changes),
-            _ => self.agenda.next_required(),
-        };
-        match (trial, background) {
-            (Some(trial), _) => self.queue_pair(Arc::new(trial), None),
-            (None, Some(id)) => {
-                self.background_runs += 2;
-                self.start_retest(id);
-            }
-            (None, None) => {}
-        }
-    }
-
-    /// The most promising set of suspected differences that is `eligible` and needs another pair of runs.
-    fn strongest(&self, eligible: impl Fn(&Investigation) -> bool) -> Option<u64> {
-        let all = self.investigations.iter();
-        let open = all.filter(|(_, found)| found.has_room() && eligible(found));
-        let strongest = open.max_by(|(_, a), (_, b)| self.priority(a).total_cmp(&self.priority(b)));
-        strongest.map(|(id, _)| *id)
-    }
-
-    fn priority(&self, investigation: &Investigation) -> f64 {
-        let (suspects, starved) = (investigation.suspects.iter(), investigation.was_starved());
-        let priorities = suspects.map(|suspect| self.suspect_priority(suspect, starved));
-        priorities.fold(0.0, f64::max)
-    }
-
-    fn suspect_priority(&self, suspect: &Suspect, starved: bool) -> f64 {
-        let dismissals = f64::from(self.dismissals.get(&suspect.id).copied().unwrap_or(0));
-        let weight = match (suspect.effect, suspect.kind()) {
-            (Effect::Worse, DifferenceKind::Violation) => 100.0,
-            (Effect::Worse, DifferenceKind::Response | DifferenceKind::Endpoint) => 10.0,
-            (Effect::Worse, _) | (Effect::Better, DifferenceKind::Violation) => 1.0,
-            (Effect::Better | Effect::Changed, _) => 0.1,
-        };
-        let repeats = f64::from(1 + 4 * suspect.matches);
-        weight * repeats * suspect.strength(starved) / (1.0 + dismissals).powi(2)
+        let is_behind = self.agenda.required_progress() < self.clock.required_share().min(1.0);
+        let time_left = self.clock.search_time_left().filter(|_| !is_behind);
+        let trial = time_left.and_then(|time_left| self.agenda.next(&self.changes, time_left));
+        trial.or_else(|| self.agenda.next_required())
     }
 
     fn start_retest(&mut self, id: u64) {
         if let Some(investigation) = self.investigations.get_mut(&id) {
             let (trial, number) = (investigation.trial.clone(), investigation.start_pair());
+            self.coverage.retests += 2;
             self.queue_pair(trial, Some((id, number)));
         }
     }
 
-    /// Queues a run on each build, in random order. Retests have no breakpoints, which would slow one build down.
+    /// Queues a run on each build, in random order. Retests have no breakpoints, which would slow the builds down unequally.
     fn queue_pair(&mut self, trial: Arc<Trial>, retest: Option<(u64, u32)>) {
         let pair = self.next_pair;
         self.next_pair += 1;
         let is_traced = retest.is_none() && !matches!(trial.workload, Workload::FunctionFault(_));
-        let mut breakpoints = self.changes.breakpoints(NEW).filter(|_| is_traced);
-        let is_probing = trial.is_probe && breakpoints.is_some();
+        let mut breakpoints =
+            [NEW, BASE].map(|build| is_traced.then(|| self.changes.breakpoints(build)).flatten());
+        let is_probing = trial.is_probe && breakpoints[NEW].is_some();
+        tracing::debug!(trial.label, ?trial.variations, ?retest, ?self.clock.elapsed, "queued a pair of runs");
         let builds: &[usize] = match (is_probing, self.order.below(2)) {
             (true, _) => &[NEW],
             (false, 0) => &[NEW, BASE],
@@ -209,7 +176,7 @@ impl<'a> Scheduler<'a> {
             pair,
             build,
             trial: trial.clone(),
-            breakpoints: breakpoints.take_if(|_| build == NEW),
+            breakpoints: breakpoints[build].take(),
         }));
         let pending = PendingPair {
             runs: [None, None],
@@ -223,28 +190,27 @@ impl<'a> Scheduler<'a> {
     pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
         self.coverage.runs += u64::from(!matches!(run.status, RunStatus::Skipped(_)));
         if let Some(reached) = &run.reached {
-            self.changes.record(job.trial.name(), job.build, reached);
+            self.changes.record(&job.trial.label, job.build, reached);
         }
         let ids = run.signals.keys();
         self.exported[job.build].extend(ids.filter(|id| id.starts_with(METRIC_FAMILY)).cloned());
         if job.build == BASE {
-            let violations = run
-                .signals
-                .iter()
-                .filter(|(_, signal)| signal.guarantee.is_some());
-            self.base_violations
-                .extend(violations.map(|(id, _)| id.clone()));
+            self.base_violations.record(job.trial.name(), &run);
         }
         let Some(mut pending) = self.pairs.remove(&job.pair) else {
             return Ok(run.remove_dir()?);
         };
+        let is_required = job.trial.is_required && pending.retest.is_none();
+        self.clock
+            .record_run(job.trial.planned_time(), run.took, is_required);
         if std::mem::take(&mut pending.is_probing) {
             let reached_nothing = matches!(&run.reached, Some(Ok(entries)) if entries.is_empty());
-            if reached_nothing
+            let is_too_late = !self.clock.allows_retest(run.took, false) || self.is_ending();
+            if (reached_nothing || is_too_late)
                 && run.status == RunStatus::Decided
                 && !run.has_kind(DifferenceKind::Violation)
             {
-                if job.trial.sequence().is_none() {
+                if reached_nothing && job.trial.sequence().is_none() {
                     self.coverage.probed.push(job.trial.name().to_owned());
                 }
                 return Ok(run.remove_dir()?);
@@ -253,13 +219,15 @@ impl<'a> Scheduler<'a> {
                 pair: job.pair,
                 build: BASE,
                 trial: job.trial.clone(),
-                breakpoints: None,
+                breakpoints: self.changes.breakpoints(BASE),
             });
         }
         pending.runs[job.build] = Some(run);
         match (pending.runs, pending.retest) {
             ([Some(new), Some(base)], Some((id, number))) => {
-                self.record_retest(id, number, [new, base])
+                let mut pair = [new, base];
+                self.screen_retest(job.pair, job.trial, &mut pair)?;
+                self.record_retest(id, number, pair)
             }
             ([Some(new), Some(base)], None) => self.screen(job.pair, job.trial, [new, base]),
             (runs, _) => {
@@ -273,12 +241,57 @@ impl<'a> Scheduler<'a> {
     fn screen(&mut self, id: u64, trial: Arc<Trial>, pair: [Observation; 2]) -> anyhow::Result<()> {
         self.count_coverage(&trial, &pair);
         self.note_failed_limits(trial.name(), &pair);
-        let mut suspects = suspect::find(&pair, trial.sequence());
+        let mut suspects = suspect::find(&pair, trial.sequence(), &self.noise);
         // A metric with labels appears at its first event, so one run without it does not mean that the build lacks it.
-        suspects.retain(|suspect| !self.exported.iter().all(|ids| ids.contains(&suspect.id)));
-        let mut investigation = Investigation::new(trial.clone(), pair);
-        let starved = investigation.was_starved();
-        let priority = |suspect: &Suspect| self.suspect_priority(suspect, starved);
+        suspects.retain(|suspect| {
+            suspect.is_surveyed() || !self.exported.iter().all(|ids| ids.contains(&suspect.id))
+        });
+        for suspect in &suspects {
+            self.noise.add_sighting(&suspect.id, suspect.new_is_higher);
+        }
+        self.investigate(id, Investigation::new(trial, pair), suspects)
+    }
+
+    /// Starts to investigate a violation that first occurs in the retest of another difference.
+    fn screen_retest(
+        &mut self,
+        id: u64,
+        trial: Arc<Trial>,
+        pair: &mut [Observation; 2],
+    ) -> anyhow::Result<()> {
+        let is_covered = |id: &str| {
+            self.investigations.values().any(|found| {
+                found
+                    .suspects
+                    .iter()
+                    .any(|suspect| suspect.is_retested_by(id) && self.is_pursued(found, suspect))
+            })
+        };
+        let violations = pair[NEW].signals.iter().filter(|(id, signal)| {
+            self.base_violations
+                .rules_out_pass(trial.name(), id, signal)
+                && !is_covered(id)
+        });
+        let suspects =
+            Vec::from_iter(violations.filter_map(|(id, _)| Suspect::of_signal(id, pair)));
+        if suspects.is_empty() || self.worst_regression() == Some(Severity::Violation) {
+            return Ok(());
+        }
+        let kept = pair.each_mut().map(|run| Observation {
+            dir: run.dir.take(),
+            ..run.clone()
+        });
+        self.investigate(id, Investigation::new(trial, kept), suspects)
+    }
+
+    fn investigate(
+        &mut self,
+        id: u64,
+        mut investigation: Investigation,
+        mut suspects: Vec<Suspect>,
+    ) -> anyhow::Result<()> {
+        let trial = investigation.trial.clone();
+        let priority = |suspect: &Suspect| self.priority(&investigation, suspect);
         suspects.sort_by(|left, right| priority(right).total_cmp(&priority(left)));
         for suspect in suspects {
             if let Some(reason) = self.options.accepted.reason(&suspect.id, trial.name()) {
@@ -289,7 +302,8 @@ impl<'a> Scheduler<'a> {
                 .investigations
                 .values()
                 .flat_map(|other| &other.suspects);
-            let repeating = others.filter(|other| other.matches > 0);
+            let repeating = others
+                .filter(|other| other.matches > 0 && !self.is_pursued(&investigation, &suspect));
             let is_duplicate = repeating
                 .chain(&investigation.suspects)
                 .any(|other| other.is_same(&suspect))
@@ -298,7 +312,12 @@ impl<'a> Scheduler<'a> {
                 investigation.suspects.push(suspect);
             }
         }
-        let suspects = Vec::from_iter(investigation.suspects.iter().map(|suspect| &suspect.id));
+        let suspects = Vec::from_iter(
+            investigation
+                .suspects
+                .iter()
+                .map(|suspect| (&suspect.id, self.priority(&investigation, suspect).round())),
+        );
         tracing::debug!(
             scenario = trial.name(),
             ?suspects,
@@ -307,8 +326,10 @@ impl<'a> Scheduler<'a> {
         self.keep_if_open(id, investigation)?;
         if self.investigations.len() > INVESTIGATIONS_MAX {
             let all = self.investigations.iter();
-            let weakest =
-                all.min_by(|(_, a), (_, b)| self.priority(a).total_cmp(&self.priority(b)));
+            let weakest = all.min_by(|(_, a), (_, b)| {
+                self.highest_priority(a)
+                    .total_cmp(&self.highest_priority(b))
+            });
             let weakest = weakest.map(|(id, _)| *id);
             if let Some(investigation) = weakest.and_then(|id| self.investigations.remove(&id)) {
                 self.abandon(investigation)?;
@@ -324,87 +345,6 @@ impl<'a> Scheduler<'a> {
         })
     }
 
-    /// Records a limit or expectation that the base build fails, and the expectations that a failure kept from being checked.
-    fn note_failed_limits(&mut self, name: &str, pair: &[Observation; 2]) {
-        let coverage = &mut self.coverage;
-        let [new, base] = pair.each_ref().map(Observation::unexplained_limit);
-        let mut warn = |start: String, rest: &str| {
-            if !coverage
-                .warnings
-                .iter()
-                .any(|warning| warning.starts_with(&start))
-            {
-                coverage.warnings.push(format!("{start}{rest}."));
-            }
-        };
-        if let Some(failure) = base {
-            warn(format!("The base build fails {name}: "), &failure.text);
-        }
-        let skipped = pair[NEW].skipped_expectations as usize;
-        let Some(failure) = new.filter(|_| skipped > 0) else {
-            return;
-        };
-        let steps = count(skipped, "later step");
-        warn(
-            format!("Not checked in {name}, after a failed expectation: "),
-            &steps,
-        );
-        if base.is_some() && coverage.incomplete.iter().all(|(other, _)| other != name) {
-            coverage
-                .incomplete
-                .push((name.to_owned(), failure.text.clone()));
-        }
-    }
-
-    fn count_coverage(&mut self, trial: &Trial, pair: &[Observation; 2]) {
-        let name = trial.name().to_owned();
-        let reason = match (&pair[NEW].status, &pair[BASE].status) {
-            (RunStatus::Skipped(why), _) | (_, RunStatus::Skipped(why)) => {
-                self.agenda.exclude(&name);
-                Some(why.clone())
-            }
-            (RunStatus::Failed(why), _) | (_, RunStatus::Failed(why)) => {
-                self.agenda.retry(trial);
-                Some(format!("a run failed: {why}"))
-            }
-            (RunStatus::Inconclusive, _)
-                if !matches!(trial.workload, Workload::FunctionFault(_)) =>
-            {
-                self.agenda.retry(trial);
-                let mut signals = pair[NEW].signals.values();
-                let failure = signals.find(|signal| signal.kind == DifferenceKind::Failure);
-                let why = String::from_iter(failure.map(|failure| format!(". {}", failure.text)));
-                Some(if pair[BASE].status == RunStatus::Inconclusive {
-                    format!("the runs of both builds were inconclusive{why}")
-                } else {
-                    format!("the new build's run was inconclusive{why}")
-                })
-            }
-            _ => None,
-        };
-        let coverage = &mut self.coverage;
-        match (&trial.workload, reason) {
-            (Workload::FunctionFault(_), reason) => {
-                coverage.function_faults += u64::from(reason.is_none())
-            }
-            (Workload::Requests(_), None) => {
-                let transcripts = pair.iter().filter_map(|run| run.transcript.as_ref());
-                let responses = transcripts
-                    .map(|transcript| transcript.responses.len())
-                    .min();
-                coverage.responses += responses.unwrap_or(0) as u64;
-                coverage.sequences += 1;
-            }
-            (Workload::Scenario(_), None) if !coverage.scenarios.contains(&name) => {
-                coverage.scenarios.push(name)
-            }
-            (_, Some(why)) if coverage.skipped.iter().all(|(other, _)| *other != name) => {
-                coverage.skipped.push((name, format!("{why:.600}")));
-            }
-            _ => {}
-        }
-    }
-
     fn record_retest(
         &mut self,
         id: u64,
@@ -415,7 +355,16 @@ impl<'a> Scheduler<'a> {
         let Some(mut investigation) = self.investigations.remove(&id) else {
             return Ok(());
         };
-        for suspect in investigation.record(number, pair, &mut self.budget) {
+        self.noise
+            .compare_base_runs(&investigation.first_pair[BASE], &pair[BASE]);
+        let pursued = investigation
+            .suspects
+            .iter()
+            .filter(|suspect| self.is_pursued(&investigation, suspect));
+        let pursued = BTreeSet::from_iter(pursued.map(|suspect| suspect.id.clone()));
+        for suspect in investigation.record(number, pair, &mut self.budget, |suspect| {
+            pursued.contains(&suspect.id)
+        }) {
             tracing::debug!(
                 suspect.id,
                 suspect.retests,
@@ -424,23 +373,14 @@ impl<'a> Scheduler<'a> {
             );
             if suspect.is_confirmed() {
                 self.report(&mut investigation, &suspect, Status::Confirmed, None)?;
-            } else if self.is_new_violation(&suspect) {
+            } else if self.is_new_violation(&investigation, &suspect) {
                 self.report(&mut investigation, &suspect, Status::Unconfirmed, None)?;
             } else {
                 self.coverage.dismissed += 1;
-                *self.dismissals.entry(suspect.id).or_default() += 1;
+                self.noise.add_dismissal(&suspect.id);
             }
         }
         self.keep_if_open(id, investigation)
-    }
-
-    /// Whether the checker proved a violation that only the new build has had, and that no known bug explains. Such a
-    /// violation is reported even if it is too rare to be attributed to the change.
-    fn is_new_violation(&self, suspect: &Suspect) -> bool {
-        (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Worse)
-            && suspect.signal.known_bug.is_none()
-            && suspect.runs_with_event(BASE) == 0
-            && !self.base_violations.contains(&suspect.id)
     }
 
     fn keep_if_open(&mut self, id: u64, investigation: Investigation) -> anyhow::Result<()> {
@@ -482,13 +422,11 @@ impl<'a> Scheduler<'a> {
     /// are listed as unconfirmed.
     fn abandon(&mut self, mut investigation: Investigation) -> anyhow::Result<()> {
         for suspect in std::mem::take(&mut investigation.suspects) {
-            let is_exact = matches!(
-                suspect.kind(),
-                DifferenceKind::Response | DifferenceKind::Endpoint
-            );
+            let has_always_repeated = suspect.matches == suspect.retests;
+            let needs_no_repeat = suspect.is_exact() && suspect.severity() > Severity::Telemetry;
             if suspect.matches >= 2
-                || is_exact && suspect.matches == suspect.retests
-                || self.is_new_violation(&suspect)
+                || has_always_repeated && needs_no_repeat
+                || self.is_new_violation(&investigation, &suspect)
             {
                 self.report(&mut investigation, &suspect, Status::Unconfirmed, None)?;
             } else {
@@ -498,19 +436,30 @@ impl<'a> Scheduler<'a> {
         Ok(investigation.close()?)
     }
 
-    /// Ends the comparison. Also returns the IDs of the probable regressions whose tests did not finish.
-    pub(crate) fn finish(mut self) -> anyhow::Result<(Comparison, BTreeSet<String>)> {
-        let suspects = self
-            .investigations
-            .values()
-            .flat_map(|found| &found.suspects);
-        let open = suspects.filter(|suspect| {
-            suspect.effect == Effect::Worse && suspect.evidence() >= OPEN_EVIDENCE_MIN
-        });
-        let open = open.map(|suspect| suspect.id.clone()).collect();
+    fn unresolved(&self) -> Unresolved {
+        let mut unresolved = Unresolved::default();
+        for investigation in self.investigations.values() {
+            for suspect in &investigation.suspects {
+                if self.is_pursued(investigation, suspect) {
+                    unresolved.violations.insert(suspect.id.clone());
+                } else if suspect.effect == Effect::Worse && suspect.evidence() >= OPEN_EVIDENCE_MIN
+                {
+                    unresolved.tests.insert(suspect.id.clone());
+                }
+            }
+        }
+        unresolved
+    }
+
+    /// Ends the comparison.
+    pub(crate) fn finish(mut self) -> anyhow::Result<(Comparison, Unresolved)> {
+        let unresolved = self.unresolved();
         let mut investigations =
             Vec::from_iter(std::mem::take(&mut self.investigations).into_values());
-        investigations.sort_by(|left, right| self.priority(right).total_cmp(&self.priority(left)));
+        investigations.sort_by(|left, right| {
+            self.highest_priority(right)
+                .total_cmp(&self.highest_priority(left))
+        });
         for investigation in investigations {
             self.abandon(investigation)?;
         }
@@ -534,15 +483,39 @@ impl<'a> Scheduler<'a> {
             let warning = format!("These accepted differences did not occur: {unused}.");
             coverage.warnings.push(warning);
         }
-        differences.sort_by_key(|found| (found.status, found.effect, found.kind));
+        arrange(&mut differences);
         let comparison = Comparison {
             false_alarm_rate: FALSE_ALARM_RATE,
             differences,
             functions: self.changes.report(),
-            lines: Vec::new(),
+            lines: self.changes.lines(),
             coverage,
         };
-        Ok((comparison, open))
+        Ok((comparison, unresolved))
+    }
+}
+
+/// Puts the most serious differences first, and relates each to the first one with the same effect in its scenario.
+fn arrange(differences: &mut [Difference]) {
+    differences.sort_by_key(|found| {
+        (
+            found.status,
+            found.effect,
+            std::cmp::Reverse(Severity::of(&found.id, found.kind)),
+            found.kind,
+        )
+    });
+    let mut leading = BTreeMap::new();
+    for found in differences
+        .iter_mut()
+        .filter(|found| found.status != Status::Accepted)
+    {
+        let severity = Severity::of(&found.id, found.kind);
+        let key = (found.scenario.clone(), found.effect);
+        let (id, leading) = leading.entry(key).or_insert((found.id.clone(), severity));
+        if *id != found.id && severity <= *leading {
+            (found.related, found.story) = (Some(id.clone()), None);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests whole comparisons on simulated runs.
 
 use std::path::Path;
+use std::time::Duration;
 
 use checker::known::Symptom;
 use measure::{Measurement, Tolerance, Unit, Worse};
@@ -54,7 +55,14 @@ impl Simulation {
         }
     }
 
-    fn compare(&self, mut run: impl FnMut(&str, usize) -> Observation) -> Comparison {
+    fn compare(&self, run: impl FnMut(&str, usize) -> Observation) -> Comparison {
+        self.conclude(run).0
+    }
+
+    fn conclude(
+        &self,
+        mut run: impl FnMut(&str, usize) -> Observation,
+    ) -> (Comparison, Unresolved) {
         let options = Options {
             required: &self.scenarios,
             runs: 1,
@@ -84,7 +92,7 @@ impl Simulation {
             scheduler.record(job, observation).unwrap();
             now += Duration::from_secs(1);
         }
-        scheduler.finish().unwrap().0
+        scheduler.finish().unwrap()
     }
 }
 
@@ -149,7 +157,7 @@ fn a_longer_pause_ends_the_comparison_with_both_values() {
             .command
             .starts_with("gauntlet ci scenario-3 --store ")
     );
-    assert!(comparison.coverage.runs < 30);
+    assert!(comparison.coverage.runs < 45);
 }
 
 #[test]
@@ -331,4 +339,117 @@ fn a_build_that_does_not_start_is_a_regression() {
         results(&comparison),
         [("failure:run", Effect::Worse, Status::Confirmed)]
     );
+}
+
+#[test]
+fn a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass() {
+    let simulation = Simulation::new("");
+    for failing_run in 1..50 {
+        let (mut new_runs, mut stream) = (0, Stream::new(failing_run, "noise"));
+        let (comparison, unresolved) = simulation.conclude(|_, build| {
+            new_runs += u64::from(build == NEW);
+            // The noise makes some of the failing runs retests of another difference.
+            let mut run = write_pause(0.1 * 2_f64.powi(stream.below(8) as i32));
+            run.signals
+                .extend(violation_if(build == NEW && new_runs == failing_run, "lost").signals);
+            run
+        });
+        assert!(
+            unresolved.violations.contains("violation:durable:lost"),
+            "{failing_run}"
+        );
+        assert!(comparison.coverage.retests >= 118 - 2 * failing_run);
+    }
+}
+
+#[test]
+fn only_a_known_bug_of_the_base_build_excuses_a_violation() {
+    let lost = |bug: Option<&str>| {
+        let mut run = violation_if(true, "lost");
+        run.signals
+            .values_mut()
+            .for_each(|signal| signal.known_bug = bug.map(str::to_owned));
+        run
+    };
+    for (bug, is_excused) in [
+        (Some("shared"), true),
+        (Some("fixed"), false),
+        (None, false),
+    ] {
+        let mut once = Some(lost(bug));
+        let (_, unresolved) =
+            Simulation::new("").conclude(|scenario, build| match (scenario, build) {
+                ("scenario-1", _) => lost(Some("shared")),
+                ("scenario-2", NEW) => once.take().unwrap_or_default(),
+                _ => Observation::default(),
+            });
+        assert_eq!(unresolved.violations.is_empty(), is_excused, "{bug:?}");
+    }
+}
+
+fn survey(facts: &[(&str, &str, u64)]) -> Observation {
+    let mut run = Observation::default();
+    for (context, id, value) in facts {
+        run.facts
+            .entry(context.to_string())
+            .or_default()
+            .insert(id.to_string(), value.to_string());
+    }
+    run
+}
+
+#[test]
+fn a_surveyed_value_is_compared_exactly_in_the_contexts_in_which_it_is_stable() {
+    let (id, mut stream) = (
+        "response:Maintenance/Status:dbSize",
+        Stream::new(1, "noise"),
+    );
+    let comparison = Simulation::new("").compare(|_, build| {
+        survey(&[("m1", id, stream.bits()), ("m2", id, [1_001, 1_000][build])])
+    });
+    assert_eq!(
+        results(&comparison),
+        [(id, Effect::Worse, Status::Confirmed)]
+    );
+    let Difference { summary, new, .. } = &comparison.differences[0];
+    assert_eq!(
+        summary,
+        "The response to Maintenance/Status (dbSize) differs on m2."
+    );
+    assert_eq!(new, "1001");
+}
+
+#[test]
+fn a_different_metric_does_not_end_the_search() {
+    for (name, effect) in [
+        ("etcd_debugging_keys", Effect::Changed),
+        ("etcd_server_is_leader", Effect::Worse),
+    ] {
+        let (id, mut runs) = (format!("{METRIC_FAMILY}{name}"), 0);
+        let comparison = Simulation::new("").compare(|_, build| {
+            runs += 1;
+            let mut run = survey(&[("m1", &id, build as u64)]);
+            run.signals = violation_if(build == NEW && runs > 80, "lost").signals;
+            run
+        });
+        let expected = [
+            ("violation:durable:lost", Effect::Worse, Status::Confirmed),
+            (&id, effect, Status::Confirmed),
+        ];
+        assert_eq!(results(&comparison), expected);
+    }
+}
+
+#[test]
+fn noise_gets_at_most_a_fifth_of_the_runs_and_no_extra_time() {
+    for seed in 0..20 {
+        let mut stream = Stream::new(seed, "noise");
+        let comparison = Simulation::new("")
+            .compare(|_, _| write_pause(0.1 * 1.5_f64.powi(stream.below(10) as i32)));
+        let Coverage { runs, retests, .. } = comparison.coverage;
+        assert!(
+            retests > 0 && 5 * retests <= runs && runs <= 138,
+            "{retests} of {runs}"
+        );
+    }
 }

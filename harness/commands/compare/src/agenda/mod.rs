@@ -1,0 +1,446 @@
+//! Chooses which trials (workloads that run once on each build) to run in search of differences, the most promising
+//! first.
+
+mod variations;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use runner::subject::Subject;
+use scenarios::Scenario;
+use scenarios::stream::Stream;
+
+use self::variations::Variations;
+use crate::Options;
+use crate::changes::Changes;
+use crate::function_fault::{self, FunctionFault};
+use crate::trial::{REQUESTS, Trial, Workload, planned_time};
+
+/// A way to choose a trial.
+#[derive(Clone, Copy)]
+enum Strategy {
+    /// The most relevant scenario that has not run in this round.
+    Ranked,
+    /// A variation of a trial that came close to the changed lines.
+    Closest,
+    /// A survey of member states under a new configuration.
+    Survey,
+    /// A failed call that leads to a changed error path.
+    ErrorFault,
+    /// A member that is held or killed in a changed function.
+    FunctionFault,
+    Requests,
+}
+
+/// The order in which strategies take turns. One that has nothing to run is skipped.
+const CYCLE: [Strategy; 16] = {
+    use Strategy::{Closest, ErrorFault, FunctionFault, Ranked, Requests, Survey};
+    [
+        Ranked,
+        Survey,
+        Ranked,
+        Ranked,
+        ErrorFault,
+        Ranked,
+        Closest,
+        Survey,
+        Ranked,
+        ErrorFault,
+        Closest,
+        Ranked,
+        Requests,
+        Ranked,
+        Closest,
+        FunctionFault,
+    ]
+};
+/// The minimum number of generated request sequences: if the builds differ by a patch, and if they are different
+/// releases.
+const REQUIRED_SEQUENCES: [u64; 2] = [2, 8];
+/// An optional scenario is skipped unless the time limit is this many times as long as its plan.
+const RUNS_PER_SCENARIO: u32 = 6;
+/// How many times a required scenario is retried if it could not be compared.
+const RETRIES_MAX: u32 = 2;
+/// Surveys touch everything briefly, so they are moderately relevant to any change.
+const SURVEY_RELEVANCE: f64 = 0.4;
+/// In how many scenarios a failed call is tried.
+const ERROR_FAULT_ATTEMPTS: usize = 3;
+/// The number of varied trials whose closeness is recorded separately from their scenario's.
+const CANDIDATES_MAX: usize = 500;
+
+/// A scenario and variations that have run, and from which further trials can be derived.
+struct Candidate<'a> {
+    scenario: &'a Scenario,
+    variations: Vec<String>,
+    /// The relevance of the scenario, from 0 to 1.
+    relevance: f64,
+}
+
+pub(crate) struct Agenda<'a> {
+    options: &'a Options<'a>,
+    subjects: &'a [Subject; 2],
+    /// The scenarios to repeat while there is time, each with its relevance, the most relevant first.
+    scenarios: Vec<(&'a Scenario, f64)>,
+    surveys: VecDeque<&'a Scenario>,
+    variations: Variations,
+    /// The candidates by the label under which their reach is recorded.
+    candidates: BTreeMap<String, Candidate<'a>>,
+    queue: VecDeque<Trial>,
+    /// The number of required trials at the start.
+    required: usize,
+    /// The numbers of passes through the scenarios, of turns in [`CYCLE`] and of generated sequences so far.
+    round: u64,
+    turns: usize,
+    sequences: u64,
+    /// How many trials were derived from each scenario, changed function and failed call.
+    uses: BTreeMap<String, usize>,
+    retries: BTreeMap<String, u32>,
+    /// The names of the workloads that cannot run.
+    excluded: BTreeSet<String>,
+}
+
+impl<'a> Agenda<'a> {
+    pub(crate) fn new(
+        options: &'a Options<'a>,
+        subjects: &'a [Subject; 2],
+        changes: &Changes,
+    ) -> Self {
+        // Scenarios that the user names run as they are written.
+        let (surveys, variations) = if options.generates_requests {
+            (
+                surveys(options),
+                runner::subject::variations(&subjects.each_ref()),
+            )
+        } else {
+            Default::default()
+        };
+        let mut agenda = Self {
+            options,
+            subjects,
+            scenarios: rank(options, changes),
+            surveys,
+            variations: Variations::new(variations, &changes.vocabulary, shard_seed(options)),
+            candidates: BTreeMap::new(),
+            queue: VecDeque::new(),
+            required: 0,
+            round: options.runs,
+            turns: 0,
+            sequences: 0,
+            uses: BTreeMap::new(),
+            retries: BTreeMap::new(),
+            excluded: BTreeSet::new(),
+        };
+        agenda.queue_first_round(changes);
+        agenda.required = agenda.count_required();
+        agenda
+    }
+
+    fn queue_first_round(&mut self, changes: &Changes) {
+        let options = self.options;
+        for sequence in options.sequences {
+            self.require(Workload::Requests(sequence.clone()), options.seed);
+        }
+        let surveys = self
+            .surveys
+            .iter()
+            .map(|survey| (*survey, SURVEY_RELEVANCE));
+        for (scenario, relevance) in Vec::from_iter(surveys.chain(self.scenarios.iter().copied())) {
+            let mut trial = Trial::new(Workload::Scenario(scenario.clone()), options.seed);
+            trial.is_required = !options
+                .optional
+                .iter()
+                .any(|other| std::ptr::eq(other, scenario));
+            trial.is_probe = !trial.is_required && changes.is_fully_watched();
+            self.candidates.insert(
+                trial.label.clone(),
+                Candidate {
+                    scenario,
+                    variations: Vec::new(),
+                    relevance,
+                },
+            );
+            self.queue.push_back(trial);
+        }
+        if options.generates_requests {
+            for _ in 0..REQUIRED_SEQUENCES[usize::from(!changes.is_patch())] {
+                let mut trial = self.generate_requests();
+                trial.is_required = true;
+                self.queue.insert(self.surveys.len(), trial);
+            }
+        }
+        for round in 1..options.runs {
+            for scenario in options.required {
+                self.require(
+                    Workload::Scenario(scenario.clone()),
+                    options.seed.wrapping_add(round),
+                );
+            }
+        }
+    }
+
+    fn require(&mut self, workload: Workload, seed: u64) {
+        let mut trial = Trial::new(workload, seed);
+        trial.is_required = true;
+        self.queue.push_back(trial);
+    }
+
+    /// Runs a required scenario again with another seed, unless it has had all of its retries.
+    pub(crate) fn retry(&mut self, trial: &Trial) {
+        let retries = self.retries.entry(trial.name().to_owned()).or_default();
+        if trial.is_required && *retries < RETRIES_MAX {
+            *retries += 1;
+            self.require(trial.workload.clone(), trial.seed.wrapping_add(1));
+        }
+    }
+
+    pub(crate) fn exclude(&mut self, trial: &Trial) {
+        self.candidates.remove(&trial.label);
+        if trial.variations.is_empty() {
+            self.excluded.insert(trial.name().to_owned());
+            self.surveys.retain(|survey| survey.name != trial.name());
+        }
+    }
+
+    fn count_required(&self) -> usize {
+        self.queue.iter().filter(|trial| trial.is_required).count()
+    }
+
+    /// The share of the required trials that has started.
+    pub(crate) fn required_progress(&self) -> f64 {
+        1.0 - self.count_required() as f64 / self.required.max(1) as f64
+    }
+
+    pub(crate) fn next_required(&mut self) -> Option<Trial> {
+        let index = self.queue.iter().position(|trial| trial.is_required)?;
+        self.queue.remove(index)
+    }
+
+    /// The next trial that is required, or whose plan takes at most `time_left`. `None` if no strategy has one.
+    pub(crate) fn next(&mut self, changes: &Changes, time_left: Duration) -> Option<Trial> {
+        (0..CYCLE.len()).find_map(|_| {
+            let strategy = CYCLE[self.turns % CYCLE.len()];
+            self.turns += 1;
+            let trial = self.choose(strategy, changes)?;
+            (trial.is_required || trial.planned_time() <= time_left).then_some(trial)
+        })
+    }
+
+    fn choose(&mut self, strategy: Strategy, changes: &Changes) -> Option<Trial> {
+        match strategy {
+            Strategy::Ranked => {
+                if self.queue.is_empty() {
+                    self.start_round(changes);
+                }
+                self.queue.pop_front()
+            }
+            Strategy::Closest => {
+                let label = self.by_promise(changes, |_| true).into_iter().next()?;
+                let Candidate {
+                    scenario,
+                    variations,
+                    relevance,
+                } = &self.candidates[&label];
+                let (scenario, relevance) = (*scenario, *relevance);
+                let have_helped = changes.reach_score(&label) > changes.reach_score(&scenario.name);
+                let kept = if have_helped {
+                    variations.clone()
+                } else {
+                    Vec::new()
+                };
+                Some(self.vary(scenario, relevance, &kept))
+            }
+            Strategy::Survey => {
+                let survey = *self.surveys.front()?;
+                self.surveys.rotate_left(1);
+                Some(self.vary(survey, SURVEY_RELEVANCE, &[]))
+                    .filter(|trial| !trial.variations.is_empty())
+            }
+            Strategy::ErrorFault => self.error_fault(changes),
+            Strategy::FunctionFault => self.function_fault(changes),
+            Strategy::Requests
+                if self.options.generates_requests && !self.excluded.contains(REQUESTS) =>
+            {
+                let mut trial = self.generate_requests();
+                trial.is_probe = changes.is_fully_watched();
+                Some(trial)
+            }
+            Strategy::Requests => None,
+        }
+    }
+
+    fn uses(&self, name: &str) -> usize {
+        self.uses.get(name).copied().unwrap_or(0)
+    }
+
+    /// Counts a use, and returns the number of earlier ones.
+    fn count_use(&mut self, name: &str) -> usize {
+        self.uses
+            .insert(name.to_owned(), self.uses(name) + 1)
+            .unwrap_or(0)
+    }
+
+    fn fresh_seed(&self) -> u64 {
+        shard_seed(self.options).wrapping_add(self.turns as u64)
+    }
+
+    /// The labels of the wanted candidates, starting with those that came closest to the changed lines, are relevant,
+    /// and were rarely used.
+    fn by_promise(&self, changes: &Changes, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+        let wanted = Vec::from_iter(self.candidates.iter().filter(|(label, _)| is_wanted(label)));
+        let closeness = normalize(
+            wanted
+                .iter()
+                .map(|(label, _)| changes.reach_score(label))
+                .collect(),
+        );
+        let mut scored = Vec::from_iter(wanted.into_iter().zip(closeness).map(
+            |((label, candidate), closeness)| {
+                let uses = self.uses(&candidate.scenario.name) as f64;
+                (
+                    (0.02 + closeness.powi(2)) * (0.2 + candidate.relevance) / (1.0 + uses),
+                    label,
+                )
+            },
+        ));
+        scored.sort_by(|left, right| right.0.total_cmp(&left.0));
+        scored.into_iter().map(|(_, label)| label.clone()).collect()
+    }
+
+    /// A trial of the scenario with a new seed and, if any apply, with variations.
+    fn vary(&mut self, scenario: &'a Scenario, relevance: f64, kept: &[String]) -> Trial {
+        self.count_use(&scenario.name);
+        let varied = self.variations.apply(scenario, kept);
+        let (varied, variations) = varied.unwrap_or_else(|| (scenario.clone(), Vec::new()));
+        let mut trial = Trial::new(Workload::Scenario(varied), self.fresh_seed());
+        trial.variations.clone_from(&variations);
+        if !variations.is_empty() && self.candidates.len() < CANDIDATES_MAX {
+            trial.label = format!("{} #{}", scenario.name, self.turns);
+            self.candidates.insert(
+                trial.label.clone(),
+                Candidate {
+                    scenario,
+                    variations,
+                    relevance,
+                },
+            );
+        }
+        trial
+    }
+
+    /// Queues every scenario with a new seed, the closest first.
+    fn start_round(&mut self, changes: &Changes) {
+        let seed = self.options.seed.wrapping_add(self.round);
+        self.round += 1;
+        self.scenarios
+            .retain(|(scenario, _)| !self.excluded.contains(&scenario.name));
+        let score = |scenario: &Scenario| changes.reach_score(&scenario.name);
+        self.scenarios
+            .sort_by(|left, right| score(right.0).total_cmp(&score(left.0)));
+        let workloads = self
+            .scenarios
+            .iter()
+            .map(|(scenario, _)| Workload::Scenario((*scenario).clone()));
+        self.queue
+            .extend(workloads.map(|workload| Trial::new(workload, seed)));
+    }
+
+    fn generate_requests(&mut self) -> Trial {
+        let seed = shard_seed(self.options).wrapping_add(self.sequences);
+        self.sequences += 1;
+        let sequence = hunter::transcript::generate(seed, self.subjects.each_ref());
+        Trial::new(Workload::Requests(sequence), seed)
+    }
+
+    /// The scenarios that execute a function as they are written, the most promising first. Surveys are left out,
+    /// because they have no traffic that would reveal the harm of a fault.
+    fn scenarios_reaching(&self, changes: &Changes, function: &str) -> Vec<&'a Scenario> {
+        let reaching = changes.workloads_reaching(function);
+        let labels = self.by_promise(changes, |label| {
+            reaching.contains(&label) && !scenarios::SURVEYS.contains(&label)
+        });
+        let candidates = labels.iter().map(|label| &self.candidates[label]);
+        let plain = candidates.filter(|candidate| candidate.variations.is_empty());
+        plain.map(|candidate| candidate.scenario).collect()
+    }
+
+    fn error_fault(&mut self, changes: &Changes) -> Option<Trial> {
+        let faults = changes.error_faults().into_iter();
+        let usable = faults.filter(|fault| {
+            self.uses(&fault.id) < ERROR_FAULT_ATTEMPTS
+                && !self.scenarios_reaching(changes, &fault.function).is_empty()
+        });
+        let fault = usable.min_by_key(|fault| self.uses(&fault.id))?;
+        let scenarios = self.scenarios_reaching(changes, &fault.function);
+        let scenario = scenarios[self.count_use(&fault.id) % scenarios.len()];
+        let scenario = function_fault::add_step(scenario, "fail", &fault.title, fault.step)?;
+        Some(Trial::new(
+            Workload::ErrorFault(scenario),
+            self.fresh_seed(),
+        ))
+    }
+
+    /// Holds or kills a member in the changed function tested least so far.
+    fn function_fault(&mut self, changes: &Changes) -> Option<Trial> {
+        let functions = changes.fault_sites().map(|(function, _)| function);
+        let function = functions.min_by_key(|function| self.uses(function))?;
+        let (number, kinds) = (self.count_use(function), FunctionFault::ALL.len());
+        let scenarios = self.scenarios_reaching(changes, function);
+        let scenario = scenarios.get(number / kinds % scenarios.len().max(1))?;
+        let scenario = FunctionFault::ALL[number % kinds].add_to(scenario, function)?;
+        Some(Trial::new(
+            Workload::FunctionFault(scenario),
+            self.fresh_seed(),
+        ))
+    }
+}
+
+/// Shards that share a seed must generate different requests and variations.
+fn shard_seed(options: &Options<'_>) -> u64 {
+    let shard = options.shard.map_or(0, |shard| shard.part as u64);
+    options.seed.wrapping_add(shard << 22)
+}
+
+/// The surveys that this shard runs.
+fn surveys<'a>(options: &Options<'_>) -> VecDeque<&'a Scenario> {
+    let all = scenarios::library()
+        .iter()
+        .filter(|scenario| scenarios::SURVEYS.contains(&scenario.name.as_str()));
+    let own = all
+        .enumerate()
+        .filter(|(index, _)| options.shard.is_none_or(|shard| shard.has(*index)));
+    own.map(|(_, survey)| survey).collect()
+}
+
+/// Scales scores so that the highest is 1, unless all are 0.
+fn normalize(scores: Vec<f64>) -> Vec<f64> {
+    let highest = scores.iter().copied().fold(f64::MIN_POSITIVE, f64::max);
+    scores.into_iter().map(|score| score / highest).collect()
+}
+
+/// The required scenarios and the optional ones that fit into the time, by relevance. Ties are in random order.
+fn rank<'a>(options: &'a Options<'a>, changes: &Changes) -> Vec<(&'a Scenario, f64)> {
+    let time = options.time.unwrap_or_default();
+    let fits =
+        |scenario: &&Scenario| planned_time(scenario, options.seed) * RUNS_PER_SCENARIO < time;
+    let mut scenarios = Vec::from_iter(options.required);
+    scenarios.extend(options.optional.iter().filter(fits));
+    let scores = normalize(changes.vocabulary.scores(&scenarios));
+    let mut stream = Stream::new(options.seed, "compare/order");
+    let ranked = scenarios.into_iter().zip(scores).map(|(scenario, score)| {
+        // Upgrades are slow, and may have to install another release first.
+        let penalty = if scenario.releases.is_empty() {
+            0.0
+        } else {
+            0.3
+        };
+        (score - penalty, stream.bits(), scenario)
+    });
+    let mut ranked = Vec::from_iter(ranked);
+    ranked.sort_by(|left, right| right.0.total_cmp(&left.0).then(left.1.cmp(&right.1)));
+    let names = Vec::from_iter(ranked.iter().map(|(.., scenario)| &scenario.name));
+    tracing::debug!(?names, "ranked the scenarios");
+    ranked
+        .into_iter()
+        .map(|(score, _, scenario)| (scenario, score.max(0.0)))
+        .collect()
+}

@@ -1,0 +1,69 @@
+//! Learns how much each compared value varies without a change of the build.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::harm::metric;
+use crate::observation::Observation;
+
+#[derive(Debug, Default)]
+pub(crate) struct Noise {
+    /// The ID and context of each surveyed value that differed between two runs of the base build.
+    unstable: BTreeSet<(String, String)>,
+    by_value: BTreeMap<String, Record>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Record {
+    /// The largest difference between two runs of the base build, as a multiple of the tolerance.
+    spread: f64,
+    /// The numbers of trials in which the new build's value was lower, and higher.
+    sightings: [u32; 2],
+    dismissals: u32,
+}
+
+/// The labels of a metric are likely to be equally noisy, so they share a record.
+fn key(id: &str) -> &str {
+    metric(id).and(id.split('{').next()).unwrap_or(id)
+}
+
+impl Noise {
+    fn record(&mut self, id: &str) -> &mut Record {
+        self.by_value.entry(key(id).to_owned()).or_default()
+    }
+
+    /// Learns from two runs of one trial on the base build.
+    pub(crate) fn compare_base_runs(&mut self, first: &Observation, later: &Observation) {
+        for (id, context) in first.differing_facts(later) {
+            self.unstable.insert((id.to_owned(), context.to_owned()));
+            self.record(id).spread = 1.0;
+        }
+        for (id, signal) in &first.signals {
+            if let Some(value) = later.value(id, signal.kind) {
+                let excess = signal.excess(signal.value, value);
+                let record = self.record(id);
+                record.spread = record.spread.max(excess);
+            }
+        }
+    }
+
+    pub(crate) fn is_stable(&self, id: &str, context: &str) -> bool {
+        !self.unstable.contains(&(id.to_owned(), context.to_owned()))
+    }
+
+    pub(crate) fn add_sighting(&mut self, id: &str, new_is_higher: bool) {
+        self.record(id).sightings[usize::from(new_is_higher)] += 1;
+    }
+
+    pub(crate) fn add_dismissal(&mut self, id: &str) {
+        self.record(id).dismissals += 1;
+    }
+
+    /// How far a difference in this direction can be trusted. It is at least 1 if nothing speaks against it.
+    pub(crate) fn credibility(&self, id: &str, new_is_higher: bool) -> f64 {
+        let record = self.by_value.get(key(id)).copied().unwrap_or_default();
+        let [agreeing, opposite] =
+            [new_is_higher, !new_is_higher].map(|side| record.sightings[usize::from(side)]);
+        let doubts = f64::from(opposite + record.dismissals) + record.spread.floor();
+        f64::from(agreeing.clamp(1, 9)).sqrt() / (1.0 + doubts).powi(2)
+    }
+}

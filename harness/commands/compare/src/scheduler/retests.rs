@@ -1,0 +1,158 @@
+//! Decides which suspects are worth a retest.
+
+use reports::suite::comparison::{Effect, Status};
+
+use super::Scheduler;
+use crate::harm::Severity;
+use crate::investigation::Investigation;
+use crate::suspect::Suspect;
+
+/// At most one run in this many retests a difference that is probably noise.
+const BACKGROUND_SHARE: u64 = 7;
+/// The strength from which a difference that has repeated once is probably real.
+const LARGE_STRENGTH: f64 = 4.0;
+/// Suspects with a lower priority are retested only along with others.
+const PRIORITY_MIN: f64 = 0.5;
+
+impl Scheduler<'_> {
+    /// The investigation that should get the next pair of runs, if any comes before the search for new differences.
+    pub(super) fn next_retest(&self) -> Option<u64> {
+        let clock = &self.clock;
+        let pursued = self.strongest(|investigation, suspect| {
+            self.is_pursued(investigation, suspect) && clock.has_time() && !self.is_ending()
+        });
+        let urgent = || {
+            self.strongest(|investigation, suspect| {
+                let is_violation = suspect.severity() == Severity::Violation;
+                self.is_urgent(investigation, suspect)
+                    && investigation.has_room()
+                    && clock.allows_retest(investigation.run_time(), is_violation)
+            })
+        };
+        let has_share = (self.coverage.retests + 2) * BACKGROUND_SHARE <= self.coverage.runs;
+        pursued
+            .or_else(urgent)
+            .or_else(|| self.next_background_retest().filter(|_| has_share))
+    }
+
+    /// The most promising of the investigations that are probably about noise.
+    pub(super) fn next_background_retest(&self) -> Option<u64> {
+        let clock = &self.clock;
+        self.strongest(|investigation, suspect| {
+            // A confirmation needs the time for several retests in sequence.
+            let has_time =
+                clock.has_time() && clock.allows_retest(2 * investigation.run_time(), false);
+            !self.is_ending()
+                && investigation.has_room()
+                && !suspect.is_dismissed()
+                && (!clock.has_limit()
+                    || has_time && self.priority(investigation, suspect) >= PRIORITY_MIN)
+        })
+    }
+
+    /// Whether the suspect is a violation that rules out a pass, and so gets all remaining time.
+    pub(super) fn is_pursued(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
+        suspect.effect == Effect::Worse
+            && self.base_violations.rules_out_pass(
+                investigation.trial.name(),
+                &suspect.id,
+                &suspect.signal,
+            )
+    }
+
+    pub(super) fn is_new_violation(
+        &self,
+        investigation: &Investigation,
+        suspect: &Suspect,
+    ) -> bool {
+        suspect.effect == Effect::Worse
+            && self
+                .base_violations
+                .is_new(investigation.trial.name(), &suspect.id, &suspect.signal)
+    }
+
+    /// Whether the suspect is probably real, and would add to the result.
+    fn is_urgent(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
+        if !self.clock.has_limit() && !self.is_ending() && self.is_pursued(investigation, suspect) {
+            return suspect.has_retests_left();
+        }
+        let credibility = self.noise.credibility(&suspect.id, suspect.new_is_higher);
+        let is_large =
+            suspect.strength(investigation.was_starved()) * credibility >= LARGE_STRENGTH;
+        let is_probable = match suspect.matches {
+            _ if self.is_new_violation(investigation, suspect) => true,
+            0 => {
+                is_large
+                    && suspect.retests == 0
+                    && (suspect.is_exact() && suspect.severity() > Severity::Telemetry
+                        || self.clock.has_overrun())
+            }
+            1 => is_large && suspect.retests == 1,
+            matches => 4 * matches >= 3 * suspect.retests,
+        };
+        is_probable && !suspect.is_dismissed() && self.adds_to_result(investigation, suspect)
+    }
+
+    fn adds_to_result(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
+        let mut confirmed = self
+            .differences
+            .iter()
+            .filter(|found| (found.status, found.effect) == (Status::Confirmed, suspect.effect));
+        match (suspect.effect, suspect.severity()) {
+            (Effect::Better, _) => false,
+            (Effect::Changed, _) => self.worst_regression().is_none() && confirmed.next().is_none(),
+            // Two releases may differ by several bugs.
+            (Effect::Worse, Severity::Violation) if !self.changes.is_patch() => {
+                !confirmed.any(|found| {
+                    found.kind == suspect.kind() && found.scenario == investigation.trial.name()
+                })
+            }
+            (Effect::Worse, severity) if self.is_ending() => {
+                severity == Severity::Violation && self.worst_regression() < Some(severity)
+            }
+            (Effect::Worse, severity) => self.worst_regression() < Some(severity),
+        }
+    }
+
+    /// The investigation that has the eligible suspect with the highest priority.
+    fn strongest(&self, is_eligible: impl Fn(&Investigation, &Suspect) -> bool) -> Option<u64> {
+        let all = self.investigations.iter();
+        let suspects = all.flat_map(|(id, found)| {
+            found
+                .suspects
+                .iter()
+                .map(move |suspect| (*id, found, suspect))
+        });
+        let eligible = suspects.filter(|(_, found, suspect)| is_eligible(found, suspect));
+        let ranked = eligible.map(|(id, found, suspect)| (id, self.priority(found, suspect)));
+        ranked
+            .max_by(|left, right| left.1.total_cmp(&right.1))
+            .map(|(id, _)| id)
+    }
+
+    pub(super) fn highest_priority(&self, investigation: &Investigation) -> f64 {
+        let suspects = investigation.suspects.iter();
+        suspects
+            .map(|suspect| self.priority(investigation, suspect))
+            .fold(0.0, f64::max)
+    }
+
+    /// Ranks a suspect by its harm, its size against the noise, and how regularly it has repeated.
+    pub(super) fn priority(&self, investigation: &Investigation, suspect: &Suspect) -> f64 {
+        let regularity =
+            f64::from(1 + 2 * suspect.matches).powi(2) / f64::from(1 + suspect.retests);
+        if self.is_pursued(investigation, suspect) {
+            return 1e9 * regularity;
+        }
+        let harm = match (suspect.effect, suspect.severity()) {
+            (Effect::Worse, severity) if Some(severity) <= self.worst_regression() => 0.0,
+            _ if self.is_new_violation(investigation, suspect) => 100.0,
+            (Effect::Worse, Severity::Violation | Severity::Behaviour) => 2.0,
+            (Effect::Worse, _) => 1.0,
+            (Effect::Changed, _) | (Effect::Better, Severity::Violation) => 0.2,
+            (Effect::Better, _) => 0.05,
+        };
+        let credibility = self.noise.credibility(&suspect.id, suspect.new_is_higher);
+        harm * regularity * suspect.strength(investigation.was_starved()) * credibility
+    }
+}
