@@ -1,5 +1,6 @@
 //! `gauntlet ci --against`: compares two builds.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -128,16 +129,15 @@ fn of_shard(mut scenarios: Vec<Scenario>, args: &Args) -> Vec<Scenario> {
 
 /// Prints each regression as soon as it is confirmed, and the number of runs at intervals.
 fn progress_printer() -> impl FnMut(Progress<'_>) {
-    let (mut last_line, mut printed) = (Instant::now(), 0);
+    let (mut last_line, mut printed) = (Instant::now(), BTreeSet::new());
     move |progress| {
         let differences = progress.differences.iter();
         for regression in differences
             .filter(|found| found.is_regression() && found.related.is_none())
-            .skip(printed)
+            .filter(|found| printed.insert(found.id.clone()))
         {
             let summary = checker::history::words::printable(&regression.summary);
             errln!("✕ {}: {summary}", regression.scenario);
-            printed += 1;
         }
         if last_line.elapsed() >= PROGRESS_INTERVAL {
             last_line = Instant::now();

@@ -60,6 +60,9 @@ pub struct Difference {
     pub base: String,
     pub scenario: String,
     pub seed: String,
+    /// The variations that were applied to the scenario.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub variations: Vec<String>,
     /// The number of run pairs (one run per build) that tested for this difference, and the number that showed it.
     pub pairs: u32,
     pub pairs_differing: u32,
@@ -153,7 +156,7 @@ pub struct Coverage {
     pub runs: u64,
     /// The number of runs that only retested a difference.
     pub retests: u64,
-    /// The number of surveyed values that were stable, and so were compared exactly.
+    /// The number of surveyed values that were equal on both builds.
     pub values: u64,
     /// The variations of configuration, clients and timing under which the builds were compared.
     pub variations: Vec<String>,
@@ -268,6 +271,9 @@ impl Difference {
             ),
             ("ID", self.id.clone()),
         ]);
+        facts.extend(
+            (!self.variations.is_empty()).then(|| ("Variations", self.variations.join(", "))),
+        );
         facts.extend(self.reason.clone().map(|reason| ("Reason", reason)));
         facts
     }

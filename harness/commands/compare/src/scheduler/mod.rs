@@ -415,6 +415,7 @@ impl<'a> Scheduler<'a> {
         }
         self.differences.retain(|found| !is_same(found));
         self.differences.push(difference);
+        arrange(&mut self.differences);
         Ok(())
     }
 
@@ -470,7 +471,7 @@ impl<'a> Scheduler<'a> {
                 .flatten()
                 .try_for_each(Observation::remove_dir)?;
         }
-        let (mut coverage, mut differences) = (self.coverage, self.differences);
+        let (mut coverage, differences) = (self.coverage, self.differences);
         let (compared, sequences) = (coverage.scenarios.clone(), coverage.sequences);
         let is_compared = |name: &String| {
             compared.contains(name) || name == crate::trial::REQUESTS && sequences > 0
@@ -483,7 +484,7 @@ impl<'a> Scheduler<'a> {
             let warning = format!("These accepted differences did not occur: {unused}.");
             coverage.warnings.push(warning);
         }
-        arrange(&mut differences);
+
         let comparison = Comparison {
             false_alarm_rate: FALSE_ALARM_RATE,
             differences,
@@ -513,9 +514,7 @@ fn arrange(differences: &mut [Difference]) {
         let severity = Severity::of(&found.id, found.kind);
         let key = (found.scenario.clone(), found.effect);
         let (id, leading) = leading.entry(key).or_insert((found.id.clone(), severity));
-        if *id != found.id && severity <= *leading {
-            (found.related, found.story) = (Some(id.clone()), None);
-        }
+        found.related = (*id != found.id && severity <= *leading).then(|| id.clone());
     }
 }
 
