@@ -9,7 +9,7 @@ use toml::Spanned;
 
 /// The valid prefixes of accepted IDs: one for each kind of difference, and one for changed functions that runs need
 /// not execute.
-const PREFIXES: [&str; 8] = [
+const PREFIXES: [&str; 9] = [
     "violation:",
     "response:",
     "endpoint:",
@@ -17,6 +17,7 @@ const PREFIXES: [&str; 8] = [
     "file:",
     "measurement:",
     "log:",
+    "process:",
     "unreached:",
 ];
 

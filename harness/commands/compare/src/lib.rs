@@ -186,6 +186,7 @@ fn tidy(out: &Path) {
     let library = scenarios::library().iter();
     for name in library
         .map(|scenario| scenario.name.as_str())
+        .chain(scenarios::SURVEYS.iter().copied())
         .chain(["hunt"])
     {
         for suffix in ["", "-hold", "-kill", "-fail"] {

@@ -258,6 +258,8 @@ impl Suspect {
                 DifferenceKind::Log => self.signal.value.sqrt().min(4.0) / 2.0,
                 // A metric with labels appears at its first event, which may depend on timing.
                 DifferenceKind::Endpoint if self.facts.is_empty() => 2.0,
+                // If only one build rejects a request, all other fields differ too.
+                DifferenceKind::Response if self.id.ends_with(":error") => 15.0,
                 _ => 10.0,
             };
         };

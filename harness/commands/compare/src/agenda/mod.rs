@@ -4,6 +4,7 @@
 mod variations;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use runner::subject::Subject;
@@ -63,6 +64,8 @@ const RUNS_PER_SCENARIO: u32 = 6;
 const RETRIES_MAX: u32 = 2;
 /// Surveys touch everything briefly, so they are moderately relevant to any change.
 const SURVEY_RELEVANCE: f64 = 0.4;
+/// How many of the most promising failed calls are tried at first. Each cycle adds one.
+const ERROR_FAULTS_MIN: usize = 2;
 /// In how many scenarios a failed call is tried.
 const ERROR_FAULT_ATTEMPTS: usize = 3;
 /// The number of varied trials whose closeness is recorded separately from their scenario's.
@@ -364,7 +367,10 @@ impl<'a> Agenda<'a> {
     }
 
     fn error_fault(&mut self, changes: &Changes) -> Option<Trial> {
-        let faults = changes.error_faults().into_iter();
+        let faults = changes
+            .error_faults()
+            .into_iter()
+            .take(ERROR_FAULTS_MIN + self.turns / CYCLE.len());
         let usable = faults.filter(|fault| {
             self.uses(&fault.id) < ERROR_FAULT_ATTEMPTS
                 && !self.scenarios_reaching(changes, &fault.function).is_empty()
@@ -402,10 +408,14 @@ fn shard_seed(options: &Options<'_>) -> u64 {
 
 /// The surveys that this shard runs.
 fn surveys<'a>(options: &Options<'_>) -> VecDeque<&'a Scenario> {
-    let all = scenarios::library()
+    static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
+        scenarios::SURVEYS
+            .iter()
+            .flat_map(|name| scenarios::find(name))
+            .collect()
+    });
+    let own = ALL
         .iter()
-        .filter(|scenario| scenarios::SURVEYS.contains(&scenario.name.as_str()));
-    let own = all
         .enumerate()
         .filter(|(index, _)| options.shard.is_none_or(|shard| shard.has(*index)));
     own.map(|(_, survey)| survey).collect()
