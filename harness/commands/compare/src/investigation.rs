@@ -14,7 +14,7 @@ use crate::observation::Observation;
 use crate::suspect::{BASE, NEW, Suspect};
 use crate::trial::{Builds, Trial};
 
-/// A difference is usually confirmed once it has repeated this often. After that, only two retests run at a time.
+/// A difference is usually confirmed once it has repeated this often. After that, only one or two retests run at a time.
 const CONFIRMING_MATCHES: u32 = 7;
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";
@@ -30,7 +30,8 @@ pub(crate) struct Investigation {
     story: Option<Story>,
     /// Whether a reported difference refers to the first pair's directories.
     is_reported: bool,
-    started: u32,
+    /// The number of retests that have started.
+    pub(crate) started: u32,
     recorded: u32,
     /// Pairs of runs that finished before a pair that started earlier. They wait here, because the order of evidence
     /// must not depend on how long runs take.
@@ -67,7 +68,9 @@ impl Investigation {
             None => 0,
             Some(0) => 1,
             Some(1) if !self.suspects.iter().any(is_violation) => 1,
-            Some(matches) => CONFIRMING_MATCHES.saturating_sub(matches).max(2),
+            Some(matches) => CONFIRMING_MATCHES
+                .saturating_sub(matches)
+                .max(1 + u32::from(self.recorded > matches)),
         };
         self.started - self.recorded < limit
     }

@@ -34,24 +34,26 @@ enum Strategy {
 }
 
 /// The order in which strategies take turns. One that has nothing to run is skipped.
-const CYCLE: [Strategy; 16] = {
+const CYCLE: [Strategy; 18] = {
     use Strategy::{Closest, ErrorFault, FunctionFault, Ranked, Requests, Survey};
     [
         Ranked,
-        Survey,
         Ranked,
         Ranked,
-        ErrorFault,
         Ranked,
-        Closest,
-        Survey,
         Ranked,
         ErrorFault,
         Closest,
         Ranked,
+        Ranked,
+        Survey,
+        ErrorFault,
+        Closest,
+        Ranked,
+        Survey,
+        Ranked,
+        Closest,
         Requests,
-        Ranked,
-        Closest,
         FunctionFault,
     ]
 };
@@ -62,8 +64,8 @@ const REQUIRED_SEQUENCES: [u64; 2] = [2, 8];
 const RUNS_PER_SCENARIO: u32 = 6;
 /// How many times a required scenario is retried if it could not be compared.
 const RETRIES_MAX: u32 = 2;
-/// Surveys touch everything briefly, so they are moderately relevant to any change.
-const SURVEY_RELEVANCE: f64 = 0.4;
+/// Surveys touch everything briefly, so they are slightly relevant to any change.
+const SURVEY_RELEVANCE: f64 = 0.1;
 /// How many of the most promising failed calls are tried at first. Each cycle adds one.
 const ERROR_FAULTS_MIN: usize = 2;
 /// In how many scenarios a failed call is tried.
@@ -143,11 +145,12 @@ impl<'a> Agenda<'a> {
         for sequence in options.sequences {
             self.require(Workload::Requests(sequence.clone()), options.seed);
         }
-        let surveys = self
-            .surveys
-            .iter()
-            .map(|survey| (*survey, SURVEY_RELEVANCE));
-        for (scenario, relevance) in Vec::from_iter(surveys.chain(self.scenarios.iter().copied())) {
+        // The surveys alternate with the most relevant scenarios.
+        let mut order = self.scenarios.clone();
+        for (index, survey) in self.surveys.iter().enumerate() {
+            order.insert(order.len().min(2 * index), (survey, SURVEY_RELEVANCE));
+        }
+        for (scenario, relevance) in order {
             let mut trial = Trial::new(Workload::Scenario(scenario.clone()), options.seed);
             trial.is_required = !options
                 .optional
@@ -168,7 +171,8 @@ impl<'a> Agenda<'a> {
             for _ in 0..REQUIRED_SEQUENCES[usize::from(!changes.is_patch())] {
                 let mut trial = self.generate_requests();
                 trial.is_required = true;
-                self.queue.insert(self.surveys.len(), trial);
+                self.queue
+                    .insert(self.queue.len().min(2 * self.surveys.len()), trial);
             }
         }
         for round in 1..options.runs {

@@ -127,6 +127,8 @@ impl<'a> Scheduler<'a> {
         if self.jobs.is_empty() {
             if let Some(id) = self.next_retest() {
                 self.start_retest(id);
+            } else if self.is_about_to_end() {
+                return None;
             } else if let Some(trial) = self.next_trial() {
                 self.queue_pair(Arc::new(trial), None);
             } else if !self.clock.has_limit() {
@@ -496,7 +498,8 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-/// Puts the most serious differences first, and relates each to the first one with the same effect in its scenario.
+/// Puts the most serious differences first, and relates each to the first one in its scenario. Improvements
+/// are kept apart.
 fn arrange(differences: &mut [Difference]) {
     differences.sort_by_key(|found| {
         (
@@ -512,7 +515,7 @@ fn arrange(differences: &mut [Difference]) {
         .filter(|found| found.status != Status::Accepted)
     {
         let severity = Severity::of(&found.id, found.kind);
-        let key = (found.scenario.clone(), found.effect);
+        let key = (found.scenario.clone(), found.effect == Effect::Better);
         let (id, leading) = leading.entry(key).or_insert((found.id.clone(), severity));
         found.related = (*id != found.id && severity <= *leading).then(|| id.clone());
     }

@@ -114,6 +114,34 @@ impl Scheduler<'_> {
         }
     }
 
+    /// Whether another investigation is further ahead with the same difference.
+    fn is_tested_elsewhere(&self, own: &Investigation, suspect: &Suspect) -> bool {
+        let mut ahead = self
+            .investigations
+            .values()
+            .filter(|other| other.started > own.started);
+        ahead.any(|other| {
+            other
+                .suspects
+                .iter()
+                .any(|other| other.is_same(suspect) && other.matches == other.retests)
+        }) && !self.is_pursued(own, suspect)
+    }
+
+    /// Whether running retests will probably end the search, so that further trials would only slow them down.
+    pub(super) fn is_about_to_end(&self) -> bool {
+        let running = self
+            .investigations
+            .values()
+            .filter(|found| !found.has_room());
+        running.flat_map(|found| &found.suspects).any(|suspect| {
+            suspect.effect == Effect::Worse
+                && suspect.severity() > Severity::Telemetry
+                && suspect.matches >= 3
+                && suspect.matches == suspect.retests
+        })
+    }
+
     /// The investigation that has the eligible suspect with the highest priority.
     fn strongest(&self, is_eligible: impl Fn(&Investigation, &Suspect) -> bool) -> Option<u64> {
         let all = self.investigations.iter();
@@ -123,7 +151,9 @@ impl Scheduler<'_> {
                 .iter()
                 .map(move |suspect| (*id, found, suspect))
         });
-        let eligible = suspects.filter(|(_, found, suspect)| is_eligible(found, suspect));
+        let eligible = suspects.filter(|(_, found, suspect)| {
+            is_eligible(found, suspect) && !self.is_tested_elsewhere(found, suspect)
+        });
         let ranked = eligible.map(|(id, found, suspect)| (id, self.priority(found, suspect)));
         ranked
             .max_by(|left, right| left.1.total_cmp(&right.1))
@@ -147,7 +177,9 @@ impl Scheduler<'_> {
         let harm = match (suspect.effect, suspect.severity()) {
             (Effect::Worse, severity) if Some(severity) <= self.worst_regression() => 0.0,
             _ if self.is_new_violation(investigation, suspect) => 100.0,
-            (Effect::Worse, Severity::Violation | Severity::Behaviour) => 2.0,
+            // The base build has the same bug, so this is probably a matter of timing.
+            (Effect::Worse, Severity::Violation) => 0.3,
+            (Effect::Worse, Severity::Behaviour) => 2.0,
             (Effect::Worse, _) => 1.0,
             (Effect::Changed, _) | (Effect::Better, Severity::Violation) => 0.2,
             (Effect::Better, _) => 0.05,
