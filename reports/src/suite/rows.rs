@@ -193,6 +193,12 @@ const NAMES_MAX: usize = 8;
 pub(super) fn took(suite: &Suite) -> String {
     let about = |millis: u64| clock::about(millis.saturating_mul(1_000_000));
     match suite.scope.as_ref().and_then(|scope| scope.time_ms) {
+        // Whole minutes would make a short overrun look large.
+        Some(requested) if suite.took_ms < 600_000 => format!(
+            "{} s ({} requested)",
+            suite.took_ms.div_ceil(1_000),
+            about(requested)
+        ),
         Some(requested) => format!("{} ({} requested)", about(suite.took_ms), about(requested)),
         None => about(suite.took_ms),
     }
