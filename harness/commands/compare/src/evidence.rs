@@ -52,6 +52,16 @@ impl SequentialTest {
         self.bets.iter().sum()
     }
 
+    /// How many more matching pairs would confirm the difference, up to `limit`.
+    pub(crate) fn matches_needed(&self, limit: u32) -> u32 {
+        let mut test = self.clone();
+        let needed = (1..limit).find(|_| {
+            test.record(PairResult::Match);
+            test.is_confirmed()
+        });
+        needed.unwrap_or(limit)
+    }
+
     pub(crate) fn is_confirmed(&self) -> bool {
         self.evidence() * self.error_rate >= 1.0
     }
@@ -142,11 +152,6 @@ mod tests {
         let mut stream = Stream::new(1, "power");
         let start = || ErrorBudget::default().start_test(DifferenceKind::Violation, Effect::Worse);
         assert!((0..100).all(|_| confirms(start(), [70, 0], &mut stream)));
-        let mut test = start();
-        let needed = (1..).find(|_| {
-            test.record(PairResult::Match);
-            test.is_confirmed()
-        });
-        assert_eq!(needed, Some(5));
+        assert_eq!(start().matches_needed(40), 5);
     }
 }

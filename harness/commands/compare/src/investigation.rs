@@ -14,8 +14,6 @@ use crate::observation::Observation;
 use crate::suspect::{BASE, NEW, Suspect};
 use crate::trial::{Builds, Trial};
 
-/// A difference is usually confirmed once it has repeated this often. After that, only one or two retests run at a time.
-const CONFIRMING_MATCHES: u32 = 7;
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";
 const REQUESTS_FILE: &str = "requests.jsonl";
@@ -62,16 +60,13 @@ impl Investigation {
     }
 
     pub(crate) fn has_room(&self) -> bool {
-        let matches = self.suspects.iter().map(|suspect| suspect.matches).max();
-        let is_violation = |suspect: &Suspect| suspect.kind() == DifferenceKind::Violation;
-        let limit = match matches {
-            None => 0,
-            Some(0) => 1,
-            Some(1) if !self.suspects.iter().any(is_violation) => 1,
-            Some(matches) => CONFIRMING_MATCHES
-                .saturating_sub(matches)
-                .max(1 + u32::from(self.recorded > matches)),
-        };
+        // Of the suspects that repeated most often, the first has the highest priority.
+        let leading = self
+            .suspects
+            .iter()
+            .rev()
+            .max_by_key(|suspect| suspect.matches);
+        let limit = leading.map_or(0, Suspect::parallel_retests);
         self.started - self.recorded < limit
     }
 

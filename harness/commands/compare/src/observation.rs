@@ -10,7 +10,7 @@ use checker::run::Recorded;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use hunter::transcript::Transcript;
 use measure::limits::AFTER_FAILURE;
-use measure::{Measurement, Tolerance, Worse};
+use measure::{Measurement, Tolerance, Unit, Worse};
 use reports::suite::comparison::DifferenceKind;
 use runner::campaign::Outcome;
 use runner::run::{judging, measurements};
@@ -168,11 +168,18 @@ impl Observation {
             }
             let measurements = measurements::read(dir)?;
             observation.starved = measurements.starved;
+            // A survey sends too few requests for its speed to mean anything.
+            let has_traffic = observation.facts.is_empty();
+            let is_comparable = |row: &Measurement| {
+                has_traffic
+                    || !matches!(row.unit, Unit::Seconds | Unit::PerSecond)
+                    || row.name == "exit_time"
+            };
             // Leaders differ between runs, so the rows of single members are not comparable.
             for measurement in measurements
                 .list
                 .into_iter()
-                .filter(|row| row.member.is_none())
+                .filter(|row| row.member.is_none() && is_comparable(row))
             {
                 observation.add_measurement(measurement);
             }

@@ -364,6 +364,16 @@ impl Suspect {
         self.test.as_ref().is_some_and(SequentialTest::is_confirmed)
     }
 
+    /// How many retests are worth running at the same time.
+    pub(crate) fn parallel_retests(&self) -> u32 {
+        match &self.test {
+            Some(test) if self.matches >= 2 || self.kind() <= DifferenceKind::Response => {
+                test.matches_needed(self.matches + 3)
+            }
+            _ => 1,
+        }
+    }
+
     pub(crate) fn evidence(&self) -> f64 {
         self.test.as_ref().map_or(1.0, SequentialTest::evidence)
     }
