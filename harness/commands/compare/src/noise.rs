@@ -63,7 +63,8 @@ impl Noise {
         let record = self.by_value.get(key(id)).copied().unwrap_or_default();
         let [agreeing, opposite] =
             [new_is_higher, !new_is_higher].map(|side| record.sightings[usize::from(side)]);
-        let doubts = f64::from(opposite + record.dismissals) + record.spread.floor();
+        // Noise in other scenarios must not rule out the retest of a large difference in one.
+        let doubts = f64::from(opposite.min(2) + record.dismissals) + record.spread.sqrt().floor();
         f64::from(agreeing.clamp(1, 9)).sqrt() / (1.0 + doubts).powi(2)
     }
 }
