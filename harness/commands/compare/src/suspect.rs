@@ -137,6 +137,12 @@ pub(crate) fn find(
     if pair.iter().any(has_deviated) {
         suspects.retain(|suspect| !suspect.id.starts_with("measurement:metric:"));
     }
+    // A cluster that has failed uses fewer resources, which is not an improvement.
+    if has_deviated(&pair[NEW]) {
+        suspects.retain(|suspect| {
+            suspect.effect == Effect::Worse || suspect.severity() > Severity::Measured
+        });
+    }
     // A resource and its growth are one difference. A second test would only use up the false-alarm budget.
     let differing = BTreeSet::from_iter(suspects.iter().map(|suspect| suspect.id.clone()));
     suspects.retain(|suspect| {

@@ -138,6 +138,11 @@ impl<'a> Scheduler<'a> {
         self.jobs.pop_front()
     }
 
+    /// The share of the required trials that should have started, but has not.
+    fn suite_lag(&self) -> f64 {
+        self.clock.required_share().min(1.0) - self.agenda.required_progress()
+    }
+
     fn next_trial(&mut self) -> Option<Trial> {
         if self.is_ending() {
             // Different releases may differ in many ways. The first to be confirmed must not hide a violation.
@@ -146,8 +151,11 @@ impl<'a> Scheduler<'a> {
                 .next_required()
                 .filter(|_| !self.changes.is_patch());
         }
-        let is_behind = self.agenda.required_progress() < self.clock.required_share().min(1.0);
-        let time_left = self.clock.search_time_left().filter(|_| !is_behind);
+
+        let time_left = self
+            .clock
+            .search_time_left()
+            .filter(|_| self.suite_lag() <= 0.0);
         let trial = time_left.and_then(|time_left| self.agenda.next(&self.changes, time_left));
         trial.or_else(|| self.agenda.next_required())
     }

@@ -11,6 +11,8 @@ use crate::suspect::Suspect;
 const BACKGROUND_SHARE: u64 = 7;
 /// The strength from which a difference that has repeated once is probably real.
 const LARGE_STRENGTH: f64 = 4.0;
+/// The share of the required trials by which retests of metrics and log lines may delay them.
+const SUITE_LAG_MAX: f64 = 0.25;
 /// Suspects with a lower priority are retested only along with others.
 const PRIORITY_MIN: f64 = 0.5;
 
@@ -24,7 +26,11 @@ impl Scheduler<'_> {
         let urgent = || {
             self.strongest(|investigation, suspect| {
                 let is_violation = suspect.severity() == Severity::Violation;
-                self.is_urgent(investigation, suspect)
+                // The search goes on after a different metric, so its retests must leave time for the suite.
+                let must_wait =
+                    suspect.severity() == Severity::Telemetry && self.suite_lag() > SUITE_LAG_MAX;
+                !must_wait
+                    && self.is_urgent(investigation, suspect)
                     && investigation.has_room()
                     && clock.allows_retest(investigation.run_time(), is_violation)
             })
