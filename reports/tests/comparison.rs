@@ -101,6 +101,7 @@ fn a_regression_is_shown_once_with_its_story() {
         }
     }
     let [text, html, junit, _, annotations] = all_formats(&results);
+    assert!(text.contains("difference = \"log:corrupt\""), "{text}");
     assert!(
         text.contains("Changed      endpoint:/debug") && !text.contains("noise"),
         "{text}"

@@ -72,8 +72,7 @@ pub(crate) fn effect_of_number(
 ) -> Effect {
     let Some(measurement) = measurement else {
         return match metric(id) {
-            Some(_) if new > base => Effect::Better,
-            Some(name) => worse_if(is_stable(name), Effect::Changed),
+            Some(name) => worse_if(new < base && is_stable(name), Effect::Changed),
             None => worse_if(new > base, Effect::Better),
         };
     };

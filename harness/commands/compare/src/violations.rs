@@ -68,7 +68,11 @@ impl BaseViolations {
 
     /// Whether this is a new violation of a safety guarantee.
     pub(crate) fn rules_out_pass(&self, scenario: &str, id: &str, signal: &Signal) -> bool {
-        self.is_new(scenario, id, signal)
-            && !TIMED.contains(&signal.guarantee.as_deref().unwrap_or_default())
+        self.is_new(scenario, id, signal) && !is_timed(id)
     }
+}
+
+/// Whether this is the ID of a violation that depends on a time limit.
+pub(crate) fn is_timed(id: &str) -> bool {
+    TIMED.iter().any(|guarantee| id.starts_with(guarantee))
 }

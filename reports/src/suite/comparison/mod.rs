@@ -24,6 +24,9 @@ pub use text::text;
 const BRIEF_VALUE_MAX: usize = 80;
 const ACCEPT_HINT: &str = "If this is intended, add to the --known file:";
 
+/// The HTML page has the `[[accept]]` entries of any further related differences.
+const RELATED_ENTRIES_MAX: usize = 3;
+
 /// The content of a comparison's `results.json`: the comparison, and a suite header that names the two builds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Results {
@@ -234,6 +237,16 @@ impl Difference {
             let id = toml_string(&self.id);
             format!("[[accept]]\ndifference = {id}\nreason = \"\"  # say why this is intended")
         })
+    }
+
+    /// Like [`Self::accept_entry`], followed by entries for the first related regressions, which would fail the next
+    /// comparison.
+    fn accept_entries(&self, related: &[&Self]) -> Option<String> {
+        let regressions = related.iter().filter(|other| other.is_regression());
+        let others = regressions
+            .take(RELATED_ENTRIES_MAX)
+            .filter_map(|other| other.accept_entry());
+        Some(others.fold(self.accept_entry()?, |text, entry| text + "\n" + &entry))
     }
 
     fn label(&self) -> &'static str {

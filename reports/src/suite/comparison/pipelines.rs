@@ -24,7 +24,7 @@ fn details(results: &Results, difference: &Difference, related: &[&Difference]) 
     lines.extend(facts.map(|(name, value)| format!("{name}: {value}")));
     lines.extend(
         difference
-            .accept_entry()
+            .accept_entries(related)
             .map(|entry| format!("{ACCEPT_HINT}\n{entry}")),
     );
     lines.extend(
@@ -138,7 +138,7 @@ fn finding_section(results: &Results, Finding { main, related }: &Finding<'_>) -
     for (_, command) in results.commands(main) {
         let _ = writeln!(text, "{}", code_block(&command));
     }
-    if let Some(entry) = main.accept_entry() {
+    if let Some(entry) = main.accept_entries(related) {
         let _ = writeln!(text, "{ACCEPT_HINT}\n\n{}", fenced("toml", &entry));
     }
     text + &folded_list("Related differences", related)

@@ -76,7 +76,7 @@ fn add_finding(text: &mut Text<'_>, results: &Results, finding: &Finding<'_>, pl
     for (name, command) in results.commands(difference) {
         text.command(&label(name), &command);
     }
-    if let Some(entry) = difference.accept_entry() {
+    if let Some(entry) = difference.accept_entries(&finding.related) {
         text.paragraph(&label("Accept"), ACCEPT_HINT);
         for line in entry.lines() {
             text.line(&(label("") + line));

@@ -26,7 +26,7 @@ use crate::noise::Noise;
 use crate::observation::{METRIC_FAMILY, Observation, RunStatus};
 use crate::suspect::{self, BASE, NEW, Suspect};
 use crate::trial::{Builds, Trial, Workload};
-use crate::violations::BaseViolations;
+use crate::violations::{BaseViolations, is_timed};
 
 /// The maximum number of suspected differences kept per trial, and of trials that wait for retests. The weakest are
 /// dropped.
@@ -515,6 +515,7 @@ fn arrange(differences: &mut [Difference]) {
             found.effect,
             std::cmp::Reverse(Severity::of(&found.id, found.kind)),
             found.kind,
+            is_timed(&found.id),
         )
     });
     let mut leading = BTreeMap::new();
