@@ -120,11 +120,20 @@ impl Server {
     /// Fails with [`Error::MemberNotFound`], [`Error::MemberNotLearner`], [`Error::LearnerNotReady`],
     /// [`Error::MemberNotEnoughStarted`], and those of [`Self::request`].
     pub async fn member_promote(&self, caller: &Caller, id: u64) -> Result<(), Error> {
+        self.promote_and_list(caller, id).await.map(drop)
+    }
+
+    /// Returns the leader's member list, since a follower may not have applied the promotion yet.
+    pub(crate) async fn promote_and_list(
+        &self,
+        caller: &Caller,
+        id: u64,
+    ) -> Result<Vec<pb::Member>, Error> {
         self.admin(caller).await?;
         let request = pb::MemberPromoteRequest { id };
         let here = || self.promote_here(id);
-        self.on_leader(peers::PROMOTE, &request, here).await?;
-        Ok(())
+        let response = self.on_leader(peers::PROMOTE, &request, here).await?;
+        Ok(response.members)
     }
 
     /// Promotes a learner. Runs on the leader, because only the leader knows the learner's progress.

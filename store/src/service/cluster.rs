@@ -80,10 +80,13 @@ impl pb::cluster_server::Cluster for ClusterService {
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
         let caller = admit(&self.0, &request, false)?;
-        self.0.member_promote(&caller, request.get_ref().id).await?;
+        let members = self
+            .0
+            .promote_and_list(&caller, request.get_ref().id)
+            .await?;
         Ok(Response::new(pb::MemberPromoteResponse {
             header: Some(self.0.header_without_revision()),
-            members: self.0.members(),
+            members,
         }))
     }
 }
