@@ -65,6 +65,7 @@ pub(crate) struct Trial {
     pub(crate) is_required: bool,
     /// Whether the base build runs only if the new build reaches a changed function.
     pub(crate) is_probe: bool,
+    planned_time: OnceLock<Duration>,
     prepared: OnceLock<Result<[PreparedRun; 2], String>>,
 }
 
@@ -149,6 +150,7 @@ impl Trial {
             seed,
             is_required: false,
             is_probe: false,
+            planned_time: OnceLock::new(),
             prepared: OnceLock::new(),
         }
     }
@@ -172,9 +174,11 @@ impl Trial {
     }
 
     pub(crate) fn planned_time(&self) -> Duration {
-        self.workload
-            .scenario()
-            .map_or(SETUP_TIME, |scenario| planned_time(scenario, self.seed))
+        *self.planned_time.get_or_init(|| {
+            self.workload
+                .scenario()
+                .map_or(SETUP_TIME, |scenario| planned_time(scenario, self.seed))
+        })
     }
 
     pub(crate) fn sequence(&self) -> Option<&Sequence> {
