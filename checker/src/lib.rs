@@ -38,6 +38,7 @@ pub mod judge;
 pub mod known;
 pub mod linearizable;
 pub mod run;
+pub mod segments;
 mod state;
 pub mod transactions;
 pub mod verdict;

@@ -153,6 +153,7 @@ pub(crate) fn purpose(purpose: Purpose) -> &'static str {
         Purpose::AuthDenied => "auth: denied",
         Purpose::AuthOutdated => "auth: old token",
         Purpose::Accounts => "auth: lists",
+        Purpose::Boundary => "end of a segment",
         Purpose::Implied => "part of a Lock or Election call",
         Purpose::MemberLists => "final member list",
         Purpose::WindDown => "wind-down",

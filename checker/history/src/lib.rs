@@ -27,6 +27,7 @@ mod reader;
 mod request;
 mod response;
 mod samples;
+mod segments;
 pub mod words;
 
 pub use archive::is_tar;
@@ -59,6 +60,7 @@ pub use samples::{
     Expectation, ExpectationOutcome, Hang, HangStage, HealthProbe, LogMatches, ResourceSample,
     SchedulerSample,
 };
+pub use segments::{Boundary, StartState};
 
 use serde::{Deserialize, Serialize};
 

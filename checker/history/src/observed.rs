@@ -7,7 +7,7 @@ use super::clients::ClientEvent;
 use super::ended::{NoExit, ProcessEvent};
 use super::machine::Exhaustion;
 use super::samples::{Expectation, Hang, HealthProbe, LogMatches, ResourceSample, SchedulerSample};
-use super::{Footer, Header, Outcome, Request};
+use super::{Boundary, Footer, Header, Outcome, Request, StartState};
 
 /// One line of `faults.jsonl`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -79,6 +79,15 @@ pub enum ObservationRecord {
     Hang(Hang),
     /// The revisions that changed the run's keys, in a cluster that has other writers.
     OwnRevisions(OwnRevisions),
+    /// The last record of a sealed segment.
+    Boundary(Boundary),
+    /// The first record of a later segment, which cannot be checked without the state that the earlier ones left.
+    Continued {
+        /// The number of earlier segments.
+        sealed: u32,
+    },
+    /// The data with which a later segment starts. It is added when the segment is read, and not stored in this file.
+    Start(Box<StartState>),
     /// A remark by the harness, for example why something could not be judged.
     Note {
         at: u64,
@@ -163,6 +172,8 @@ pub enum Purpose {
     /// A request that a member may have sent on behalf of a Lock or Election call, whose ID is in [`Asked::round`]. It
     /// is derived when a run is read, and never stored.
     Implied,
+    /// At the end of a segment: a read of the keys or leases with which the next one starts.
+    Boundary,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

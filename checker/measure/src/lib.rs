@@ -14,6 +14,7 @@ mod machine;
 mod measurement;
 mod readings;
 mod resources;
+mod segments;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -24,6 +25,7 @@ pub use catalog::{GROWTH, describe, names};
 pub use health::HEALTH_PATHS;
 pub use measurement::{Measurement, Measurements, Tolerance, Unit, Worse};
 pub use resources::{HTTP_PATHS, is_resource_family, is_settled, parse_metrics};
+pub use segments::SegmentSummary;
 pub use timeline::{Bucket, Latency, Timeline};
 pub use windows::is_wait;
 

@@ -45,6 +45,7 @@ use crate::history::{
     Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent, Purpose,
     Request,
 };
+use crate::segments::Carryover;
 use crate::state::LocalWindows;
 
 /// Properties of the store and the plan that the records do not contain.
@@ -111,15 +112,27 @@ pub struct Run<'a> {
     traffic: usize,
     places: HashMap<OperationId, usize>,
     local_windows: OnceLock<LocalWindows>,
+    carryover: Option<&'a Carryover>,
 }
 
 impl<'a> Run<'a> {
     /// A part of this run's records, with the same assumptions.
-    pub(crate) fn part<'p>(&self, recorded: &'p Recorded) -> Run<'p> {
+    pub(crate) fn part<'p>(&'p self, recorded: &'p Recorded) -> Run<'p> {
         let mut part = Run::of(recorded, self.about.clone());
         part.left_out = self.left_out.clone();
         part.conformance = self.conformance.clone();
+        part.carryover = self.carryover;
         part
+    }
+
+    /// Makes this a later segment of a long run. Its records must have been [extended](Carryover::prepend_to).
+    pub fn continue_from(&mut self, carryover: &'a Carryover) {
+        self.carryover = Some(carryover);
+    }
+
+    /// What earlier segments left for this one; `None` if there are none.
+    pub fn carryover(&self) -> Option<&'a Carryover> {
+        self.carryover
     }
 
     pub(crate) fn local_windows(&self) -> &LocalWindows {

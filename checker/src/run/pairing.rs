@@ -53,6 +53,7 @@ impl<'a> Run<'a> {
             recorded,
             about,
             local_windows: std::sync::OnceLock::new(),
+            carryover: None,
 
             conformance: super::Conformance::default(),
 

@@ -21,11 +21,14 @@ use checker::history::{
 };
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, trace};
 
 use crate::clock::RunClock;
 use crate::secrets::Secrets;
+
+/// The files that a recorder writes.
+pub const RECORD_FILES: [&str; 3] = ["history.jsonl.gz", "faults.jsonl", "observations.jsonl"];
 
 const QUEUE_RECORDS_MAX: usize = 16_384;
 
@@ -42,6 +45,8 @@ enum QueueEntry {
     Observation(ObservationRecord),
     /// A harness request that is about to be sent. Its record is written when the response arrives.
     RequestStarted(Asked),
+    /// Completes the files with a last observation, moves them to a directory, and starts new ones.
+    Seal(Box<ObservationRecord>, PathBuf, oneshot::Sender<()>),
 }
 
 impl QueueEntry {
@@ -70,7 +75,7 @@ impl QueueEntry {
             Self::Observation(ObservationRecord::Note { text, .. }) => debug!(text, "note"),
             Self::Observation(record) => trace!("{}", json(record)),
             Self::Fault(record) => trace!("{}", json(record)),
-            Self::RequestStarted(_) => {}
+            Self::RequestStarted(_) | Self::Seal(..) => {}
         }
     }
 }
@@ -91,6 +96,7 @@ pub struct Recorder {
     clock: RunClock,
     operations: Arc<AtomicU64>,
     observations: Arc<AtomicU64>,
+    segment_bytes: Arc<AtomicU64>,
     failure: watch::Sender<Option<String>>,
     abandoned: Arc<AtomicBool>,
     secrets: Arc<OnceLock<Arc<Secrets>>>,
@@ -120,6 +126,7 @@ impl Recorder {
         let failure = watch::Sender::new(None);
         let failed = failure.clone();
         let abandoned = Arc::new(AtomicBool::new(false));
+        let segment_bytes = files.bytes.clone();
         let no_footers = abandoned.clone();
         let thread = std::thread::Builder::new()
             .name("recorder".into())
@@ -135,6 +142,7 @@ impl Recorder {
             clock,
             operations: Arc::default(),
             observations: Arc::default(),
+            segment_bytes,
             failure,
             abandoned,
             secrets: Arc::default(),
@@ -180,6 +188,23 @@ impl Recorder {
 
     pub fn operations(&self) -> u64 {
         self.operations.load(Ordering::Relaxed)
+    }
+
+    /// The uncompressed size of the records since the last [`Self::seal`].
+    pub fn segment_bytes(&self) -> u64 {
+        self.segment_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Ends a segment: completes the record files with `last`, moves them into `dir`, and goes on in new files. A
+    /// request of the harness that is in flight is recorded in those.
+    pub async fn seal(&self, last: ObservationRecord, dir: PathBuf) -> Result<(), RecorderGone> {
+        let (done, sealed) = oneshot::channel();
+        self.queue(QueueEntry::Seal(Box::new(last), dir, done))
+            .await?;
+        match sealed.await {
+            Ok(()) => Ok(()),
+            Err(_) => Err(RecorderGone(self.failed().await)),
+        }
     }
 
     /// Aborts the run because the harness itself failed. Later records would say nothing about the store.
@@ -372,22 +397,38 @@ struct StreamFiles {
     /// Harness requests that have no response yet.
     in_flight: BTreeMap<u64, Asked>,
     marked_at: u64,
+    dir: PathBuf,
+    /// The number of earlier segments.
+    sealed: u32,
+    /// The size of the records in these files.
+    bytes: Arc<AtomicU64>,
 }
 
 impl StreamFiles {
     fn create(dir: &Path, clock: RunClock, build: &str) -> anyhow::Result<Self> {
+        let header = Header {
+            stream: Stream::History,
+            major: SCHEMA_MAJOR,
+            minor: SCHEMA_MINOR,
+            build: build.to_owned(),
+            clock: clock.pair(),
+
+            mark: None,
+        };
+        Self::with_header(dir, header, Arc::default())
+    }
+
+    fn with_header(dir: &Path, header: Header, bytes: Arc<AtomicU64>) -> anyhow::Result<Self> {
+        let [history, faults, observations] = RECORD_FILES.map(|name| dir.join(name));
+        bytes.store(0, Ordering::Relaxed);
         let mut files = Self {
-            header: Header {
-                stream: Stream::History,
-                major: SCHEMA_MAJOR,
-                minor: SCHEMA_MINOR,
-                build: build.to_owned(),
-                clock: clock.pair(),
-                mark: None,
-            },
-            history: LineWriter::compressed(dir.join("history.jsonl.gz"))?,
-            faults: LineWriter::create(dir.join("faults.jsonl"))?,
-            observations: LineWriter::create(dir.join("observations.jsonl"))?,
+            header,
+            history: LineWriter::compressed(history)?,
+            faults: LineWriter::create(faults)?,
+            observations: LineWriter::create(observations)?,
+            dir: dir.to_owned(),
+            sealed: 0,
+            bytes,
             in_flight: BTreeMap::new(),
             marked_at: 0,
         };
@@ -417,9 +458,9 @@ impl StreamFiles {
         abandoned: &AtomicBool,
     ) -> anyhow::Result<()> {
         while let Some(first) = lines.blocking_recv() {
-            self.write(first)?;
+            self.write(first, clock)?;
             while let Ok(more) = lines.try_recv() {
-                self.write(more)?;
+                self.write(more, clock)?;
             }
             self.flush()?;
             // Waking this thread for every record would cost the clients more than the writing does.
@@ -428,6 +469,31 @@ impl StreamFiles {
         if abandoned.load(Ordering::SeqCst) {
             return self.mark(clock.now());
         }
+        self.write_footers(clock)
+    }
+
+    fn seal(&mut self, dir: &Path, clock: RunClock) -> anyhow::Result<()> {
+        self.write_footers(clock)?;
+        for name in RECORD_FILES {
+            std::fs::rename(self.dir.join(name), dir.join(name))
+                .with_context(|| format!("cannot move {name} to {}", dir.display()))?;
+        }
+        let header = Header {
+            clock: clock.pair(),
+
+            ..self.header.clone()
+        };
+        let sealed = self.sealed + 1;
+        *self = Self {
+            sealed,
+            ..Self::with_header(&self.dir, header, self.bytes.clone())?
+        };
+        self.observations
+            .write(&ObservationRecord::Continued { sealed })?;
+        self.flush()
+    }
+
+    fn write_footers(&mut self, clock: RunClock) -> anyhow::Result<()> {
         let footer = |of: &LineWriter| Footer {
             clock: clock.pair(),
             records: of.records_after_header(),
@@ -442,20 +508,35 @@ impl StreamFiles {
         self.flush()
     }
 
-    fn write(&mut self, (at, line): (u64, QueueEntry)) -> anyhow::Result<()> {
+    fn write(&mut self, (at, line): (u64, QueueEntry), clock: RunClock) -> anyhow::Result<()> {
         match line {
-            QueueEntry::History(record) => self.history.write(&record)?,
+            QueueEntry::History(record) => {
+                self.history.write(&record)?;
+                if let Record::Invoke(invoke) = &record {
+                    self.history.bytes += value_bytes(&invoke.request);
+                }
+            }
             QueueEntry::Fault(record) => self.faults.write(&record)?,
             QueueEntry::Observation(record) => {
                 if let ObservationRecord::Asked(asked) = &record {
                     self.in_flight.remove(&asked.id);
+                    self.observations.bytes += value_bytes(&asked.request);
                 }
                 self.observations.write(&record)?;
             }
             QueueEntry::RequestStarted(asked) => {
                 self.in_flight.insert(asked.id, asked);
             }
+            QueueEntry::Seal(last, dir, done) => {
+                self.observations.write(&*last)?;
+                self.seal(&dir, clock)?;
+                let _ = done.send(());
+            }
         }
+        self.bytes.store(
+            self.history.bytes + self.observations.bytes,
+            Ordering::Relaxed,
+        );
         if at >= self.marked_at + MARK_EVERY_NS {
             self.mark(at)?;
         }
@@ -494,10 +575,19 @@ impl StreamFiles {
     }
 }
 
+/// The size of the values that a request writes. The files abbreviate their padding, but a check holds all of it.
+fn value_bytes(request: &Request) -> u64 {
+    request
+        .puts()
+        .map(|put| put.value.as_slice().len() as u64)
+        .sum()
+}
+
 struct LineWriter {
     path: PathBuf,
     file: Box<dyn Write + Send>,
     count: u64,
+    bytes: u64,
 }
 
 impl LineWriter {
@@ -508,6 +598,7 @@ impl LineWriter {
             path,
             file: Box::new(BufWriter::with_capacity(1 << 16, file)),
             count: 0,
+            bytes: 0,
         })
     }
 
@@ -533,6 +624,7 @@ impl LineWriter {
             .and_then(|()| self.file.write_all(b"\n"))
             .with_context(|| format!("cannot write {}", self.path.display()))?;
         self.count += 1;
+        self.bytes += line.len() as u64;
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use clap::Args as ClapArgs;
 use runner::run::judging::read_verdict;
 use runner::run::run_dir;
 use runner::system::console::outln;
+use runner::system::size::parse_size;
 use runner::system::usage::usage;
 
 use crate::cli::conclusion::Conclusion;
@@ -24,7 +25,7 @@ directories belong to the store, and are not searched for added files.";
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
     /// Maximum total size of the run directories, for example 500MiB or 2GiB.
-    #[arg(long, value_parser = size)]
+    #[arg(long, value_parser = parse_size)]
     max_size: u64,
     /// Parent directory of the run directories.
     #[arg(long, default_value = "runs")]
@@ -32,28 +33,6 @@ pub(super) struct Args {
     /// Delete runs that violated a guarantee too.
     #[arg(long)]
     violated: bool,
-}
-
-/// A size below this many bytes that was passed without a unit is probably a mistake.
-const SMALL: u64 = 1 << 20;
-
-pub(super) fn size(text: &str) -> Result<u64, String> {
-    let units = [("GiB", 30), ("MiB", 20), ("KiB", 10), ("B", 0), ("", 0)];
-    let mut sizes = units.into_iter().filter_map(|(unit, shift)| {
-        let number: u64 = text.strip_suffix(unit)?.parse().ok()?;
-        Some((unit, number, shift))
-    });
-    let (unit, number, shift) = sizes
-        .next()
-        .ok_or("expected a size such as 500MiB or 2GiB")?;
-    // No run is that small, and every one would be deleted.
-    if unit.is_empty() && (1..SMALL).contains(&number) {
-        return Err(format!(
-            "that is {number} bytes: is {number}MiB or {number}GiB meant? For bytes, write {number}B"
-        ));
-    }
-    let bytes = number.checked_mul(1 << shift);
-    bytes.ok_or_else(|| "that is too large".into())
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
@@ -143,16 +122,5 @@ mod tests {
         assert!(!may_be_violated(dir.path()));
         std::fs::write(dir.path().join("verdict.json"), r#"{"major":99}"#).unwrap();
         assert!(may_be_violated(dir.path()));
-    }
-
-    #[test]
-    fn sizes_are_in_binary_units() {
-        assert_eq!(size("2GiB"), Ok(2 << 30));
-        assert_eq!(size("0"), Ok(0));
-        assert_eq!(size("5B"), Ok(5));
-        assert_eq!(size("500000000"), Ok(500_000_000));
-        assert!(size("5").unwrap_err().contains("5GiB"));
-        assert!(size("2GB").is_err());
-        assert!(size("99999999999GiB").is_err());
     }
 }

@@ -122,7 +122,7 @@ pub(super) struct Args {
     allow_cluster_wide: Vec<Feature>,
     /// With --endpoints: the most that all runs together may write. It never exceeds a third of the room below a
     /// reported quota [default: that third, or 16MiB if the quota is not reported].
-    #[arg(long, value_name = "SIZE", requires = "endpoints", value_parser = super::prune::size)]
+    #[arg(long, value_name = "SIZE", requires = "endpoints", value_parser = runner::system::size::parse_size)]
     write_budget: Option<u64>,
 }
 

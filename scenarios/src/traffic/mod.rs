@@ -16,13 +16,6 @@ use crate::draw::{Dist, HOUR, MS, SECOND, Unit};
 use crate::fields::Fields;
 use crate::stream::Stream;
 
-/// The requests per second that an unthrottled client reaches. A higher limit has no effect.
-const UNTHROTTLED_RATE: u64 = 500;
-
-/// The approximate maximum number of requests in a run. The whole history is checked in memory, so longer runs
-/// throttle their clients.
-const REQUESTS_MAX: u64 = 500_000;
-
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrafficPlan {
     /// The minimum duration of the traffic, in milliseconds. Clients continue until the last step is done.
@@ -133,7 +126,7 @@ pub(crate) fn read(
     }
     let members = f.draft.cast.members + f.draft.cast.added;
     let pinned = (1..=members).flat_map(|member| (0..clients as usize).map(move |c| (member, c)));
-    let mut clients: Vec<_> = pinned
+    let clients: Vec<_> = pinned
         .zip(1..)
         .map(|((member, c), id)| ClientPlan {
             id,
@@ -150,18 +143,6 @@ pub(crate) fn read(
         .collect();
     let watchers = watchers::read(&mut f, &profile.name, members, clients.len() as u32);
     f.finish();
-    if let Some(time_ms) = overrides.time_ms {
-        // Count only the clients that run at the same time. Every write also yields an event for each watcher.
-        let present =
-            clients.len() as u64 / u64::from(members.max(1)) * u64::from(f.draft.cast.members);
-        let received = present * (1 + watchers.len() as u64 / u64::from(members.max(1)));
-        let most = REQUESTS_MAX * 1_000 / (time_ms.max(1) * received.max(1));
-        if most < UNTHROTTLED_RATE && (rate == 0 || most < u64::from(rate)) {
-            let rate = most.max(1) as u32;
-            clients.iter_mut().for_each(|client| client.rate = rate);
-            f.note("clients.*.rate", &format!("{rate}, for so long a time"));
-        }
-    }
     TrafficPlan {
         time_ms: overrides.time_ms.unwrap_or(time_ms),
         request_timeout_ms,

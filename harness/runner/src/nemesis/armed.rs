@@ -125,6 +125,11 @@ impl Nemesis {
         table.get(name).is_some_and(|fault| fault.is_armed)
     }
 
+    pub(super) async fn is_any_armed(&self) -> bool {
+        let table = self.faults.table.lock().await;
+        table.values().any(|fault| fault.is_armed)
+    }
+
     /// Whether an armed fault holds a thread, or is optional and so need not.
     pub(super) async fn may_hold_thread(&self, name: &str) -> bool {
         let table = self.faults.table.lock().await;

@@ -3,6 +3,7 @@
 mod accounts;
 mod act;
 mod armed;
+mod boundaries;
 mod clients;
 mod data;
 mod disk;
@@ -35,6 +36,7 @@ use tokio::task::JoinSet;
 pub use self::clients::{ClientActivity, ClientUsage};
 pub use self::requested::FaultReceipt;
 use crate::cluster::ShutdownHang;
+use crate::run::segments::{Moment, Sealer};
 use crate::workload::admin::Admin;
 pub use crate::workload::setup::account;
 use crate::workload::traffic::Gate;
@@ -75,6 +77,7 @@ pub struct Nemesis {
     lock_clients: Arc<AtomicU32>,
     /// The TTL of simple auth tokens, if the plan sets it.
     token_ttl: Option<Duration>,
+    sealer: Option<Arc<Sealer>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -118,6 +121,7 @@ impl Nemesis {
             off_course: Arc::default(),
             spare_ports: probes::SparePorts::default(),
             lock_clients: Arc::default(),
+            sealer: None,
             token_ttl: (plan.auth_token_ttl()).map(|seconds| Duration::from_secs(seconds.into())),
         }
     }
@@ -158,6 +162,20 @@ impl Nemesis {
             } else if time_failing >= FAILED_STEPS_LIMIT {
                 continue;
             }
+            while let Some(done) = background.try_join_next() {
+                count(&mut tally, done??);
+            }
+            let mut delay = Duration::from_micros(step.after_us);
+            if background.is_empty() && step.when.is_none() {
+                let moment = if next_round {
+                    Moment::Calm
+                } else {
+                    Moment::BetweenSteps
+                };
+                self.seal_if_due(plan, moment).await?;
+                self.idle_until(plan, Instant::now() + std::mem::take(&mut delay), false)
+                    .await?;
+            }
             tally.rounds += u64::from(next_round || tally.rounds == 0);
             on_step(step.action.name());
             let began = Instant::now();
@@ -165,7 +183,7 @@ impl Nemesis {
             let due = tokio::select! {
                 biased;
                 _ = stopped.wait_for(|stopped| *stopped) => break,
-                due = self.wait_until_due(step) => due,
+                due = self.wait_until_due(step, delay) => due,
             };
             if let Err(why) = due {
                 let failed = (FaultPhase::Failed, format!("{why:#}"));
@@ -197,11 +215,13 @@ impl Nemesis {
     }
 
     /// Waits for a step's event, and then for its delay.
-    async fn wait_until_due(&self, step: &Step) -> anyhow::Result<()> {
+    async fn wait_until_due(&self, step: &Step, delay: Duration) -> anyhow::Result<()> {
         if let Some(when) = &step.when {
             self.wait(when).await?;
         }
-        tokio::time::sleep(Duration::from_micros(step.after_us)).await;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         Ok(())
     }
 

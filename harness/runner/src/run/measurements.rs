@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{Folder, ObservationRecord, read_text};
+use checker::history::{ObservationRecord, read_text};
 use checker::run::Run;
 use checker::verdict::{CheckReport, Guarantee};
 use measure::Measurements;
@@ -23,9 +23,7 @@ pub fn read(dir: &Path) -> anyhow::Result<Measurements> {
         Ok(text) => {
             serde_json::from_str(&text).with_context(|| format!("{} is malformed", path.display()))
         }
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            judging::with_run(dir, Folder::Dir(dir), |_, run| Ok(measure::measure(run)))
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => judging::measure(dir),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }
 }

@@ -7,6 +7,7 @@ pub mod judging;
 pub mod measurements;
 pub mod progress;
 pub mod run_dir;
+pub mod segments;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,7 +22,7 @@ use client::recorder::Recorder;
 use client::rpc::Endpoint;
 use futures_util::future::{BoxFuture, try_join};
 use reports::Story;
-use scenarios::plan::{Action, Plan, StepPhase};
+use scenarios::plan::{Action, Plan, StepPhase, about};
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -33,6 +34,7 @@ use crate::cluster::sparse::make_sparse;
 use crate::cluster::{self, Cluster, Program, SERVICES_DIR};
 use crate::nemesis::{Nemesis, Tally};
 use crate::run::progress::Progress;
+use crate::run::segments::Sealer;
 use crate::system::signals;
 use crate::system::usage::usage;
 use crate::workload::admin::Admin;
@@ -87,7 +89,7 @@ pub async fn run(
     progress: &Progress,
 ) -> anyhow::Result<RunSummary> {
     let typed = options.typed;
-    let judge = move |dir: &Path| judging::judge_and_write(dir, typed);
+    let judge = move |dir: &Path| judging::judge_and_report(dir, typed);
     run_and_judge(plan, options, progress, Box::new(judge)).await
 }
 
@@ -182,6 +184,7 @@ pub async fn record<T>(
     let _held = signals::held();
     // Teardown has its own time limits.
     let _deferred = signals::defer_exit(Duration::MAX);
+    segments::Policy::from_environment()?;
     require_space(&options.out, plan.cluster.members)?;
     let seed = plan
         .seed
@@ -212,11 +215,14 @@ pub async fn record<T>(
     drop(recorder);
     let written = tokio::task::spawn_blocking(move || writer.finish()).await?;
     match (driven, written) {
-        (Ok(result), Ok(())) => Ok(Driven {
-            dir,
-            operations,
-            result,
-        }),
+        (Ok(result), Ok(())) => {
+            segments::promote_failed(&dir)?;
+            Ok(Driven {
+                dir,
+                operations,
+                result,
+            })
+        }
         (Err(error), _) | (Ok(_), Err(error)) => {
             // Members' WAL files are preallocated and mostly empty.
             let _ = make_sparse(&dir.join("members"));
@@ -333,13 +339,22 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     };
     let clients = start_clients(plan, admin, &shared);
     let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);
-    let walk = nemesis.walk(plan, StepPhase::Traffic, end, |step| progress.now(step));
-    let traffic = async {
-        let walked = walk.await;
-        if !nemesis.has_given_up() {
-            let _ = tokio::time::timeout_at(end.into(), shared.wait_stopped()).await;
+    let long_run = progress.long_run();
+    long_run.set_traffic_end(Some(end));
+    let sealer = Arc::new(Sealer::new(admin, &shared, long_run.clone())?);
+    let nemesis = nemesis.with_sealer(sealer.clone());
+    let on_step = |step: &str| {
+        progress.now(step);
+        if about(step).is_some_and(|action| !action.quiet) {
+            long_run.add_fault();
         }
-        walked
+    };
+    let traffic = async {
+        let walked = nemesis.walk(plan, StepPhase::Traffic, end, on_step).await?;
+        if !nemesis.has_given_up() {
+            nemesis.idle_until(plan, end, true).await?;
+        }
+        Ok(walked)
     };
     // A step that has begun is not dropped, since its requests must be recorded.
     let stop_at_shortage = async {
@@ -350,11 +365,20 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     };
     let walked = tokio::select! {
         never = stop_at_shortage => never,
+        failed = sealer.wait_for_failure() => failed.map(|()| Tally::default()),
         walked = sampler.during(&shared.gate, traffic) => walked.and_then(|walked| walked),
         hung = hangs::wait_for_hang(admin, plan) => hung.map(|()| Tally::default()),
         never = status_poller::watch(admin, Duration::from_millis(plan.traffic.time_ms)), if !plan.has_survey() => match never {},
     };
     stop.send_replace(true);
+    long_run.set_traffic_end(None);
+    if sealer.has_failed().await? {
+        drop(clients);
+        admin.cluster().end_traffic();
+        nemesis.disarm_all().await?;
+        admin.cluster().heal_disks().await?;
+        return Ok(faults);
+    }
     end_clients(clients, admin).await?;
     admin.cluster().end_traffic();
     if let Some(why) = admin.cluster().shortage() {

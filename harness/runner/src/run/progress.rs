@@ -1,12 +1,13 @@
 //! Prints progress during a run: a transient status line on a terminal, and periodic lines otherwise.
 
 use std::io::IsTerminal as _;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use checker::history::words::count;
 use indicatif::style::TemplateError;
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 
@@ -30,6 +31,52 @@ struct ProgressStatus {
     start: Instant,
     counters: Arc<Counters>,
     now: Mutex<String>,
+    long_run: Arc<LongRun>,
+}
+
+/// The figures that are shown once a run has lasted a few seconds.
+#[derive(Default)]
+pub(crate) struct LongRun {
+    checked: AtomicU64,
+    faults: AtomicU64,
+    traffic_end: Mutex<Option<Instant>>,
+}
+
+impl LongRun {
+    pub(crate) fn add_checked(&self, requests: u64) {
+        self.checked.fetch_add(requests, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_fault(&self) {
+        self.faults.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_traffic_end(&self, end: Option<Instant>) {
+        *self
+            .traffic_end
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = end;
+    }
+
+    /// For example `, 51200 checked, 48 faults, 7:58:10 left`. Empty outside the traffic phase.
+    fn text(&self) -> String {
+        let Some(end) = *self
+            .traffic_end
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+        else {
+            return String::new();
+        };
+        let left = end.saturating_duration_since(Instant::now()).as_secs();
+        format!(
+            ", {} checked, {}, {}:{:02}:{:02} left",
+            self.checked.load(Ordering::Relaxed),
+            count(self.faults.load(Ordering::Relaxed) as usize, "fault"),
+            left / 3600,
+            left / 60 % 60,
+            left % 60
+        )
+    }
 }
 
 impl ProgressStatus {
@@ -40,8 +87,13 @@ impl ProgressStatus {
         let errors = self.counters.errors.load(Ordering::Relaxed);
         let at = self.start.elapsed().as_secs_f64();
         let Self { label, .. } = self;
+        let more = if self.start.elapsed() >= LINE_INTERVALS[0] {
+            self.long_run.text()
+        } else {
+            String::new()
+        };
         format!(
-            "  {at:.2} s  {label}{now}   {} requests",
+            "  {at:.2} s  {label}{now}   {} requests{more}",
             succeeded + errors
         )
     }
@@ -56,6 +108,7 @@ impl Progress {
             start: Instant::now(),
             counters: Arc::default(),
             now: Mutex::default(),
+            long_run: Arc::default(),
         });
         let terminal = std::io::stderr().is_terminal();
         let lines = (!terminal && !quiet).then(|| {
@@ -73,6 +126,10 @@ impl Progress {
 
     pub fn counters(&self) -> Arc<Counters> {
         self.live.counters.clone()
+    }
+
+    pub(crate) fn long_run(&self) -> Arc<LongRun> {
+        self.live.long_run.clone()
     }
 
     /// Sets the current activity: a phase or a nemesis step.

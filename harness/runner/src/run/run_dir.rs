@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::cluster::environment::COMMANDS_LOG;
 use crate::cluster::tls::is_tls_file;
 use crate::cluster::{CONFIG_FILE, SERVICES_DIR};
+use crate::run::segments;
 use crate::system::console::errln;
 use crate::system::output;
 use crate::system::output::OutputKind;
@@ -24,7 +25,10 @@ use crate::system::output::OutputKind;
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 20] = [
+const CONTENTS: [&str; 23] = [
+    segments::SEGMENTS_DIR,
+    segments::START_COMPRESSED,
+    segments::SUMMARIES,
     crate::survey::FILE,
     COMMANDS_LOG,
     SERVICES_DIR,

@@ -3,4 +3,5 @@
 pub mod console;
 pub mod output;
 pub mod signals;
+pub mod size;
 pub mod usage;

@@ -69,7 +69,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// The most that archives may unpack into the temporary directory (TMPDIR).
-    #[arg(long, value_name = "SIZE", value_parser = super::prune::size, default_value = "32GiB")]
+    #[arg(long, value_name = "SIZE", value_parser = runner::system::size::parse_size, default_value = "32GiB")]
     unpack_limit: u64,
     #[command(flatten, next_help_heading = "Running members")]
     connection: ConnectionArgs,

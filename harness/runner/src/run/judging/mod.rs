@@ -4,6 +4,7 @@ mod conformance;
 pub mod expiry;
 mod known_bugs;
 mod member_files;
+mod segment;
 mod story;
 mod test_record;
 
@@ -11,7 +12,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{Folder, Reader, Record, StreamRecord as _, read_text, text_of};
+use checker::history::{Folder, read_text, text_of};
 use checker::linearizable;
 use checker::run::{About, ApiArea, Recorded, Run};
 use checker::verdict::{Finding, Guarantee, Judgement};
@@ -25,6 +26,8 @@ use scenarios::plan::{Action, Plan};
 use scenarios::stores::{Feature, lacks};
 use tracing::debug;
 
+pub(crate) use self::segment::judge_sealed;
+use self::segment::{Sealed, Segment};
 pub(crate) use self::test_record::VALUES_NOTE;
 pub use self::test_record::{TEST_RECORD, TEST_SCENARIO, read_test_record, write_test_record};
 use crate::BUILD;
@@ -39,19 +42,20 @@ pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
     judge_in(dir, Folder::Dir(dir))
 }
 
-/// Like [`judge`], but returns only the verdicts, without the report's summary.
+/// Like [`judge`], but returns only the verdicts, without the report's summary. Sealed segments of a long run are not
+/// checked again.
 pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
-    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
-    recorded.judgeable()?;
-    let mut run = pair(&plan, &recorded, Folder::Dir(dir));
-    let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
-    test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
-    Ok(judgement)
+    let folder = Folder::Dir(dir);
+    with_run(dir, folder, Sealed::Stored, |plan, run| {
+        let mut judgement = judge_run(plan, run, seen_in(folder)?);
+        test_record::conclude((dir, folder), plan, run, &mut judgement)?;
+        Ok(judgement)
+    })
 }
 
 /// Checks a run as if its store were declared to conform in exactly these areas.
 pub fn judgement_assuming(dir: &Path, areas: &[ApiArea]) -> anyhow::Result<Judgement> {
-    with_run(dir, Folder::Dir(dir), |plan, run| {
+    with_run(dir, Folder::Dir(dir), Sealed::Stored, |plan, run| {
         run.conformance.areas = areas.to_vec();
         Ok(judge_run(plan, run, Evidence::new()))
     })
@@ -59,7 +63,7 @@ pub fn judgement_assuming(dir: &Path, areas: &[ApiArea]) -> anyhow::Result<Judge
 
 /// Like [`judge`], but reads the files from `folder`, which may be an archive. `dir` is the name to display.
 pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
-    with_run(dir, folder, |plan, run| {
+    with_run(dir, folder, Sealed::Rechecked, |plan, run| {
         judge_with_story(dir, folder, plan, run)
     })
 }
@@ -69,45 +73,35 @@ pub fn judge_and_measure(
     dir: &Path,
     folder: Folder<'_>,
 ) -> anyhow::Result<(Judgement, Measurements)> {
-    with_run(dir, folder, |plan, run| {
+    with_run(dir, folder, Sealed::Rechecked, |plan, run| {
         let mut judgement = judge_run(plan, run, seen_in(folder)?);
         test_record::conclude((dir, folder), plan, run, &mut judgement)?;
         Ok((judgement, measure::measure(run)))
     })
 }
 
-/// Reads a run directory, and passes its plan and records to `evaluate`.
-pub(super) fn with_run<T>(
+/// Computes a run's measurements from its records.
+pub(super) fn measure(dir: &Path) -> anyhow::Result<Measurements> {
+    with_run(dir, Folder::Dir(dir), Sealed::Stored, |_, run| {
+        Ok(measure::measure(run))
+    })
+}
+
+/// Reads a run directory, and passes the plan and records of its decisive segment to `evaluate`.
+fn with_run<T>(
     dir: &Path,
     folder: Folder<'_>,
+    sealed: Sealed,
     evaluate: impl FnOnce(&Plan, &mut Run<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     debug!(dir = %dir.display(), "reading a run");
-    let (plan, recorded) = read(dir, folder)?;
-    recorded.judgeable()?;
+    let segment = Segment::decisive(dir, folder, sealed)?;
+    segment.recorded.judgeable()?;
     debug!(
-        records = recorded.history.list.len(),
+        records = segment.recorded.history.list.len(),
         "checking the history"
     );
-    evaluate(&plan, &mut pair(&plan, &recorded, folder))
-}
-
-fn pair<'a>(plan: &Plan, recorded: &'a Recorded, folder: Folder<'_>) -> Run<'a> {
-    let mut run = Run::of(recorded, about(plan, recorded));
-    run.conformance = conformance::of(plan);
-    let since = if plan.is_hunt() || run.has_external_clients() {
-        9
-    } else {
-        8
-    };
-    run.conformance.records_watch_protocol = format_minor(folder) >= Some(since);
-    run
-}
-
-/// The minor version of a run directory's format.
-fn format_minor(folder: Folder<'_>) -> Option<u32> {
-    let reader = Reader::<_, Record>::new(folder.open(Record::NAME).ok()?).ok()?;
-    Some(reader.header().minor)
+    evaluate(&segment.plan, &mut segment.pair())
 }
 
 fn judge_with_story(
@@ -155,7 +149,13 @@ fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
     }
 }
 
+/// Judges a run up to the end of this segment.
 fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+    let own = judge_segment(plan, run, seen);
+    checker::segments::conclude(run, own)
+}
+
+fn judge_segment(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     run.about.releases = known_bugs::member_releases(plan, run);
     let seen = expiry::without_expiry_effects(run, seen);
     let usual = linearizable::Options::default();
@@ -193,12 +193,6 @@ fn plan_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Plan> {
         .and_then(text_of)
         .with_context(|| format!("cannot read {}", path.display()))?;
     Ok(Plan::from_toml(&path.display().to_string(), &text)?)
-}
-
-fn read(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Plan, Recorded)> {
-    let (plan, mut recorded) = (plan_in(dir, folder)?, Recorded::read_in(folder)?);
-    dialect::normalise(&plan, &mut recorded);
-    Ok((plan, recorded))
 }
 
 fn about(plan: &Plan, recorded: &Recorded) -> About {
@@ -250,24 +244,33 @@ fn flips(plan: &Plan) -> Vec<usize> {
 /// from this user's own input, so the report may show a command to rerun it. Fails like [`judge`], or if a file
 /// cannot be written.
 pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, Story)> {
-    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
-    recorded.judgeable()?;
-    output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
-    output::check_in(dir, &[(measurements::FILE, OutputKind::RunMeasurements)])?;
-    output::check_in(dir, &PAGES)?;
-    let mut run = pair(&plan, &recorded, Folder::Dir(dir));
-    let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
-    let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
-    measurements::write(dir, &run)?;
-    write_verdict(dir, &judgement)?;
-    let story = write_pages(dir, &plan, &run, &judgement, test, typed)?;
-    Ok((judgement, story))
+    write_results(dir, typed, Sealed::Rechecked)
+}
+
+/// Like [`judge_and_write`], for a run that has just ended.
+pub(super) fn judge_and_report(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, Story)> {
+    write_results(dir, typed, Sealed::Stored)
+}
+
+fn write_results(dir: &Path, typed: bool, sealed: Sealed) -> anyhow::Result<(Judgement, Story)> {
+    let folder = Folder::Dir(dir);
+    with_run(dir, folder, sealed, |plan, run| {
+        output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
+        output::check_in(dir, &[(measurements::FILE, OutputKind::RunMeasurements)])?;
+        output::check_in(dir, &PAGES)?;
+        let mut judgement = judge_run(plan, run, seen_in(folder)?);
+        let test = test_record::conclude((dir, folder), plan, run, &mut judgement)?;
+        measurements::write(dir, run)?;
+        write_verdict(dir, &judgement)?;
+        let story = write_pages(dir, plan, run, &judgement, test, typed)?;
+        Ok((judgement, story))
+    })
 }
 
 /// Checks a scenario's run, and writes only `verdict.json` and `measurements.json`. The summary is based on the verdict
 /// alone.
 pub(super) fn judge_unreported(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
-    with_run(dir, Folder::Dir(dir), |plan, run| {
+    with_run(dir, Folder::Dir(dir), Sealed::Stored, |plan, run| {
         let judgement = judge_run(plan, run, Evidence::new());
         measurements::write(dir, run)?;
         write_verdict(dir, &judgement)?;
@@ -296,11 +299,11 @@ pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
 }
 
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
-    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    let segment = Segment::decisive(dir, Folder::Dir(dir), Sealed::Stored)?;
     output::check_in(dir, &PAGES)?;
-    let (run, mut judgement) = (pair(&plan, &recorded, Folder::Dir(dir)), judgement.clone());
-    let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
-    write_pages(dir, &plan, &run, &judgement, test, false)
+    let (plan, run, mut judgement) = (&segment.plan, segment.pair(), judgement.clone());
+    let test = test_record::conclude((dir, Folder::Dir(dir)), plan, &run, &mut judgement)?;
+    write_pages(dir, plan, &run, &judgement, test, false)
 }
 
 const PAGES: [(&str, OutputKind); 3] = [

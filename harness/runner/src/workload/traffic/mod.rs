@@ -61,7 +61,7 @@ impl Seen {
     }
 
     /// Returns the newest revision seen, and the newest compaction revision (0 if none).
-    fn revisions(&self) -> (i64, i64) {
+    pub(crate) fn revisions(&self) -> (i64, i64) {
         let newest = self.revision.load(Ordering::Relaxed).max(1);
         (newest, self.compacted.load(Ordering::Relaxed))
     }

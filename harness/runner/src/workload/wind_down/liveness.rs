@@ -130,9 +130,11 @@ async fn probe_voters(admin: &Admin, plan: &Plan, start: Instant) -> anyhow::Res
 
 async fn probe(admin: &Admin, voter: String, round: u32, start: Instant) -> anyhow::Result<Probe> {
     let key = Bytes::from(format!("gauntlet/live/{voter}"));
+    // A long run probes after each segment, and the checks identify a write by its value.
+    let now = admin.recorder().clock().now() / 1_000;
     let put = Request::Put(PutRequest {
         key: key.clone(),
-        value: Bytes::from(format!("live-{voter}-{round}")),
+        value: Bytes::from(format!("live-{voter}-{now}")),
         ..PutRequest::default()
     });
     let get = Request::Range(RangeRequest {

@@ -1,6 +1,7 @@
 //! The end of a run: heals all faults, probes liveness and auth, waits for the store to settle, and reads every
 //! member's state. This module only records; the checker evaluates the records.
 
+mod boundary;
 mod leases;
 mod liveness;
 
@@ -16,6 +17,7 @@ use futures_util::future::try_join_all;
 use scenarios::plan::{Action, Plan, Step, StoreKind, UserPlan};
 use scenarios::stores::{Feature, lacks};
 
+pub(crate) use self::boundary::read_boundary;
 pub use self::liveness::ask_liveness;
 use crate::workload::admin::Admin;
 use crate::workload::setup::{account, content_reads};

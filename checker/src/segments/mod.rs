@@ -1,0 +1,77 @@
+//! Checks a long run in segments, with the same checks as a whole run.
+//!
+//! A segment is judged like a run that starts from a known state. [`Carryover`] holds that state: its size depends on
+//! what is alive at the boundary, not on the length of the run.
+
+mod totals;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::totals::{conclude, ends_run};
+use crate::history::{Boundary, FaultRecord, ObservationRecord, Record, StartState};
+use crate::run::{Recorded, Run};
+use crate::verdict::Judgement;
+
+/// Everything from earlier segments that the checks need.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Carryover {
+    /// The number of sealed segments.
+    pub sealed: u32,
+    pub start: StartState,
+
+    /// Earlier records that are still open, such as writes with an unknown outcome.
+    pub(crate) history: Vec<Record>,
+    pub(crate) faults: Vec<FaultRecord>,
+    pub(crate) observations: Vec<ObservationRecord>,
+    // A
+
+    // B
+
+    // C
+
+    // P
+}
+
+impl Carryover {
+    /// What the next segment needs from `run`, given the result of [`judge`](crate::judge::judge) for it. `None` if it
+    /// does not end at a boundary with a known state.
+    pub fn after(run: &Run<'_>, _judgement: &Judgement) -> Option<Self> {
+        let boundary = run.boundary().filter(|_| run.recorded.is_whole())?;
+        let mut next = Self {
+            sealed: run.carryover().map_or(0, |earlier| earlier.sealed) + 1,
+            ..Self::default()
+        };
+        next.start.at = boundary.at;
+        next.start.revision = boundary.revision?;
+        // A
+
+        // B
+
+        // C
+
+        // P
+
+        Some(next)
+    }
+
+    /// Puts the start state and the open records before a segment's own.
+    pub fn prepend_to(&self, recorded: &mut Recorded) {
+        let start = ObservationRecord::Start(Box::new(self.start.clone()));
+        let observations = std::iter::once(start).chain(self.observations.iter().cloned());
+        recorded.observations.list.splice(0..0, observations);
+        let (history, faults) = (self.history.iter(), self.faults.iter());
+        recorded.history.list.splice(0..0, history.cloned());
+        recorded.faults.list.splice(0..0, faults.cloned());
+    }
+}
+
+impl<'a> Run<'a> {
+    /// The end of this segment, if it is sealed.
+    pub fn boundary(&self) -> Option<&'a Boundary> {
+        let mut observations = self.recorded.observations.list.iter().rev();
+        observations.find_map(|record| match record {
+            ObservationRecord::Boundary(boundary) => Some(boundary),
+            _ => None,
+        })
+    }
+}

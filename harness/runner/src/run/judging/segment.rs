@@ -1,0 +1,166 @@
+//! Loads one segment of a run for checking. A short run is a single segment.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use checker::history::{Folder, ObservationRecord, Reader, Record, StreamRecord as _};
+use checker::run::{Recorded, Run};
+use checker::segments::{Carryover, conclude, ends_run};
+use checker::verdict::Judgement;
+use measure::SegmentSummary;
+use scenarios::plan::Plan;
+use tracing::debug;
+
+use super::{Evidence, about, conformance, judge_segment, plan_in};
+use crate::run::segments::{START_COMPRESSED, SegmentStart, kept};
+use crate::system::usage::usage;
+
+pub(super) struct Segment {
+    pub plan: Plan,
+    pub recorded: Recorded,
+    pub start: Option<SegmentStart>,
+    /// The minor version of the records' format.
+    minor: Option<u32>,
+}
+
+/// Which verdicts of a long run's sealed segments to use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sealed {
+    /// The verdicts from the time of the run.
+    Stored,
+    /// New verdicts, for all segments that still have their records.
+    Rechecked,
+}
+
+pub(crate) struct CheckedSegment {
+    /// The judgement of the run up to the end of this segment.
+    pub judgement: Judgement,
+    pub summary: SegmentSummary,
+    /// `None` if this segment ends the run.
+    pub next: Option<SegmentStart>,
+}
+
+pub(crate) fn judge_sealed(
+    dir: &Path,
+    start: Option<SegmentStart>,
+) -> anyhow::Result<CheckedSegment> {
+    Segment::read(dir, Folder::Dir(dir), start)?.check()
+}
+
+impl Segment {
+    /// Loads the segment that decides a run's verdict: the first that fails, or else the last.
+    pub(super) fn decisive(dir: &Path, folder: Folder<'_>, sealed: Sealed) -> anyhow::Result<Self> {
+        let mut chain = match folder {
+            Folder::Dir(dir) => kept(dir),
+            Folder::Files(_) => Vec::new(),
+        };
+        let mut stored = SegmentStart::read(folder)?;
+        // A run that was killed while it sealed a segment still has that segment's start at its top.
+        let newest = chain.last().map_or(0, |(number, _)| *number);
+        stored.take_if(|start| start.checker.sealed < newest);
+        if sealed == Sealed::Stored {
+            let unchecked = usize::from(stored.is_none());
+            chain.drain(..chain.len().saturating_sub(unchecked));
+        }
+        let mut derived: Option<SegmentStart> = None;
+        for (number, dir) in chain {
+            debug!(number, "checking a sealed segment");
+            let (folder, name) = (Folder::Dir(&dir), || dir.display().to_string());
+            // Users may have deleted segments.
+            let start = match derived.filter(|start| start.checker.sealed + 1 == number) {
+                None => SegmentStart::read(folder).with_context(name)?,
+                start => start,
+            };
+            let segment = Self::read(&dir, folder, start).with_context(name)?;
+            derived = segment.check().with_context(name)?.next;
+            if derived.is_none() {
+                return Ok(segment);
+            }
+        }
+        let starts = stored.into_iter().chain(derived);
+        Self::read(dir, folder, starts.max_by_key(|start| start.checker.sealed))
+    }
+
+    fn read(dir: &Path, folder: Folder<'_>, start: Option<SegmentStart>) -> anyhow::Result<Self> {
+        let (plan, mut recorded) = (plan_in(dir, folder)?, Recorded::read_in(folder)?);
+
+        let sealed = start.as_ref().map_or(0, |start| start.checker.sealed);
+        if let Some(ObservationRecord::Continued { sealed: needed }) = recorded
+            .observations
+            .list
+            .iter()
+            .find(|record| matches!(record, ObservationRecord::Continued { .. }))
+        {
+            ensure!(
+                *needed == sealed,
+                usage(format!(
+                    "{} holds segment {} of a long run, but not its {START_COMPRESSED}; check the whole run directory",
+                    dir.display(),
+                    needed.saturating_add(1)
+                ))
+            );
+        }
+        dialect::normalise(&plan, &mut recorded);
+        if let Some(start) = &start {
+            start.checker.prepend_to(&mut recorded);
+        }
+        Ok(Self {
+            plan,
+            recorded,
+            start,
+            minor: format_minor(folder),
+        })
+    }
+
+    pub(super) fn pair(&self) -> Run<'_> {
+        let mut run = Run::of(&self.recorded, about(&self.plan, &self.recorded));
+        if let Some(start) = &self.start {
+            run.continue_from(&start.checker);
+        }
+        run.conformance = conformance::of(&self.plan);
+        let since = if self.plan.is_hunt() || run.has_external_clients() {
+            9
+        } else {
+            8
+        };
+        run.conformance.records_watch_protocol = self.minor >= Some(since);
+        run
+    }
+
+    fn check(&self) -> anyhow::Result<CheckedSegment> {
+        self.recorded.judgeable()?;
+        let mut run = self.pair();
+        let own = judge_segment(&self.plan, &mut run, Evidence::new());
+        // TEMPORARY
+        let goes_on = std::env::var_os("GO_ON").is_some();
+        for check in own.checks.iter().filter(|_| goes_on) {
+            if matches!(check.verdict.name(), "violated" | "inconclusive") {
+                let number = run.carryover().map_or(0, |c| c.sealed) + 1;
+                crate::system::console::errln!(
+                    "segment {number} {} {}: {}",
+                    check.guarantee,
+                    check.verdict.name(),
+                    check.summary
+                );
+            }
+        }
+        let checker = Carryover::after(&run, &own).filter(|_| goes_on || !ends_run(&own));
+        Ok(CheckedSegment {
+            summary: SegmentSummary::of(&run, &own),
+            next: checker.map(|checker| SegmentStart {
+                checker,
+                // lead
+
+                // L
+
+                // R
+            }),
+            judgement: conclude(&run, own),
+        })
+    }
+}
+
+fn format_minor(folder: Folder<'_>) -> Option<u32> {
+    let reader = Reader::<_, Record>::new(folder.open(Record::NAME).ok()?).ok()?;
+    Some(reader.header().minor)
+}

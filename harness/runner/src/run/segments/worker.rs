@@ -1,0 +1,76 @@
+//! Checks sealed segments on a thread of its own, which reuses its memory from one segment to the next.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use anyhow::{Context as _, bail};
+use checker::history::Folder;
+use tokio::sync::watch;
+
+use super::files::{self, SegmentStart};
+use crate::run::judging;
+use crate::run::progress::LongRun;
+use crate::run::run_dir::write_whole;
+
+enum Status {
+    /// The run may go on after this many segments.
+    Passed(u32),
+    /// A segment ends the run.
+    Failed,
+    Error(String),
+}
+
+pub(super) struct Worker {
+    numbers: SyncSender<u32>,
+    status: watch::Receiver<Status>,
+}
+
+impl Worker {
+    pub(super) fn start(run: PathBuf, budget: u64, progress: Arc<LongRun>) -> anyhow::Result<Self> {
+        let (numbers, sealed) = sync_channel(1);
+        let (report, status) = watch::channel(Status::Passed(0));
+        let check_all = move || {
+            for number in sealed {
+                let checked = check(&run, number, budget, &progress);
+                report
+                    .send_replace(checked.unwrap_or_else(|why| Status::Error(format!("{why:#}"))));
+            }
+        };
+        let thread = std::thread::Builder::new().name("checker".into());
+        thread.spawn(check_all)?;
+        Ok(Self { numbers, status })
+    }
+
+    /// Starts to check a segment. The previous one must have passed.
+    pub(super) fn check(&self, number: u32) {
+        // If the thread has panicked, `has_passed` says so.
+        let _ = self.numbers.send(number);
+    }
+
+    /// Waits until segment `number` has passed, or any has failed.
+    pub(super) async fn has_passed(&self, number: u32) -> anyhow::Result<bool> {
+        let mut status = self.status.clone();
+        let status = status.wait_for(|now| !matches!(now, Status::Passed(last) if *last < number));
+        match &*status.await.context("the check of a segment panicked")? {
+            Status::Passed(_) => Ok(true),
+            Status::Failed => Ok(false),
+            Status::Error(why) => bail!("{why}"),
+        }
+    }
+}
+
+fn check(run: &Path, number: u32, budget: u64, progress: &LongRun) -> anyhow::Result<Status> {
+    let dir = files::path(run, number);
+    let checked = judging::judge_sealed(&dir, SegmentStart::read(Folder::Dir(&dir))?)?;
+    let verdict = serde_json::to_vec_pretty(&checked.judgement)?;
+    write_whole(&dir.join("verdict.json"), &verdict)?;
+    files::append_summary(run, &checked.summary)?;
+    progress.add_checked(checked.summary.requests);
+    let Some(next) = checked.next else {
+        return Ok(Status::Failed);
+    };
+    next.write(run)?;
+    files::prune(run, budget)?;
+    Ok(Status::Passed(number))
+}
