@@ -19,7 +19,7 @@ use crate::checks;
 use crate::history::{Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug};
 use crate::linearizable::{self, LeftOut};
-use crate::run::Run;
+use crate::run::{OperationId, Run};
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{
     CheckReport, Exit, Finding, Guarantee, Judgement, Verdict, truncate_findings,
@@ -75,7 +75,10 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     checks.sort_by_key(|check| check.guarantee);
 
     for check in &mut checks {
-        if check.verdict == Verdict::NotRun && options.tests.contains(&check.guarantee) {
+        if check.verdict == Verdict::NotRun
+            && options.tests.contains(&check.guarantee)
+            && !run.is_tested_elsewhere(check.guarantee)
+        {
             check.verdict = Verdict::Inconclusive;
             check.summary = format!(
                 "the scenario must test this guarantee, but {}",
@@ -84,18 +87,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         }
     }
     let complete = run.recorded.is_whole();
-    if !complete {
-        let troubles = run.recorded.troubles();
-        let cut: Vec<_> = troubles
-            .filter_map(|(name, trouble)| trouble.and(Some(name)))
-            .collect();
-        let title = format!(
-            "the run's records are truncated ({} ended early): the guarantee holds up to that point",
-            cut.join(", ")
-        );
-        let why = "holds so far, but the records are truncated";
-        mark_inconclusive(&mut checks, &[Finding::new(title, vec![])], why);
-    }
+    mark_unfinished(run, &mut checks);
     let exhaustion = run.exhaustion().into_iter().next();
     let reasons = Vec::from_iter(exhaustion.iter().map(Finding::of_exhaustion));
     let why = "holds, but not everything that the plan requires happened";
@@ -117,6 +109,9 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         attribution = known::attribute(run, &mut checks, &options.bugs);
     }
     date_violations(run, &mut checks);
+    if run.carryover().is_some() {
+        remove_absent_citations(run, &mut checks);
+    }
     let (verdict, guarantee, mut exit) = combine(&checks, complete, harness_fault.is_some());
     let broken = matches!(exit, Exit::Violated | Exit::Liveness);
     if broken && attribution.explains_all() && options.planted.is_empty() {
@@ -173,6 +168,45 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     };
     judgement.summary = summary::sentence(&judgement, &attribution.tainted);
     judgement
+}
+
+/// Lets no check hold if the records are truncated, or end at a boundary from which the run cannot go on.
+pub(crate) fn mark_unfinished(run: &Run<'_>, checks: &mut [CheckReport]) {
+    if !run.recorded.is_whole() {
+        let troubles = run.recorded.troubles();
+        let cut: Vec<_> = troubles
+            .filter_map(|(name, trouble)| trouble.and(Some(name)))
+            .collect();
+        let title = format!(
+            "the run's records are truncated ({} ended early): the guarantee holds up to that point",
+            cut.join(", ")
+        );
+        let why = "holds so far, but the records are truncated";
+        mark_inconclusive(checks, &[Finding::new(title, vec![])], why);
+    }
+    if run
+        .boundary()
+        .is_some_and(|boundary| boundary.revision.is_none())
+    {
+        let title = "no member served a read of all keys at the end of a segment, so the run could not go on";
+        mark_inconclusive(
+            checks,
+            &[Finding::new(title, vec![])],
+            "holds so far, but the run ended early",
+        );
+    }
+}
+
+/// Removes citations of earlier segments' operations, which reports cannot show.
+fn remove_absent_citations(run: &Run<'_>, checks: &mut [CheckReport]) {
+    for finding in checks.iter_mut().flat_map(|check| &mut check.findings) {
+        finding
+            .operations
+            .retain(|id| run.op(OperationId::History(*id)).is_some());
+        finding
+            .observations
+            .retain(|id| run.op(OperationId::Observation(*id)).is_some());
+    }
 }
 
 /// Dates each violation that has no time by the last response that it cites.

@@ -42,6 +42,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         if refused == 0 && !run.auth_was_on() {
             return CheckResult::NotRun("auth was off in this run: no user logged in");
         }
+        if run.ends_unhealed() {
+            return CheckResult::NotRun("faults were active at the end of this segment");
+        }
         if run.has_external_clients() {
             return CheckResult::NotRun("the command manages its own users, so none was probed");
         }
@@ -76,13 +79,15 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
 
 /// Whether the plan's last step that enables or disables auth disabled it.
 fn is_switched_off(run: &Run<'_>) -> bool {
-    let nemesis = run.asked_for(Purpose::Nemesis);
-    let changes = nemesis.filter_map(|asked| match asked.request {
+    let nemesis = run
+        .all_ops()
+        .filter(|op| op.purpose == Some(Purpose::Nemesis));
+    let mut changes = nemesis.filter_map(|op| match op.request {
         Request::Auth(AuthRequest::Enable) => Some(false),
-        Request::Auth(AuthRequest::Disable) => Some(asked.outcome.response().is_some()),
+        Request::Auth(AuthRequest::Disable) => Some(op.response().is_some()),
         _ => None,
     });
-    changes.last() == Some(true)
+    changes.next_back() == Some(true)
 }
 
 fn compare(
@@ -99,7 +104,7 @@ fn compare(
             .filter(|answer| answer.conclusive.is_none());
         let why = "neither served nor rejected by the auth layer";
         findings.not_judged(inconclusive.count(), "invalid-token request", why);
-    } else {
+    } else if !run.ends_unhealed() {
         report_missing_responses(roster, probe, responses, findings);
     }
     let conclusive = || {
@@ -252,7 +257,7 @@ fn check_rejected_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Fi
         for voter in &roster.voters {
             let own = || {
                 run.asked_for(purpose)
-                    .filter(|asked| asked.member == *voter)
+                    .filter(|asked| asked.member == *voter && asked.until >= run.segment_start())
             };
             let Some(last) = own().last() else { continue };
             let served = own().any(|asked| asked.outcome.response().is_some());
@@ -484,6 +489,7 @@ fn last_responses<'a>(
     for asked in run
         .asked()
         .filter(|asked| roster.voters.contains(asked.member.as_str()))
+        .filter(|asked| asked.until >= run.segment_start())
     {
         let Some(probe) = Probe::of(asked) else {
             continue;

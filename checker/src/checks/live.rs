@@ -32,6 +32,13 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut findings = Findings::default();
     let roster = run.roster();
     add_hangs(run, &mut findings);
+    if run.ends_unhealed() {
+        return if findings.has_violation() {
+            findings.finish(String::new(), &[])
+        } else {
+            CheckResult::NotRun("faults were active at the end of this segment")
+        };
+    }
     let Some(began) = run.phase_at(Phase::Liveness) else {
         findings.inconclusive(Finding::new(
             "the run ended before liveness was judged: its faults were never all healed, or no request was sent after that",
@@ -55,6 +62,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             let asks: Vec<_> = run
                 .asked_for(purpose)
                 .filter(|asked| asked.member == *voter && !is_serializable(asked))
+                .filter(|asked| asked.until >= run.segment_start())
                 .collect();
             if let Some(served) = serves(run, voter, what, began, deadline, &asks, &mut findings) {
                 slowest = slowest.max(served.saturating_sub(began));
@@ -352,7 +360,7 @@ fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
 /// outcome may have raised it again. `wanted` is true for CORRUPT and false for NOSPACE.
 fn may_be_raised(run: &Run<'_>, wanted: bool) -> bool {
     let mut raised = false;
-    for op in run.ops.iter().filter(|op| op.client.is_none()) {
+    for op in run.all_ops().filter(|op| op.client.is_none()) {
         let Request::Maintenance(request) = op.request else {
             continue;
         };

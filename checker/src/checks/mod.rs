@@ -26,7 +26,7 @@ mod single_history;
 
 pub(crate) use self::at_rest::in_range;
 use self::findings::CheckResult;
-pub(crate) use self::headers::discount_wrong_data;
+pub(crate) use self::headers::{discount_wrong_data, select_counters};
 pub(crate) use self::permitted::{discount_diverged_accounts, may_forbid_only_reads};
 use crate::run::Run;
 use crate::verdict::CheckReport;

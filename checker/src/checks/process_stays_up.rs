@@ -1,7 +1,8 @@
 //! Process stays up: a member exits or logs a fatal error only if the plan causes it, and a removed member exits.
 //!
 //! Evidence: process events, fatal log lines, membership and phases. The guarantee holds only if the run reached
-//! [`Phase::Stop`]; before that, an exit may have gone unrecorded. An exit or fatal line is planned if a fault had
+//! [`Phase::Stop`] or the end of a segment; before that, an
+//! exit may have gone unrecorded. An exit or fatal line is planned if a fault had
 //! acted on that process and explains it. Exits of removed members are expected. A failure that the test machine
 //! caused, such as a full disk, makes the check inconclusive.
 //!
@@ -28,9 +29,12 @@ const SIGKILL: i32 = 9;
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let roster = run.roster();
-    let events: Vec<_> = run.processes().collect();
-    let lines: Vec<_> = run.fatal_lines().collect();
-    let stopped = run.phase_at(Phase::Stop).is_some();
+    let events: Vec<_> = run.all_processes().collect();
+    let lines: Vec<_> = run
+        .fatal_lines()
+        .filter(|line| !run.awaits_exit(line))
+        .collect();
+    let stopped = run.phase_at(Phase::Stop).is_some() || run.boundary().is_some();
     if stopped && events.is_empty() && lines.is_empty() {
         return CheckResult::NotRun("no process was observed in this run");
     }
@@ -42,8 +46,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         findings.inconclusive(Finding::of_exhaustion(first));
     }
     let mut ends = 0;
-    for event in events
-        .iter()
+    for event in run
+        .new_processes()
         .filter(|event| event.event != ProcessEventKind::Started)
     {
         ends += 1;
@@ -98,7 +102,17 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             vec![],
         ));
     }
-    findings.judged(events.len(), "process event");
+    findings.judged(run.new_processes().count(), "process event");
+    if run.carryover().is_some() {
+        // A process that runs throughout a segment has no event in it.
+        let is_inherited = |event: &&ProcessEvent| {
+            event.event == ProcessEventKind::Started && event.at < run.segment_start()
+        };
+        findings.judged(
+            run.processes().filter(is_inherited).count(),
+            "running member",
+        );
+    }
     let figures = [
         ("process_ends", ends as u64),
         ("fatal_lines", lines.len() as u64),
@@ -174,12 +188,14 @@ fn near(one: u64, other: u64) -> bool {
 
 /// The exit of the process that logged a line.
 fn end_of<'a>(line: &LogLine, events: &[&'a ProcessEvent]) -> Option<&'a ProcessEvent> {
-    let mut ends = events.iter().filter(|event| {
+    let ends = events.iter().filter(|event| {
         event.event != ProcessEventKind::Started
             && event.member == line.member
             && line.pid == Some(event.pid)
     });
-    ends.next().copied()
+    // A long run reuses process IDs.
+    ends.min_by_key(|end| end.at + SHUTDOWN_NS < line.at)
+        .copied()
 }
 
 /// Whether a fatal log line belongs to an unplanned exit, and so is reported with that exit instead of by itself.

@@ -19,22 +19,23 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         return CheckResult::NotRun("members of a running cluster may restart unobserved");
     }
     let mut changes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for event in run.processes() {
+    for event in run.all_processes() {
         changes.entry(&event.member).or_default().push(event.at);
     }
     // The responses of each process of each member.
     let mut by_process: BTreeMap<(&str, usize), Vec<TimedResponse<'_>>> = BTreeMap::new();
     let mut findings = Findings::default();
     let mut has_local_reads = false;
-    for op in &run.ops {
+    let is_subject = |op: &Op<'_>| is_local(op) && !run.was_judged(op);
+    for op in run.all_ops() {
         let (Some(revision), Some(ret), Class::Ok) = (op.revision(), op.ret, op.class) else {
             continue;
         };
         if !is_of_keys(op) {
             continue;
         }
-        has_local_reads |= is_local(op);
-        let local = usize::from(is_local(op));
+        has_local_reads |= is_subject(op);
+        let local = usize::from(is_subject(op));
         if run.left_out.contains(op.id) {
             findings.not_judged(local, "local read", "already reported by `linearizable`");
             continue;
@@ -58,7 +59,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut reads = 0;
     for responses in by_process.values_mut() {
         responses.sort_by_key(|response| response.ret);
-        let mut local: Vec<_> = responses.iter().filter(|a| is_local(a.op)).collect();
+        let mut local: Vec<_> = responses.iter().filter(|a| is_subject(a.op)).collect();
         local.sort_by_key(|response| response.op.call);
         let mut before = responses.iter().peekable();
         let mut newest: Option<&TimedResponse<'_>> = None;

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::loss;
 use super::releases::{self, Scope};
 use super::signature::Signature;
+use crate::history::Purpose;
 use crate::history::words::and;
 use crate::run::Run;
 use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Kind, Known, Verdict};
@@ -69,6 +70,31 @@ impl KnownBug {
             release,
             ..Known::default()
         })
+    }
+
+    /// Whether the bug's typical findings may be missing only because a segment ended while faults were active.
+    fn may_be_unobserved(&self, run: &Run<'_>) -> bool {
+        let was_read = |member: &&str| {
+            let mut reads = run.asked_for(Purpose::ConvergenceContent);
+            reads.any(|asked| asked.member == *member && asked.outcome.response().is_some())
+        };
+        run.ends_unhealed()
+            && self.breaks.iter().any(|guarantee| match guarantee {
+                Guarantee::AuthConsistent => run.auth_was_on(),
+                Guarantee::Converges => !run.roster().members().iter().all(was_read),
+                _ => false,
+            })
+    }
+
+    /// Whether a finding may follow from accounts that the bug made diverge. After healing, probes would show the
+    /// divergence, and `permitted` would withdraw the finding.
+    fn explains_unprobed(&self, run: &Run<'_>, finding: &Finding) -> bool {
+        use FindingKind::{AuthAccepted, AuthListing, AuthRejected};
+        matches!(
+            finding.finding_kind(),
+            Some(AuthAccepted | AuthListing | AuthRejected)
+        ) && self.breaks.contains(&Guarantee::AuthConsistent)
+            && run.ends_unhealed()
     }
 
     /// Whether the run has a finding that is typical of the bug. Diverged members violate most guarantees, so without
@@ -145,7 +171,7 @@ pub(crate) fn attribute(
 ) -> Attribution {
     let bugs = &within_loss_limits(run, checks, bugs);
     let mut attribution = Attribution::default();
-    let mut matched: Vec<MatchedBug<'_>> = Vec::new();
+    let mut matched = matched_earlier(run, bugs);
     let mut kinds = BTreeSet::new();
     for (guarantee, finding) in violations(checks) {
         kinds.extend(finding.kinds().filter_map(Kind::finding_kind));
@@ -182,9 +208,10 @@ pub(crate) fn attribute(
             }),
         }
     }
-    let candidates = bugs
-        .iter()
-        .filter(|bug| bug.here != Frequency::Unknown && bug.has_typical_finding(&kinds));
+    let candidates = bugs.iter().filter(|bug| {
+        bug.here != Frequency::Unknown
+            && (bug.has_typical_finding(&kinds) || bug.may_be_unobserved(run))
+    });
     attribute_by_scenario(&mut attribution, &unmatched, candidates);
     for check in checks
         .iter_mut()
@@ -199,6 +226,23 @@ pub(crate) fn attribute(
         .filter(|guarantee| matched.iter().any(|cause| cause.bug.can_break(*guarantee)))
         .collect();
     attribution
+}
+
+/// The bugs that occurred in earlier segments of a long run.
+fn matched_earlier<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<MatchedBug<'b>> {
+    let matched = |bug: &'b KnownBug| {
+        let totals = run.totals()?;
+        let known = totals.known.iter().find(|known| known.issue == bug.name)?;
+        let findings = totals.checks.iter().flat_map(|check| &check.findings);
+        let own = findings.filter(|finding| finding.issue.as_ref() == Some(&bug.name));
+        Some(MatchedBug {
+            bug,
+            known: known.clone(),
+            since: 0,
+            members: own.flat_map(|finding| finding.members.clone()).collect(),
+        })
+    };
+    bugs.iter().filter_map(matched).collect()
 }
 
 /// Filters the known bugs, keeping those that can lose as many consecutive writes as this run lost.
@@ -289,7 +333,9 @@ impl Unmatched<'_> {
     /// Describes `bug` for the verdict, as the cause of this violation. `None` if the bug cannot have caused it.
     fn as_bug(&self, bug: &KnownBug) -> Option<Known> {
         bug.in_release(self.run, self.finding, Scope::ProducersSince(0))
-            .filter(|_| bug.can_break(self.guarantee))
+            .filter(|_| {
+                bug.can_break(self.guarantee) || bug.explains_unprobed(self.run, self.finding)
+            })
     }
 
     fn is_explained_by(&self, bugs: &[&KnownBug]) -> bool {
@@ -300,7 +346,10 @@ impl Unmatched<'_> {
     /// `marks`.
     fn indicates(&self, bug: &KnownBug) -> bool {
         let has_mark = |kind: &Kind| bug.marks.contains(&kind.what);
-        (bug.marks.is_empty() || self.finding.kinds().any(has_mark)) && self.is_explained_by(&[bug])
+        (bug.marks.is_empty()
+            || self.finding.kinds().any(has_mark)
+            || bug.may_be_unobserved(self.run))
+            && self.is_explained_by(&[bug])
     }
 }
 

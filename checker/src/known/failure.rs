@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::Symptom;
-use crate::history::ObservationRecord;
 use crate::run::Run;
 use crate::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 
@@ -126,16 +125,8 @@ pub(crate) fn note_roles(run: &Run<'_>, checks: &mut [CheckReport]) {
 
 fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {
     let until = finding.at.unwrap_or(u64::MAX);
-    let mut lists = run
-        .recorded
-        .observations
-        .list
-        .iter()
-        .filter_map(|record| match record {
-            ObservationRecord::Membership { at, members } if *at <= until => Some(members),
-            _ => None,
-        });
-    let (first, last) = (lists.clone().next()?, lists.next_back()?);
+    let lists = || run.rosters().filter(|(at, _)| *at <= until);
+    let ((_, first), (_, last)) = (lists().next()?, lists().last()?);
     let role = |name: &String| {
         let member = last.iter().find(|member| member.name == *name)?;
         Some(if member.learner {

@@ -1,6 +1,7 @@
 //! Preconditions: events that must occur in a run before a finding for it to match a known bug's signature. This module
 //! defines them and searches the run's records for them.
 
+mod carry;
 mod emptied;
 
 use std::collections::BTreeSet;
@@ -8,6 +9,7 @@ use std::ops::RangeBounds as _;
 
 use api::errors::{self, Stage};
 
+pub(crate) use self::carry::select_preconditions;
 use self::emptied::emptied;
 use super::releases;
 use crate::checks::may_forbid_only_reads;
@@ -143,11 +145,11 @@ fn plan_action(name: &str, run: &Run<'_>, finding: &Finding, since: u64) -> Opti
 
 /// The action, targets and time of each step with one of these actions, from `since` on.
 fn steps<'r>(
-    run: &'r Run<'_>,
+    run: &'r Run<'r>,
     names: &'r [&str],
     since: u64,
 ) -> impl Iterator<Item = (&'r str, &'r [String], u64)> {
-    let faults = run.recorded.faults.list.iter();
+    let faults = run.all_faults();
     faults.filter_map(move |fault| match fault {
         FaultRecord::Fault {
             at,
@@ -211,21 +213,23 @@ fn compacted_past(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigge
         let beyond = matches!(op.request, Request::Compact { revision, .. } if revision >= missed);
         op.call >= since && beyond && may_have_acted(op)
     };
-    run.ops.iter().find(past).map(|op| Trigger {
+    run.all_ops().find(past).map(|op| Trigger {
         at: op.call,
         text: format!("a compaction ({}) beyond revision {missed}", op.id),
     })
 }
 
+fn is_abandoned_read_txn(op: &Op<'_>) -> bool {
+    op.class == Class::Unknown && op.request.reads_in_txn() && !op.request.writes()
+}
+
 fn read_txn_given_up(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let given_up = |op: &&Op<'_>| {
         op.call >= since
-            && op.class == Class::Unknown
-            && op.request.reads_in_txn()
-            && !op.request.writes()
+            && is_abandoned_read_txn(op)
             && concerned(finding).iter().any(|member| member == op.member)
     };
-    run.ops.iter().find(given_up).map(|op| Trigger {
+    run.all_ops().find(given_up).map(|op| Trigger {
         at: op.call,
         text: format!("a read-only transaction got no response ({})", op.id),
     })
@@ -242,7 +246,7 @@ fn first_rejection(
         op.call >= since
             && matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is(*code, message))
     };
-    run.ops.iter().find(rejected).map(|op| Trigger {
+    run.all_ops().find(rejected).map(|op| Trigger {
         at: op.call,
         text: format!("{why} ({})", op.id),
     })
@@ -310,7 +314,7 @@ fn negative_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigg
                 .iter()
                 .any(|id| op.id == OperationId::History(*id))
     };
-    run.ops.iter().find(is_it).map(|op| Trigger {
+    run.all_ops().find(is_it).map(|op| Trigger {
         at: since,
         text: format!("a range was streamed at a negative revision ({})", op.id),
     })
@@ -362,8 +366,7 @@ fn rewritten(txn: &TxnRequest, response: &TxnResponse) -> BTreeSet<String> {
 
 fn compacted_rewrite(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let rewrites = run
-        .ops
-        .iter()
+        .all_ops()
         .filter_map(|op| match (op.request, op.response()) {
             (Request::Txn(txn), Some(Response::Txn(response))) => {
                 let keys = rewritten(txn, response);
@@ -374,7 +377,7 @@ fn compacted_rewrite(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tri
             _ => None,
         });
     let rewrites: Vec<_> = rewrites.collect();
-    run.ops.iter().filter(|op| op.call >= since).find_map(|op| {
+    run.all_ops().filter(|op| op.call >= since).find_map(|op| {
         let Request::Compact { revision, .. } = op.request else {
             return None;
         };
@@ -405,28 +408,20 @@ pub fn writes_with_rejectable_read(request: &Request, checks_permissions: bool) 
     request.writes() && txn.ops().any(is_rejectable)
 }
 
+/// Whether a transaction with writes was rejected at apply, and one of its reads may be the cause.
+fn has_rejected_read(accounts: &Accounts<'_>, op: &Op<'_>) -> bool {
+    let rule = || rule_of(op.request, op.outcome?);
+    let is_denied = op.failed_with(|code, _| code == PERMISSION_DENIED);
+    op.class == Class::Refused
+        && rule().is_some_and(|rule| rule.stage != Stage::BeforeProposal)
+        && writes_with_rejectable_read(op.request, is_denied)
+        && (!is_denied || may_forbid_only_reads(accounts, op))
+}
+
 /// Finds a transaction with writes whose read was rejected. Only the member that responds evaluates the reads. The
 /// other members, and that member when it replays its WAL, apply the writes.
 fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let was_rejected_at_apply = |op: &Op<'_>| {
-        let rule = op.outcome.and_then(|outcome| rule_of(op.request, outcome));
-        op.class == Class::Refused && rule.is_some_and(|rule| rule.stage != Stage::BeforeProposal)
-    };
     let accounts = Accounts::of(run);
-    let is_read_at_fault = |op: &Op<'_>| {
-        let is_denied = matches!(
-            op.outcome,
-            Some(Outcome::Error {
-                code: PERMISSION_DENIED,
-                ..
-            })
-        );
-        if is_denied {
-            may_forbid_only_reads(&accounts, op)
-        } else {
-            writes_with_rejectable_read(op.request, false)
-        }
-    };
     // In a mixed cluster, members with the fix also reject it, so the responder may be in the majority.
     let is_on_faulty_member = |op: &Op<'_>| {
         finding.odd.is_empty()
@@ -438,15 +433,13 @@ fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
         // The restarts of a hunt's twin are in the records of the other run.
         finding.finding_kind() == Some(FindingKind::Restarted)
             || run
-                .processes()
+                .all_processes()
                 .any(|event| event.member != op.member || (op.call..=until).contains(&event.at))
-            || run.ops.iter().any(|other| other.member != op.member)
+            || run.all_ops().any(|other| other.member != op.member)
     };
-    let op = run.ops.iter().find(|op| {
+    let op = run.all_ops().find(|op| {
         op.call >= since
-            && was_rejected_at_apply(op)
-            && writes_with_rejectable_read(op.request, true)
-            && is_read_at_fault(op)
+            && has_rejected_read(&accounts, op)
             && is_on_faulty_member(op)
             && can_be_applied(op)
     })?;
@@ -467,32 +460,27 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     let written: Vec<_> = cited
         .filter(|op| op.class == Class::Ok && op.request.writes())
         .collect();
-    let forced = run
-        .recorded
-        .faults
-        .list
-        .iter()
-        .filter_map(|fault| match fault {
-            FaultRecord::Fault {
-                at,
-                action,
-                phase: FaultPhase::Begin,
-                ..
-            } if action == FaultAction::ForceNewCluster.name() && *at >= since => Some(*at),
-            _ => None,
-        });
+    let forced = run.all_faults().filter_map(|fault| match fault {
+        FaultRecord::Fault {
+            at,
+            action,
+            phase: FaultPhase::Begin,
+            ..
+        } if action == FaultAction::ForceNewCluster.name() && *at >= since => Some(*at),
+        _ => None,
+    });
     // The members exit shortly after the step begins.
     let ends: Vec<_> = forced
         .filter_map(|began| {
             let mut ends = run
-                .processes()
+                .all_processes()
                 .filter(|event| event.event != ProcessEventKind::Started);
             ends.find(|event| event.at >= began).map(|event| event.at)
         })
         .collect();
     let next = |op: &Op<'_>| ends.iter().copied().find(|end| op.latest() <= *end);
     let is_last = |op: &Op<'_>, end: u64| {
-        !run.ops.iter().any(|other| {
+        !run.all_ops().any(|other| {
             other.call > op.latest()
                 && other.latest() <= end
                 && other.class == Class::Ok
@@ -521,7 +509,7 @@ fn kills<'r>(run: &'r Run<'_>, finding: &'r Finding) -> impl Iterator<Item = (&'
     let killed = ProcessEventKind::Signalled { signal: 9 };
     let concerns = |member: &String| finding.odd.is_empty() || finding.odd.contains(member);
     let kills = run
-        .processes()
+        .all_processes()
         .filter(move |event| event.planned && event.event == killed);
     let kills = kills.filter(move |event| concerns(&event.member));
     kills.map(|event| (event.member.as_str(), event.at))
@@ -535,16 +523,23 @@ fn killed(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     })
 }
 
+/// The first compaction that was sent at most `within` before `at`.
+fn compaction_before<'r, 'a>(
+    mut ops: impl Iterator<Item = &'r Op<'a>>,
+    at: u64,
+    within: u64,
+) -> Option<&'r Op<'a>> {
+    ops.find(|op| {
+        matches!(op.request, Request::Compact { .. })
+            && (op.call..=op.call.saturating_add(within)).contains(&at)
+    })
+}
+
 fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     kills(run, finding)
         .filter(|(_, at)| *at >= since)
         .find_map(|(member, at)| {
-            let under_way = |op: &&Op<'_>| {
-                matches!(op.request, Request::Compact { .. })
-                    && op.call <= at
-                    && op.call + SECOND_NS >= at
-            };
-            let compaction = run.ops.iter().find(under_way)?;
+            let compaction = compaction_before(run.all_ops(), at, SECOND_NS)?;
             Some(Trigger {
                 at,
                 text: format!(
@@ -559,14 +554,11 @@ fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
 /// Finds a compaction that was interrupted on any member, faulty or not: one member's wrong hash raises an alarm that
 /// stops all of them.
 fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let mut stops = run.processes().filter(|event| {
+    let mut stops = run.all_processes().filter(|event| {
         event.planned && event.event != ProcessEventKind::Started && event.at >= since
     });
     stops.find_map(|stop| {
-        let compaction = run.ops.iter().find(|op| {
-            matches!(op.request, Request::Compact { .. })
-                && (op.call..=op.call.saturating_add(10 * SECOND_NS)).contains(&stop.at)
-        })?;
+        let compaction = compaction_before(run.all_ops(), stop.at, 10 * SECOND_NS)?;
         let (member, at, id) = (&stop.member, stop.at, compaction.id);
         let text = format!(
             "{member} was stopped at {}, soon after a compaction ({id})",
@@ -601,23 +593,27 @@ fn killed_alone(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger>
     })
 }
 
+fn is_negative_watch(op: &Op<'_>) -> bool {
+    matches!(op.request, Request::Watch(watch) if watch.start_revision == -1)
+}
+
+fn is_negative_grant(op: &Op<'_>) -> bool {
+    op.class == Class::Ok && matches!(op.request, Request::LeaseGrant { id, .. } if *id < 0)
+}
+
 fn negative_watch(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let mut watches = run.watches.iter();
-    let watch =
-        watches.find(|watch| watch.op.call >= since && watch.request.start_revision == -1)?;
+    let watch = run
+        .all_ops()
+        .find(|op| op.call >= since && is_negative_watch(op))?;
     Some(Trigger {
-        at: watch.op.call,
-        text: format!("a watch from revision -1 ({})", watch.op.id),
+        at: watch.call,
+        text: format!("a watch from revision -1 ({})", watch.id),
     })
 }
 
 fn negative_lease(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let granted = |op: &&Op<'_>| {
-        op.call >= since
-            && op.class == Class::Ok
-            && matches!(op.request, Request::LeaseGrant { id, .. } if *id < 0)
-    };
-    run.ops.iter().find(granted).map(|op| Trigger {
+    let granted = |op: &&Op<'_>| op.call >= since && is_negative_grant(op);
+    run.all_ops().find(granted).map(|op| Trigger {
         at: op.call,
         text: format!("a lease with a negative id was granted ({})", op.id),
     })
@@ -633,11 +629,11 @@ fn deletes(request: &Request) -> bool {
 
 fn compacted_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let deleted = |revision: i64| {
-        run.ops.iter().find(|op| {
+        run.all_ops().find(|op| {
             deletes(op.request) && op.class == Class::Ok && op.revision() == Some(revision)
         })
     };
-    run.ops.iter().filter(|op| op.call >= since).find_map(|op| {
+    run.all_ops().filter(|op| op.call >= since).find_map(|op| {
         let Request::Compact { revision, .. } = op.request else {
             return None;
         };

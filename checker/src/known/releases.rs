@@ -41,7 +41,7 @@ pub(super) fn processes<'r>(
             Scope::Producers => until,
             Scope::ProducersSince(since) | Scope::ClusterSince(since) => since,
         };
-        let latest_first = all.iter().rev();
+        let latest_first = all.iter().rev().filter(|process| process.since < u64::MAX);
         for process in
             latest_first.filter(|process| process.member == member && process.since <= until)
         {

@@ -18,9 +18,9 @@ impl Run<'_> {
             _ => None,
         });
         let logged = self.fatal_lines().filter_map(|line| {
-            let pid = line.pid?;
+            let pid = line.pid.filter(|_| !self.awaits_exit(line))?;
             let problem = MachineProblem::in_log_line(&line.line)?;
-            let mut events = self.processes().filter(|event| event.pid == pid);
+            let mut events = self.all_processes().filter(|event| event.pid == pid);
             (!events.any(had_injected_errors)).then(|| Exhaustion {
                 at: line.at,
                 member: line.member.clone(),

@@ -40,12 +40,13 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use hashbrown::HashMap;
+use serde::{Deserialize, Serialize};
 
 use crate::history::{
-    Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent, Purpose,
-    Request,
+    Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent,
+    ProcessEventKind, Purpose, Request,
 };
-use crate::segments::Carryover;
+use crate::segments::{Carryover, Earlier};
 use crate::state::LocalWindows;
 
 /// Properties of the store and the plan that the records do not contain.
@@ -83,10 +84,10 @@ pub struct About {
 }
 
 /// The release that a member runs from one start until its next.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRelease {
     pub member: String,
-    /// Start of the process, in nanoseconds since the run's start.
+    /// Start of the process, in nanoseconds since the run's start; `u64::MAX` if it is left to a later segment.
     pub since: u64,
     pub release: String,
     /// The release's known bugs, as a map from [`KnownBug::name`](crate::known::KnownBug::name) to
@@ -113,6 +114,7 @@ pub struct Run<'a> {
     places: HashMap<OperationId, usize>,
     local_windows: OnceLock<LocalWindows>,
     carryover: Option<&'a Carryover>,
+    pub(crate) earlier: Earlier<'a>,
 }
 
 impl<'a> Run<'a> {
@@ -122,12 +124,14 @@ impl<'a> Run<'a> {
         part.left_out = self.left_out.clone();
         part.conformance = self.conformance.clone();
         part.carryover = self.carryover;
+        part.earlier = self.earlier.clone();
         part
     }
 
     /// Makes this a later segment of a long run. Its records must have been [extended](Carryover::prepend_to).
     pub fn continue_from(&mut self, carryover: &'a Carryover) {
         self.carryover = Some(carryover);
+        self.earlier = Earlier::of(self, carryover);
     }
 
     /// What earlier segments left for this one; `None` if there are none.
@@ -181,6 +185,21 @@ impl<'a> Run<'a> {
         })
     }
 
+    /// Whether a fatal line is left to the next segment, because only the exit of its process shows whether the plan
+    /// caused it.
+    pub(crate) fn awaits_exit(&self, line: &LogLine) -> bool {
+        const WAIT_NS: u64 = 60_000_000_000;
+        let is_exit = |event: &ProcessEvent| {
+            event.event != ProcessEventKind::Started
+                && event.member == line.member
+                && line.pid == Some(event.pid)
+        };
+        self.boundary()
+            .is_some_and(|end| end.revision.is_some() && end.at.saturating_sub(line.at) < WAIT_NS)
+            && line.pid.is_some()
+            && !self.all_processes().any(is_exit)
+    }
+
     /// Events that concern external clients. Only runs of `gauntlet test` have them.
     pub fn client_events(&self) -> impl Iterator<Item = &'a ClientEvent> + use<'a> {
         let observations = self.recorded.observations.list.iter();
@@ -212,7 +231,7 @@ impl<'a> Run<'a> {
 
     /// Whether the harness enabled auth, or a client tried to.
     pub fn auth_was_on(&self) -> bool {
-        self.ops.iter().any(|op| {
+        self.all_ops().any(|op| {
             matches!(op.request, Request::Auth(AuthRequest::Enable))
                 && (op.client.is_some() || op.class == Class::Ok)
         })

@@ -54,6 +54,7 @@ impl<'a> Run<'a> {
             about,
             local_windows: std::sync::OnceLock::new(),
             carryover: None,
+            earlier: Default::default(),
 
             conformance: super::Conformance::default(),
 

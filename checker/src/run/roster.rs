@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Run;
-use crate::history::{MemberInfo, ObservationRecord};
+use crate::history::MemberInfo;
 
 impl<'a> Run<'a> {
     /// The final members of the cluster. Without a membership record, every member that the harness queried.
@@ -11,16 +11,14 @@ impl<'a> Run<'a> {
         let mut roster = Roster::default();
         let mut latest: Option<&'a [MemberInfo]> = None;
         let mut known = BTreeSet::new();
-        for record in &self.recorded.observations.list {
-            if let ObservationRecord::Membership { at, members } = record {
-                let names: BTreeSet<_> = members.iter().map(|m| m.name.as_str()).collect();
-                for gone in known.difference(&names) {
-                    roster.removed.entry(gone).or_insert(*at);
-                }
-                roster.removed.retain(|name, _| !names.contains(name));
-                known.extend(names);
-                latest = Some(members);
+        for (at, members) in self.rosters() {
+            let names: BTreeSet<_> = members.iter().map(|m| m.name.as_str()).collect();
+            for gone in known.difference(&names) {
+                roster.removed.entry(gone).or_insert(at);
             }
+            roster.removed.retain(|name, _| !names.contains(name));
+            known.extend(names);
+            latest = Some(members);
         }
         match latest {
             Some(members) => {

@@ -35,7 +35,7 @@ impl Run<'_> {
             .collect();
         let mut first: BTreeMap<&str, u64> = BTreeMap::new();
         let mut starts = Vec::new();
-        for event in self.processes() {
+        for event in self.all_processes() {
             if event.event == ProcessEventKind::Started {
                 first.entry(&event.member).or_insert(event.at);
                 starts.push((&event.member, event.at));

@@ -3,10 +3,12 @@
 //! A segment is judged like a run that starts from a known state. [`Carryover`] holds that state: its size depends on
 //! what is alive at the boundary, not on the length of the run.
 
+mod precedents;
 mod totals;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::precedents::{Earlier, RECENT, REMEMBERED, Selection, first_and_last};
 pub use self::totals::{conclude, ends_run};
 use crate::history::{Boundary, FaultRecord, ObservationRecord, Record, StartState};
 use crate::run::{Recorded, Run};
@@ -26,16 +28,18 @@ pub struct Carryover {
     // A
 
     // B
-
-    // C
-
+    #[serde(default)]
+    precedents: precedents::Precedents,
+    /// The combined judgement of the sealed segments.
+    #[serde(default)]
+    totals: Option<Judgement>,
     // P
 }
 
 impl Carryover {
     /// What the next segment needs from `run`, given the result of [`judge`](crate::judge::judge) for it. `None` if it
     /// does not end at a boundary with a known state.
-    pub fn after(run: &Run<'_>, _judgement: &Judgement) -> Option<Self> {
+    pub fn after(run: &Run<'_>, judgement: &Judgement) -> Option<Self> {
         let boundary = run.boundary().filter(|_| run.recorded.is_whole())?;
         let mut next = Self {
             sealed: run.carryover().map_or(0, |earlier| earlier.sealed) + 1,
@@ -47,7 +51,9 @@ impl Carryover {
 
         // B
 
-        // C
+        next.observations.extend(precedents::open_observations(run));
+        next.precedents = precedents::Precedents::after(run, judgement);
+        next.totals = Some(totals::after(run, judgement));
 
         // P
 

@@ -7,6 +7,7 @@ use super::epochs::Epoch;
 use super::{Change, Register, Window};
 use crate::history::{MaintenanceRequest, Request, Response};
 use crate::run::{ApiArea, Class, Op, Run};
+use crate::segments::{REMEMBERED, Selection};
 
 /// A quarter of etcd's default quota. A database that Status never reports above this size was never full.
 const FAR_FROM_FULL: i64 = 512 << 20;
@@ -108,7 +109,7 @@ impl Alarms {
                 && matches!(op.class, Class::Ok | Class::Unknown)
                 && (op.call >= epoch.start() || op.class == Class::Unknown)
         };
-        for op in run.ops.iter().filter(is_relevant) {
+        for op in run.all_ops().filter(is_relevant) {
             if let Some((alarm, raises)) = Alarm::changed_by(op.request) {
                 changes
                     .entry(alarm)
@@ -141,7 +142,7 @@ impl Alarms {
         let may_have_flag = |words: &[&str]| run.conformance.may_have_flag(words);
         let is_unknown = run.about.differences.initial_data || epoch.start() > 0;
         let (mut largest, mut last_status) = (0, 0);
-        for op in &run.ops[run.traffic().len()..] {
+        for op in run.all_ops().filter(|op| op.client.is_none()) {
             if let Some(Response::Status(status)) = op.response() {
                 largest = largest.max(status.db_size);
                 last_status = last_status.max(op.latest());
@@ -160,6 +161,39 @@ impl Alarms {
             },
             may_detect_corruption_from: if has_checks { 0 } else { u64::MAX },
         }
+    }
+
+    /// Keeps the requests that determine the active and the recently cleared alarms, and the databases' sizes.
+    pub(crate) fn select_precedents(&self, selection: &mut Selection<'_>) {
+        let (window, ever) = (
+            Window::between(selection.since, u64::MAX),
+            Window::between(0, u64::MAX),
+        );
+        let mut registers = Vec::from_iter(self.is_active.values());
+        registers
+            .sort_by_key(|register| register.visible(window).map(|change| change.earliest).max());
+        let mut ids = Vec::new();
+        for (age, register) in registers.into_iter().rev().enumerate() {
+            if age < REMEMBERED || register.may(window, |is_active| *is_active) {
+                ids.extend(register.sources(window));
+                let raised = register.visible(ever).find(|change| change.value);
+                ids.extend(raised.and_then(|change| change.by));
+            }
+        }
+        let sizes = selection.ops.iter().filter_map(|op| match op.response()? {
+            Response::Status(status) if op.client.is_none() => Some((status.db_size, op.id)),
+            _ => None,
+        });
+        ids.extend(sizes.max().map(|(_, id)| id));
+        let ops = selection.without_retries(ids);
+        selection.keep(ops.iter().map(|op| op.id));
+        selection.keep_examples(|op| {
+            op.class == Class::Unknown
+                && matches!(
+                    op.request,
+                    Request::Maintenance(MaintenanceRequest::Defragment)
+                )
+        });
     }
 
     fn may_raise_itself(&self, kind: AlarmKind, until: u64) -> bool {

@@ -24,6 +24,14 @@ impl<'a> Reading<'a> {
         }
     }
 
+    /// Whether no earlier segment has judged this reading.
+    pub(crate) fn is_new(&self, run: &Run<'_>) -> bool {
+        match self.op.request {
+            Request::Watch(_) => self.at >= run.segment_start(),
+            _ => !run.was_judged(self.op),
+        }
+    }
+
     /// Whether the member applied a Raft entry for this request before it responded.
     fn is_logged(&self) -> bool {
         match self.op.request {
@@ -61,11 +69,11 @@ impl<'a> Epoch<'a> {
                 Some(period) if period.is_multiple_of(2) => {
                     epochs[period / 2].readings.push(reading)
                 }
-                _ => skipped += 1,
+                _ => skipped += usize::from(reading.is_new(run)),
             }
         }
         let mut restarts: HashMap<&str, Vec<u64>> = HashMap::new();
-        for event in run.processes() {
+        for event in run.all_processes() {
             restarts.entry(&event.member).or_default().push(event.at);
         }
         restarts
@@ -81,7 +89,7 @@ impl<'a> Epoch<'a> {
 
 /// Omits watch messages that repeat the IDs and the term of the previous message, since they prove nothing new.
 fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
-    let responses = run.ops.iter().filter_map(|op| {
+    let responses = run.all_ops().filter_map(|op| {
         let (at, header) = (op.ret?, op.response()?.header()?);
         Some(Reading { op, at, header })
     });
@@ -111,11 +119,14 @@ fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
 }
 
 /// The start and the end of each step that replaces the cluster, alternating.
-pub(super) fn replacements(run: &Run<'_>) -> Vec<u64> {
-    let mut bounds = Vec::new();
+pub(crate) fn replacements(run: &Run<'_>) -> Vec<u64> {
+    let mut bounds = run
+        .precedents()
+        .map_or_else(Vec::new, |earlier| earlier.replacement.clone());
     for record in &run.recorded.faults.list {
         if let FaultRecord::Fault { at, phase, .. } = record
             && let Some(FaultAction::Restore | FaultAction::ForceNewCluster) = record.action()
+&& *at >= run.segment_start()
             && (*phase == FaultPhase::Begin) == bounds.len().is_multiple_of(2)
             // After a failed step, it is unknown which cluster a member belongs to.
             && *phase != FaultPhase::Failed

@@ -15,14 +15,20 @@ pub(crate) struct Epoch(pub(super) Range<u64>);
 impl Epoch {
     pub(crate) fn all(run: &Run<'_>) -> Vec<Self> {
         let mut horizon = recorded_until(run);
-        let (mut periods, mut start, mut began) = (Vec::new(), Some(0), 0);
+        let mut start = run
+            .precedents()
+            .map_or(Some(0), |earlier| earlier.epoch_start);
+        if start.is_none() {
+            return Vec::new();
+        }
+        let (mut periods, mut began) = (Vec::new(), 0);
         for record in &run.recorded.faults.list {
             let (FaultRecord::Fault { at, phase, .. }, Some(action)) = (record, record.action())
             else {
                 continue;
             };
             let replaces = matches!(action, FaultAction::Restore | FaultAction::ForceNewCluster);
-            if !replaces && !action.changes_membership() {
+            if *at < run.segment_start() || !replaces && !action.changes_membership() {
                 continue;
             }
             match phase {
@@ -48,6 +54,11 @@ impl Epoch {
         self.0.start
     }
 
+    /// Whether the epoch lasts beyond the records.
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.end == u64::MAX
+    }
+
     /// Whether a request was sent and completed in this epoch.
     pub(crate) fn contains(&self, op: &Op<'_>) -> bool {
         self.0.start <= op.call && op.ret.is_some_and(|ret| ret <= self.0.end)
@@ -60,7 +71,7 @@ fn recorded_until(run: &Run<'_>) -> u64 {
         return 0;
     }
     let traffic = run.phase_at(Phase::Traffic).unwrap_or(0);
-    let may_be_hunt = run.phase_at(Phase::Liveness).is_none();
+    let may_be_hunt = run.phase_at(Phase::Liveness).is_none() && !run.is_segment();
     let is_old = matches!(run.recorded.history.list.first(), Some(Record::Header(header)) if header.minor < RECORDED_SINCE);
     if is_old && (may_be_hunt || run.has_external_clients()) {
         return traffic;

@@ -1,16 +1,20 @@
 //! The cluster's members during one [`Epoch`], as the recorded changes imply them.
 
+mod carry;
+
 use std::collections::BTreeMap;
 
 use api::errors::{is_learner_not_ready, is_member_not_found, is_member_not_learner};
+use serde::{Deserialize, Serialize};
 
+pub(crate) use self::carry::CarriedMembers;
 use super::epochs::Epoch;
 use super::leaders::Leaders;
 use super::{Change, Register, Window};
-use crate::history::{ClusterRequest, Member, MemberInfo, ObservationRecord, Request, Response};
+use crate::history::{ClusterRequest, Member, MemberInfo, Request, Response};
 use crate::run::{ApiArea, Class, Op, Run};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Presence {
     NotAdded,
     Present,
@@ -81,44 +85,29 @@ pub(crate) struct Members<'a> {
 impl<'a> Members<'a> {
     /// Returns `None` if the harness never learned an ID, as with a proxy that lists itself instead of the cluster.
     pub(crate) fn of(run: &'a Run<'a>, epoch: &Epoch, leaders: &Leaders<'_>) -> Option<Self> {
-        let rosters =
-            Vec::from_iter(run.recorded.observations.list.iter().filter_map(
-                |record| match record {
-                    ObservationRecord::Membership { at, members }
-                        if members.iter().any(|member| member.id != 0) =>
-                    {
-                        Some((*at, members.as_slice()))
-                    }
-                    _ => None,
-                },
-            ));
+        let has_ids =
+            |(_, members): &(u64, &[MemberInfo])| members.iter().any(|member| member.id != 0);
+        let rosters = Vec::from_iter(run.rosters().filter(has_ids));
         let begun = rosters.partition_point(|(at, _)| *at <= epoch.start());
-        let (_, founders) = *rosters.get(begun.saturating_sub(1))?;
+        let (_, mut founders) = *rosters.get(begun.saturating_sub(1))?;
         // A request of an earlier epoch may still be in a member's WAL.
         let is_relevant = |op: &&Op<'_>| {
             matches!(op.request, Request::Cluster(_))
                 && op.call <= epoch.0.end
                 && op.latest() >= epoch.start()
         };
-        let mut ops = Vec::from_iter(run.ops.iter().filter(is_relevant));
+        let mut ops = Vec::from_iter(run.all_ops().filter(is_relevant));
         ops.sort_by_key(|op| op.ret);
         let mut builder = Builder::default();
-        for founder in founders.iter().filter(|founder| founder.id != 0) {
-            builder
-                .drafts
-                .insert(founder.id, Draft::founder(founder.learner));
-        }
-        if !run.conformance.covers(ApiArea::Members) {
-            // Such a store may have members that the harness did not start.
-            for member in ops.iter().find_map(|op| listed(op)).unwrap_or_default() {
-                builder
-                    .drafts
-                    .entry(member.id)
-                    .or_insert_with(|| Draft::founder(member.learner));
-            }
+        if let Some(carried) = CarriedMembers::of(run, epoch) {
+            founders = &carried.founders;
+            builder.drafts.extend(carried.drafts());
+        } else {
+            builder.add_founders(run, founders, &ops);
         }
         ops.iter().for_each(|op| builder.add(op));
-        ops.iter().for_each(|op| builder.observe(op));
+        let new = ops.iter().filter(|op| !run.was_judged(op));
+        new.for_each(|op| builder.observe(op));
         ops.iter().for_each(|op| builder.change(op, leaders));
         builder.note_first_responses(run, epoch);
         Some(Self {
@@ -222,6 +211,8 @@ struct Draft<'a> {
     name: Option<&'a str>,
     client_urls: Option<&'a [String]>,
     added_by: Option<&'a Op<'a>>,
+    /// Whether the member's earlier changes come from another segment.
+    is_carried: bool,
     updates: Vec<(&'a Op<'a>, &'a [String])>,
 }
 
@@ -259,7 +250,7 @@ impl<'a> Draft<'a> {
     }
 
     fn finish(mut self) -> MemberState<'a> {
-        if self.added_by.is_none() {
+        if self.added_by.is_none() && !self.is_carried {
             let first = self
                 .first_listed
                 .filter(|(at, _)| self.peer_urls.iter().all(|update| update.earliest > *at));
@@ -295,6 +286,21 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
+    fn add_founders(&mut self, run: &Run<'_>, founders: &[MemberInfo], ops: &[&Op<'_>]) {
+        for founder in founders.iter().filter(|founder| founder.id != 0) {
+            self.drafts
+                .insert(founder.id, Draft::founder(founder.learner));
+        }
+        if !run.conformance.covers(ApiArea::Members) {
+            // Such a store may have members that the harness did not start.
+            for member in ops.iter().find_map(|op| listed(op)).unwrap_or_default() {
+                self.drafts
+                    .entry(member.id)
+                    .or_insert_with(|| Draft::founder(member.learner));
+            }
+        }
+    }
+
     /// Creates the member that a MemberAdd response names. Older records identify it only by its URLs.
     fn add(&mut self, op: &'a Op<'a>) {
         let Request::Cluster(ClusterRequest::Add { peer_urls, learner }) = op.request else {
@@ -365,9 +371,14 @@ impl<'a> Builder<'a> {
         match request {
             Update { peer_urls, .. } => {
                 draft.updates.push((op, peer_urls));
+                let change = Change::by(op, canonical(peer_urls));
+                let mut known = draft.peer_urls.iter();
+                let is_carried = known.any(|known| {
+                    known.earliest == op.call && known.value == change.value && known.by.is_none()
+                });
                 draft
                     .peer_urls
-                    .extend(may_apply(op).then(|| Change::by(op, canonical(peer_urls))));
+                    .extend((may_apply(op) && !is_carried).then_some(change));
             }
             Remove { .. } if may_apply(op) => {
                 draft.presence.push(Change::by(op, Presence::Removed))

@@ -1,16 +1,20 @@
 //! One fact about the store, and the values that it may have had at any time.
 
+use serde::{Deserialize, Serialize};
+
 use super::Window;
 use crate::run::{Op, OperationId};
+use crate::segments::REMEMBERED;
 
 /// An assignment to a [`Register`], which took effect at some time in `earliest..=latest`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Change<T> {
     pub(crate) value: T,
     pub(crate) earliest: u64,
     pub(crate) latest: u64,
     /// Whether it certainly took effect. Only then does it rule out earlier values.
     pub(crate) is_certain: bool,
+    #[serde(skip)]
     pub(crate) by: Option<OperationId>,
 }
 
@@ -28,6 +32,17 @@ impl<T> Change<T> {
             latest,
             is_certain: false,
             by: None,
+        }
+    }
+
+    /// The same change with another value.
+    pub(crate) fn with<U>(&self, value: U) -> Change<U> {
+        Change {
+            value,
+            earliest: self.earliest,
+            latest: self.latest,
+            is_certain: self.is_certain,
+            by: self.by,
         }
     }
 
@@ -117,6 +132,21 @@ impl<T> Register<T> {
             .take_while(move |change| change.earliest <= window.until);
         let changes = current.map(|entry| &entry.change).chain(pending);
         changes.filter(move |change| change.by.is_none() || change.by != window.request)
+    }
+
+    /// The requests that made the [visible](Self::visible) changes.
+    pub(crate) fn sources(&self, window: Window) -> impl Iterator<Item = OperationId> {
+        self.visible(window).filter_map(|change| change.by)
+    }
+
+    /// The changes with a latest time that a later segment needs: those visible from `since` on, and the most recent.
+    pub(crate) fn completed(&self, since: u64) -> impl Iterator<Item = &Change<T>> {
+        let replaced = self
+            .bounded
+            .partition_point(|entry| entry.all_replaced < since);
+        self.bounded[replaced.saturating_sub(REMEMBERED)..]
+            .iter()
+            .map(|entry| &entry.change)
     }
 
     /// Whether a request may have seen a value that passes `test`.

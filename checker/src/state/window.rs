@@ -4,6 +4,7 @@ use hashbrown::HashMap;
 
 use crate::history::Request;
 use crate::run::{Op, OperationId, Run};
+use crate::segments::Selection;
 
 /// A request saw every change that completed before `from`, and none that began after `until`.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +61,7 @@ impl LocalWindows {
         if run.shares_cluster() {
             return windows;
         }
-        for event in run.processes() {
+        for event in run.all_processes() {
             windows
                 .restarts
                 .entry_ref(event.member.as_str())
@@ -72,8 +73,7 @@ impl LocalWindows {
             .values_mut()
             .for_each(|times| times.sort_unstable());
         for op in run
-            .ops
-            .iter()
+            .all_ops()
             .filter(|op| op.response().is_some() && is_barrier(op.request))
         {
             let barrier = Barrier {
@@ -93,6 +93,17 @@ impl LocalWindows {
             barriers.dedup_by(|later, earlier| later.call <= earlier.call);
         }
         windows
+    }
+
+    /// Keeps each member's last barrier and, with auth, the barrier before each open watch.
+    pub(crate) fn select_precedents(run: &Run<'_>, selection: &mut Selection<'_>) {
+        let windows = run.local_windows();
+        let members = run.roster().members().into_iter();
+        selection.keep(members.filter_map(|member| Some(windows.barriers.get(member)?.last()?.id)));
+        if run.auth_was_on() {
+            let open = run.watches.iter().filter(|watch| watch.op.ret.is_none());
+            selection.keep(open.filter_map(|watch| windows.window(&watch.op).applied));
+        }
     }
 
     /// The window of a decision that a member makes from its local state.

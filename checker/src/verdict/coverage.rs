@@ -34,6 +34,25 @@ impl Coverage {
         add(&mut self.not_judged, count, what, why);
     }
 
+    /// Adds the cases of a long run's earlier segments.
+    pub(crate) fn add_earlier(&mut self, earlier: &Self) {
+        /// Reasons may name members or steps, of which a long run has any number.
+        const REASONS_MAX: usize = 50;
+        let own = std::mem::replace(self, earlier.clone());
+        for Cases { count, what, .. } in &own.judged {
+            self.add_judged(*count as usize, what);
+        }
+        for Cases { count, what, why } in &own.not_judged {
+            let fits = self.not_judged.len() < REASONS_MAX
+                || self.not_judged.iter().any(|cases| cases.why == *why);
+            self.add_not_judged(
+                *count as usize,
+                what,
+                if fits { why } else { "other reasons" },
+            );
+        }
+    }
+
     /// The verdict and summary of a check that found nothing wrong. The verdict is "holds" only if it judged some case.
     pub fn verdict(&self, holds: String) -> (Verdict, String) {
         if self.judged.is_empty() {

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod auth_consistent;
+mod boundaries;
 mod converges;
 mod damaged;
 mod durable;

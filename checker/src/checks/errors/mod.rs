@@ -26,7 +26,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let limits = Limits::of(&run.conformance);
     let mut violations = Violations::default();
     let (mut responses, mut errors, mut plausible) = (0, 0, Vec::new());
-    for op in run.ops.iter().filter(|op| is_single_request(op)) {
+    for op in run.unjudged_ops().filter(|op| is_single_request(op)) {
         if let Some(response) = op.response() {
             responses += 1;
             if let Some(defect) = validation::certain_defect(op.request, &limits) {

@@ -41,7 +41,10 @@ pub(super) fn check(
             }
             _ => continue,
         };
-        if *is_known {
+        // The compaction may be in an earlier segment.
+        let is_stale =
+            rejection.claim == Claim::Compacted && window(run, op).from < run.segment_start();
+        if !is_stale && *is_known {
             violations.rejected(rejection, objection);
         } else {
             unjudged += 1;
@@ -74,7 +77,7 @@ fn may_lack_key(presence: &KeyPresence<'_>, op: &Op<'_>) -> bool {
 fn had_reached_revision(run: &Run<'_>, op: &Op<'_>) -> bool {
     let reported = window(run, op)
         .applied
-        .and_then(|id| run.op(id)?.revision());
+        .and_then(|id| run.op_or_precedent(id)?.revision());
     reported.is_some_and(|revision| revision >= highest_revision(op.request))
 }
 

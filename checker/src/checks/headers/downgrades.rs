@@ -76,7 +76,7 @@ fn target<'a>(op: &Op<'a>) -> Option<&'a str> {
 /// The target of the downgrade in progress, if any.
 fn targets(run: &Run<'_>, data: DataState) -> Register<Option<MinorVersion>> {
     let may_end = |from| Change::possible(None, from, u64::MAX);
-    let ops = run.ops.iter().filter(|op| op.class != Class::Definite);
+    let ops = run.all_ops().filter(|op| op.class != Class::Definite);
     let requested = ops.filter_map(|op| match op.request {
         Request::Maintenance(DowngradeEnable { version }) => {
             Some(Change::by(op, minor_version(version)))
@@ -89,7 +89,7 @@ fn targets(run: &Run<'_>, data: DataState) -> Register<Option<MinorVersion>> {
     });
     // The leader ends a downgrade once all members have restarted with the target release.
     let exit = run
-        .processes()
+        .all_processes()
         .find(|event| event.event != ProcessEventKind::Started);
     let initial = if data == DataState::Converged {
         Change::initial(None)

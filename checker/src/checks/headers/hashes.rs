@@ -12,6 +12,7 @@ use super::violations::{Rule, Violations};
 use super::{DataState, failed_with, follows_recorded_changes, revisions};
 use crate::history::{HashKvResponse, MaintenanceRequest, Request, Response};
 use crate::run::{Class, Op, Run};
+use crate::segments::REMEMBERED;
 use crate::state::counters::{Epoch, HighWater, Process, Reading};
 use crate::verdict::FindingKind::Maintenance;
 
@@ -110,27 +111,36 @@ fn hashes<'e, 'a>(
     })
 }
 
-/// For each revision at which the store may have been compacted, when that was first requested.
-struct Compactions(BTreeMap<i64, u64>);
+struct Compactions {
+    /// For each revision at which the store may have been compacted, when that was first requested.
+    sent: BTreeMap<i64, u64>,
+    /// Compactions of earlier segments below this revision are forgotten.
+    known_from: i64,
+}
 
 impl Compactions {
     fn of(run: &Run<'_>) -> Self {
         let mut sent = BTreeMap::from([(UNCOMPACTED, 0)]);
-        for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
+        for op in run.all_ops().filter(|op| op.class != Class::Definite) {
             if let Request::Compact { revision, .. } = op.request {
                 let first = sent.entry(*revision).or_insert(op.call);
                 *first = op.call.min(*first);
             }
         }
-        Self(sent)
+        let mut earlier = sent.iter().filter(|(_, at)| **at < run.segment_start());
+        let known_from = earlier
+            .nth_back(REMEMBERED - 1)
+            .map_or(0, |(revision, _)| *revision);
+        Self { sent, known_from }
     }
 
     fn may_be_at(&self, revision: i64, at: u64) -> bool {
-        self.0.get(&revision).is_some_and(|sent| *sent <= at)
+        (0..self.known_from).contains(&revision)
+            || self.sent.get(&revision).is_some_and(|sent| *sent <= at)
     }
 
     fn may_reach(&self, revision: i64, at: u64) -> bool {
-        self.0.range(revision..).any(|(_, sent)| *sent <= at)
+        self.sent.range(revision..).any(|(_, sent)| *sent <= at)
     }
 }
 
@@ -249,7 +259,7 @@ fn check_applied_compactions(
         if let Some((high, first)) =
             acknowledged.above(compacted, run.local_windows().window(op).from)
             && !run
-                .processes()
+                .all_processes()
                 .any(|event| (first.op.call..reading.at).contains(&event.at))
         {
             violations.conflict(COMPACTED, [&first, reading], || {

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use super::violations::{Rule, Violations};
 use crate::history::{
-    MemberInfo, ObservationRecord, Request, Response, ResponseHeader, Service, TxnOpResponse,
-    TxnResponse,
+    MemberInfo, Request, Response, ResponseHeader, Service, TxnOpResponse, TxnResponse,
 };
 use crate::run::Run;
 use crate::state::counters::{Epoch, Reading};
@@ -40,7 +39,9 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
             .iter()
             .filter(|reading| !omits_header(reading))
     };
-    let cluster = most_common(readings().map(|reading| reading.header.cluster_id));
+    let has_precedent = readings().next().is_some_and(|first| !first.is_new(run));
+    let voters = readings().filter(|reading| !has_precedent || !reading.is_new(run));
+    let cluster = most_common(voters.map(|reading| reading.header.cluster_id));
     // A restore can give a member another ID.
     let mut ids: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for member in listed_members(run).filter(|member| member.id != 0) {
@@ -91,14 +92,7 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
 
 /// The entries of all the harness's member lists.
 pub(super) fn listed_members<'a>(run: &Run<'a>) -> impl Iterator<Item = &'a MemberInfo> + use<'a> {
-    run.recorded
-        .observations
-        .list
-        .iter()
-        .flat_map(|record| match record {
-            ObservationRecord::Membership { members, .. } => members.as_slice(),
-            _ => &[],
-        })
+    run.rosters().flat_map(|(_, members)| members)
 }
 
 /// Whether a response has no header, and needs none. In `api/v3rpc/maintenance.go`, Defragment, MoveLeader and Snapshot

@@ -4,6 +4,7 @@
 //! counters, which earlier responses bound from below and later responses from above. Paths in this module's comments
 //! are relative to etcd's `server/etcdserver`.
 
+mod carry;
 mod downgrades;
 mod hashes;
 mod identity;
@@ -12,6 +13,7 @@ mod status;
 mod terms;
 mod violations;
 
+pub(crate) use self::carry::select_counters;
 use self::violations::Violations;
 use super::findings::{CheckResult, Findings};
 use crate::history::words::count;
@@ -73,10 +75,15 @@ fn judge_given(run: &Run<'_>, data: DataState) -> CheckResult {
             "the store is not declared to fill in headers and Status as etcd does",
         );
     }
-    let (mut findings, mut violations) = (Findings::default(), Violations::default());
+    let (mut findings, mut violations) = (Findings::default(), Violations::new(run));
     let (epochs, skipped) = Epoch::all(run);
     findings.not_judged(skipped, "header", "the cluster was being replaced");
-    let readings = || epochs.iter().flat_map(|epoch| &epoch.readings);
+    let readings = || {
+        epochs
+            .iter()
+            .flat_map(|epoch| &epoch.readings)
+            .filter(|reading| reading.is_new(run))
+    };
     let headers = readings().count();
     let statuses = readings()
         .filter(|reading| reading.status().is_some())
@@ -142,7 +149,7 @@ fn follows_recorded_changes(run: &Run<'_>) -> impl Fn(&Op<'_>) -> bool + use<> {
         || run.client_events().any(|record| {
             matches!(record.event, ClientEventKind::Unmodelled { affects, .. } if affects >= UnmodelledEffect::Keys)
         });
-    let records_throughout = run.phase_at(Phase::Heal).is_some();
+    let records_throughout = run.phase_at(Phase::Heal).is_some() || run.is_segment();
     move |op| !is_open && (records_throughout || op.client.is_some())
 }
 

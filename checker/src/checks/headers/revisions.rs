@@ -56,7 +56,7 @@ pub(super) fn check(
     }
     // Revisions that a crash loses are the subject of `durable` and `linearizable`.
     let exits = run
-        .processes()
+        .all_processes()
         .filter(|event| event.event != ProcessEventKind::Started);
     let mut exits = Vec::from_iter(exits.map(|event| event.at));
     exits.sort_unstable();
@@ -152,7 +152,7 @@ fn may_be_restoring(reading: &Reading<'_>) -> bool {
     matches!(reading.op.response(), Some(Response::HashKv(hash)) if hash.header.revision == 1)
 }
 
-fn is_of_keys(reading: &Reading<'_>) -> bool {
+pub(super) fn is_of_keys(reading: &Reading<'_>) -> bool {
     matches!(
         reading.op.request,
         Request::Range(_) | Request::Put(_) | Request::Delete(_) | Request::Txn(_)

@@ -65,7 +65,7 @@ fn term(reading: &Reading<'_>) -> Option<u64> {
 }
 
 /// Status reads the term again after it has filled in the header.
-fn last_term(reading: &Reading<'_>) -> Option<u64> {
+pub(super) fn last_term(reading: &Reading<'_>) -> Option<u64> {
     term(reading).max(reading.status().and_then(|status| status.raft_term))
 }
 

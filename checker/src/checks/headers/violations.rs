@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use hashbrown::HashSet;
+
 use crate::checks::findings::Findings;
 use crate::history::words::{self, Detail, timestamp};
-use crate::run::Op;
+use crate::run::{Op, OperationId, Run};
 use crate::state::counters::{HighWater, Reading};
 use crate::verdict::{Finding, FindingKind};
 
@@ -24,18 +26,31 @@ impl Rule {
 }
 
 /// One finding for each violated rule, with the number of repetitions.
-#[derive(Default)]
-pub(super) struct Violations(BTreeMap<Rule, Finding>);
+pub(super) struct Violations {
+    by_rule: BTreeMap<Rule, Finding>,
+    /// Responses of earlier segments, which are only evidence.
+    judged: HashSet<OperationId>,
+}
 
 impl Violations {
-    fn add(&mut self, rule: Rule, finding: impl FnOnce() -> Finding) {
-        let entry = self.0.entry(rule).and_modify(|first| first.more += 1);
+    pub(super) fn new(run: &Run<'_>) -> Self {
+        Self {
+            by_rule: BTreeMap::new(),
+            judged: run.earlier.judged.clone(),
+        }
+    }
+
+    fn add(&mut self, rule: Rule, op: &Op<'_>, finding: impl FnOnce() -> Finding) {
+        if self.judged.contains(&op.id) {
+            return;
+        }
+        let entry = self.by_rule.entry(rule).and_modify(|first| first.more += 1);
         entry.or_insert_with(|| finding().by_rule(rule.text));
     }
 
     /// Reports a response that is wrong in itself. `claim` continues the sentence "m1 reported".
     pub(super) fn wrong(&mut self, rule: Rule, op: &Op<'_>, at: u64, claim: impl Display) {
-        self.add(rule, || {
+        self.add(rule, op, || {
             Finding::new(
                 format!("{} reported {claim}", op.member),
                 vec![describe(op, at, claim)],
@@ -53,7 +68,7 @@ impl Violations {
         pair: [&Reading<'_>; 2],
         claims: impl FnOnce() -> [String; 2],
     ) {
-        self.add(rule, || {
+        self.add(rule, pair[1].op, || {
             let ([first, second], [before, after]) = (pair, claims());
             let lines = vec![
                 describe(first.op, first.at, &before),
@@ -99,7 +114,7 @@ impl Violations {
     }
 
     pub(super) fn add_to(self, findings: &mut Findings) {
-        for (rule, finding) in self.0 {
+        for (rule, finding) in self.by_rule {
             findings.add_field_violation(rule.kind, rule.field, finding);
         }
     }

@@ -20,11 +20,13 @@ use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let lists = run
-        .ops
-        .iter()
+        .unjudged_ops()
         .filter(|op| matches!(op.request, Request::Cluster(_)) && listed(op).is_some())
         .count();
-    if lists == 0 && run.asked_for(Purpose::MemberLists).next().is_none() {
+    if lists == 0
+        && run.carryover().is_none()
+        && run.asked_for(Purpose::MemberLists).next().is_none()
+    {
         return CheckResult::NotRun("no member list was read in this run");
     }
     let mut findings = Findings::default();
@@ -106,7 +108,7 @@ impl Model<'_> {
         let mut lists = 0;
         let is_exact = self.is_exact();
         let mut learners = learners::Learners::of(self);
-        for op in self.run.ops.iter().filter(|op| self.epoch.contains(op)) {
+        for op in self.run.unjudged_ops().filter(|op| self.epoch.contains(op)) {
             let mut report = |mismatch: Mismatch| {
                 findings.add_or_count(mismatch.kind, mismatch.field, || {
                     self.describe(op, &mismatch)

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use super::needs::{self, AccessPath, AttachedKeys, NO_RANGE_END, RequiredPermission};
-use super::{Context, GUARDS_EVERY_CALL, is_auth_call, is_key_request};
+use super::{Context, FORGOTTEN, GUARDS_EVERY_CALL, is_auth_call, is_key_request};
 use crate::checks::findings::Findings;
 use crate::history::words::{Detail, range, timestamp};
 use crate::history::{Access, LockRequest, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
 use crate::run::{Class, Op, Run};
+use crate::state::accounts::AccountsView;
 use crate::verdict::{Finding, FindingKind};
 
 /// A request that succeeded without the required permission.
@@ -54,7 +55,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
     let mut judged = 0;
     let mut lease_keys = Vec::new();
     let mut lease_uses = Vec::new();
-    for op in run.ops.iter().filter(|op| is_subject(context, op)) {
+    for op in run.unjudged_ops().filter(|op| is_subject(context, op)) {
         let (Class::Ok, Some(response)) = (op.class, op.response()) else {
             continue;
         };
@@ -71,7 +72,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
             continue;
         }
         if !state.is_enabled().is_certain() {
-            findings.not_judged(weight, "response", AUTH_MAY_BE_OFF);
+            findings.not_judged(weight, "response", why_unjudged(state));
             continue;
         }
         judged += weight;
@@ -119,7 +120,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
                 continue;
             }
             if !state.is_enabled().is_certain() {
-                findings.not_judged(1, "response", AUTH_MAY_BE_OFF);
+                findings.not_judged(1, "response", why_unjudged(state));
                 continue;
             }
             judged += 1;
@@ -191,6 +192,14 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
         findings.add_violation(kind, breach.describe(context, times - 1));
     }
     judged
+}
+
+fn why_unjudged(state: AccountsView<'_>) -> &'static str {
+    if state.is_known {
+        AUTH_MAY_BE_OFF
+    } else {
+        FORGOTTEN
+    }
 }
 
 /// Whether these rules apply to a request. The harness's anonymous calls are exempt on releases that are known to serve

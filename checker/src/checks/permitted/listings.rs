@@ -33,10 +33,10 @@ pub(super) fn judge(context: &Context<'_>, op: &Op<'_>) -> Option<Contradiction>
     else {
         return None;
     };
-    if !context.is_strict {
+    let state = context.state(op);
+    if !context.is_strict || !state.is_known {
         return None;
     }
-    let state = context.state(op);
     let in_list = |difference| format!("{difference} the {}", request(op.request, Detail::SHORT));
     let claim = match query {
         AccountsRequest::Status => wrong_status(state, listed, *auth_revision)?,

@@ -29,6 +29,8 @@ type Release = [u32; 3];
 /// From this release on, every call checks its caller (CVE-2026-33413).
 const GUARDS_EVERY_CALL: Release = [3, 6, 9];
 
+const FORGOTTEN: &str = "it depends on the accounts of a much earlier segment";
+
 struct Context<'a> {
     run: &'a Run<'a>,
     accounts: Accounts<'a>,
@@ -83,7 +85,7 @@ pub(crate) fn discount_diverged_accounts(
 fn judge_with(run: &Run<'_>, is_strict: bool) -> CheckResult {
     let auth_was_on = run.auth_was_on();
     let applies = auth_was_on
-        || (is_strict && starts_without_accounts(run) && run.ops.iter().any(concerns_accounts));
+        || (is_strict && starts_without_accounts(run) && run.unjudged_ops().any(concerns_accounts));
     if !applies {
         return CheckResult::NotRun("auth was off in this run");
     }
@@ -110,8 +112,7 @@ fn judge_with(run: &Run<'_>, is_strict: bool) -> CheckResult {
 fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
     let run = context.run;
     let ops = || {
-        run.ops
-            .iter()
+        run.unjudged_ops()
             .filter(|op| !op.is_implied() && context.is_defined(op))
     };
     let responses = ops().filter(|op| concerns_accounts(op)).count();
@@ -156,8 +157,11 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
         );
         return 0;
     }
-    findings.judged(responses, "auth response");
-    responses
+    let is_forgotten = |op: &&Op<'_>| concerns_accounts(op) && !context.state(op).is_known;
+    let forgotten = ops().filter(is_forgotten).count();
+    findings.not_judged(forgotten, "auth response", FORGOTTEN);
+    findings.judged(responses - forgotten, "auth response");
+    responses - forgotten
 }
 
 fn starts_without_accounts(run: &Run<'_>) -> bool {
@@ -221,8 +225,7 @@ impl<'a> Context<'a> {
             leased_keys: OnceCell::new(),
         };
         let invalid = run
-            .ops
-            .iter()
+            .unjudged_ops()
             .filter(|op| successes::is_invalid_change(&context, op));
         context.invalid_change = invalid
             .min_by_key(|op| op.call)

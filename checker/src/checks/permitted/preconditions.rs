@@ -92,7 +92,8 @@ fn change_failures(
             let same = state
                 .permissions_of(role)
                 .filter(|held| held.key == key && held.range_end == range_end);
-            let is_granted = same.map(|held| state.is_granted(held)).max().unwrap_or(No);
+            let is_granted = same.map(|held| state.is_granted(held)).max().unwrap_or(No)
+                | (Maybe & !state.is_known);
             vec![no_role(role), (E::PermissionNotGranted, !is_granted)]
         }
     }

@@ -7,7 +7,9 @@ use api::errors::{code, messages};
 use super::needs::{self, NO_RANGE_END};
 use super::successes::needs_root;
 use super::{Context, Contradiction, Release, is_key_request, preconditions, quote_request};
-use crate::history::{Access, Bytes, ClusterRequest, ErrorOrigin, LockRequest, Outcome, Request};
+use crate::history::{
+    Access, Bytes, ClusterRequest, ErrorOrigin, LockRequest, Outcome, Request, Response,
+};
 use crate::run::{Class, Op, Run, Watch, error_text};
 use crate::state::accounts::{AuthError, ROOT};
 use crate::verdict::FindingKind;
@@ -137,6 +139,7 @@ fn may_lack_permission(context: &Context<'_>, op: &Op<'_>, user: &str) -> bool {
         // External clients can attach keys with requests that the history cannot represent.
         context.has_external_clients
             || keys.any(|key| !state.must_allow(user, access, (key, NO_RANGE_END)))
+            || may_have_earlier_keys(context.run, id, op)
     };
     match op.request {
         request if is_key_request(request) => {
@@ -173,6 +176,15 @@ fn may_lack_permission(context: &Context<'_>, op: &Op<'_>, user: &str) -> bool {
         }
         _ => needs_root(context, op).is_possible(),
     }
+}
+
+/// Whether an earlier segment may have attached keys to the lease that `op` uses.
+fn may_have_earlier_keys(run: &Run<'_>, lease: i64, op: &Op<'_>) -> bool {
+    let is_grant = |grant: &Op<'_>| {
+        grant.latest() < op.call
+            && matches!(grant.response(), Some(Response::LeaseGrant { id, .. }) if *id == lease)
+    };
+    run.carryover().is_some() && !run.unjudged_ops().any(is_grant)
 }
 
 fn leased_keys<'a>(run: &Run<'a>) -> LeasedKeys<'a> {

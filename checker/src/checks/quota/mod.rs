@@ -38,8 +38,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     for epoch in Epoch::all(run) {
         let alarms = Alarms::of(run, &epoch);
         for op in run
-            .ops
-            .iter()
+            .unjudged_ops()
             .filter(|op| epoch.contains(op) && !op.is_implied())
         {
             if op.class == Class::Ok {
@@ -176,7 +175,9 @@ impl<'a> QuotaCheck<'a> {
                     alarms.may_have(AlarmKind::NoSpace, Window { from: 0, ..window })
                 }
             };
-        self.run.op(proof.by?).filter(|_| !may_be_replaced)
+        self.run
+            .op_or_precedent(proof.by?)
+            .filter(|_| !may_be_replaced)
     }
 
     fn finish(self) -> CheckResult {

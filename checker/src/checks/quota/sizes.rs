@@ -26,7 +26,11 @@ impl<'a> Sizes<'a> {
             quota,
             ..Self::default()
         };
-        for op in &run.ops {
+        // Of earlier segments, only a defragmentation that is still pending matters.
+        for op in run
+            .all_ops()
+            .filter(|op| op.response().is_none() || !run.was_judged(op))
+        {
             match (op.request, op.response()) {
                 (_, Some(Response::Status(status))) => {
                     let by_member = sizes.by_member.entry(op.member).or_default();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{SECOND_NS, Trigger};
+use super::{SECOND_NS, Trigger, deletes};
 use crate::history::{
     Bytes, DeleteRequest, PutRequest, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
     TxnResponse,
@@ -17,6 +17,17 @@ pub(super) fn emptied(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     let mut done = Vec::from_iter(run.ops.iter().filter(|op| op.latest() < until));
     done.sort_by_key(|op| op.revision());
     let (mut keys, mut last) = (Keys::default(), None);
+    if let Some(earlier) = run.carryover() {
+        keys.0.extend(
+            earlier
+                .start
+                .keys
+                .iter()
+                .map(|kv| (kv.key.clone(), kv.lease)),
+        );
+        let mut precedents = run.earlier.ops.iter().filter(|_| keys.0.is_empty());
+        last = precedents.rfind(|op| op.response().is_some() && deletes(op.request));
+    }
     for op in done {
         let had_keys = !keys.0.is_empty();
         match (op.request, op.response()) {

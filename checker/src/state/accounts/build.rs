@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Truth::{self, Maybe, No, Yes};
-use super::{Accounts, AuthError, Fact, Password, Permission, Role, User};
+use super::{Accounts, AuthError, CarriedAccounts, Fact, Password, Permission, Role, User};
 use crate::history::{Access, AuthRequest, Bytes, Request};
 use crate::run::{Class, Op, Run};
 use crate::state::counters::replacements;
@@ -38,7 +38,7 @@ struct Builder<'a> {
 
 impl<'a> Accounts<'a> {
     pub(crate) fn of(run: &Run<'a>) -> Self {
-        let mut changes = Vec::from_iter(run.ops.iter().filter_map(|op| match op.request {
+        let mut changes = Vec::from_iter(run.all_ops().filter_map(|op| match op.request {
             Request::Auth(change) if may_take_effect(op) => Some((op, change)),
             _ => None,
         }));
@@ -51,7 +51,8 @@ impl<'a> Accounts<'a> {
         for (op, change) in &changes {
             builder.add(op, change);
         }
-        let mut accounts = builder.build();
+        let mut accounts = builder.build(run);
+        changes.retain(|(op, _)| !run.was_judged(op));
         for (op, change) in changes {
             let state = accounts.during(Window::linearizable(op));
             let increments = match change {
@@ -73,7 +74,7 @@ impl<'a> Accounts<'a> {
     }
 }
 
-fn may_take_effect(op: &Op<'_>) -> bool {
+pub(super) fn may_take_effect(op: &Op<'_>) -> bool {
     op.class != Class::Definite && AuthError::of(op).is_none()
 }
 
@@ -145,8 +146,10 @@ impl<'a> Builder<'a> {
         self.roles.entry(name).or_default()
     }
 
-    fn build(&self) -> Accounts<'a> {
+    fn build(&self, run: &Run<'_>) -> Accounts<'a> {
         Accounts {
+            carried: CarriedAccounts::of(run),
+            segment_start: run.segment_start(),
             enabled: self.register(No, &self.enabled),
             users: self
                 .users
@@ -262,11 +265,8 @@ impl<'a> RoleChanges<'a> {
 fn effect_on(access: Access, change: &Change<Option<Access>>, may_repeat: bool) -> Change<Truth> {
     let may_survive = may_repeat && change.value.is_some_and(|granted| granted != access);
     Change {
-        value: (change.value == Some(access)).into(),
         is_certain: change.is_certain && !may_survive,
-        earliest: change.earliest,
-        latest: change.latest,
-        by: change.by,
+        ..change.with((change.value == Some(access)).into())
     }
 }
 

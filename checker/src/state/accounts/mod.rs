@@ -1,6 +1,7 @@
 //! Users, roles, permissions, passwords, and whether auth is enabled.
 
 mod build;
+mod carry;
 mod error;
 mod truth;
 
@@ -8,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use self::Truth::{Maybe, No, Yes};
+pub(crate) use self::carry::CarriedAccounts;
 pub(crate) use self::error::AuthError;
 pub(crate) use self::truth::Truth;
 use super::{Register, Window};
@@ -30,6 +32,8 @@ pub(crate) struct Accounts<'a> {
     possible_increments: Vec<u64>,
     /// The latest time of each change that did, in order.
     certain_increments: Vec<u64>,
+    carried: CarriedAccounts,
+    segment_start: u64,
 }
 
 struct User<'a> {
@@ -69,6 +73,7 @@ impl Accounts<'_> {
         AccountsView {
             accounts: self,
             window,
+            is_known: window.from >= self.carried.known_from,
         }
     }
 }
@@ -78,15 +83,28 @@ impl Accounts<'_> {
 pub(crate) struct AccountsView<'a> {
     accounts: &'a Accounts<'a>,
     window: Window,
+    /// False if the window reaches back to states that a long run has forgotten. Every fact is then `Maybe`.
+    pub(crate) is_known: bool,
 }
 
 impl<'a> AccountsView<'a> {
     /// Extends the view to all earlier states.
     pub(crate) fn since_start(self) -> Self {
-        self.accounts.during(Window::between(0, self.window.until))
+        Self {
+            window: Window::between(0, self.window.until),
+            ..self
+        }
+    }
+
+    /// The truth of a fact that no change mentions.
+    fn unmentioned(self) -> Truth {
+        if self.is_known { No } else { Maybe }
     }
 
     fn truth(self, fact: &Fact) -> Truth {
+        if !self.is_known {
+            return Maybe;
+        }
         Truth::unanimous(fact.visible(self.window).map(|change| change.value))
     }
 
@@ -100,41 +118,50 @@ impl<'a> AccountsView<'a> {
 
     /// The possible auth revisions. A new store starts at 1.
     pub(crate) fn revisions(self) -> RangeInclusive<u64> {
-        let Self { accounts, window } = self;
+        let Self {
+            accounts, window, ..
+        } = self;
         let least = accounts
             .certain_increments
             .partition_point(|at| *at < window.from);
         let most = accounts
             .possible_increments
             .partition_point(|at| *at <= window.until);
-        1 + least as u64..=1 + most as u64
+        let carried = accounts.carried;
+        let seen = if window.from >= accounts.segment_start {
+            carried.certain_increments
+        } else {
+            0
+        };
+        1 + seen + least as u64..=1 + carried.possible_increments + most as u64
     }
 
     pub(crate) fn user_exists(self, user: &str) -> Truth {
-        self.user(user).map_or(No, |user| self.truth(&user.exists))
+        self.user(user)
+            .map_or(self.unmentioned(), |user| self.truth(&user.exists))
     }
 
     pub(crate) fn role_exists(self, role: &str) -> Truth {
         self.accounts
             .roles
             .get(role)
-            .map_or(No, |role| self.truth(&role.exists))
+            .map_or(self.unmentioned(), |role| self.truth(&role.exists))
     }
 
     pub(crate) fn has_role(self, user: &str, role: &str) -> Truth {
         self.user(user)
             .and_then(|user| user.roles.get(role))
-            .map_or(No, |fact| self.truth(fact))
+            .map_or(self.unmentioned(), |fact| self.truth(fact))
     }
 
     pub(crate) fn is_passwordless(self, user: &str) -> Truth {
         self.user(user)
-            .map_or(No, |user| self.truth(&user.is_passwordless))
+            .map_or(self.unmentioned(), |user| self.truth(&user.is_passwordless))
     }
 
     pub(crate) fn has_password(self, user: &str, label: &str) -> Truth {
-        let Some(user) = self.user(user) else {
-            return No;
+        let Some(user) = self.user(user).filter(|_| self.is_known) else {
+            return self.unmentioned();
         };
         // bcrypt repeats a password with NUL as the separator.
         // A bare hash may stand for any password; see `Secrets::password` in the client crate.

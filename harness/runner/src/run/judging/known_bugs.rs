@@ -57,15 +57,16 @@ pub(super) fn member_releases(plan: &Plan, run: &Run<'_>) -> Vec<MemberRelease> 
     if plan.swaps.is_empty() {
         return Vec::new();
     }
-    let mut releases: Vec<MemberRelease> = Vec::new();
+    let earlier = run.earlier_releases().iter();
+    let mut releases = Vec::from_iter(earlier.filter(|process| process.since < u64::MAX).cloned());
     for start in run
-        .processes()
+        .new_processes()
         .filter(|event| event.event == ProcessEventKind::Started)
     {
         let member = start.member.as_str();
         let number: u32 = member.trim_start_matches('m').parse().unwrap_or_default();
         let is_restart = releases.iter().any(|earlier| earlier.member == member);
-        let store = if let Some(store) = last_swap(plan, run, member, start.at) {
+        let store = if let Some(store) = assigned_store(plan, run, member, start.at) {
             store
         } else if number > plan.cluster.members {
             store_at_join(plan, run, member).unwrap_or(&plan.store)
@@ -74,21 +75,48 @@ pub(super) fn member_releases(plan: &Plan, run: &Run<'_>) -> Vec<MemberRelease> 
         } else {
             &plan.store
         };
-        let of_store = bugs::of_store(store)
-            .into_iter()
-            .map(|(bug, range)| (bug.name(), range.state()));
-        let planted = plan
-            .planted
-            .iter()
-            .map(|planted| (bugs::named(&planted.issue), PLANTED.to_owned()));
-        releases.push(MemberRelease {
-            member: member.to_owned(),
-            since: start.at,
-            release: store.version.clone(),
-            bugs: of_store.chain(planted).collect(),
-        });
+        releases.push(release(plan, store, member, start.at));
+    }
+    if run.boundary().is_some() {
+        // A swap may take effect in a later segment.
+        for member in run.roster().members() {
+            let store = assigned_store(plan, run, member, u64::MAX);
+            releases.extend(store.map(|store| release(plan, store, member, u64::MAX)));
+        }
     }
     releases
+}
+
+fn release(plan: &Plan, store: &StorePin, member: &str, since: u64) -> MemberRelease {
+    let of_store = bugs::of_store(store)
+        .into_iter()
+        .map(|(bug, range)| (bug.name(), range.state()));
+    let planted = plan
+        .planted
+        .iter()
+        .map(|planted| (bugs::named(&planted.issue), PLANTED.to_owned()));
+    MemberRelease {
+        member: member.to_owned(),
+        since,
+        release: store.version.clone(),
+        bugs: of_store.chain(planted).collect(),
+    }
+}
+
+/// The store with which a member would start at this time, if a swap or an earlier segment determines it.
+fn assigned_store<'p>(
+    plan: &'p Plan,
+    run: &Run<'_>,
+    member: &str,
+    at: u64,
+) -> Option<&'p StorePin> {
+    last_swap(plan, run, member, at).or_else(|| {
+        let mut earlier = run.earlier_releases().iter();
+        store_of_version(
+            plan,
+            &earlier.rfind(|process| process.member == member)?.release,
+        )
+    })
 }
 
 /// The store that the member was last swapped to before the given time, according to the `swap` steps begun by then.
@@ -126,9 +154,13 @@ fn store_at_join<'p>(plan: &'p Plan, run: &Run<'_>, member: &str) -> Option<&'p 
             }
             _ => None,
         })?;
+    store_of_version(plan, &joined.version)
+}
+
+fn store_of_version<'p>(plan: &'p Plan, version: &str) -> Option<&'p StorePin> {
     std::iter::once(&plan.store)
         .chain(&plan.swaps)
-        .find(|pin| pin.version == joined.version)
+        .find(|pin| pin.version == version)
 }
 
 #[cfg(test)]

@@ -1,0 +1,70 @@
+//! Selects the requests that may satisfy a precondition for a finding in a later segment of a long run.
+
+use std::collections::BTreeMap;
+
+use api::errors;
+
+use super::{
+    SECOND_NS, compaction_before, deletes, has_rejected_read, is_abandoned_read_txn,
+    is_negative_grant, is_negative_watch, may_have_acted, rewritten,
+};
+use crate::history::{ProcessEventKind, Request, Response};
+use crate::run::{Class, Op, Run};
+use crate::segments::{RECENT, Selection, first_and_last};
+use crate::state::accounts::Accounts;
+
+/// How many deletes are kept at whose revision the store was compacted, and how many at which it still may be.
+const DELETES_MAX: usize = 64;
+
+pub(crate) fn select_preconditions<'a>(run: &Run<'a>, selection: &mut Selection<'a>) {
+    let accounts = Accounts::of(run);
+    selection.keep_examples(|op| has_rejected_read(&accounts, op));
+    selection.keep_examples(is_abandoned_read_txn);
+    selection.keep_examples(is_negative_grant);
+    selection.keep_examples(is_negative_watch);
+    selection.keep_examples(|op| op.failed_with(errors::is_no_space));
+    selection.keep_examples(|op| op.failed_with(errors::is_corrupt));
+    select_compacted(run, selection, |op| {
+        op.class == Class::Ok && deletes(op.request)
+    });
+    select_compacted(run, selection, |op| match (op.request, op.response()) {
+        (Request::Txn(txn), Some(Response::Txn(response))) => !rewritten(txn, response).is_empty(),
+        _ => false,
+    });
+    select_interrupted_compactions(run, selection);
+}
+
+/// Keeps the writes that pass `test` if the store was compacted at their revision, or may be soon.
+fn select_compacted(run: &Run<'_>, selection: &mut Selection<'_>, test: fn(&Op<'_>) -> bool) {
+    let compactions = BTreeMap::from_iter(selection.ops.iter().filter_map(|op| match op.request {
+        Request::Compact { revision, .. } if may_have_acted(op) => Some((*revision, op.id)),
+        _ => None,
+    }));
+    let writes = selection.ops.iter().filter(|op| test(op));
+    let pairs = writes.filter_map(|op| Some(((), [op.id, *compactions.get(&op.revision()?)?])));
+    let pairs = first_and_last(pairs, DELETES_MAX);
+    selection.keep(pairs.concat());
+    selection.keep_last(DELETES_MAX, test);
+    // The harness compacts at the revision of the previous boundary.
+    let start = run.carryover().map(|earlier| earlier.start.revision);
+    selection.keep_last(1, |op| op.revision() == start && test(op));
+}
+
+fn select_interrupted_compactions<'a>(run: &Run<'a>, selection: &mut Selection<'a>) {
+    let is_compaction = |op: &&Op<'_>| matches!(op.request, Request::Compact { .. });
+    let compactions = Vec::from_iter(run.all_ops().filter(is_compaction));
+    for within in [SECOND_NS, 10 * SECOND_NS] {
+        let exits = run
+            .all_processes()
+            .filter(|event| event.event != ProcessEventKind::Started);
+        let pairs = exits.filter_map(|exit| {
+            let compaction = compaction_before(compactions.iter().copied(), exit.at, within)?;
+            let member = selection.remembers(&exit.member).then_some(&exit.member);
+            Some((member, (exit, compaction.id)))
+        });
+        for (exit, compaction) in first_and_last(pairs, RECENT) {
+            selection.keep_exit(exit);
+            selection.keep([compaction]);
+        }
+    }
+}
