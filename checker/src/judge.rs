@@ -71,6 +71,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     checks::discount_wrong_data(run, &mut checks, &seen);
     checks::discount_diverged_accounts(run, &mut checks, &seen);
     unmodelled::limit_reports(run, &mut checks);
+    linearizable::discount_dropped_writes(run, &mut checks);
     checks.extend(options.limits.clone());
     checks.sort_by_key(|check| check.guarantee);
 
@@ -221,7 +222,7 @@ fn date_violations(run: &Run<'_>, checks: &mut [CheckReport]) {
 /// return counts as `open`.
 fn operations(run: &Run<'_>) -> Vec<(String, u64)> {
     let mut counts = BTreeMap::new();
-    for op in run.traffic() {
+    for op in run.counted_traffic() {
         let result = match (op.request, op.ret) {
             (Request::Watch(_), None) => "open",
             _ => op.class.name(),
@@ -247,7 +248,9 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
     }
     add_coverage(&mut report, rest.as_ref());
     // The list-append check assumes that only the run's requests create and delete keys.
-    let is_closed = !options.differences.expiry_by_key && run.initial_data().keys.is_empty();
+    let is_closed = !options.differences.expiry_by_key
+        && run.carryover().is_none()
+        && run.initial_data().keys.is_empty();
     if is_closed && matches!(report.verdict, Verdict::Violated | Verdict::Inconclusive) {
         let options = transactions::Options::default();
         let opinion = transactions::second_opinion(history, observations, &options);

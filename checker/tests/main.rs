@@ -2,4 +2,5 @@
 
 mod checks;
 mod linearizable;
+mod segments;
 mod transactions;

@@ -60,7 +60,7 @@ pub use samples::{
     Expectation, ExpectationOutcome, Hang, HangStage, HealthProbe, LogMatches, ResourceSample,
     SchedulerSample,
 };
-pub use segments::{Boundary, StartState};
+pub use segments::{Boundary, DroppedWrites, ReplacedVersion, StartLease, StartState};
 
 use serde::{Deserialize, Serialize};
 

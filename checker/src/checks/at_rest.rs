@@ -248,6 +248,15 @@ pub(super) struct FinalRead<'a> {
 }
 
 impl<'a> FinalRead<'a> {
+    fn new(member: &'a str) -> Self {
+        Self {
+            member,
+            parts: Vec::new(),
+            revision: 0,
+            keys: BTreeMap::new(),
+        }
+    }
+
     /// Adds a range response to the member's final key-values, replacing earlier reads of the same range.
     fn add(&mut self, asked: &'a Asked, range: &'a RangeRequest, response: &'a RangeResponse) {
         self.parts.retain(|(_, other, _)| {
@@ -255,7 +264,11 @@ impl<'a> FinalRead<'a> {
         });
         self.keys
             .retain(|key, _| !in_range(key, &range.key, &range.range_end));
-        self.revision = response.header.revision;
+        self.revision = if range.revision > 0 {
+            range.revision
+        } else {
+            response.header.revision
+        };
         self.parts.push((asked, range, self.revision));
         self.keys
             .extend(response.kvs.iter().map(|kv| (&kv.key, kv)));
@@ -311,6 +324,9 @@ pub(crate) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
     key >= start && (end.as_slice() == [0] || key < end)
 }
 
+/// Why a member is not judged at the end of a segment.
+pub(super) const UNREAD_AT_BOUNDARY: &str = "it could not be read at the end of a segment";
+
 /// The last complete read of all keys, for each member and consistency level.
 #[derive(Debug, Default)]
 pub(super) struct FinalReads<'a> {
@@ -318,6 +334,9 @@ pub(super) struct FinalReads<'a> {
     pub(super) linearizable: BTreeMap<&'a str, FinalRead<'a>>,
     /// For each member whose final keys were not read with a serializable request, the reason.
     pub(super) missing: BTreeMap<&'a str, String>,
+    /// At the end of a sealed segment, when the read began whose revision the members were read at. All reads then count
+    /// as serializable, and no member as missing, since the next segment reads it again.
+    pub(super) pinned_at: Option<u64>,
 }
 
 impl<'a> FinalReads<'a> {
@@ -329,7 +348,10 @@ impl<'a> FinalReads<'a> {
     /// one.
     pub(super) fn or_linearizable(mut self, run: &Run<'a>) -> Self {
         let mut reads = run.asked_for(Purpose::ConvergenceContent);
-        if !reads.any(|read| matches!(&read.request, Request::Range(range) if range.serializable)) {
+        if self.pinned_at.is_none()
+            && !reads
+                .any(|read| matches!(&read.request, Request::Range(range) if range.serializable))
+        {
             self.serializable = std::mem::take(&mut self.linearizable);
             let compared = &self.serializable;
             self.missing
@@ -338,7 +360,38 @@ impl<'a> FinalReads<'a> {
         self
     }
 
+    /// The members' complete reads at the revision of a segment's boundary.
+    fn pinned(run: &Run<'a>, roster: &Roster<'a>) -> Option<Self> {
+        let reference = run.boundary_reads(Purpose::Boundary);
+        let pinned_at = Some(reference.first()?.0.at);
+        let (ranges, members) = (reference.len(), roster.members());
+        let mut serializable = BTreeMap::new();
+        for (asked, range, response) in reference
+            .into_iter()
+            .chain(run.boundary_reads(Purpose::ConvergenceContent))
+        {
+            let member = asked.member.as_str();
+            serializable
+                .entry(member)
+                .or_insert_with(|| FinalRead::new(member))
+                .add(asked, range, response);
+        }
+        serializable.retain(|member, read| members.contains(member) && read.parts.len() == ranges);
+        for read in serializable.values_mut() {
+            // A retry that failed midway has changed the order.
+            read.parts.sort_by_key(|&(_, range, _)| &range.key);
+        }
+        Some(Self {
+            serializable,
+            pinned_at,
+            ..Self::default()
+        })
+    }
+
     pub(super) fn of(run: &Run<'a>, roster: &Roster<'a>) -> Self {
+        if let Some(pinned) = Self::pinned(run, roster) {
+            return pinned;
+        }
         let mut contents = Self::default();
         let members = roster.members();
         for &member in &members {
@@ -364,12 +417,9 @@ impl<'a> FinalReads<'a> {
                     } else {
                         &mut contents.linearizable
                     };
-                    let content = reads.entry(member).or_insert_with(|| FinalRead {
-                        member,
-                        parts: Vec::new(),
-                        revision: 0,
-                        keys: BTreeMap::new(),
-                    });
+                    let content = reads
+                        .entry(member)
+                        .or_insert_with(|| FinalRead::new(member));
                     content.add(asked, range, response);
                 }
                 outcome if contents.missing.contains_key(member) => {

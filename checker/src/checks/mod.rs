@@ -28,6 +28,7 @@ pub(crate) use self::at_rest::in_range;
 use self::findings::CheckResult;
 pub(crate) use self::headers::{discount_wrong_data, select_counters};
 pub(crate) use self::permitted::{discount_diverged_accounts, may_forbid_only_reads};
+pub(crate) use self::refused_has_no_effect::unseen_rejected_writes;
 use crate::run::Run;
 use crate::verdict::CheckReport;
 pub use crate::verdict::Guarantee;

@@ -38,21 +38,25 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         .iter()
         .filter(|op| op.class == Class::Refused && op.request.writes())
         .collect();
-    if refused.is_empty() {
+    let earlier = earlier_writes(run);
+    if refused.is_empty() && earlier.is_empty() {
         return CheckResult::NotRun(if run.recorded.history.is_whole() {
             "no write was rejected in this run"
         } else {
             "no write was rejected in the recorded part of this run"
         });
     }
-    let mut traced = traced(&run.ops);
+    let mut traced = traced(run, &earlier);
     find_sightings(run, &mut traced);
 
     let mut values: Vec<_> = traced.into_iter().collect();
     values.sort_by_key(|(value, traced)| (traced.op.call, traced.op.id, *value));
     let mut findings = Findings::default();
-    let traceable = values.len();
-    let traced_writes = values.chunk_by(|(_, a), (_, b)| a.op.id == b.op.id).count();
+    let ids = values.iter().map(|(_, traced)| traced.op.id);
+    let mut own = Vec::from_iter(ids.filter(|id| run.op(*id).is_some()));
+    let traceable = own.len();
+    own.dedup();
+    let traced_writes = own.len();
     findings.judged(traced_writes, "rejected write");
     let why = "the request writes no unique value by which an effect could be detected";
     findings.not_judged(refused.len() - traced_writes, "rejected write", why);
@@ -77,10 +81,34 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &figures)
 }
 
+/// The rejected writes that earlier segments passed on.
+fn earlier_writes<'a>(run: &Run<'a>) -> Vec<Op<'a>> {
+    run.carryover()
+        .map_or_else(Vec::new, |earlier| earlier.rejected.ops())
+}
+
+/// The rejected writes whose unique values have not appeared so far, oldest first.
+pub(crate) fn unseen_rejected_writes<'a>(run: &Run<'a>) -> Vec<Op<'a>> {
+    let earlier = earlier_writes(run);
+    if earlier.is_empty() && run.ops.iter().all(|op| op.class != Class::Refused) {
+        return Vec::new();
+    }
+    let mut traced = traced(run, &earlier);
+    find_sightings(run, &mut traced);
+    let mut writes = Vec::from_iter(traced.values().map(|write| write.op));
+    writes.sort_by_key(|op| (op.call, op.id));
+    writes.dedup_by_key(|op| op.id);
+    let is_unseen = |value| traced.get(value).is_some_and(|write| write.seen.is_empty());
+    writes.retain(|op| op.request.puts().all(|put| is_unseen(&put.value)));
+    writes
+}
+
 /// Indexes the rejected writes by their values. Includes only values that no other request wrote.
-fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
+fn traced<'a>(run: &Run<'a>, earlier: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
     let mut carried: HashMap<&'a Bytes, Option<OperationId>> = HashMap::new();
-    for op in ops {
+    carried.extend(run.start_state().keys.iter().map(|kv| (&kv.value, None)));
+    let ops = || earlier.iter().chain(&run.ops);
+    for op in ops() {
         for put in op.request.puts() {
             let only = carried.entry(&put.value).or_insert(Some(op.id));
             if *only != Some(op.id) {
@@ -89,7 +117,7 @@ fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
         }
     }
     let mut traced = HashMap::new();
-    for op in ops.iter().filter(|op| op.class == Class::Refused) {
+    for op in ops().filter(|op| op.class == Class::Refused) {
         for put in op.request.puts() {
             let alone = carried.get(&put.value) == Some(&Some(op.id));
             if alone && !put.value.is_empty() && !put.ignore_value {
@@ -103,8 +131,11 @@ fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
 
 /// Searches all responses and watch messages for values that only rejected requests wrote.
 fn find_sightings<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, RejectedWrite<'a>>) {
+    let start = run.start_state();
     let mut see = |seen: Sighting<'a>| {
         if let Some(traced) = traced.get_mut(&seen.kv.value)
+// A request of an earlier segment may have written the same value.
+&& (!start.is_inherited() || seen.kv.mod_revision > start.revision || traced.op.call < start.at)
             && !traced
                 .seen
                 .iter()

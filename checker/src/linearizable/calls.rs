@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::implied::ImpliedRevisions;
 use crate::history::{
-    Bytes, Event, ObservationRecord, Outcome, RangeRequest, Record, Request, Response, TxnOp,
-    TxnRequest,
+    Bytes, Event, ObservationRecord, Outcome, RangeRequest, Record, Request, Response, StartState,
+    TxnOp, TxnRequest,
 };
 use crate::model::is_serializable;
 use crate::run::OperationId;
@@ -23,6 +23,7 @@ pub(super) struct Call<'a> {
     pub until: u64,
     pub request: &'a Request,
     pub returned: Option<&'a Outcome>,
+    pub start: &'a StartState,
 }
 
 #[derive(Clone, Copy)]
@@ -43,9 +44,12 @@ const NO_RECORDS: RecordIndices = RecordIndices {
 pub(super) struct Calls<'a> {
     history: &'a [Record],
     observations: &'a [ObservationRecord],
+    pub start: &'a StartState,
+    /// The ID of the first entry of `dense`.
+    pub first_id: u64,
     /// The record positions of operations, indexed by operation ID, since IDs are usually consecutive.
     dense: Vec<RecordIndices>,
-    /// Operations whose IDs are too large for `dense`.
+    /// Operations whose IDs are outside `dense`.
     sparse: BTreeMap<u64, RecordIndices>,
     /// The index in `observations` of each of the harness's own requests, by ID.
     asked: BTreeMap<u64, usize>,
@@ -72,7 +76,14 @@ impl<'a> Calls<'a> {
         ignores_leases: bool,
         mut each: impl FnMut(Call<'a>),
     ) -> Self {
+        let start = StartState::of(observations);
+        let first_id = history.iter().find_map(|record| match record {
+            Record::Invoke(invoke) if invoke.at >= start.at => Some(invoke.id),
+            _ => None,
+        });
         let mut this = Self {
+            start,
+            first_id: first_id.filter(|_| start.is_inherited()).unwrap_or(0),
             history,
             observations,
             dense: vec![NO_RECORDS; history.len()],
@@ -94,7 +105,7 @@ impl<'a> Calls<'a> {
                     this.invoked += 1;
                     let before = std::mem::replace(&mut this.pair(invoke.id).invoke, at);
                     this.check_unique(before, invoke.id, "is invoked");
-                    if is_aside(&invoke.request) {
+                    if is_aside(&invoke.request) || invoke.at < start.at {
                         this.aside.push(OperationId::History(invoke.id));
                     }
                 }
@@ -115,7 +126,7 @@ impl<'a> Calls<'a> {
                 && !is_local(&asked.request)
             {
                 this.asked.insert(asked.id, at);
-                if is_aside(&asked.request) {
+                if is_aside(&asked.request) || asked.at < start.at {
                     this.aside.push(OperationId::Observation(asked.id));
                 }
             }
@@ -140,8 +151,8 @@ impl<'a> Calls<'a> {
     }
 
     fn pair(&mut self, id: u64) -> &mut RecordIndices {
-        match usize::try_from(id) {
-            Ok(dense) if dense < self.dense.len() => &mut self.dense[dense],
+        match dense_index(id, self.first_id) {
+            Some(dense) if dense < self.dense.len() => &mut self.dense[dense],
             _ => self.sparse.entry(id).or_insert(NO_RECORDS),
         }
     }
@@ -156,7 +167,7 @@ impl<'a> Calls<'a> {
     pub(super) fn get(&self, id: OperationId) -> Option<Call<'a>> {
         match id {
             OperationId::History(number) => {
-                let dense = usize::try_from(number).ok().and_then(|n| self.dense.get(n));
+                let dense = dense_index(number, self.first_id).and_then(|n| self.dense.get(n));
                 self.call(*dense.or_else(|| self.sparse.get(&number))?)
             }
             OperationId::Observation(number) => self.harness_call(*self.asked.get(&number)?),
@@ -166,7 +177,7 @@ impl<'a> Calls<'a> {
     /// Prefetches the records of these operations into the CPU cache.
     pub(super) fn fetch(&self, ids: impl Iterator<Item = OperationId>) {
         let pairs = ids.filter_map(|id| match id {
-            OperationId::History(number) => self.dense.get(usize::try_from(number).ok()?),
+            OperationId::History(number) => self.dense.get(dense_index(number, self.first_id)?),
             OperationId::Observation(_) => None,
         });
         let places = pairs.flat_map(|pair| [pair.invoke, pair.ret]);
@@ -189,6 +200,7 @@ impl<'a> Calls<'a> {
             until: ret.map_or(NEVER, |ret| ret.at),
             request: &invoke.request,
             returned: ret.map(|ret| &ret.outcome),
+            start: self.start,
         })
     }
 
@@ -204,12 +216,13 @@ impl<'a> Calls<'a> {
             until: asked.until,
             request: &asked.request,
             returned: Some(&asked.outcome),
+            start: self.start,
         })
     }
 
     /// The IDs of all requests: the clients' first, then the harness's own non-serializable ones.
     pub(super) fn ids(&self) -> impl Iterator<Item = OperationId> {
-        let dense = (0..).zip(&self.dense);
+        let dense = (self.first_id..=u64::MAX).zip(&self.dense);
         let dense = dense.filter(|(_, pair)| pair.invoke != NONE);
         let clients = dense.map(|(id, _)| id).chain(self.sparse.keys().copied());
         let harness_call = self.asked.keys().copied().map(OperationId::Observation);
@@ -220,7 +233,7 @@ impl<'a> Calls<'a> {
         self.ids().filter_map(|id| self.get(id))
     }
 
-    /// Lease requests, serializable reads, and requests that read at a past revision.
+    /// Lease requests, serializable reads, and requests that read at a past revision or began in an earlier segment.
     pub(super) fn aside(&self) -> impl Iterator<Item = Call<'a>> {
         self.aside.iter().filter_map(|id| self.get(*id))
     }
@@ -265,6 +278,10 @@ fn fetch<'a>(records: impl Iterator<Item = &'a Record>) {
         _ => 0,
     });
     std::hint::black_box(seen.fold(0, std::ops::BitXor::bitxor));
+}
+
+pub(super) fn dense_index(id: u64, first_id: u64) -> Option<usize> {
+    usize::try_from(id.checked_sub(first_id)?).ok()
 }
 
 fn is_aside(request: &Request) -> bool {

@@ -159,7 +159,12 @@ impl MaybeWrites {
                         && covers(&delete.key, &delete.range_end, &event.kv.key)
                 });
             }
-            let rank = (u8::from(!has_event), span_end, op.call);
+            let rank = if op.call < operations.start.at {
+                // Few writes of earlier segments take effect, and the newest are the most likely.
+                (2 * u8::from(!has_event), span_end, u64::MAX - op.call)
+            } else {
+                (u8::from(!has_event), span_end, op.call)
+            };
             domain.candidates.push(Candidate {
                 step: Step::Op(*index),
                 rank,
@@ -219,7 +224,8 @@ pub(super) enum Step {
     Op(Op),
     Expiry {
         lease: i64,
-        grant: Op,
+        /// `None` for a lease of the start state.
+        grant: Option<Op>,
     },
     /// A revision that changes no key in the model.
     Skip,

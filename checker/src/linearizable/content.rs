@@ -75,6 +75,12 @@ impl<'a> Checks<'a> {
         Self { sorted }
     }
 
+    pub(super) fn before(&self, revision: i64) -> &[Check<'a>] {
+        &self.sorted[..self
+            .sorted
+            .partition_point(|check| check.revision < revision)]
+    }
+
     pub(super) fn at(&self, revision: i64) -> &[Check<'a>] {
         let start = self
             .sorted

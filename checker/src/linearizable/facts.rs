@@ -113,10 +113,11 @@ impl<'a> Facts<'a> {
             }
         }
         this.absences(operations);
-        for facts in this.keys.values_mut() {
+        let start = operations.start;
+        for (key, facts) in &mut this.keys {
             facts.puts.sort_unstable();
             facts.puts.dedup();
-            facts.settle();
+            facts.settle(start.get(key));
         }
         this
     }
@@ -158,7 +159,8 @@ impl<'a> Facts<'a> {
 }
 
 impl KeyFacts<'_> {
-    fn settle(&mut self) {
+    /// Sorts the observations and derives the spans. `inherited` is the key's version in the start state.
+    fn settle(&mut self, inherited: Option<&KeyValue>) {
         // A keys-only observation does not determine the state.
         let whole = self.shown.iter().filter(|shown| shown.with_value);
         self.settled
@@ -172,8 +174,11 @@ impl KeyFacts<'_> {
         self.shown
             .sort_by_key(|s| (s.kv.mod_revision, std::cmp::Reverse(s.current_at), s.op));
         self.shown.dedup_by_key(|s| s.kv.mod_revision);
-        let mut newest: Option<(i64, i64, i64)> = None;
-        for shown in &self.shown {
+        let mut newest = inherited.map(|kv| (kv.create_revision, kv.mod_revision, kv.version));
+        let is_newer = |shown: &&ObservedKv| {
+            inherited.is_none_or(|kv| kv.mod_revision < shown.kv.mod_revision)
+        };
+        for shown in self.shown.iter().filter(is_newer) {
             let KeyValue {
                 create_revision,
                 mod_revision,

@@ -11,7 +11,7 @@ use crate::model::bounds;
 pub(super) const KEY_BITS: usize = 96;
 const LEASE_BITS: usize = 32;
 
-/// Assigns a bit to each lease and to each key that some request puts (other keys never exist).
+/// Assigns a bit to each lease and to each key that is inherited or that some request puts (other keys never exist).
 pub(super) struct Footprints<'a> {
     keys: BTreeMap<&'a Bytes, u128>,
     /// For each lease, a mask of its own bit and the bits of the keys that are put with it.
@@ -24,26 +24,35 @@ impl<'a> Footprints<'a> {
     pub(super) fn of(operations: &Operations<'a>) -> Self {
         let mut keys: BTreeMap<&Bytes, u128> = BTreeMap::new();
         let mut sole_key = [None; KEY_BITS];
-        for op in &operations.all {
-            op.each_put(|put| {
-                let number = keys.len();
-                keys.entry(&put.key).or_insert_with(|| {
-                    let bit = number % KEY_BITS;
-                    sole_key[bit] = (number < KEY_BITS).then_some(&put.key);
-                    1 << bit
-                });
+        let mut add_key = |key: &'a Bytes| {
+            let number = keys.len();
+            keys.entry(key).or_insert_with(|| {
+                let bit = number % KEY_BITS;
+                sole_key[bit] = (number < KEY_BITS).then_some(key);
+                1 << bit
             });
+        };
+        let start = operations.start;
+        start.keys.iter().for_each(|kv| add_key(&kv.key));
+        for op in &operations.all {
+            op.each_put(|put| add_key(&put.key));
         }
         let mut leases: HashMap<i64, u128> = HashMap::new();
+        let mut attach = |lease: i64, keys: u128| {
+            let bit = KEY_BITS + leases.len() % LEASE_BITS;
+            *leases.entry(lease).or_insert(1 << bit) |= keys;
+        };
+        start.leases.iter().for_each(|lease| attach(lease.id, 0));
+        for kv in start.keys.iter().filter(|kv| kv.lease != 0) {
+            attach(kv.lease, keys[&kv.key]);
+        }
         for op in &operations.all {
             if let Some(lease) = lease_of(op) {
-                let bit = KEY_BITS + leases.len() % LEASE_BITS;
-                leases.entry(lease).or_insert(1 << bit);
+                attach(lease, 0);
             }
             op.each_put(|put| {
                 if put.lease != 0 {
-                    let bit = KEY_BITS + leases.len() % LEASE_BITS;
-                    *leases.entry(put.lease).or_insert(1 << bit) |= keys[&put.key];
+                    attach(put.lease, keys[&put.key]);
                 }
             });
         }

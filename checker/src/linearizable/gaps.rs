@@ -13,6 +13,7 @@ use super::implied::ImpliedRevisions;
 use super::leases::lease_of;
 use super::operation::{Operation, OperationId, Role};
 use super::places::{OrderSlot, OrderedOp, RevisionOrder};
+use super::revisions::slot;
 use super::tolerance::required_versions;
 use super::verify::{self, Replay, Savepoint};
 use super::{Options, OrderStep};
@@ -38,22 +39,23 @@ pub(super) struct RevisionHints<'a> {
     /// For each revision, a key that it put, and the value if known.
     put: Vec<Option<(&'a Bytes, Option<&'a Bytes>)>>,
     deleted: HashMap<i64, &'a Bytes>,
-    /// The highest revision for which puts are recorded in this index.
+    /// The revision of the start state.
+    first: i64,
+    /// The number of revisions for which puts are recorded in this index.
     revisions_max: usize,
 }
 
 impl<'a> RevisionHints<'a> {
-    pub(super) fn up_to(revisions_max: usize) -> Self {
+    pub(super) fn new(first: i64, revisions_max: usize) -> Self {
         Self {
+            first,
             revisions_max,
             ..Self::default()
         }
     }
 
     fn put(&mut self, revision: i64, key: &'a Bytes, value: Option<&'a Bytes>) {
-        let Ok(at) = usize::try_from(revision) else {
-            return;
-        };
+        let at = slot(revision, self.first);
         if at >= self.put.len() && at <= self.revisions_max {
             self.put.resize(at + 1, None);
         }
@@ -91,7 +93,7 @@ impl<'a> RevisionHints<'a> {
     }
 
     fn at(&self, revision: i64) -> Option<(&'a Bytes, Option<&'a Bytes>)> {
-        *self.put.get(usize::try_from(revision).ok()?)?
+        *self.put.get(slot(revision, self.first))?
     }
 }
 
@@ -301,7 +303,7 @@ impl<'a, 's> GapFiller<'a, 's> {
             });
         }
         for gap in &places.gaps {
-            if let Some((key, Some(value))) = hints.at(*gap as i64)
+            if let Some((key, Some(value))) = hints.at(calls.start.revision + *gap as i64 - 1)
                 && let Some([only]) = this.putting.get(&(key, value)).map(Vec::as_slice)
             {
                 this.reserved.insert(only.id);
@@ -321,7 +323,7 @@ impl<'a, 's> GapFiller<'a, 's> {
     /// following step.
     fn fillers(&mut self, replay: &mut Replay<'a, '_>, next: usize) -> Vec<OrderStep> {
         let revision = replay.store.revision() + 1;
-        let deadline = self.places.deadline[revision as usize];
+        let deadline = self.places.deadline[slot(revision, self.calls.start.revision)];
         if let Some(revocation) = self.revocation(&replay.store, revision, next) {
             return vec![OrderStep::Operation(revocation)];
         }
@@ -410,7 +412,7 @@ impl<'a, 's> GapFiller<'a, 's> {
         must: Option<(&Bytes, bool)>,
         next: usize,
     ) -> Vec<OrderStep> {
-        let deadline = self.places.deadline[revision as usize];
+        let deadline = self.places.deadline[slot(revision, self.calls.start.revision)];
         let ahead = self.look_ahead(next, revision, replay.store.key_values().len());
         let mut found = Vec::new();
         let mut offer = |store: &Store, changes: Vec<(Bytes, bool)>, call, step| {
@@ -426,8 +428,7 @@ impl<'a, 's> GapFiller<'a, 's> {
             .filter(|lease| !ahead.leases.contains(lease))
             .filter(|lease| {
                 let grant = replay.granted_by.get(lease);
-                let expiry = |grant| replay.leases.earliest_expiry(*lease, grant, replay.latest);
-                grant.map(expiry).is_some_and(|expiry| expiry <= deadline)
+                replay.leases.earliest_expiry(*lease, grant, replay.latest) <= deadline
             })
             .collect();
         for lease in ending {

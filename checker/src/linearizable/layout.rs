@@ -8,7 +8,7 @@ use super::calls::is_local;
 use super::candidates::Step;
 use super::leases::{Leases, lease_of};
 use super::operation::{CallResult, Op, Operations, Role};
-use super::revisions::{Revisions, slot};
+use super::revisions::Revisions;
 use super::search::Placement;
 use crate::history::Request;
 
@@ -167,9 +167,9 @@ impl Layout<'_, '_> {
             );
             match operation.role {
                 Role::Read(r) | Role::Revoke(r) if r <= last && (!lease || placement.is_none()) => {
-                    reads[slot(r, last)].push(op);
+                    reads[self.revisions.slot(r)].push(op);
                 }
-                Role::SawFuture(p) if p <= last => futures[slot(p, last)].push(op),
+                Role::SawFuture(p) if p <= last => futures[self.revisions.slot(p)].push(op),
                 _ => {}
             }
         }
@@ -179,8 +179,8 @@ impl Layout<'_, '_> {
             .peekable();
         let mut latest: (u64, Option<Op>) = (0, None);
         let mut compaction = 0;
-        for revision in 1..=last {
-            let at = slot(revision, last);
+        for revision in self.revisions.first..=last {
+            let at = self.revisions.slot(revision);
             for op in &futures[at] {
                 latest = latest.max((all[*op].call, Some(*op)));
             }
@@ -238,8 +238,9 @@ impl Layout<'_, '_> {
         latest.max(match step {
             Step::Op(op) => (all[op].call, Some(op)),
             Step::Expiry { lease, grant } => (
-                self.leases.earliest_expiry(lease, &all[grant], latest.0),
-                Some(grant),
+                self.leases
+                    .earliest_expiry(lease, grant.map(|grant| &all[grant]), latest.0),
+                grant.or(latest.1),
             ),
             Step::Skip => latest,
         })
@@ -287,7 +288,7 @@ impl Layout<'_, '_> {
     /// The bounds that already placed operations impose on a compaction to `revision`: its earliest time, and the
     /// number of those operations that must precede it.
     fn before_compaction(&self, revision: i64) -> ((u64, Option<Op>), usize) {
-        let at = slot(revision, self.revisions.last);
+        let at = self.revisions.slot(revision);
         let mut earliest = self.earliest_write[at];
         let mut after = self.through_write[at];
         for pin in self.pins.iter().filter(|pin| pin.revision < revision) {
@@ -359,7 +360,7 @@ impl Layout<'_, '_> {
                 | Role::BareCompaction(_)
                 | Role::Renewal(_) => {
                     if let Some(revision) = op.proves_revision() {
-                        let at = slot(revision, self.revisions.last);
+                        let at = self.revisions.slot(revision);
                         self.in_time(index, self.earliest_write[at])
                             .map_err(LayoutError::Conflict)?;
                     }

@@ -3,7 +3,7 @@
 use hashbrown::HashMap;
 
 use super::operation::{Op, Operation, Operations, Role};
-use crate::history::{Request, Response};
+use crate::history::{Request, Response, StartLease};
 
 pub(super) const NANOS: u64 = 1_000_000_000;
 
@@ -17,15 +17,21 @@ pub(super) struct Leases {
     pub maybe_revokes: HashMap<i64, Vec<Op>>,
     /// The earliest time at which each grant's lease can have expired, ascending.
     expiries: Vec<(u64, i64)>,
+    /// The leases of the start state.
+    inherited: HashMap<i64, StartLease>,
 }
 
 impl Leases {
     pub(super) fn of(operations: &Operations) -> Self {
+        let inherited = || operations.start.leases.iter();
         let mut this = Self {
             renewals: HashMap::new(),
             maybe_grants: HashMap::new(),
             maybe_revokes: HashMap::new(),
-            expiries: Vec::new(),
+            expiries: inherited()
+                .map(|lease| (lease.earliest_expiry(), lease.id))
+                .collect(),
+            inherited: inherited().map(|lease| (lease.id, *lease)).collect(),
         };
         for &index in &operations.of_leases {
             let op = &operations.all[index];
@@ -78,11 +84,18 @@ impl Leases {
     }
 
     /// The earliest time, not before `after`, at which a lease can have expired: one TTL after the invocation of its
-    /// grant and of every renewal acknowledged by that time.
-    pub(super) fn earliest_expiry(&self, lease: i64, grant: &Operation, after: u64) -> u64 {
-        let ttl = time_to_live(grant);
+    /// grant and of every renewal acknowledged by that time. A lease of the start state has no `grant`.
+    pub(super) fn earliest_expiry(&self, lease: i64, grant: Option<&Operation>, after: u64) -> u64 {
+        let (ttl, first) = match (grant, self.inherited.get(&lease)) {
+            (Some(grant), _) => {
+                let ttl = time_to_live(grant);
+                (ttl, grant.call.saturating_add(ttl))
+            }
+            (None, Some(inherited)) => (inherited.ttl, inherited.earliest_expiry()),
+            (None, None) => return u64::MAX,
+        };
         let renewals = self.renewals.get(&lease).map_or(&[][..], Vec::as_slice);
-        expiry(after.max(grant.call.saturating_add(ttl)), ttl, |time| {
+        expiry(after.max(first), ttl, |time| {
             let counted = renewals.partition_point(|(ret, _)| *ret < time);
             counted.checked_sub(1).map_or(0, |last| renewals[last].1)
         })

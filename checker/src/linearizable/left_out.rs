@@ -53,7 +53,8 @@ impl LeftOut {
         let revision = |op: &Op| operations.all[*op].proves_revision();
         self.disputed.extend(writes.iter().filter_map(revision));
         if let Some(from) = self.from.filter(|_| self.writes > WRITES_MAX) {
-            self.disputed.extend(from.max(1)..=last);
+            self.disputed
+                .extend(from.max(operations.start.revision)..=last);
             let all = operations.all.iter().filter_map(Operation::proves_revision);
             self.disputed
                 .extend(all.filter(|revision| *revision > last));

@@ -19,11 +19,15 @@
 //! revisions, have no exact position and are placed around the other operations. A history holds only if a replay of
 //! the whole order has confirmed every response ([`verify`] repeats this), and is violated only if every alternative
 //! has been excluded.
+//!
+//! A later segment of a long run starts from the [`StartState`](crate::history::StartState) among its observations.
 
 mod calls;
 mod candidates;
+mod carry;
 mod content;
 mod dense;
+mod dropped;
 mod explain;
 mod facts;
 mod footprint;
@@ -39,6 +43,7 @@ mod places;
 mod revisions;
 mod rounds;
 mod search;
+mod start;
 mod statics;
 mod tolerance;
 mod unnamed;
@@ -46,7 +51,9 @@ mod verify;
 mod wrong_writes;
 
 pub use crate::run::LeftOut;
+pub(crate) use carry::{BoundaryState, carry, payload};
 pub use dense::{Dense, Ordered};
+pub(crate) use dropped::discount_dropped_writes;
 pub use operation::OperationId;
 pub use verify::verify;
 
@@ -166,6 +173,10 @@ struct Progress {
     revisions: u64,
     gaps: u64,
     steps: u64,
+    /// Reads of revisions before the start state whose keys are unknown.
+    unknown_past_reads: usize,
+    /// The revision of a contradiction that a write dropped from an earlier segment can explain.
+    dropped_write_at: Option<i64>,
 }
 
 /// Checks a history, or a prefix of one. An invocation without a return may still take effect.
@@ -240,6 +251,8 @@ pub fn report(
         revisions,
         gaps,
         steps,
+        unknown_past_reads,
+        dropped_write_at,
     } = progress;
     let mut left = None;
     let (verdict, summary, mut findings) = match outcome {
@@ -275,7 +288,7 @@ pub fn report(
         }
     };
     let findings_omitted = truncate_findings(&mut findings);
-    let report = CheckReport {
+    let mut report = CheckReport {
         guarantee: Guarantee::Linearizable,
         verdict,
         engine: ENGINE.to_owned(),
@@ -291,5 +304,12 @@ pub fn report(
             ("steps".to_owned(), steps),
         ],
     };
+    let why = "it is at a revision of an earlier segment";
+    report
+        .coverage
+        .add_not_judged(unknown_past_reads, "range result", why);
+    report.figures.extend(
+        dropped_write_at.map(|revision| (dropped::FIGURE.to_owned(), revision.unsigned_abs())),
+    );
     (report, left)
 }

@@ -5,9 +5,10 @@ use hashbrown::HashMap;
 
 use super::calls::{Call, Calls, NEVER, has_pins, is_lease_request, is_local, pins, ranges};
 use super::implied::ImpliedRevisions;
+use super::start::role_in_segment;
 use crate::history::{
     Bytes, ErrorOrigin, Event, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response,
-    ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    ResponseHeader, StartState, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::model::is_serializable;
 pub use crate::run::OperationId;
@@ -79,6 +80,7 @@ pub(super) enum Role {
 
 /// All operations of the client history and of the harness's observations.
 pub(super) struct Operations<'a> {
+    pub start: &'a StartState,
     pub all: Vec<Operation<'a>>,
     pub of_leases: Vec<Op>,
     /// The indices of serializable reads and of requests that read at an explicit revision.
@@ -98,7 +100,7 @@ pub(super) struct Operations<'a> {
 
 impl<'a> Operations<'a> {
     pub(super) fn read(calls: &Calls<'a>) -> Self {
-        let mut this = Self::of(calls.all());
+        let mut this = Self::of(calls.start, calls.all());
         this.implied = calls.implied_revisions();
         if let Some(damaged) = &calls.damaged {
             this.damaged = Some(damaged.clone());
@@ -113,8 +115,9 @@ impl<'a> Operations<'a> {
     }
 
     /// Interprets a set of calls, without watch events.
-    pub(super) fn of(calls: impl Iterator<Item = Call<'a>>) -> Self {
+    pub(super) fn of(start: &'a StartState, calls: impl Iterator<Item = Call<'a>>) -> Self {
         let mut this = Self {
+            start,
             all: Vec::new(),
             of_leases: Vec::new(),
             aside: Vec::new(),
@@ -321,7 +324,7 @@ impl<'a> Operation<'a> {
             .returned
             .map_or(CallResult::Unknown, |returned| interpret(request, returned));
         let (role, malformed) = match role(request, seen) {
-            Ok(role) => (role, None),
+            Ok(role) => (role_in_segment(call, role), None),
             Err(why) => (Role::Nothing, Some(why)),
         };
         let ret = match role {

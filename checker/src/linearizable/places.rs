@@ -1,7 +1,10 @@
 //! Sorts operations by revision: first the write that produced each revision, then the reads that saw it, by time.
+//!
+//! A revision of type `usize` is a [`slot`], which counts from the start state.
 
 use super::calls::{Calls, NEVER, is_local};
 use super::operation::{Operation, OperationId, Role};
+use super::revisions::slot;
 use crate::history::Request;
 
 /// The parts of an operation that determine its position in the order.
@@ -10,19 +13,20 @@ pub(super) struct OrderedOp {
     pub call: u64,
     pub ret: u64,
     pub role: Role,
-    /// The highest revision that the response proves to exist, or 0.
+    /// The [`slot`] of the highest revision that the response proves to exist, or 0.
     proven: usize,
 }
 
 impl OrderedOp {
-    pub(super) fn of(op: &Operation<'_>) -> Self {
-        let proven = op.proves_revision().unwrap_or(0);
+    pub(super) fn of(op: &Operation<'_>, first: i64) -> Self {
         Self {
             id: op.id,
             call: op.call,
             ret: op.ret,
             role: op.role,
-            proven: usize::try_from(proven).unwrap_or(usize::MAX),
+            proven: op
+                .proves_revision()
+                .map_or(0, |revision| slot(revision, first)),
         }
     }
 }
@@ -153,6 +157,7 @@ fn place_floating(
     floating: &[u32],
     times: &TimeBounds,
 ) -> Option<Vec<Floating>> {
+    let first = calls.start.revision;
     let mut placed = Vec::with_capacity(floating.len());
     let (mut compactions, mut errors) = (Vec::new(), Vec::new());
     for index in floating {
@@ -167,10 +172,12 @@ fn place_floating(
             }
             (Role::SawCompacted(revision), _) => errors.push((revision, *index, most)),
             // The store must not have reached the revision that the error calls future.
-            (Role::SawFuture(revision), _) if revision > least as i64 => placed.push(Floating {
-                at: (least, op.call),
-                op: *index,
-            }),
+            (Role::SawFuture(revision), _) if slot(revision, first) > least => {
+                placed.push(Floating {
+                    at: (least, op.call),
+                    op: *index,
+                })
+            }
             _ => return None,
         }
     }
@@ -180,8 +187,8 @@ fn place_floating(
     // An error that no acknowledged compaction explains must come from an indeterminate compaction.
     for (revision, _, most) in &errors {
         let covers = |to: i64, index: u32| {
-            let least = times.window(&ops[index as usize]).0 as i64;
-            to >= *revision && least.max(to) <= *most as i64
+            let least = times.window(&ops[index as usize]).0;
+            to >= *revision && least.max(slot(to, first)) <= *most
         };
         if !compactions.iter().any(|(to, index, _)| covers(*to, *index)) {
             let unknown = (0..).zip(ops).filter_map(|(index, op)| match op.role {
@@ -197,7 +204,7 @@ fn place_floating(
     let mut causes = Vec::with_capacity(compactions.len());
     for (to, index, most) in compactions {
         let op = &ops[index as usize];
-        let made = (usize::try_from(to).ok()?, 0);
+        let made = (slot(to, first), 0);
         // Reads of revisions that the compaction discards must precede it.
         let pins = pinned.partition_point(|(pin, _)| *pin < to);
         let last_pinned = pins.checked_sub(1).map_or((0, 0), |at| pinned[at].1);
@@ -231,8 +238,8 @@ fn pinned(calls: &Calls<'_>) -> Vec<(i64, Position)> {
     for call in calls.aside() {
         let (op, _) = Operation::of(&call);
         let place = match op.role {
-            Role::Read(revision) => (revision as usize, op.call),
-            Role::Write(revision) => (revision as usize, 0),
+            Role::Read(revision) => (slot(revision, calls.start.revision), op.call),
+            Role::Write(revision) => (slot(revision, calls.start.revision), 0),
             _ => continue,
         };
         op.each_pinned(|range, _| pinned.push((range.revision, place)));

@@ -3,8 +3,10 @@
 use super::calls::NEVER;
 use super::operation::{Op, Operations, Role};
 
-/// An index of the history's revisions, from 1 to [`Revisions::last`]. Its vectors are indexed by revision.
+/// An index of the history's revisions, from `first` to `last`. Its vectors are indexed by [`Revisions::slot`].
 pub(super) struct Revisions {
+    /// The revision of the start state.
+    pub first: i64,
     /// The last revision to check, normally the highest that any response shows. If the history has too few writes to
     /// produce that many revisions, this is the first revision that the writes cannot account for.
     pub last: i64,
@@ -26,18 +28,23 @@ pub(super) struct Revisions {
 impl Revisions {
     pub(super) fn of(operations: &Operations) -> Self {
         let all = &operations.all;
+        let start = operations.start;
+        let first = start.revision;
         let proven = all
             .iter()
             .filter_map(|op| op.proves_revision())
             .max()
-            .unwrap_or(1)
-            .max(1);
+            .unwrap_or(first)
+            .max(first);
         let fillers = all
             .iter()
             .filter(|op| may_change(op.role, op.request))
-            .count();
-        let last = proven.min(fillers as i64 + operations.spare_revisions + 2);
-        let size = usize::try_from(last).expect("bounded by the number of operations") + 1;
+            .count()
+            + start.leases.len()
+            + start.dropped.count;
+        let last =
+            proven.min(first.saturating_add(fillers as i64 + operations.spare_revisions + 1));
+        let size = slot(last, first) + 1;
 
         let mut writer = vec![None; size];
         let mut writes = Vec::new();
@@ -49,11 +56,11 @@ impl Revisions {
             let Some(proven) = op.proves_revision() else {
                 continue;
             };
-            let at = slot(proven, last);
+            let at = slot(proven.min(last), first);
             match op.role {
                 Role::Write(r) => {
                     writes.push((r, index));
-                    if r > 1 && r <= last {
+                    if r > first && r <= last {
                         writer[at].get_or_insert(index);
                     }
                 }
@@ -85,6 +92,7 @@ impl Revisions {
             duplicates.extend(same[1..].iter().map(|(_, other)| (revision, first, *other)));
         }
         Self {
+            first,
             last,
             writer,
             deadline,
@@ -97,7 +105,7 @@ impl Revisions {
 
     /// The earliest return of any operation at a revision above `revision`.
     pub(super) fn before_next_write(&self, revision: i64) -> u64 {
-        let next = usize::try_from(revision + 1).expect("a revision");
+        let next = slot(revision + 1, self.first);
         self.deadline_with.get(next).copied().unwrap_or(NEVER)
     }
 
@@ -108,13 +116,23 @@ impl Revisions {
     }
 
     pub(super) fn gaps(&self) -> impl Iterator<Item = i64> {
-        (2..=self.last).filter(|r| self.writer[slot(*r, self.last)].is_none())
+        (self.first + 1..=self.last).filter(|revision| self.is_gap(*revision))
+    }
+
+    /// Whether a revision after the start state has no acknowledged write.
+    pub(super) fn is_gap(&self, revision: i64) -> bool {
+        revision > self.first && revision <= self.last && self.writer[self.slot(revision)].is_none()
+    }
+
+    /// Converts a revision, clamped to `first..=last`, to an index.
+    pub(super) fn slot(&self, revision: i64) -> usize {
+        slot(revision.min(self.last), self.first)
     }
 }
 
-/// Converts a revision to an index, clamped to `1..=last`.
-pub(super) fn slot(revision: i64, last: i64) -> usize {
-    usize::try_from(revision.clamp(1, last)).expect("at least 1")
+/// Converts a revision to an index: 1 for the start revision `first` and all earlier ones.
+pub(super) fn slot(revision: i64, first: i64) -> usize {
+    usize::try_from(revision.max(first) - first + 1).unwrap_or(usize::MAX)
 }
 
 /// Whether an operation may have produced a revision, directly or (for a grant) through its lease's expiry.

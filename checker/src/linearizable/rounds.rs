@@ -3,6 +3,7 @@
 use super::calls::Calls;
 use super::candidates::{MaybeWrites, Step};
 use super::content::Checks;
+use super::dropped::OpenGaps;
 use super::explain::Explainer;
 use super::facts::Facts;
 use super::footprint::Footprints;
@@ -11,14 +12,14 @@ use super::layout::{Conflict, LayoutError, lay_out};
 use super::leases::Leases;
 use super::operation::{Op, Operation, Operations, Role};
 use super::places::OrderedOp;
-use super::revisions::{Revisions, slot};
+use super::revisions::Revisions;
 use super::search::{
     Mismatch, Placement, Reason, Search, SearchInput, SearchOutcome, SearchResult, is_data_only,
 };
 use super::tolerance::{Declared, SKIPPED_MAX, Tolerance, required_versions};
 use super::wrong_writes::WrongWrite;
-use super::{Options, OrderStep, Outcome, Progress, Rest, statics, verify};
-use crate::history::{ObservationRecord, Record, Request};
+use super::{Options, OrderStep, Outcome, Progress, Rest, start, statics, verify};
+use crate::history::{ObservationRecord, Record, Request, StartState};
 use crate::model::DifferenceKind;
 use crate::run::{ExcludedPart, LeftOut};
 use crate::verdict::{Finding, FindingKind, Kind, sort_by_harm};
@@ -59,7 +60,11 @@ pub(super) fn judge(
     let mut wrong_writes = Vec::new();
     let (mut witness, mut malformed) = (Vec::new(), Vec::new());
     let mut rest: Option<(Vec<Record>, Vec<ObservationRecord>)> = None;
-    let mut order = Err((1, format!("more than {ROUNDS_MAX} rounds were needed")));
+    let first_revision = StartState::of(observations).revision;
+    let mut order = Err((
+        first_revision,
+        format!("more than {ROUNDS_MAX} rounds were needed"),
+    ));
     for _ in 0..ROUNDS_MAX {
         let result = match &rest {
             Some((history, observations)) => Streams {
@@ -129,7 +134,7 @@ pub(super) fn judge(
         found.into_iter().for_each(|finding| add(list, finding));
         if left_out.size() == before {
             order = Err((
-                1,
+                first_revision,
                 "the contradicting operations cannot be isolated".to_owned(),
             ));
             break;
@@ -141,7 +146,7 @@ pub(super) fn judge(
             (Ok(order), None) => Outcome::Holds { order },
             (Err((reached, why)), None) => Outcome::Inconclusive { reached, why },
             (order, Some(first)) => Outcome::Inconclusive {
-                reached: order.map_or_else(|(reached, _)| reached, |_| 1),
+                reached: order.map_or_else(|(reached, _)| reached, |_| first_revision),
                 why: first.title.clone(),
             },
         };
@@ -201,7 +206,8 @@ fn round<'a>(
     wrong_writes: &mut Vec<WrongWrite>,
 ) -> Round {
     let mut placed = Vec::with_capacity(result.history.len() / 2);
-    let mut hints = RevisionHints::up_to(result.history.len());
+    let start = StartState::of(result.observations);
+    let mut hints = RevisionHints::new(start.revision, result.history.len());
     let mut is_sound = true;
     let ignores_leases = declared.differences.expiry_by_key;
     let calls = Calls::read(
@@ -213,10 +219,12 @@ fn round<'a>(
             is_sound &=
                 malformed.is_none() && op.stray_revision().is_none() && call.at <= call.until;
             hints.answer(&op);
-            placed.push(OrderedOp::of(&op));
+            placed.push(OrderedOp::of(&op, start.revision));
+            progress.operations += u64::from(!start::is_carried(start, &op));
         },
     );
     calls.events().for_each(|event| hints.event(event));
+    progress.unknown_past_reads = start::count_unknown_past_reads(&calls);
     if options.fast_path
         && declared.is_strict()
         && is_sound
@@ -224,10 +232,10 @@ fn round<'a>(
         && let Some(found) = gaps::order(&calls, &placed, &hints, options)
     {
         *progress = Progress {
-            operations: placed.len() as u64,
-            revisions: found.revisions as u64,
+            revisions: found.revisions as u64 - u64::from(start.is_inherited()),
             gaps: found.gaps as u64,
             steps: placed.len() as u64,
+            ..*progress
         };
         return Round::Holds(found.order);
     }
@@ -237,13 +245,15 @@ fn round<'a>(
     operations.spare_revisions = declared.spare_revisions();
     for op in &mut operations.all {
         // Compactions before the run are unknown.
-        if matches!(op.role, Role::SawCompacted(revision) if !declared.is_strict() && revision <= declared.initial.revision)
-        {
+        if matches!(op.role, Role::SawCompacted(revision) if declared.may_be_compacted(revision)) {
             op.role = Role::Nothing;
         }
     }
     if let Some(why) = operations.damaged {
-        return Round::Inconclusive { reached: 1, why };
+        return Round::Inconclusive {
+            reached: start.revision,
+            why,
+        };
     }
     if !operations.malformed.is_empty() {
         return Round::Malformed(malformed(&operations, out));
@@ -285,19 +295,19 @@ fn by_search<'a>(
     wrong_writes: &mut Vec<WrongWrite>,
 ) -> Round {
     let revisions = Revisions::of(operations);
-    progress.operations = operations.all.len() as u64;
-    progress.revisions = u64::try_from(revisions.last).unwrap_or(0);
+    progress.revisions =
+        revisions.slot(revisions.last) as u64 - u64::from(operations.start.is_inherited());
     let initial = declared.initial.revision;
     progress.gaps = revisions.gaps().filter(|gap| *gap > initial).count() as u64;
     let is_beyond = |op: &Operation| op.proves_revision() > Some(revisions.last);
     if operations.spare_revisions == SKIPPED_MAX && operations.all.iter().any(is_beyond) {
         let why = format!("more than {SKIPPED_MAX} revisions have no write");
-        return Round::Inconclusive { reached: 1, why };
+        return Round::Inconclusive {
+            reached: revisions.first,
+            why,
+        };
     }
-    let is_gap = |r: i64| {
-        r >= 2 && r <= revisions.last && revisions.writer[slot(r, revisions.last)].is_none()
-    };
-    let facts = Facts::of(operations, is_gap);
+    let facts = Facts::of(operations, |revision| revisions.is_gap(revision));
     let domains = MaybeWrites::of(operations, &facts);
     let leases = Leases::of(operations);
     let explainer = Explainer {
@@ -326,6 +336,14 @@ fn by_search<'a>(
         }
     }
     let checks = Checks::of(operations);
+    let mut witness = Vec::new();
+    for mismatch in start::wrong_past_reads(operations, &checks) {
+        exclude_mismatch(&mismatch, operations, out);
+        add(&mut witness, explainer.mismatch(&mismatch, 0));
+    }
+    if !witness.is_empty() {
+        return Round::Violated(witness);
+    }
     let footprints = Footprints::of(operations);
     let known = SearchInput {
         operations,
@@ -361,7 +379,12 @@ fn by_search<'a>(
             noted.clear();
         }
     }
-    let mut witness = Vec::new();
+    if contradicted
+        && let Some(reached) =
+            OpenGaps::of(operations, &revisions, &facts).excuse(&mut noted, &mut found)
+    {
+        progress.dropped_write_at = Some(reached);
+    }
     let last = match &found {
         SearchOutcome::Contradiction(mismatch) => Some(mismatch),
         _ => None,
@@ -538,7 +561,7 @@ fn build_and_verify<'a>(
         })
         .collect();
     let order: Vec<OrderStep> = with_skips.iter().flatten().copied().collect();
-    let confirmed = if tolerance.declared.is_strict() {
+    let confirmed = if tolerance.declared.is_strict() && !calls.start.is_inherited() {
         verify::confirm(calls, &order, options)
     } else {
         verify::confirm_with_tolerance(calls, &with_skips, options, tolerance)

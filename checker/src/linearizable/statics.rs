@@ -3,14 +3,15 @@
 use std::collections::BinaryHeap;
 
 use super::candidates::MaybeWrites;
+use super::dropped;
 use super::explain::{Explainer, push_once};
 use super::facts::ObservedKv;
 use super::leases::time_to_live;
 use super::members::shift;
 use super::operation::{Op, Role};
-use super::revisions::slot;
+use super::start::{self, StartConflict};
 use super::tolerance::Tolerance;
-use crate::history::Request;
+use crate::history::{Request, StartLease};
 use crate::run::{ExcludedPart, LeftOut};
 use crate::verdict::{self, FINDINGS_MAX, Finding, FindingKind};
 
@@ -31,6 +32,7 @@ enum Kind {
     NobodyWrote,
     Unseen,
     Pinned,
+    Compaction,
     StrangePart,
     Phantom,
 }
@@ -46,6 +48,7 @@ impl Kind {
             Self::NobodyWrote => FindingKind::NobodyWrote,
             Self::Unseen => FindingKind::LostWrite,
             Self::Pinned => FindingKind::FutureRead,
+            Self::Compaction => FindingKind::RealTime,
             Self::StrangePart => FindingKind::StrangePart,
             Self::Phantom => FindingKind::PhantomRevision,
         }
@@ -77,6 +80,7 @@ pub(super) fn contradictions<'a>(
         blamed: vec![false; explainer.operations.all.len()],
         writes: Vec::new(),
     };
+    statics.start_conflicts();
     statics.first_revision();
     statics.duplicates();
     statics.inversions_of_writes();
@@ -229,6 +233,30 @@ impl DirectChecks<'_, '_> {
         self.out.answer(id, part);
     }
 
+    /// Finds responses that contradict the revisions and compactions of earlier segments.
+    fn start_conflicts(&mut self) {
+        let operations = self.explainer.operations;
+        for (op, operation) in operations.all.iter().enumerate() {
+            let Some(conflict) = start::conflict(operations.start, operation) else {
+                continue;
+            };
+            let explain = |explainer: &Explainer| explainer.start_conflict(op, conflict);
+            if conflict == StartConflict::Stale {
+                self.add_stale(Kind::Inversion, &[op], explain);
+            } else {
+                let named = self
+                    .explainer
+                    .kind(conflict.finding_kind(), op, None, None, "");
+                self.add_named(Kind::Compaction, &[op], named, explain);
+            }
+            if conflict == StartConflict::ReadCompacted {
+                self.blame_key_values(op);
+            } else {
+                self.blame(op);
+            }
+        }
+    }
+
     /// Finds writes that returned revision 1, which belongs to the empty store.
     fn first_revision(&mut self) {
         for op in 0..self.blamed.len() {
@@ -360,7 +388,7 @@ impl DirectChecks<'_, '_> {
             {
                 continue;
             }
-            match revisions.writer[slot(revision, revisions.last)] {
+            match revisions.writer[revisions.slot(revision)] {
                 Some(writer) if self.blamed[writer] => {}
                 Some(writer) => {
                     let (mut agrees, mut leased) = (false, false);
@@ -400,6 +428,9 @@ impl DirectChecks<'_, '_> {
                     }
                     let elsewhere = self.explainer.wrote_elsewhere(*shown).map(|(_, op)| op);
                     if elsewhere.is_some_and(|writer| self.blamed[writer]) {
+                        continue;
+                    }
+                    if elsewhere.is_none() && dropped::may_put(&operations.start.dropped, kv) {
                         continue;
                     }
                     self.add(Kind::NobodyWrote, &[shown.op], |t| t.never_written(*shown));
@@ -504,6 +535,13 @@ impl DirectChecks<'_, '_> {
                     && matches!(op.role, Role::Read(_) | Role::MaybeWrite)
             })
             .map(|op| op.call.saturating_add(time_to_live(op)))
+            .chain(
+                operations
+                    .start
+                    .leases
+                    .iter()
+                    .map(StartLease::earliest_expiry),
+            )
             .collect();
         expiries.sort_unstable();
         let mut gaps = 0;
@@ -512,8 +550,8 @@ impl DirectChecks<'_, '_> {
                 continue;
             }
             gaps += 1;
-            let deadline = revisions.deadline[slot(gap, revisions.last)];
-            let writes = domains.called_by(operations, deadline);
+            let deadline = revisions.deadline[revisions.slot(gap)];
+            let writes = domains.called_by(operations, deadline) + operations.start.dropped.count;
             let candidates = writes + expiries.partition_point(|time| *time <= deadline);
             if gaps > candidates {
                 let (.., proof) = self.explainer.must_exist(gap);

@@ -13,10 +13,10 @@ use super::content::Check;
 use super::facts::{Facts, ObservedKv};
 use super::leases::lease_of;
 use super::operation::{Operation, Operations, Role};
-use super::revisions::{Revisions, slot};
+use super::revisions::Revisions;
 use crate::history::{
     Bytes, CompareResult, CompareTarget, KeyValue, ObservationRecord, Record, Request, Response,
-    TxnOp, TxnRequest,
+    StartState, TxnOp, TxnRequest,
 };
 use crate::model::{Difference, DifferenceKind, Side, Store, bounds};
 use crate::run::{InitialData, LeasedPut, Paired, StoreDifferences, deletes, leased_puts};
@@ -28,6 +28,8 @@ pub(super) const SKIPPED_MAX: i64 = 1 << 21;
 pub(super) struct Declared<'a> {
     pub differences: StoreDifferences,
     pub initial: InitialData<'a>,
+    start: &'a StartState,
+    /// The leases of initial keys that the model does not have.
     initial_leases: HashSet<i64>,
     leased: HashMap<(&'a Bytes, &'a Bytes), LeasedPut<'a>>,
     /// The earliest time at which a revision can have been made without a request.
@@ -42,7 +44,11 @@ impl<'a> Declared<'a> {
     ) -> Self {
         let initial = InitialData::of(differences, observations);
         let leases = initial.keys.values().map(|kv| kv.lease);
-        let initial_leases: HashSet<_> = leases.filter(|lease| *lease != 0).collect();
+        let mut initial_leases: HashSet<_> = leases.filter(|lease| *lease != 0).collect();
+        let start = StartState::of(observations);
+        for lease in &start.leases {
+            initial_leases.remove(&lease.id);
+        }
         let leased = if differences.expiry_by_key {
             leased_puts(&Paired::of(history, observations).ops)
         } else {
@@ -56,6 +62,7 @@ impl<'a> Declared<'a> {
         Self {
             differences,
             initial,
+            start,
             initial_leases,
             leased,
             skips_from,
@@ -64,7 +71,14 @@ impl<'a> Declared<'a> {
 
     /// Whether the store declares no differences, so that the history must be one that etcd could produce.
     pub(super) fn is_strict(&self) -> bool {
-        !self.may_skip_any() && !self.differences.expiry_by_key && self.initial.revision <= 1
+        !self.may_skip_any()
+            && !self.differences.expiry_by_key
+            && self.initial.revision <= self.start.revision
+    }
+
+    /// Whether a compaction before the run can have reached this revision.
+    pub(super) fn may_be_compacted(&self, revision: i64) -> bool {
+        !self.is_strict() && !self.start.is_inherited() && revision <= self.initial.revision
     }
 
     pub(super) fn may_skip_any(&self) -> bool {
@@ -76,7 +90,7 @@ impl<'a> Declared<'a> {
         if self.may_skip_any() {
             SKIPPED_MAX
         } else {
-            (self.initial.revision - 1).min(SKIPPED_MAX)
+            (self.initial.revision - self.start.revision).min(SKIPPED_MAX)
         }
     }
 }
@@ -118,7 +132,8 @@ impl<'a, 's> Tolerance<'a, 's> {
         let is_unexplained =
             |gap: &i64| *gap > declared.initial.revision && !facts.gap_values.contains_key(gap);
         this.unexplained = revisions.gaps().filter(is_unexplained).collect();
-        let mut grants: HashMap<i64, usize> = HashMap::new();
+        let inherited = declared.start.leases.iter();
+        let mut grants: HashMap<i64, usize> = inherited.map(|lease| (lease.id, 1)).collect();
         for op in &operations.all {
             this.add_uses(op);
             if let (Request::LeaseGrant { .. }, Some(lease)) = (op.request, lease_of(op)) {
@@ -158,7 +173,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         }
     }
 
-    /// The model's state at revision 1. It includes keys outside the harness's first reads that responses show to have
+    /// The model's first state. It includes keys outside the harness's first reads that responses show to have
     /// existed before the run.
     pub(super) fn new_store(&self) -> Store {
         let initial = &self.declared.initial;
@@ -175,7 +190,9 @@ impl<'a, 's> Tolerance<'a, 's> {
         let keys = shown
             .map(|shown| shown.kv)
             .chain(initial.keys.values().copied());
-        Store::holding(1, keys.cloned().collect(), [])
+        let start = self.declared.start;
+        let leases = start.leases.iter().map(|lease| lease.id);
+        Store::holding(start.revision, keys.cloned().collect(), leases)
             .told_in_part(self.partial)
             .accepting_any_lease(self.declared.differences.expiry_by_key)
     }
@@ -192,7 +209,7 @@ impl<'a, 's> Tolerance<'a, 's> {
     }
 
     fn deadline(&self, revision: i64) -> u64 {
-        self.revisions.deadline[slot(revision, self.revisions.last)]
+        self.revisions.deadline[self.revisions.slot(revision)]
     }
 
     /// Whether a later response shows that the key existed and did not change at `revision`.

@@ -19,9 +19,9 @@ pub(super) fn named(
     observations: &[ObservationRecord],
 ) -> Option<(Vec<Record>, Vec<ObservationRecord>)> {
     let calls = Calls::of(history, observations);
-    let aside = Operations::of(calls.aside());
+    let aside = Operations::of(calls.start, calls.aside());
     let mut unnamed = Vec::new();
-    let mut granted = HashSet::new();
+    let mut granted: HashSet<_> = calls.start.leases.iter().map(|lease| lease.id).collect();
     for op in &aside.all {
         match (op.request, op.seen) {
             (Request::LeaseGrant { id: 0, ttl }, CallResult::Unknown) => {
@@ -34,7 +34,7 @@ pub(super) fn named(
     // It is unknown which grant created which lease, so assume the shortest TTL for all.
     let ttl = unnamed.iter().map(|(.., ttl)| *ttl).min()?;
     let mut needed_by = BTreeMap::new();
-    for op in &Operations::of(calls.all()).all {
+    for op in &Operations::of(calls.start, calls.all()).all {
         for lease in required_leases(op)
             .into_iter()
             .filter(|id| !granted.contains(id))

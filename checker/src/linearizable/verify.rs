@@ -2,10 +2,12 @@
 
 use hashbrown::{HashMap, HashSet};
 
-use super::calls::{Calls, PREFETCH_BATCH, is_local};
+use super::calls::{Calls, PREFETCH_BATCH, dense_index, is_local};
 use super::content::{Check, Checks};
 use super::leases::{Leases, lease_of};
 use super::operation::{Operation, OperationId, Operations, Role};
+use super::revisions::slot;
+use super::start;
 use super::tolerance::Tolerance;
 use super::unnamed::named;
 use super::{Options, OrderStep};
@@ -76,6 +78,7 @@ pub(super) fn confirm_with_tolerance<'a>(
 pub(super) struct ReplayedSet {
     /// For each operation ID in the client history, whether the operation has been replayed.
     dense: Vec<bool>,
+    first_id: u64,
     sparse: HashSet<OperationId>,
 }
 
@@ -83,6 +86,7 @@ impl ReplayedSet {
     fn of(calls: &Calls<'_>) -> Self {
         Self {
             dense: vec![false; calls.invoked * 2],
+            first_id: calls.first_id,
             sparse: HashSet::new(),
         }
     }
@@ -110,7 +114,7 @@ impl ReplayedSet {
         let OperationId::History(id) = id else {
             return None;
         };
-        usize::try_from(id).ok().filter(|id| *id < self.dense.len())
+        dense_index(id, self.first_id).filter(|id| *id < self.dense.len())
     }
 }
 
@@ -156,17 +160,22 @@ impl<'a, 's> Replay<'a, 's> {
         options: &Options,
         tolerance: Option<&'s Tolerance<'a, 's>>,
     ) -> Result<Self, String> {
-        let aside = Operations::of(calls.aside());
+        let mut aside = Operations::of(calls.start, calls.aside());
+        aside.partial = options.partial;
+        let shown = Checks::out_of_order(&aside);
+        if let Some(wrong) = start::wrong_past_reads(&aside, &shown).next() {
+            return Err(format!("a read of revision {} is wrong", wrong.revision));
+        }
         let mut replay = Self {
             calls,
             done: ReplayedSet::of(calls),
-            shown: Checks::out_of_order(&aside),
+            shown,
             leases: Leases::of(&aside),
             aside,
             foreign_compactions: options.foreign_compactions,
             tolerance,
             store: tolerance.map_or_else(
-                || Store::new().told_in_part(options.partial),
+                || start::store(calls.start).told_in_part(options.partial),
                 Tolerance::new_store,
             ),
             granted_by: HashMap::new(),
@@ -271,6 +280,9 @@ impl<'a, 's> Replay<'a, 's> {
                 "{id:?} returned before an operation ordered before it was invoked"
             ));
         }
+        if start::conflict(self.calls.start, op).is_some() {
+            return Err(format!("{id:?} contradicts an earlier segment"));
+        }
         self.latest = self.latest.max(op.call);
         match op.role {
             Role::SawCompacted(revision) => {
@@ -359,10 +371,7 @@ impl<'a, 's> Replay<'a, 's> {
     }
 
     fn expiry(&mut self, lease: i64) -> Result<(), String> {
-        let grant = self
-            .granted_by
-            .get(&lease)
-            .ok_or("an expiry of a lease never granted")?;
+        let grant = self.granted_by.get(&lease);
         self.latest = self.leases.earliest_expiry(lease, grant, self.latest);
         let before = self.store.revision();
         self.store
@@ -398,8 +407,7 @@ impl<'a, 's> Replay<'a, 's> {
 
     /// Checks that `revision` can have existed by time `ret`.
     fn reached(&self, id: OperationId, revision: i64, ret: u64) -> Result<(), String> {
-        let at = usize::try_from(revision).ok();
-        match at.and_then(|at| self.reached.get(at)) {
+        match self.reached.get(slot(revision, self.calls.start.revision)) {
             Some(time) if *time <= ret => Ok(()),
             _ => Err(format!(
                 "{id:?} saw revision {revision} before it can have been made"
@@ -427,7 +435,7 @@ impl<'a, 's> Replay<'a, 's> {
             Role::SawCompacted(revision)
                 if self
                     .tolerance
-                    .is_some_and(|tolerance| tolerance.is_initial(revision)) =>
+                    .is_some_and(|tolerance| tolerance.declared.may_be_compacted(revision)) =>
             {
                 Ok(())
             }

@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use super::{Class, Op, OperationId, Run, rule_of};
 use crate::history::{
     Bytes, ErrorOrigin, EventKind, KeyValue, ObservationRecord, Outcome, Purpose, RangeRequest,
-    Record, Request, Response, TxnOp, TxnOpResponse,
+    Record, Request, Response, StartState, TxnOp, TxnOpResponse,
 };
 
 const SECOND: u64 = 1_000_000_000;
@@ -37,7 +37,7 @@ impl StoreDifferences {
     }
 }
 
-/// The state of the store before the run's first write.
+/// The state of the store before the first write of the run, or of a later segment.
 #[derive(Debug)]
 pub(crate) struct InitialData<'a> {
     /// The store's revision before the run. Nothing is known about the writes and compactions up to this revision.
@@ -54,6 +54,13 @@ impl<'a> InitialData<'a> {
             keys: BTreeMap::new(),
             ranges: Vec::new(),
         };
+        let start = StartState::of(observations);
+        if start.is_inherited() {
+            initial.revision = start.revision;
+            initial.keys = start.keys.iter().map(|kv| (&kv.key, kv)).collect();
+            initial.ranges.extend(&start.ranges);
+            return initial;
+        }
         let requests = observations.iter().filter_map(|record| match record {
             ObservationRecord::Asked(asked) => Some(asked),
             _ => None,

@@ -3,6 +3,7 @@
 //! A segment is judged like a run that starts from a known state. [`Carryover`] holds that state: its size depends on
 //! what is alive at the boundary, not on the length of the run.
 
+mod keys;
 mod precedents;
 mod totals;
 
@@ -25,8 +26,9 @@ pub struct Carryover {
     pub(crate) history: Vec<Record>,
     pub(crate) faults: Vec<FaultRecord>,
     pub(crate) observations: Vec<ObservationRecord>,
-    // A
-
+    /// Recently rejected writes, whose values must never appear.
+    #[serde(default)]
+    pub(crate) rejected: keys::Requests,
     // B
     #[serde(default)]
     precedents: precedents::Precedents,
@@ -47,7 +49,7 @@ impl Carryover {
         };
         next.start.at = boundary.at;
         next.start.revision = boundary.revision?;
-        // A
+        next.carry_keys(run)?;
 
         // B
 

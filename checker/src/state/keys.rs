@@ -12,8 +12,10 @@ pub(crate) struct KeyPresence<'a>(BTreeMap<&'a Bytes, Register<bool>>);
 
 impl<'a> KeyPresence<'a> {
     pub(crate) fn of(run: &Run<'_>, keys: impl Iterator<Item = &'a Bytes>) -> Self {
+        let start = run.start_state();
+        let is_permanent = |key| start.get(key).is_some_and(|kv| kv.lease == 0);
         let mut changes = KeyChanges(
-            keys.map(|key| (key, vec![Change::initial(false)]))
+            keys.map(|key| (key, vec![Change::initial(is_permanent(key))]))
                 .collect(),
         );
         for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
@@ -89,6 +91,8 @@ impl Compactions {
         });
         let mut spans = Vec::from_iter(requests.map(|op| (op.call, op.latest())));
         spans.extend(run.about.foreign_compactions.then_some((0, u64::MAX)));
+        let start = run.start_state();
+        spans.extend((start.maybe_compacted > 0).then_some((0, start.at)));
         spans.sort_unstable();
         let mut applied = 0;
         for (_, end) in &mut spans {

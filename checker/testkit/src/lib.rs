@@ -5,6 +5,7 @@
 //! | [`builder`] | written operation by operation |
 //! | [`cluster`] | whole runs, scripted member by member, with process events and final reads |
 //! | [`simulate`], [`mutate`] | random, with every kind of request; linearizable unless a fault or a mutation is applied |
+//! | [`segments`] | long runs, split at their boundaries |
 //! | [`traffic`] | large, with realistic latencies |
 //! | [`lists`] | list-append transactions |
 
@@ -17,6 +18,7 @@ pub mod lists;
 pub mod mutate;
 mod rng;
 mod schedule;
+pub mod segments;
 pub mod simulate;
 pub mod traffic;
 pub mod wgl;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::errors::is_future_revision;
 
 use super::{DivergedGroup, diverged_groups};
-use crate::checks::at_rest::{FinalRead, FinalReads, StatusRounds};
+use crate::checks::at_rest::{FinalRead, FinalReads, StatusRounds, UNREAD_AT_BOUNDARY};
 use crate::checks::findings::Findings;
 use crate::history::words::{and, timestamp, verb};
 use crate::history::{Asked, MaintenanceRequest, Outcome, Purpose, Request, Response};
@@ -56,8 +56,17 @@ pub(super) fn compare(
         "hash value",
         "learners reject HashKV",
     );
-    same_revision(&hashes, &last, contents, findings);
-    if roster.voters.len() > 1 {
+    // An active fault can hold up a compaction for any time, so earlier rounds prove nothing.
+    let is_healed = run.boundary().is_none_or(|boundary| boundary.healed);
+    let rounds = if is_healed { &hashes[..] } else { &[] };
+    same_revision(rounds, &last, contents, findings);
+    if contents.pinned_at.is_some() {
+        findings.not_judged(
+            roster.voters.len() - last.len(),
+            "hash value",
+            UNREAD_AT_BOUNDARY,
+        );
+    } else if roster.voters.len() > 1 {
         missing(run, roster, quiet, &last, findings);
     }
 }
@@ -200,6 +209,9 @@ fn report_difference(
     };
     if confirmed || compact <= 0 || difference_persisted(left, right, all) {
         findings.add_violation(FindingKind::Hash, diverged);
+    } else if contents.pinned_at.is_some() {
+        let why = "a compaction may have been unfinished at the end of a segment";
+        findings.not_judged(1, "hash difference", why);
     } else {
         diverged.title = format!(
             "{}, which an unfinished compaction can explain",

@@ -5,14 +5,14 @@
 //!
 //! Status does not read the applied index and the revision atomically, so a member counts as settled only if both were
 //! the same in two rounds. Members are compared only at the same applied index or the same revision, since each of
-//! these determines the state.
+//! these determines the state. At the end of a sealed segment, they are read and hashed at one fixed revision.
 
 mod content;
 mod hash;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::at_rest::{FinalReads, SettledMember, StatusRounds};
+use super::at_rest::{FinalReads, SettledMember, StatusRounds, UNREAD_AT_BOUNDARY};
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{and, count, ms, timestamp, verb};
 use crate::history::{Phase, Purpose, Response};
@@ -28,7 +28,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let members = roster.members();
     let mut findings = Findings::default();
     let asked = run.asked_for(Purpose::ConvergenceStatus).next().is_some()
-        || run.asked_for(Purpose::ConvergenceContent).next().is_some();
+        || run.asked_for(Purpose::ConvergenceContent).next().is_some()
+        || run
+            .boundary()
+            .is_some_and(|boundary| boundary.revision.is_some());
     if !asked || members.is_empty() {
         findings.inconclusive(Finding::new(
             "convergence was not checked: the run has no final reads of the members' state",
@@ -43,7 +46,13 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     }
     let quiet = StatusRounds::of(run, &roster);
     let contents = FinalReads::of(run, &roster).or_linearizable(run);
-    if run.shares_cluster() {
+    let mut compared = members.clone();
+    if contents.pinned_at.is_some() {
+        compared.retain(|member| {
+            contents.serializable.len() > 1 && contents.serializable.contains_key(member)
+        });
+        findings.not_judged(members.len() - compared.len(), "member", UNREAD_AT_BOUNDARY);
+    } else if run.shares_cluster() {
         let why = "the cluster may have other writers";
         findings.not_judged(members.len(), "final revision", why);
     } else {
@@ -55,14 +64,14 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     } else {
         hash::compare(run, &roster, &quiet, &contents, &mut findings);
     }
-    findings.judged(contents.serializable.len(), "member");
+    findings.judged(contents.serializable.len().min(compared.len()), "member");
     content::compare(&quiet, &contents, &mut findings);
 
     if findings.has_violation() {
         findings.remark(corruption_alarm_remark(run));
     }
 
-    let mut holds = format!("{} hold the same content", and(&members));
+    let mut holds = format!("{} hold the same content", and(&compared));
     // Some stores report no applied index.
     if let Some((applied @ 1.., group)) = quiet.groups.last_key_value() {
         let revision = group.first().map_or(0, |settled| settled.revision);

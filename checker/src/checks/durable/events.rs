@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::checks::at_rest::in_range;
 use crate::history::{
-    Bytes, DeleteRequest, KeyValue, PutRequest, Request, Response, TxnOp, TxnOpResponse,
+    Bytes, DeleteRequest, KeyValue, PutRequest, Request, Response, StartState, TxnOp, TxnOpResponse,
 };
 use crate::run::{Class, Op, Run};
 
@@ -24,7 +24,8 @@ pub(super) struct Write<'a> {
 enum Lease {
     None,
     Attached(i64),
-    Unchanged,
+    /// The put kept the lease. Holds the lease with which the key began the segment, or 0.
+    Unchanged(i64),
 }
 
 /// A delete, alone or in a transaction, that may have taken effect.
@@ -50,6 +51,8 @@ pub(super) struct KeyChanges<'a> {
     pub(super) writes: BTreeMap<&'a Bytes, Vec<Write<'a>>>,
     /// The keys that existed before the run.
     initial: BTreeMap<&'a Bytes, &'a KeyValue>,
+    /// The state that an earlier segment left.
+    pub(super) start: Option<&'a StartState>,
     single: HashMap<&'a Bytes, Vec<Removal<'a>>>,
     ranges: Vec<Removal<'a>>,
     /// The latest time at which each lease can have been revoked.
@@ -65,7 +68,13 @@ impl<'a> KeyChanges<'a> {
     /// Indexes a run's writes, except those that certainly had no effect. Rejected requests count as possible writes,
     /// because another check judges whether a rejection really had no effect.
     pub(super) fn of(run: &Run<'a>) -> Self {
+        let start = run.start_state();
+        let leases = start.leases.iter();
         let mut events = Self {
+            start: start.is_inherited().then_some(start),
+            expires: leases
+                .map(|lease| (lease.id, lease.granted_at.saturating_add(lease.ttl)))
+                .collect(),
             initial: run.initial_data().keys,
             ..Self::default()
         };
@@ -79,7 +88,16 @@ impl<'a> KeyChanges<'a> {
                 events.add(op);
             }
         }
+        if start.is_inherited() && run.about.differences.expiry_by_key {
+            // An earlier segment may have granted the same IDs.
+            events.expires.clear();
+        }
         events
+    }
+
+    /// The key's version at the end of the previous segment.
+    pub(super) fn inherited(&self, key: &Bytes) -> Option<&'a KeyValue> {
+        self.start?.get(key)
     }
 
     /// Finds a request that contains a put of this key and value, and that certainly succeeded or certainly failed.
@@ -146,7 +164,7 @@ impl<'a> KeyChanges<'a> {
 
     fn put(&mut self, op: &Op<'a>, put: &'a PutRequest, acknowledged: bool) {
         let lease = match (put.ignore_lease, put.lease) {
-            (true, _) => Lease::Unchanged,
+            (true, _) => Lease::Unchanged(self.inherited(&put.key).map_or(0, |kv| kv.lease)),
             (false, 0) => Lease::None,
             (false, id) => Lease::Attached(id),
         };
@@ -211,17 +229,21 @@ impl<'a> KeyChanges<'a> {
         match write.lease {
             Lease::None => None,
             Lease::Attached(id) => self.end_of(id, read_until),
-            Lease::Unchanged => writes
+            Lease::Unchanged(inherited) => writes
                 .iter()
                 .filter_map(|other| match other.lease {
                     Lease::Attached(id) => self.end_of(id, read_until),
                     _ => None,
                 })
+                .chain(self.end_of(inherited, read_until))
                 .max(),
         }
     }
 
     fn end_of(&self, id: i64, read_until: u64) -> Option<u64> {
+        if id == 0 {
+            return None;
+        }
         let expired = match self.expires.get(&id) {
             Some(earliest) => (*earliest <= read_until).then_some(u64::MAX),
             None => Some(u64::MAX),
@@ -239,6 +261,11 @@ pub(super) struct RemovalBound<'e, 'a> {
 }
 
 impl<'a> RemovalBound<'_, 'a> {
+    /// Whether anything can have removed a key-value that an earlier segment left.
+    pub(super) fn explains_inherited(&self, kv: &KeyValue) -> bool {
+        self.others.is_some() || self.events.end_of(kv.lease, self.read_until).is_some()
+    }
+
     /// Whether a delete, or a lease's expiry or revocation, can have removed this write's value.
     pub(super) fn explains(&self, write: &Write<'a>) -> bool {
         let own = self.events.lease_end(write, self.writes, self.read_until);

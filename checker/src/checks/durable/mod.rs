@@ -6,7 +6,7 @@
 //! The check uses only values and real time, so wrong revisions cannot hide a loss. A key's final value must come from
 //! an operation that can be ordered after every acknowledged write of that key, that is, one that had not completed
 //! when the write was sent. A request with an unknown outcome can take effect at any later time. An acknowledged delete
-//! counts as a write.
+//! counts as a write. So does a key-value that an earlier segment left.
 //!
 //! A member's content is judged only if the member must have applied every acknowledged write: it settled at the
 //! highest applied index, or it first served a linearizable read. A truncated history proves nothing here, because an
@@ -17,10 +17,10 @@ mod events;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::events::{KeyChanges, Removal, Write};
-use super::at_rest::{FinalRead, FinalReads, StatusRounds, describe};
+use super::at_rest::{FinalRead, FinalReads, StatusRounds, UNREAD_AT_BOUNDARY, describe};
 use super::findings::{CheckResult, Findings};
-use crate::history::Bytes;
 use crate::history::words::{and, count, quote, timestamp, verb};
+use crate::history::{Bytes, KeyValue};
 use crate::run::{Class, Op, OperationId, Run, error_text};
 use crate::verdict::{Finding, FindingKind};
 
@@ -50,7 +50,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         ));
         return findings.finish(String::new(), &figures);
     }
-    if contents.is_empty() {
+    if contents.is_empty() && contents.pinned_at.is_none() {
         findings.inconclusive(Finding::new(
             "no member's content was read at the end, so nothing shows whether acknowledged writes are still there",
             contents.missing.iter().map(|(member, why)| format!("{member}: {why}.")).collect(),
@@ -73,6 +73,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                     let group = by_loss.entry(same).or_insert((vec![], losses));
                     group.0.push(member);
                 }
+            }
+            Err(_) if contents.pinned_at.is_some() => {
+                findings.not_judged(1, "member", UNREAD_AT_BOUNDARY)
             }
             Err(why) => {
                 let title = format!(
@@ -149,6 +152,9 @@ fn judgeable<'c, 'a>(
 ) -> Result<(&'c FinalRead<'a>, u64), String> {
     let own = contents.serializable.get(member);
     let quorum = contents.linearizable.get(member);
+    if let Some(pinned) = own.zip(contents.pinned_at) {
+        return Ok(pinned);
+    }
     match (own, quorum) {
         (Some(own), Some(quorum)) if quorum.ended() <= own.began() => {
             Ok((own, quorum.began()))
@@ -179,6 +185,8 @@ enum LossKind<'c, 'a> {
     /// Acknowledged writes to the key were lost. Holds the last of them, and how many there are.
     Lost(&'c Write<'a>, usize),
     Undeleted(&'c Removal<'a>),
+    /// The key's state at the end of the previous segment, which it holds here, was lost.
+    Inherited(Option<&'a KeyValue>),
     /// No request can have written the value. Holds the request that contained it but had no effect, if any.
     FromNowhere(Option<&'c Op<'a>>),
 }
@@ -186,8 +194,8 @@ enum LossKind<'c, 'a> {
 impl Loss<'_, '_> {
     fn kind(&self) -> FindingKind {
         match self.how {
-            LossKind::Lost(..) => FindingKind::Lost,
-            LossKind::Undeleted(_) => FindingKind::Undeleted,
+            LossKind::Lost(..) | LossKind::Inherited(Some(_)) => FindingKind::Lost,
+            LossKind::Undeleted(_) | LossKind::Inherited(None) => FindingKind::Undeleted,
             LossKind::FromNowhere(_) => FindingKind::FromNowhere,
         }
     }
@@ -195,6 +203,7 @@ impl Loss<'_, '_> {
     fn writes(&self) -> usize {
         match self.how {
             LossKind::Lost(_, writes) => writes,
+            LossKind::Inherited(Some(_)) => 1,
             _ => 0,
         }
     }
@@ -212,8 +221,18 @@ fn losses<'c, 'a>(
     before: u64,
     events: &'c KeyChanges<'a>,
 ) -> Vec<Loss<'c, 'a>> {
-    let written = events.writes.keys().filter(|key| content.covers(key));
-    let keys: BTreeSet<_> = written.chain(content.keys.keys()).copied().collect();
+    let inherited = events
+        .start
+        .into_iter()
+        .flat_map(|start| &start.keys)
+        .map(|kv| &kv.key);
+    let written = events
+        .writes
+        .keys()
+        .copied()
+        .chain(inherited)
+        .filter(|key| content.covers(key));
+    let keys: BTreeSet<_> = written.chain(content.keys.keys().copied()).collect();
     let loss = |key| {
         let (how, stale_since) = lost(key, content, before, events)?;
         Some(Loss {
@@ -245,9 +264,19 @@ fn lost<'c, 'a>(
     let Some(kv) = content.keys.get(key) else {
         let removable = events.latest_removal(key, content.ended());
         let gone = acknowledged.filter(|write| !removable.explains(write));
-        return Some((last(gone.collect())?, None));
+        let inherited = events
+            .inherited(key)
+            .filter(|kv| !removable.explains_inherited(kv));
+        let inherited = inherited.map(|kv| LossKind::Inherited(Some(kv)));
+        return Some((last(gone.collect()).or(inherited)?, None));
     };
     let Some(latest) = events.latest_write(key, &kv.value) else {
+        if events
+            .start
+            .is_some_and(|start| kv.mod_revision <= start.revision)
+        {
+            return Some((LossKind::Inherited(events.inherited(key)), None));
+        }
         return Some((LossKind::FromNowhere(events.carrier(key, &kv.value)), None));
     };
     let gone = acknowledged.filter(|write| write.op.call > latest);
@@ -291,6 +320,7 @@ fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Find
         let op = match loss.how {
             LossKind::Lost(write, _) => Some(write.op.id),
             LossKind::Undeleted(removal) => Some(removal.op.id),
+            LossKind::Inherited(_) => None,
             LossKind::FromNowhere(carrier) => carrier.map(|op| op.id),
         };
         let read = OperationId::Observation(loss.content.read_of(Some(loss.key)).id);
@@ -322,7 +352,10 @@ fn explain(loss: &Loss<'_, '_>) -> String {
     );
     let since = loss.stale_since.map_or_else(
         || ", and no delete or lease expiry can have followed".to_owned(),
-        |latest| format!(", whose last put was acknowledged at {}", timestamp(latest)),
+        |latest| match latest {
+            0 => ", which it held from the start".to_owned(),
+            _ => format!(", whose last put was acknowledged at {}", timestamp(latest)),
+        },
     );
     let through = |op: &Op<'_>| format!("{} through {}", op.name(), op.member);
     match loss.how {
@@ -338,6 +371,12 @@ fn explain(loss: &Loss<'_, '_>) -> String {
             let op = through(&removal.op);
             let (sent, done) = (timestamp(removal.op.call), timestamp(removal.latest));
             format!("{key}: {op} was sent at {sent} and acknowledged at {done}; {read}{since}.")
+        }
+        LossKind::Inherited(kv) => {
+            let held = describe(kv);
+            format!(
+                "{key}: the previous segment ended with {held}; {read}, and no request since explains that."
+            )
         }
         LossKind::FromNowhere(None) => {
             format!("{key}: {read}, which no request wrote to this key.")

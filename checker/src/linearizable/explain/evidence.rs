@@ -3,6 +3,7 @@
 use super::super::facts::ObservedKv;
 use super::super::leases::time_to_live;
 use super::super::operation::{Operation, Role};
+use super::super::start::StartConflict;
 use super::{Explainer, push_once};
 use crate::history::Request;
 use crate::history::words::timestamp;
@@ -21,6 +22,42 @@ impl Explainer<'_, '_> {
             "The store starts at revision 1, and each write adds 1.".to_owned(),
         ];
         self.finding(title, lines, &[op])
+    }
+
+    pub(in super::super) fn start_conflict(&self, op: Op, conflict: StartConflict) -> Finding {
+        let (start, operation, name) = (self.operations.start, self.op(op), self.name(op));
+        let (floor, own) = (
+            start.floor(operation.call),
+            operation.proves_revision().unwrap_or(0),
+        );
+        let after = format!("after revision {floor} had been returned");
+        let title = match (conflict, operation.role) {
+            (StartConflict::Stale, Role::Write(_)) => {
+                format!("the revision went back: {name} made revision {own} {after}")
+            }
+            (StartConflict::Stale, _) => format!("stale read: {name} saw revision {own} {after}"),
+            (StartConflict::NotFuture, _) => {
+                format!("wrong error: {name} was rejected as a future revision {after}")
+            }
+            (StartConflict::ReadCompacted, _) => format!("{name} read a compacted revision"),
+            (StartConflict::CompactedAgain, _) => {
+                format!("{name} succeeded for a compacted revision")
+            }
+        };
+        let (verb, revision) = match conflict {
+            StartConflict::Stale | StartConflict::NotFuture => ("returned", floor),
+            StartConflict::ReadCompacted | StartConflict::CompactedAgain => {
+                ("was compacted to", start.compacted)
+            }
+        };
+        let lines = vec![
+            format!("In an earlier segment, the store {verb} revision {revision}."),
+            format!("{} came after that.", self.full(op)),
+            "An operation sees the effects of all operations that completed before it.".to_owned(),
+        ];
+        let mut finding = self.finding(title, lines, &[op]);
+        push_once(&mut finding.revisions, revision);
+        finding
     }
 
     pub(in super::super) fn duplicate(&self, revision: i64, first: Op, second: Op) -> Finding {

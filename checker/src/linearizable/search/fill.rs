@@ -7,7 +7,6 @@ use hashbrown::HashSet;
 use super::super::candidates::{Candidate, GapCandidates};
 use super::super::leases::lease_of;
 use super::super::operation::Role;
-use super::super::revisions::slot;
 use super::conflict::Conflict;
 use super::{Fill, Frame, Mismatch, Reason, Search, Undo};
 use crate::history::{Bytes, Response};
@@ -26,7 +25,7 @@ impl<'a> Search<'a, '_> {
     /// Replays one revision: with its acknowledged write or, if it has none, with an indeterminate write or lease
     /// expiry.
     pub(super) fn fill(&mut self, revision: i64) -> Result<(), Failure<'a>> {
-        let is_gap = self.revisions.writer[slot(revision, self.revisions.last)].is_none();
+        let is_gap = self.revisions.writer[self.revisions.slot(revision)].is_none();
         if is_gap && !self.tolerance.is_initial(revision) {
             return self.fill_gap(revision);
         }
@@ -37,14 +36,14 @@ impl<'a> Search<'a, '_> {
     }
 
     fn acknowledged(&mut self, revision: i64) -> Result<(), Mismatch<'a>> {
-        let at = slot(revision, self.revisions.last);
+        let at = self.revisions.slot(revision);
         self.writes[at] = None;
         if let Some(op) = self.revisions.writer[at] {
             self.steps += 1;
             self.ensure_leases(revision - 1, op, self.revisions.deadline_with[at]);
             self.write(revision, op)?;
             self.writes[at] = Some(Step::Op(op));
-        } else if revision > 1 {
+        } else if revision > self.revisions.first {
             // The revision was made before the run.
             self.store.skip_revision();
             self.writes[at] = Some(Step::Skip);
@@ -225,7 +224,7 @@ impl<'a> Search<'a, '_> {
             .map(|op| self.operations.all[op].ret)
             .min()
             .unwrap_or(NEVER);
-        first.min(self.revisions.deadline[slot(revision, self.revisions.last)])
+        first.min(self.revisions.deadline[self.revisions.slot(revision)])
     }
 
     /// Adds the lease revocations and expiries that could have produced this revision in the current state.
@@ -240,12 +239,10 @@ impl<'a> Search<'a, '_> {
             }
         }
         let deadline = self.gap_deadline(revision, None);
-        let after = self.revisions.started[slot(revision, self.revisions.last)];
+        let after = self.revisions.started[self.revisions.slot(revision)];
         for (lease, keys) in self.store.leases_with_keys() {
-            let Some(grant) = self.granted_by.get(&lease).copied() else {
-                continue;
-            };
-            let operation = &self.operations.all[grant];
+            let grant = self.granted_by.get(&lease).copied();
+            let operation = grant.map(|grant| &self.operations.all[grant]);
             let unchanged = |key| self.facts.unchanged(key, revision).is_some();
             if self.leases.earliest_expiry(lease, operation, after) <= deadline
                 && !keys.iter().any(unchanged)
@@ -267,7 +264,7 @@ impl<'a> Search<'a, '_> {
         domain: &GapCandidates,
     ) -> Result<(), Mismatch<'a>> {
         self.steps += 1;
-        let at = slot(revision, self.revisions.last);
+        let at = self.revisions.slot(revision);
         let any_writes = domain.any_writes;
         let fill = |writes, decided_by| Fill {
             revision,

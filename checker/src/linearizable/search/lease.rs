@@ -2,7 +2,6 @@
 //! grants and expiries that other operations require.
 
 use super::super::leases::lease_of;
-use super::super::revisions::slot;
 use super::{Mismatch, Reason, Search};
 use crate::history::Request;
 use crate::linearizable::candidates::Step;
@@ -13,7 +12,7 @@ impl<'a> Search<'a, '_> {
     /// Applies the grants at a revision and the revocations that produced no revision. Operations on one lease may go
     /// in any order that works; invocation order is preferred.
     pub(super) fn lease_operations(&mut self, revision: i64) -> Result<(), Mismatch<'a>> {
-        let at = slot(revision, self.revisions.last);
+        let at = self.revisions.slot(revision);
         let made_it = self.writes[at];
         let revokes = self
             .revisions
@@ -145,16 +144,14 @@ impl<'a> Search<'a, '_> {
 
     /// Removes a lease without keys, by an indeterminate revocation or by expiry, so that its ID can be granted again.
     fn remove_empty_lease(&mut self, revision: i64, lease: i64, deadline: u64) {
-        let at = slot(revision, self.revisions.last);
-        let Some(grant) = self.granted_by.get(&lease).copied() else {
-            return;
-        };
+        let at = self.revisions.slot(revision);
+        let grant = self.granted_by.get(&lease).copied();
         self.lossy = Some(
             "a lease ID is granted again, and it is unknown how the earlier lease was removed",
         );
         let expiry = self.leases.earliest_expiry(
             lease,
-            &self.operations.all[grant],
+            grant.map(|grant| &self.operations.all[grant]),
             self.revisions.started[at],
         );
         let maybe = self

@@ -80,7 +80,7 @@ pub(super) enum SearchOutcome<'a> {
 
 /// The step that produced each revision, and the lease operations between revisions.
 pub(super) struct Placement {
-    /// The write or lease expiry that produced each revision; `None` for revisions 0 and 1.
+    /// The write or lease expiry that produced each revision after the start state, by [`Revisions::slot`].
     pub writes: Vec<Option<Step>>,
     /// The lease operations in order, each with the revision that precedes it.
     pub between: Vec<(i64, Step)>,
@@ -264,7 +264,7 @@ impl<'a, 's> Search<'a, 's> {
         progress: &mut Progress,
         choices: &mut usize,
     ) -> SearchOutcome<'a> {
-        let mut revision = 1;
+        let mut revision = self.revisions.first;
         let mut deepest: Option<Mismatch<'a>> = None;
         loop {
             progress.steps = self.steps;

@@ -1,11 +1,12 @@
 //! The end of a run: liveness probes, auth probes and reads of the members' final state.
 
 use checker::history::{
-    AuthRequest, MaintenanceRequest, Phase, ProcessEventKind, Purpose, Request,
+    AuthRequest, Boundary, MaintenanceRequest, ObservationRecord, Phase, ProcessEventKind, Purpose,
+    Request,
 };
 use checker::run::{Recorded, Records};
 
-use super::{DENIED, End, Sim, everything, get, put, status};
+use super::{DENIED, End, Sim, everything, everything_at, get, put, status};
 
 impl Sim {
     fn names(&self) -> Vec<&'static str> {
@@ -87,6 +88,33 @@ impl Sim {
                 self.ask(purpose, 0, member, None, everything(serializable), End::Ok);
             }
         }
+    }
+
+    /// Ends a segment in the middle of a round: reads all keys from the first voter, and then from every member.
+    pub fn boundary(&mut self) {
+        let (since, first) = (self.tick(), self.voters()[0]);
+        let revision = self.stores[first].revision;
+        self.ask(
+            Purpose::Boundary,
+            0,
+            first,
+            None,
+            everything(false),
+            End::Ok,
+        );
+        for member in self.names() {
+            let read = everything_at(self.learners.contains(member), revision);
+            self.ask(Purpose::ConvergenceContent, 0, member, None, read, End::Ok);
+        }
+        self.hashes(0);
+        let boundary = Boundary {
+            since,
+            at: self.tick(),
+            revision: Some(revision),
+            healed: false,
+        };
+        self.observations
+            .push(ObservationRecord::Boundary(boundary));
     }
 
     pub fn stop(&mut self) {

@@ -12,7 +12,7 @@ use checker::history::{
 mod finish;
 mod requests;
 
-pub use requests::{everything, id, status};
+pub use requests::{everything, everything_at, id, status};
 
 pub use crate::builder::{delete, get, put, put_lease};
 

@@ -11,10 +11,15 @@ pub fn status() -> Request {
 }
 
 pub fn everything(serializable: bool) -> Request {
+    everything_at(serializable, 0)
+}
+
+pub fn everything_at(serializable: bool, revision: i64) -> Request {
     Request::Range(RangeRequest {
         key: Bytes::from([0]),
         range_end: Bytes::from([0]),
         serializable,
+        revision,
         ..RangeRequest::default()
     })
 }

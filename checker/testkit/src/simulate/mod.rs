@@ -1,7 +1,10 @@
 //! A simulated store with concurrent clients. Each operation takes effect at one instant between its call and its
 //! return, so the history is linearizable unless a [`Fault`] is set.
 
+mod long;
 mod requests;
+
+pub use long::{LongRun, simulate_long};
 
 use std::collections::BTreeMap;
 
@@ -170,34 +173,43 @@ struct Simulation {
 
 /// Simulates a run.
 pub fn simulate(shape: &Shape) -> History {
-    let mut simulation = Simulation {
-        shape: shape.clone(),
-        rng: Rng(shape.seed),
-        store: Store::with_past(),
-        schedule: Schedule::default(),
-        history: History::default(),
-        leases: BTreeMap::new(),
-        fresh: 0,
-        seen: BTreeMap::new(),
-        stale: None,
-    };
-    for client in 0..shape.clients {
-        let at = simulation.rng.below(shape.spread);
-        simulation
-            .schedule
-            .push(at, Moment::Call(u32::try_from(client).unwrap()));
-    }
+    let mut simulation = Simulation::new(shape);
     while let Some((now, moment)) = simulation.schedule.pop() {
-        match moment {
-            Moment::Call(client) => simulation.call(now, client),
-            Moment::Effect(op) => simulation.effect(op),
-            Moment::Expiry { lease, due } => simulation.expire(lease, due),
-        }
+        simulation.step(now, moment);
     }
     simulation.history
 }
 
 impl Simulation {
+    fn new(shape: &Shape) -> Self {
+        let mut simulation = Self {
+            shape: shape.clone(),
+            rng: Rng(shape.seed),
+            store: Store::with_past(),
+            schedule: Schedule::default(),
+            history: History::default(),
+            leases: BTreeMap::new(),
+            fresh: 0,
+            seen: BTreeMap::new(),
+            stale: None,
+        };
+        for client in 0..shape.clients {
+            let at = simulation.rng.below(shape.spread);
+            simulation
+                .schedule
+                .push(at, Moment::Call(u32::try_from(client).unwrap()));
+        }
+        simulation
+    }
+
+    fn step(&mut self, now: u64, moment: Moment) {
+        match moment {
+            Moment::Call(client) => self.call(now, client),
+            Moment::Effect(op) => self.effect(op),
+            Moment::Expiry { lease, due } => self.expire(lease, due),
+        }
+    }
+
     fn call(&mut self, now: u64, client: u32) {
         if self.history.ops.len() >= self.shape.operations {
             return;
