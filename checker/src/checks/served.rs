@@ -3,52 +3,55 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::history::{FaultAction, FaultRecord};
 use crate::run::{Class, Op, Run};
+use crate::segments::keep_last;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// A running count of the seconds in which the store served at least one request, indexed by second of the run. Time
+/// How many of the seconds in which the store served requests are passed on to the next segment.
+pub(super) const KEPT_SECONDS: usize = 600;
+
+/// The seconds of the run in which the store served at least one request, in ascending order. Time
 /// limits count only these seconds, so they pause while the store has no quorum or no CPU time.
-#[derive(Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ServedSeconds(Vec<u64>);
 
 impl ServedSeconds {
-    /// Counts the seconds in which one of `ops` succeeded. Seconds in which an injected fault blocked a thread of
+    /// Adds the seconds in which one of `ops` succeeded. Seconds in which an injected fault blocked a thread of
     /// `member` (or of any member, if `None`) do not count, since the event being timed may depend on that thread.
-    pub(super) fn of<'a>(
+    pub(super) fn with<'a>(
+        mut self,
         run: &Run<'_>,
         member: Option<&str>,
         ops: impl Iterator<Item = &'a Op<'a>>,
     ) -> Self {
-        let mut served = Vec::new();
-        for op in ops.filter(|op| op.class == Class::Ok) {
-            let second = (op.latest() / SECOND) as usize;
-            if served.len() <= second {
-                served.resize(second + 1, 0);
-            }
-            served[second] = 1;
-        }
+        let succeeded = ops.filter(|op| op.class == Class::Ok);
+        self.0.extend(succeeded.map(|op| op.latest() / SECOND));
+        self.0.sort_unstable();
+        self.0.dedup();
+        // A thread may still be blocked if the segment ends while faults are active.
+        let is_unhealed = run.ends_unhealed();
         for (first, last) in hits(run, member) {
-            let seconds = served.iter_mut().take((last / SECOND) as usize + 1);
-            seconds
-                .skip((first / SECOND) as usize)
-                .for_each(|count| *count = 0);
+            let last = if is_unhealed { u64::MAX } else { last };
+            self.0
+                .retain(|second| !(first / SECOND..=last / SECOND).contains(second));
         }
-        let mut so_far = 0;
-        for second in &mut served {
-            so_far += *second;
-            *second = so_far;
-        }
-        Self(served)
+        self
+    }
+
+    /// The seconds to pass on to the next segment.
+    pub(super) fn recent(&self) -> Self {
+        let mut seconds = self.0.clone();
+        keep_last(&mut seconds, KEPT_SECONDS);
+        Self(seconds)
     }
 
     /// The number of whole seconds between two times that have a successful response.
     pub(super) fn between(&self, from: u64, until: u64) -> u64 {
-        let before = |second: u64| match (second as usize).min(self.0.len()) {
-            0 => 0,
-            seconds => self.0[seconds - 1],
-        };
+        let before = |end: u64| self.0.partition_point(|second| *second < end) as u64;
         before(until / SECOND).saturating_sub(before(from.div_ceil(SECOND)))
     }
 }

@@ -44,7 +44,7 @@ fn contains(dropped: &DroppedWrites, key: &[u8], value: &[u8]) -> bool {
     filter_bits(key, value).into_iter().all(is_set)
 }
 
-pub(super) fn add(dropped: &mut DroppedWrites, request: &Request) {
+pub(crate) fn add(dropped: &mut DroppedWrites, request: &Request) {
     dropped.count += 1;
     dropped.deletes |=
         deletes(request).next().is_some() || matches!(request, Request::LeaseRevoke { .. });

@@ -53,7 +53,7 @@ mod wrong_writes;
 pub use crate::run::LeftOut;
 pub(crate) use carry::{BoundaryState, carry, payload};
 pub use dense::{Dense, Ordered};
-pub(crate) use dropped::discount_dropped_writes;
+pub(crate) use dropped::{add as add_dropped_write, discount_dropped_writes};
 pub use operation::OperationId;
 pub use verify::verify;
 

@@ -8,8 +8,9 @@ use hashbrown::HashMap;
 
 use super::{Class, Op, Paired, Recorded};
 use crate::history::{
-    Asked, Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, ErrorOrigin, LockRequest,
-    ObservationRecord, Outcome, Purpose, PutRequest, Record, Request, TxnOp, TxnRequest,
+    Asked, Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, ErrorOrigin, KeyValue,
+    LockRequest, ObservationRecord, Outcome, Purpose, PutRequest, Record, Request, TxnOp,
+    TxnRequest,
 };
 
 /// The lease of the session that `electionServer.Leader` and `Observe` open.
@@ -17,8 +18,9 @@ const READER_LEASE: i64 = -1;
 
 impl Recorded {
     /// Adds the requests that the history's Lock and Election calls imply to the observations, with
-    /// [`Purpose::Implied`]. [`Recorded::read`] does this; call it once on records from any other source.
+    /// [`Purpose::Implied`]. [`Recorded::read`] does this; call it on records from any other source.
     pub fn add_implied_requests(&mut self) {
+        self.observations.list.retain(|record| !matches!(record, ObservationRecord::Asked(asked) if asked.purpose == Purpose::Implied));
         let is_lock = |record: &Record| matches!(record, Record::Invoke(invoke) if matches!(invoke.request, Request::Lock(_)));
         if !self.history.list.iter().any(is_lock) {
             return;
@@ -37,13 +39,24 @@ impl Recorded {
             .chain(in_flight.map(|asked| asked.id))
             .max()
             .unwrap_or(0);
+        let start = self
+            .observations
+            .list
+            .iter()
+            .find_map(|record| match record {
+                ObservationRecord::Start(start) => Some(&start.keys[..]),
+                _ => None,
+            });
         // One ID is skipped, because consecutive IDs show how far a truncated file is complete.
-        let numbered = implied_requests(&ops).into_iter().zip(2..);
+        let numbered = implied_requests(&ops, start.unwrap_or_default())
+            .into_iter()
+            .zip(2..);
         let implied =
             Vec::from_iter(numbered.map(|((op, request), index)| {
                 observation(last_id.wrapping_add(index), op, request)
             }));
-        self.observations.list.splice(0..0, implied);
+        let first = usize::from(start.is_some());
+        self.observations.list.splice(first..first, implied);
     }
 }
 
@@ -65,8 +78,12 @@ fn observation(id: u64, call: &Op<'_>, request: Request) -> ObservationRecord {
     })
 }
 
-fn implied_requests<'o, 'a>(ops: &'o [Op<'a>]) -> Vec<(&'o Op<'a>, Request)> {
-    let mut creators: HashMap<Bytes, usize> = HashMap::new();
+fn implied_requests<'o, 'a>(
+    ops: &'o [Op<'a>],
+    start_keys: &[KeyValue],
+) -> Vec<(&'o Op<'a>, Request)> {
+    let mut creators: HashMap<Bytes, usize> =
+        start_keys.iter().map(|kv| (kv.key.clone(), 1)).collect();
     for op in ops {
         let acquired = op
             .lock_request()

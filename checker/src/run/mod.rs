@@ -34,6 +34,7 @@ pub use pairing::Oddities;
 pub(crate) use pairing::Paired;
 pub use recorded::{Recorded, Records};
 pub use roster::Roster;
+pub(crate) use until::time as time_of;
 pub use watch::Watch;
 
 use std::collections::BTreeMap;
@@ -112,6 +113,8 @@ pub struct Run<'a> {
     /// The number of client operations at the start of `ops`.
     traffic: usize,
     places: HashMap<OperationId, usize>,
+    /// Set by the watch check of a sealed segment, so that the next segment's start needs no second pass.
+    pub(crate) watches_at_boundary: OnceLock<crate::checks::CarriedWatches>,
     local_windows: OnceLock<LocalWindows>,
     carryover: Option<&'a Carryover>,
     pub(crate) earlier: Earlier<'a>,

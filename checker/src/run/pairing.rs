@@ -52,6 +52,7 @@ impl<'a> Run<'a> {
         Self {
             recorded,
             about,
+            watches_at_boundary: std::sync::OnceLock::new(),
             local_windows: std::sync::OnceLock::new(),
             carryover: None,
             earlier: Default::default(),

@@ -66,7 +66,7 @@ impl Recorded {
     }
 }
 
-fn time(record: &Record) -> Option<u64> {
+pub(crate) fn time(record: &Record) -> Option<u64> {
     match record {
         Record::Invoke(invoke) => Some(invoke.at),
         Record::Return(end) => Some(end.at),

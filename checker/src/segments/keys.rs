@@ -171,19 +171,9 @@ impl<'a> Run<'a> {
     /// The clients' requests that count towards this segment: those that ended in it, and at the end of the run those
     /// that are still open.
     pub(crate) fn counted_traffic(&self) -> impl Iterator<Item = &Op<'a>> {
-        let carried = self
-            .carryover()
-            .into_iter()
-            .flat_map(|earlier| &earlier.history);
-        let ended: HashSet<_> = carried
-            .filter_map(|record| match record {
-                Record::Return(end) => Some(end.id),
-                _ => None,
-            })
-            .collect();
         let is_last = self.boundary().is_none();
         self.traffic()
             .iter()
-            .filter(move |op| (is_last || op.ret.is_some()) && !ended.contains(&op.id.number()))
+            .filter(move |op| (is_last || op.ret.is_some()) && !self.was_judged(op))
     }
 }

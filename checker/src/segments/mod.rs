@@ -3,16 +3,19 @@
 //! A segment is judged like a run that starts from a known state. [`Carryover`] holds that state: its size depends on
 //! what is alive at the boundary, not on the length of the run.
 
+mod evidence;
 mod keys;
 mod precedents;
 mod totals;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::evidence::{KeptOp, keep_last};
 pub(crate) use self::precedents::{Earlier, RECENT, REMEMBERED, Selection, first_and_last};
 pub use self::totals::{conclude, ends_run};
+use crate::checks::{CarriedLeases, CarriedLocks, CarriedWatches};
 use crate::history::{Boundary, FaultRecord, ObservationRecord, Record, StartState};
-use crate::run::{Recorded, Run};
+use crate::run::{Recorded, Run, time_of};
 use crate::verdict::Judgement;
 
 /// Everything from earlier segments that the checks need.
@@ -29,12 +32,17 @@ pub struct Carryover {
     /// Recently rejected writes, whose values must never appear.
     #[serde(default)]
     pub(crate) rejected: keys::Requests,
-    // B
     #[serde(default)]
     precedents: precedents::Precedents,
     /// The combined judgement of the sealed segments.
     #[serde(default)]
     totals: Option<Judgement>,
+    #[serde(default)]
+    pub(crate) watches: CarriedWatches,
+    #[serde(default)]
+    pub(crate) leases: CarriedLeases,
+    #[serde(default)]
+    pub(crate) locks: CarriedLocks,
     // P
 }
 
@@ -51,7 +59,10 @@ impl Carryover {
         next.start.revision = boundary.revision?;
         next.carry_keys(run)?;
 
-        // B
+        next.leases = CarriedLeases::after(run, &next.start);
+        CarriedLocks::carry(run, &mut next);
+        CarriedWatches::carry(run, &mut next);
+        next.history.sort_by_key(time_of);
 
         next.observations.extend(precedents::open_observations(run));
         next.precedents = precedents::Precedents::after(run, judgement);
@@ -70,6 +81,8 @@ impl Carryover {
         let (history, faults) = (self.history.iter(), self.faults.iter());
         recorded.history.list.splice(0..0, history.cloned());
         recorded.faults.list.splice(0..0, faults.cloned());
+        self.watches.prepend_closed(&mut recorded.history.list);
+        recorded.add_implied_requests();
     }
 }
 

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use hashbrown::HashSet;
 use serde::{Deserialize, Serialize};
 
-use super::Carryover;
+use super::{Carryover, KeptOp};
 use crate::history::{
     FaultPhase, FaultRecord, MemberInfo, ObservationRecord, Outcome, ProcessEvent,
-    ProcessEventKind, Purpose, Record, Request, Response,
+    ProcessEventKind, Record, Response,
 };
-use crate::run::{Class, MemberRelease, Op, OperationId, Run, class_of};
+use crate::run::{Class, MemberRelease, Op, OperationId, Run};
 use crate::state::accounts::CarriedAccounts;
 use crate::state::alarms::Alarms;
 use crate::state::epochs::Epoch;
@@ -32,7 +32,7 @@ pub(crate) const RECENT: usize = 8;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Precedents {
-    requests: Vec<StoredOp>,
+    requests: Vec<KeptOp>,
     faults: Vec<FaultRecord>,
     processes: Vec<ProcessEvent>,
     rosters: Vec<(u64, Vec<MemberInfo>)>,
@@ -69,7 +69,7 @@ impl Precedents {
         let ops = ops.filter(|op| selection.requests.contains(&op.id));
         let rosters = rosters.iter().map(|(at, members)| (*at, members.to_vec()));
         Self {
-            requests: ops.map(|op| StoredOp::of(op)).collect(),
+            requests: ops.map(|op| without_keys(op)).collect(),
             faults: selection.faults(run),
             processes: selection.processes(run),
             rosters: rosters.collect(),
@@ -233,61 +233,16 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// The owned form of an [`Op`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct StoredOp {
-    id: u64,
-    client: Option<u32>,
-    purpose: Option<Purpose>,
-    member: String,
-    user: Option<String>,
-    call: u64,
-    ret: Option<u64>,
-    request: Request,
-    outcome: Option<Outcome>,
-}
-
-impl StoredOp {
-    /// Omits the keys that a range returned, which may be all of the store's.
-    fn of(op: &Op<'_>) -> Self {
-        let mut outcome = op.outcome.cloned();
-        if let Some(Outcome::Ok {
-            response: Response::Range(range),
-        }) = &mut outcome
-        {
-            range.kvs = Vec::new();
-        }
-        Self {
-            id: op.id.number(),
-            client: op.client,
-            purpose: op.purpose,
-            member: op.member.to_owned(),
-            user: op.user.map(str::to_owned),
-            call: op.call,
-            ret: op.ret,
-            request: op.request.clone(),
-            outcome,
-        }
+/// Omits the keys that a range returned, which may be all of the store's.
+fn without_keys(op: &Op<'_>) -> KeptOp {
+    let mut kept = KeptOp::of(op);
+    if let Some(Outcome::Ok {
+        response: Response::Range(range),
+    }) = &mut kept.outcome
+    {
+        range.kvs = Vec::new();
     }
-
-    fn as_op(&self) -> Op<'_> {
-        let outcome = self.outcome.as_ref();
-        Op {
-            id: match self.client {
-                Some(_) => OperationId::History(self.id),
-                None => OperationId::Observation(self.id),
-            },
-            client: self.client,
-            purpose: self.purpose,
-            member: &self.member,
-            user: self.user.as_deref(),
-            call: self.call,
-            ret: self.ret,
-            request: &self.request,
-            outcome,
-            class: outcome.map_or(Class::Unknown, |outcome| class_of(&self.request, outcome)),
-        }
-    }
+    kept
 }
 
 /// A segment's view of its precedents, without those that are also prepended to its records.
@@ -304,7 +259,7 @@ pub(crate) struct Earlier<'a> {
 impl<'a> Earlier<'a> {
     pub(crate) fn of(run: &Run<'_>, carryover: &'a Carryover) -> Self {
         let precedents = &carryover.precedents;
-        let ops = precedents.requests.iter().map(StoredOp::as_op);
+        let ops = precedents.requests.iter().map(KeptOp::op);
         let ops = Vec::from_iter(ops.filter(|op| run.op(op.id).is_none()));
         let returned = carryover.history.iter().filter_map(|record| match record {
             Record::Return(end) => Some(OperationId::History(end.id)),
@@ -323,6 +278,7 @@ impl<'a> Earlier<'a> {
                 .iter()
                 .map(|op| op.id)
                 .chain(returned)
+                .chain(carryover.watches.closed_ids())
                 .chain(asked)
                 .collect(),
             ops,

@@ -21,6 +21,13 @@ pub(crate) fn attachments<'a>(
     if changes.is_empty() {
         return BTreeMap::new();
     }
+    if let Some(start) = run.carryover().map(|earlier| &earlier.start) {
+        for kv in &start.keys {
+            if let Some(changes) = changes.get_mut(&kv.key) {
+                changes[0] = Change::possible(kv.lease, start.at, start.at);
+            }
+        }
+    }
     for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
         visit_writes(op, &mut |write| match write {
             Write::Put(put) => {

@@ -3,11 +3,14 @@
 //! A lease may exist from its grant until a response shows that it is gone. It must exist until it is revoked, or its TTL
 //! has passed since the last grant or renewal was sent.
 
+mod kept;
+
 use std::collections::BTreeMap;
 
 use api::errors::is_lease_not_found;
 use hashbrown::HashSet;
 
+pub(crate) use self::kept::KeptLeases;
 use super::{Change, Register, Window};
 use crate::history::{Bytes, Outcome, Purpose, Request, Response};
 use crate::run::{Class, Op, Run};
@@ -37,6 +40,8 @@ pub(crate) struct Lease<'a> {
     pub(crate) sightings: Vec<Sighting<'a>>,
     /// Keys that may have been attached to the lease.
     pub(crate) keys: HashSet<&'a Bytes>,
+    /// The window of the list at the end of a segment that showed the lease to be gone.
+    pub(crate) unlisted: Option<Window>,
 }
 
 /// Evidence that a lease still existed at some time.
@@ -88,6 +93,12 @@ impl<'a> Lease<'a> {
             ..Change::possible(None, window.from, window.until)
         });
         PossibleLife(self.requested_changes().chain(observed).collect())
+    }
+
+    pub(crate) fn is_gone_at(&self, at: u64) -> bool {
+        !self
+            .possible(self.unlisted.as_slice())
+            .may_exist(Window::between(at, u64::MAX))
     }
 
     /// When the lease must exist.
@@ -164,10 +175,35 @@ impl<'a> CertainLife<'a> {
     }
 }
 
-/// Groups the requests of a run by lease.
-pub(crate) fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
+/// The leases that existed at the end of a segment.
+struct BoundaryList<'a> {
+    op: &'a Op<'a>,
+    window: Window,
+    ids: HashSet<i64>,
+}
+
+impl<'a> BoundaryList<'a> {
+    fn of(run: &'a Run<'a>) -> Option<Self> {
+        let since = run.boundary()?.since;
+        let mut reads = run.ops.iter().filter(|op| {
+            op.purpose == Some(Purpose::Boundary) && op.call >= since && op.class == Class::Ok
+        });
+        let (op, keys) = (reads.next_back()?, reads.next_back()?);
+        // A member lists leases from its local state, which is as new as the keys that it has just returned.
+        let is_current =
+            keys.member == op.member && matches!(op.response(), Some(Response::Leases { .. }));
+        is_current.then(|| Self {
+            op,
+            window: Window::between(keys.call, op.latest()),
+            ids: listed(op).collect(),
+        })
+    }
+}
+
+/// Groups the requests of a run by lease, after the `earlier` ones that [`KeptLeases`] has.
+pub(crate) fn leases<'a>(run: &'a Run<'a>, earlier: &'a [Op<'a>]) -> Leases<'a> {
     let mut leases = Leases::new();
-    for op in &run.ops {
+    for op in earlier.iter().chain(&run.ops) {
         let may_have = op.class != Class::Definite;
         if may_have {
             for put in op.request.puts().filter(|put| put.lease != 0) {
@@ -211,11 +247,14 @@ pub(crate) fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
             _ => {}
         }
     }
+    add_boundaries(run, &mut leases);
     add_sightings(run, &mut leases);
     for lease in leases.values_mut().filter(|lease| !lease.gone.is_empty()) {
         let life = lease.certain();
         lease.gone.retain(|op| {
-            let deadline = life.deadline(Window::linearizable(op));
+            let deadline = life
+                .deadline(Window::linearizable(op))
+                .filter(|_| !run.returned_earlier(op));
             lease
                 .missed
                 .extend(deadline.map(|deadline| (deadline, *op)));
@@ -223,6 +262,38 @@ pub(crate) fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
         });
     }
     leases
+}
+
+/// Adds what is known about the leases at the start and the end of a segment.
+fn add_boundaries<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
+    let kept = KeptLeases::before(run);
+    if !kept.is_complete() {
+        leases.retain(|_, lease| !lease.granted.is_empty() || lease.doubtful(grants).count() > 0);
+    }
+    for kv in run
+        .carryover()
+        .into_iter()
+        .flat_map(|earlier| &earlier.start.keys)
+    {
+        if let Some(lease) = leases.get_mut(&kv.lease).filter(|_| kv.lease != 0) {
+            lease.keys.insert(&kv.key);
+        }
+    }
+    let list = BoundaryList::of(run);
+    for (id, lease) in leases {
+        lease.unlisted = kept.unlisted(*id);
+        let Some(BoundaryList { op, window, ids }) = &list else {
+            continue;
+        };
+        if ids.contains(id) {
+            lease.sightings.push(Sighting {
+                op,
+                at: window.from,
+            });
+        } else if !lease.is_gone_at(window.from) && lease.certain().deadline(*window).is_none() {
+            lease.unlisted = Some(*window);
+        }
+    }
 }
 
 /// Collects the responses that prove that a lease still existed. A remaining TTL in a TimeToLive response is not proof,
@@ -291,4 +362,14 @@ pub(crate) fn grants(request: &Request) -> bool {
 
 pub(crate) fn revokes(request: &Request) -> bool {
     matches!(request, Request::LeaseRevoke { .. })
+}
+
+/// The IDs in a lease list. An ID that is not hexadecimal becomes 0, which no lease has.
+pub(crate) fn listed<'a>(op: &Op<'a>) -> impl Iterator<Item = i64> + 'a {
+    let ids = match op.response() {
+        Some(Response::Leases { leases, .. }) => &leases[..],
+        _ => &[],
+    };
+    ids.iter()
+        .map(|id| u64::from_str_radix(id, 16).unwrap_or(0) as i64)
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use hashbrown::{HashMap, HashSet};
 
+use super::leases::KeptLeases;
 use crate::history::{
     Bytes, EventKind, KeyValue, LockRequest, LockResponse, RangeRequest, RangeResponse, Request,
     Response,
@@ -55,9 +56,11 @@ pub(crate) struct LockKey<'a> {
 impl<'a> LockKey<'a> {
     /// The first evidence of the key, if the key was created only once.
     pub(crate) fn only_creation(&self) -> Option<&Presence<'a>> {
-        self.presences
-            .first()
-            .filter(|_| self.acquisitions == 1 && !self.has_other_writers)
+        self.presences.first().filter(|_| self.has_one_creator())
+    }
+
+    pub(crate) fn has_one_creator(&self) -> bool {
+        self.acquisitions == 1 && !self.has_other_writers
     }
 
     /// Evidence that the key that was created at revision `created` was gone by revision `at`.
@@ -144,21 +147,25 @@ pub(crate) struct Locks<'a> {
     leases: HashMap<i64, LeaseRequests<'a>>,
     /// Whether every key and lease comes from a recorded request.
     pub knows_all_writes: bool,
+    /// The revision at which this segment starts. Key-values of earlier revisions are not evidence.
+    start_revision: Option<i64>,
 }
 
 impl<'a> Locks<'a> {
-    pub(crate) fn of(run: &'a Run<'a>) -> Self {
-        let names = run.ops.iter().filter_map(|op| op.lock_request()?.name());
+    /// `earlier` are the calls and lease requests that earlier segments have passed on.
+    pub(crate) fn of(run: &'a Run<'a>, earlier: &'a [Op<'a>]) -> Self {
+        let ops = earlier.iter().chain(&run.ops);
+        let names = ops.clone().filter_map(|op| op.lock_request()?.name());
         let mut locks = Self {
             names: names.map(Bytes::as_slice).collect(),
             keys: BTreeMap::new(),
             leases: HashMap::new(),
-            knows_all_writes: !run.about.differences.initial_data && !run.shares_cluster(),
+            knows_all_writes: !run.about.differences.initial_data
+                && !run.shares_cluster()
+                && KeptLeases::before(run).is_complete(),
+            start_revision: run.carryover().map(|earlier| earlier.start.revision),
         };
-        let ops = run
-            .ops
-            .iter()
-            .filter(|op| op.class != Class::Definite && !op.is_implied());
+        let ops = ops.filter(|op| op.class != Class::Definite && !op.is_implied());
         ops.clone().for_each(|op| locks.add_acquisition(op));
         for op in ops {
             locks.add_writes(op);
@@ -167,8 +174,18 @@ impl<'a> Locks<'a> {
                 locks.add_response(op);
             }
         }
-        for name in run.initial_data().keys.into_keys() {
-            locks.update(name, |key| key.has_other_writers = true);
+        let creators = run
+            .carryover()
+            .into_iter()
+            .flat_map(|earlier| &earlier.locks.creators);
+        let created: HashSet<_> = creators
+            .filter_map(|call| call.op().lock_request()?.key())
+            .collect();
+        for (name, kv) in run.initial_data().keys {
+            locks.update(name, |key| {
+                key.has_other_writers |= !created.contains(name);
+                key.values.insert(kv.value.as_slice());
+            });
         }
         locks.add_events(run);
         for key in locks.keys.values_mut() {
@@ -379,6 +396,9 @@ impl<'a> Locks<'a> {
                 .flat_map(|message| &message.response.events)
             {
                 let at = event.kv.mod_revision;
+                if Some(at) <= self.start_revision {
+                    continue;
+                }
                 // A transaction can put and delete a key at one revision.
                 let Some(key) = self
                     .keys
@@ -410,6 +430,9 @@ impl<'a> Locks<'a> {
     }
 
     fn add_key_value(&mut self, op: &'a Op<'a>, kv: &'a KeyValue, at: i64) {
+        if Some(at) < self.start_revision {
+            return;
+        }
         let presence = Presence {
             op,
             created: kv.create_revision,

@@ -1,5 +1,6 @@
 mod claims;
 mod expiry;
+mod segments;
 
 use checker::history::{
     Outcome, PutResponse, RangeRequest, Record, Request, Response, Return, TxnOp, TxnOpResponse,

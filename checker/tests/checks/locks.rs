@@ -1,3 +1,5 @@
+mod segments;
+
 use checker::history::{KeyValue, LeaderKey, LockRequest, LockResponse, Request, Response};
 use checker::linearizable::{self, Options, Outcome};
 use checker::run::{Recorded, Records};

@@ -19,6 +19,7 @@ mod permitted;
 mod process_stays_up;
 mod quota;
 mod refused_has_no_effect;
+mod segmented;
 mod serializable;
 mod swaps;
 mod watch;

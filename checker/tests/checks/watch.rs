@@ -5,6 +5,7 @@ mod prompt;
 mod protocol;
 mod rewrites;
 mod script;
+mod segments;
 mod stray;
 
 use checker::history::{

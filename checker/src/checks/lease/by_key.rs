@@ -7,25 +7,72 @@
 
 use std::collections::{HashMap, HashSet};
 
+use serde::{Deserialize, Serialize};
+
 use super::expiry::Deadlines;
-use super::{finding, response_time};
+use super::{CarriedLeases, finding, response_time};
 use crate::checks::at_rest::in_range;
 use crate::checks::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms, timestamp};
-use crate::history::{Bytes, EventKind, Request, Response};
+use crate::history::{Bytes, EventKind, Request, Response, StartState};
 use crate::run::{Class, LeasedPut, Op, Run, deletes, leased_puts};
+use crate::segments::KeptOp;
 use crate::verdict::FindingKind;
 
 type LeasedPuts<'a> = hashbrown::HashMap<(&'a Bytes, &'a Bytes), LeasedPut<'a>>;
 
+/// The leased keys with which a segment starts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct LeasedKeys {
+    /// The put and the grant of each key.
+    requests: Vec<KeptOp>,
+    /// The last time at which a key may have expired.
+    last_expiry: Option<u64>,
+}
+
+impl LeasedKeys {
+    pub(super) fn after(run: &Run<'_>, start: &StartState) -> Self {
+        let kept = kept_requests(run);
+        let puts = leased_puts(&[run.restore(&kept), run.ops.clone()].concat());
+        let live = start
+            .keys
+            .iter()
+            .filter_map(|kv| puts.get(&(&kv.key, &kv.value)));
+        let mut ops = Vec::from_iter(live.flat_map(|leased| {
+            leased
+                .grant
+                .map(|(grant, _)| grant)
+                .into_iter()
+                .chain([leased.put])
+        }));
+        ops.sort_by_key(|op| op.id);
+        ops.dedup_by_key(|op| op.id);
+        Self {
+            requests: ops.iter().map(KeptOp::of).collect(),
+            last_expiry: possible_expiries(run).pop(),
+        }
+    }
+}
+
+fn kept_requests(run: &Run<'_>) -> Vec<KeptOp> {
+    let carried = CarriedLeases::before(run);
+    [
+        carried.kept.requests(|_| true),
+        carried.by_key.requests.clone(),
+    ]
+    .concat()
+}
+
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    let puts = leased_puts(&run.ops);
+    let kept = kept_requests(run);
+    let ops = [run.restore(&kept), run.ops.clone()].concat();
+    let puts = leased_puts(&ops);
     if puts.is_empty() {
         return CheckResult::NotRun("no key was put with a lease in this run");
     }
     let mut findings = Findings::default();
     let expired = judge_deletes(run, &puts, &mut findings);
-    let read = judge_reads(run, &puts, &mut findings);
+    let read = judge_reads(run, &ops, &puts, &mut findings);
     findings.judged(expired, "key expiration");
     findings.judged(read, "leased key");
     let holds = format!(
@@ -33,7 +80,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         count(expired, "key"),
         count(read, "leased key"),
     );
-    findings.finish(holds, &[("leased_puts", puts.len() as u64)])
+    let new = puts
+        .values()
+        .filter(|leased| !run.returned_earlier(&leased.put));
+    findings.finish(holds, &[("leased_puts", new.count() as u64)])
 }
 
 /// Checks the watch events for deletes that no request caused, which must be expiries. Returns the number of expiries.
@@ -52,6 +102,15 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
                 && deletes(op.request).any(|delete| in_range(key, &delete.key, &delete.range_end))
         })
     };
+    let start = run.carryover().map(|earlier| &earlier.start);
+    let mut unchanged: HashMap<_, _> = start
+        .into_iter()
+        .flat_map(|start| &start.keys)
+        .map(|kv| (&kv.key, &kv.value))
+        .collect();
+    for put in run.ops.iter().flat_map(|op| op.request.puts()) {
+        unchanged.remove(&put.key);
+    }
     let (mut expired, mut early) = (HashSet::new(), HashMap::new());
     for watch in &run.watches {
         let mut values = HashMap::new();
@@ -63,11 +122,15 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
                     continue;
                 }
                 let previous = event.prev_kv.as_ref().map(|kv| &kv.value);
-                let value = previous.or(values.remove(key));
+                let value = previous
+                    .or(values.remove(key))
+                    .or(unchanged.get(key).copied());
                 let Some(leased) = value.and_then(|value| puts.get(&(key, value))) else {
                     continue;
                 };
-                if is_requested(key, revision, message.at) {
+                if start.is_some_and(|start| revision <= start.revision)
+                    || is_requested(key, revision, message.at)
+                {
                     continue;
                 }
                 expired.insert((key, revision));
@@ -99,9 +162,13 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
 }
 
 /// Checks that linearizable reads return no key that should have expired. Returns how many leased puts the reads saw.
-fn judge_reads<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings) -> usize {
-    let renewed: HashSet<_> = run
-        .ops
+fn judge_reads<'a>(
+    run: &Run<'a>,
+    ops: &[Op<'a>],
+    puts: &LeasedPuts<'a>,
+    findings: &mut Findings,
+) -> usize {
+    let renewed: HashSet<_> = ops
         .iter()
         .filter_map(|op| match op.request {
             Request::LeaseKeepAlive { id } => Some(*id),
@@ -126,7 +193,9 @@ fn judge_reads<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings
             if leased.put.revision() != Some(kv.mod_revision) || renewed.contains(&kv.lease) {
                 continue;
             }
-            read.insert(leased.put.id);
+            if !run.returned_earlier(&leased.put) {
+                read.insert(leased.put.id);
+            }
             let due = leased.put.latest().saturating_add(ttl);
             let due = due.max(earlier.last().copied().unwrap_or(0));
             if let Some(lateness) = deadlines.lateness(due, ttl, op.call) {
@@ -158,9 +227,19 @@ fn possible_expiries(run: &Run<'_>) -> Vec<u64> {
         .filter(|op| !matches!(op.response(), Some(Response::Txn(txn)) if !txn.succeeded))
         .filter_map(|op| Some((op.revision()?, response_time(op))))
         .collect();
+    writes.extend(
+        run.carryover()
+            .map(|earlier| (earlier.start.revision, earlier.start.at)),
+    );
+    // The end of a segment reveals a gap as a next write would.
+    writes.extend(
+        run.boundary()
+            .and_then(|end| Some((end.revision? + 1, end.since))),
+    );
     writes.sort_unstable();
     let after_gaps = writes.windows(2).filter(|pair| pair[1].0 - pair[0].0 > 1);
     let mut times: Vec<_> = after_gaps.map(|pair| pair[1].1).collect();
+    times.extend(CarriedLeases::before(run).by_key.last_expiry);
     times.sort_unstable();
     times
 }

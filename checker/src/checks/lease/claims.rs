@@ -11,42 +11,51 @@ use hashbrown::{HashMap, HashSet};
 
 use super::expiry::Deadlines;
 use super::leader::LeaderWindows;
-use super::{WrongResponse, renews, response_time};
+use super::{CarriedLeases, WrongResponse, renews, response_time};
 use crate::checks::converges::diverged_members;
 use crate::checks::single_history::has_single_history;
 use crate::history::{Bytes, FaultAction, FaultRecord, Outcome, Request, Response};
 use crate::run::{ApiArea, Class, Op, Run};
 use crate::state::lease_keys::{Write, attachments, visit_writes};
 use crate::state::leases::{
-    CertainLife, Lease, Leases, PossibleLife, SECOND, Sighting, granted_seconds, grants,
-    is_not_found,
+    CertainLife, KeptLeases, Lease, Leases, PossibleLife, SECOND, Sighting, granted_seconds,
+    grants, is_not_found, listed,
 };
 use crate::state::{Change, Register, Window};
 use crate::verdict::FindingKind;
 
-/// Returns the wrong responses, or the reason why they cannot be judged.
+/// Returns the wrong responses and the number of claims about states that earlier segments did not pass on, or the
+/// reason why no response can be judged.
 pub(super) fn judge<'a>(
     run: &'a Run<'a>,
     leases: &'a Leases<'a>,
     deadlines: &'a Deadlines,
-) -> Result<Vec<WrongResponse<'a>>, &'static str> {
+) -> Result<(Vec<WrongResponse<'a>>, usize), &'static str> {
     if !run.conformance.covers(ApiArea::Leases) {
         return Err("the store is not declared to conform in leases");
     }
-    if run.shares_cluster() || run.recorded.faults.list.iter().any(rolls_back) {
+    if run.shares_cluster() || was_rolled_back(run) {
         return Err("leases may have changed without a recorded request");
     }
     let mut claims = Claims::of(run, leases, deadlines);
-    let ops = || run.ops.iter().filter(|op| !run.left_out.contains(op.id));
+    let ops = || {
+        run.ops
+            .iter()
+            .filter(|op| !run.left_out.contains(op.id) && !run.returned_earlier(op))
+    };
     claims.judge_omissions();
     ops().for_each(|op| claims.judge_absence(op));
     claims.apply_absences();
     ops().for_each(|op| claims.judge_presence(op));
     if claims.wrong.is_empty() || has_single_history(run, &diverged_members(run)) {
-        Ok(claims.wrong)
+        Ok((claims.wrong, claims.too_old))
     } else {
         Err("another guarantee is violated, so the store's state is unknown")
     }
+}
+
+pub(super) fn was_rolled_back(run: &Run<'_>) -> bool {
+    CarriedLeases::before(run).was_rolled_back || run.recorded.faults.list.iter().any(rolls_back)
 }
 
 fn rolls_back(record: &FaultRecord) -> bool {
@@ -88,7 +97,7 @@ impl<'a> Life<'a> {
             lease,
             certain: lease.certain(),
             last_sighting: sightings.max_by_key(|sighting| sighting.at),
-            absences: Vec::new(),
+            absences: Vec::from_iter(lease.unlisted),
             renewals: renewals.collect(),
         }
     }
@@ -131,6 +140,7 @@ struct Claims<'a> {
     attachments: BTreeMap<&'a Bytes, Register<i64>>,
     /// From this time on, there may be leases whose IDs the history does not have.
     unknown_ids_since: u64,
+    too_old: usize,
     wrong: Vec<WrongResponse<'a>>,
 }
 
@@ -157,6 +167,7 @@ impl<'a> Claims<'a> {
                 .min()
                 .unwrap_or(u64::MAX),
             wrong: Vec::new(),
+            too_old: 0,
         }
     }
 
@@ -333,6 +344,13 @@ impl<'a> Claims<'a> {
         {
             return true;
         }
+        let kept = KeptLeases::before(self.run);
+        if window.from < kept.forgotten_until
+            && (kept.is_complete() || !self.lives.contains_key(&id))
+        {
+            self.too_old += 1;
+            return false;
+        }
         let granted = self
             .lives
             .get(&id)
@@ -341,6 +359,9 @@ impl<'a> Claims<'a> {
         let why = match grant {
             Some(_) => "an earlier response had shown to be gone",
             None if self.unknown_ids_since <= window.until => return false,
+            None if kept.forgotten_until > 0 => {
+                "had not been granted, or was gone in an earlier segment"
+            }
             None => "had not been granted",
         };
         let what = format!("{verb} lease {id:x}, which {why}");
@@ -424,6 +445,14 @@ impl<'a> Claims<'a> {
     }
 
     fn judge_keys(&mut self, op: &'a Op<'a>, id: i64, window: Window, keys: &[Bytes]) {
+        if self
+            .run
+            .carryover()
+            .is_some_and(|earlier| window.from <= earlier.start.at)
+        {
+            self.too_old += 1;
+            return;
+        }
         let grants = || self.possible[&id].grants(window);
         let first_grant = grants().map(|grant| grant.call).min().unwrap_or(0);
         let last_grant = grants().map(Op::latest).max().unwrap_or(u64::MAX);
@@ -458,14 +487,4 @@ impl<'a> Claims<'a> {
 
 fn is_duplicate(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Error { code, message, .. } if is_lease_exists(*code, message))
-}
-
-/// The IDs in a lease list. An ID that is not hexadecimal becomes 0, which no lease has.
-fn listed<'a>(op: &Op<'a>) -> impl Iterator<Item = i64> + 'a {
-    let ids = match op.response() {
-        Some(Response::Leases { leases, .. }) => &leases[..],
-        _ => &[],
-    };
-    ids.iter()
-        .map(|id| u64::from_str_radix(id, 16).unwrap_or(0) as i64)
 }

@@ -4,19 +4,29 @@
 //! therefore looks for a period with a stable leader in which a lease outlived that extended TTL. Lateness is counted
 //! only in seconds in which the store acknowledged a write, because etcd cannot revoke a lease without a quorum.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
-use super::{Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    CarriedLeases, Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread,
+};
 use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, timestamp};
 use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
 use crate::run::{Class, Op, Run};
+use crate::segments::keep_last;
 use crate::state::leases::Sighting;
 use crate::verdict::Finding;
 
 /// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
 /// looks for expired leases twice a second, and retries a failed revocation after three seconds.
 const LATE_MAX: u64 = 5;
+
+/// How many Raft terms, and how many restarts, are passed on to the next segment.
+const KEPT_PERIODS: usize = 16;
+
+pub(super) const POSTPONED: &str = "elections or outages kept postponing the deadline";
 
 pub(super) enum Expiry {
     /// The lease was found gone, and no request can have revoked it.
@@ -34,9 +44,23 @@ struct StablePeriod {
     end: u64,
 }
 
+/// The events that restart or pause the expiry of leases.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ExpiryClock {
+    terms: BTreeMap<u64, Term>,
+    /// See [`ExpiryClock::add_restarts`].
+    restarts: Vec<(u64, u64)>,
+    served: ServedSeconds,
+    /// The highest number of leases in a segment.
+    leases: usize,
+    longest_period: u64,
+}
+
 pub(super) struct Deadlines {
     periods: Vec<StablePeriod>,
-    served: ServedSeconds,
+    clock: ExpiryClock,
+    /// The start of this segment; `None` if the run has only one.
+    segment_start: Option<u64>,
     /// The seconds that a new leader adds to each lease's TTL.
     extension: u64,
     /// How many seconds a lease may outlive its TTL: [`LATE_MAX`], plus the time that the store needs to revoke many
@@ -46,12 +70,46 @@ pub(super) struct Deadlines {
 
 impl Deadlines {
     pub(super) fn of(run: &Run<'_>, leases: usize) -> Self {
+        let mut clock = CarriedLeases::before(run).clock.clone();
+        clock.add_terms(run);
+        clock.add_restarts(run);
+        clock.served =
+            clock
+                .served
+                .with(run, None, run.ops.iter().filter(|op| op.request.writes()));
+        clock.leases = clock.leases.max(leases);
+        let periods = clock.stable_periods();
+        clock.longest_period = periods
+            .iter()
+            .map(|period| period.end - period.start)
+            .fold(clock.longest_period, u64::max);
+
         Self {
-            periods: stable_periods(run),
-            served: ServedSeconds::of(run, None, run.ops.iter().filter(|op| op.request.writes())),
+            periods,
+            segment_start: run.is_segment().then(|| run.segment_start()),
             extension: run.about.election_seconds,
-            late_max: LATE_MAX + spread(leases),
+            late_max: LATE_MAX + spread(clock.leases),
+            clock,
         }
+    }
+
+    /// The most seconds that a new leader may add to a lease's TTL.
+    pub(super) fn extension_max(&self) -> u64 {
+        self.extension + spread(self.clock.leases)
+    }
+
+    /// The clock with which the next segment starts.
+    pub(super) fn into_recent(self) -> ExpiryClock {
+        let mut clock = self.clock;
+        while clock.terms.len() > KEPT_PERIODS {
+            clock.terms.pop_first();
+        }
+        let forgotten = keep_last(&mut clock.restarts, KEPT_PERIODS).into_iter();
+        clock
+            .restarts
+            .extend(forgotten.map(|(_, until)| (0, until)).max());
+        clock.served = clock.served.recent();
+        clock
     }
 
     /// Whether one leader kept its deadlines from `from` to `until`.
@@ -87,7 +145,8 @@ impl Deadlines {
             let next_refresh = later.first().map_or(u64::MAX, |(op, _)| op.call);
             let due = last.1.saturating_add(ttl);
             let overdue = due.saturating_add(self.late_max * SECOND);
-            if overdue >= next_refresh {
+            // Of the renewals in earlier segments, only the last is known.
+            if overdue >= next_refresh || Some(next_refresh) < self.segment_start {
                 continue;
             }
             // A sighting after another grant may be of a new lease with the same ID.
@@ -109,6 +168,12 @@ impl Deadlines {
         }
         if lease.has_expired() {
             Expiry::Expired
+        } else if is_excused
+            && self.segment_start.is_some()
+            && self.clock.longest_period < ttl.saturating_add(self.extension_max() * SECOND)
+        {
+            // A long run with frequent elections outlasts any TTL, although no leader can expire the lease.
+            Expiry::NotJudged(POSTPONED)
         } else if is_excused {
             Expiry::Excused
         } else if last.1 == u64::MAX {
@@ -130,7 +195,10 @@ impl Deadlines {
         periods.find_map(|period| {
             let restarted = (period.start + self.extension * SECOND).saturating_add(ttl);
             let deadline = due.max(restarted);
-            let seconds = self.served.between(deadline, period.end.min(alive_until));
+            let seconds = self
+                .clock
+                .served
+                .between(deadline, period.end.min(alive_until));
             (seconds >= self.late_max).then_some(Lateness {
                 deadline,
                 restarted_at: (restarted > due).then_some(period.start),
@@ -187,102 +255,121 @@ pub(super) struct Lateness {
 }
 
 /// The leader and the times of one Raft term, as responses show them.
-#[derive(Default)]
-struct Term<'a> {
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Term {
     /// The time of each member's first response in the term.
-    first_response: HashMap<&'a str, u64>,
-    leader: Option<&'a str>,
+    first_response: BTreeMap<String, u64>,
+    leader: Option<String>,
     /// The send time of the last write that was acknowledged in this Raft term.
     last_write: u64,
 }
 
-impl Term<'_> {
+impl Term {
     /// A time by which this term's leader had reset all lease TTLs: its first response in the term. If the leader is
     /// unknown, the time by which every responding member had responded in the term.
     fn start(&self) -> Option<u64> {
-        match self.leader {
+        match &self.leader {
             Some(leader) => self.first_response.get(leader).copied(),
             None => self.first_response.values().copied().max(),
         }
     }
 }
 
-/// The periods of a run in which nothing can have restarted leases' TTLs, in order and without overlap.
-fn stable_periods(run: &Run<'_>) -> Vec<StablePeriod> {
-    let mut terms: BTreeMap<u64, Term<'_>> = BTreeMap::new();
-    for op in &run.ops {
-        let Some(header) = op.response().and_then(Response::header) else {
-            continue;
-        };
-        let term = terms.entry(header.raft_term).or_default();
-        let first = term.first_response.entry(op.member).or_insert(u64::MAX);
-        *first = response_time(op).min(*first);
-        if op.request.writes() {
-            term.last_write = term.last_write.max(op.call);
-        }
-        if let Some(Response::Status(status)) = op.response()
-            && status.leader != 0
-            && status.leader == header.member_id
-        {
-            term.leader = Some(op.member);
-        }
-    }
-    let has_terms = terms.keys().any(|term| *term > 0);
-    if has_terms {
-        // A member that has just started reports term 0.
-        terms.remove(&0);
-    }
-    let restarts = restarts_within_terms(run, has_terms);
-    let mut periods: Vec<StablePeriod> = Vec::new();
-    for term in terms.values() {
-        let Some(start) = term.start() else { continue };
-        let mut start = start.max(periods.last().map_or(0, |period| period.end));
-        for (from, until) in &restarts {
-            if (start..term.last_write).contains(from) {
-                periods.push(StablePeriod { start, end: *from });
+impl ExpiryClock {
+    fn add_terms(&mut self, run: &Run<'_>) {
+        for op in &run.ops {
+            let Some(header) = op.response().and_then(Response::header) else {
+                continue;
+            };
+            let term = self.terms.entry(header.raft_term).or_default();
+            match term.first_response.get_mut(op.member) {
+                Some(first) => *first = response_time(op).min(*first),
+                None => {
+                    _ = term
+                        .first_response
+                        .insert(op.member.to_owned(), response_time(op))
+                }
             }
-            if *from < term.last_write {
-                start = start.max(*until);
+            if op.request.writes() {
+                term.last_write = term.last_write.max(op.call);
+            }
+            if let Some(Response::Status(status)) = op.response()
+                && status.leader != 0
+                && status.leader == header.member_id
+            {
+                term.leader = Some(op.member.to_owned());
             }
         }
-        if start < term.last_write {
-            let end = term.last_write;
-            periods.push(StablePeriod { start, end });
+        if self.has_terms() {
+            // A member that has just started reports term 0.
+            self.terms.remove(&0);
         }
     }
-    periods
-}
 
-/// The time spans in which something other than a new Raft term can have reset the leases' TTLs, in order.
-fn restarts_within_terms(run: &Run<'_>, has_terms: bool) -> Vec<(u64, u64)> {
-    let mut spans = Vec::new();
-    // In another store, any process may keep the deadlines in memory. They restart by the time the store responds.
-    let mut responses: Vec<_> = run
-        .ops
-        .iter()
-        .filter(|op| op.class == Class::Ok)
-        .map(Op::latest)
-        .collect();
-    responses.sort_unstable();
-    let starts = run.processes();
-    for start in starts.filter(|event| event.event == ProcessEventKind::Started) {
-        let first = responses.get(responses.partition_point(|at| *at < start.at));
-        spans.push((start.at, first.copied().unwrap_or(start.at)));
+    fn has_terms(&self) -> bool {
+        self.terms.keys().any(|term| *term > 0)
     }
-    // Raft replaces a membership change that it drops with an empty entry, which etcd treats like a new leader's.
-    for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
-        if let Request::Cluster(request) = op.request
-            && !matches!(request, ClusterRequest::List { .. })
-        {
-            spans.push((op.call, op.ret.unwrap_or(op.call)));
+
+    /// The periods of a run in which nothing can have restarted leases' TTLs, in order and without overlap.
+    fn stable_periods(&self) -> Vec<StablePeriod> {
+        let mut periods: Vec<StablePeriod> = Vec::new();
+        for term in self.terms.values() {
+            let Some(start) = term.start() else { continue };
+            let mut start = start.max(periods.last().map_or(0, |period| period.end));
+            for (from, until) in &self.restarts {
+                if (start..term.last_write).contains(from) {
+                    periods.push(StablePeriod { start, end: *from });
+                }
+                if *from < term.last_write {
+                    start = start.max(*until);
+                }
+            }
+            if start < term.last_write {
+                let end = term.last_write;
+                periods.push(StablePeriod { start, end });
+            }
         }
+        periods
     }
-    // Without terms, elections are invisible, and every fault may cause one.
-    for record in run.recorded.faults.list.iter().filter(|_| !has_terms) {
-        if let FaultRecord::Fault { at, .. } = record {
-            spans.push((*at, at + 2 * run.about.election_seconds * SECOND));
+
+    /// Adds the time spans in which something other than a new Raft term can have reset the leases' TTLs, in order.
+    fn add_restarts(&mut self, run: &Run<'_>) {
+        let has_terms = self.has_terms();
+        let mut spans = self.restarts.clone();
+        // In another store, any process may keep the deadlines in memory. They restart by the time the store responds.
+        let mut responses: Vec<_> = run
+            .ops
+            .iter()
+            .filter(|op| op.class == Class::Ok)
+            .map(Op::latest)
+            .collect();
+        responses.sort_unstable();
+        let is_known = |at: u64| {
+            self.restarts
+                .iter()
+                .any(|(from, until)| (*from..=*until).contains(&at))
+        };
+        let starts = run.processes().filter(|event| !is_known(event.at));
+        for start in starts.filter(|event| event.event == ProcessEventKind::Started) {
+            let first = responses.get(responses.partition_point(|at| *at < start.at));
+            spans.push((start.at, first.copied().unwrap_or(start.at)));
         }
+        // Raft replaces a membership change that it drops with an empty entry, which etcd treats like a new leader's.
+        for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
+            if let Request::Cluster(request) = op.request
+                && !matches!(request, ClusterRequest::List { .. })
+            {
+                spans.push((op.call, op.ret.unwrap_or(op.call)));
+            }
+        }
+        // Without terms, elections are invisible, and every fault may cause one.
+        for record in run.recorded.faults.list.iter().filter(|_| !has_terms) {
+            if let FaultRecord::Fault { at, .. } = record {
+                spans.push((*at, at + 2 * run.about.election_seconds * SECOND));
+            }
+        }
+        spans.sort_unstable();
+        spans.dedup();
+        self.restarts = spans;
     }
-    spans.sort_unstable();
-    spans
 }

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 
 use super::expiry::Deadlines;
 use super::response_time;
-use crate::history::Response;
+use crate::history::{ProcessEventKind, Response};
 use crate::run::{Op, Run};
 use crate::state::Window;
 
@@ -40,6 +40,13 @@ impl<'a> LeaderWindows<'a> {
                 .map(|put| put.value.as_slice().len())
                 .sum::<usize>()
                 .max(largest);
+        }
+        // A member that gets no request in this segment may still take itself for the leader.
+        let known = run
+            .processes()
+            .filter(|event| run.carryover().is_some() && event.event == ProcessEventKind::Started);
+        for event in known {
+            terms.entry(event.member.as_str()).or_default();
         }
         let later = run.about.releases.iter().map(|process| &process.release);
         let is_old = later

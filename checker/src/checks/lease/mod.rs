@@ -11,6 +11,7 @@
 //! * Every other response and error fits a state that the lease may have had: see [`claims`] and [`fields`].
 
 mod by_key;
+mod carried;
 mod claims;
 mod expiry;
 mod fields;
@@ -20,14 +21,17 @@ use std::cell::LazyCell;
 
 use hashbrown::HashSet;
 
-use self::expiry::{Deadlines, Expiry};
+pub(crate) use self::carried::CarriedLeases;
+use self::carried::ExpiryCounts;
+use self::expiry::{Deadlines, Expiry, POSTPONED};
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms, timestamp};
 use crate::history::{Request, Response};
 use crate::run::{Class, Op, OperationId, Run};
 use crate::state::Window;
 use crate::state::leases::{
-    Deadline, Lease, Leases, SECOND, granted_seconds, grants, is_not_found, leases, revokes,
+    Deadline, KeptLeases, Lease, Leases, SECOND, granted_seconds, grants, is_not_found, leases,
+    revokes,
 };
 use crate::verdict::{Finding, FindingKind};
 
@@ -37,12 +41,16 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     if run.about.differences.expiry_by_key {
         return by_key::judge(run);
     }
-    if !run.ops.iter().any(concerns_leases) {
+    let carried = CarriedLeases::before(run);
+    let kept = carried.kept.requests(|_| true);
+    if kept.is_empty() && !run.ops.iter().any(concerns_leases) {
         return CheckResult::NotRun(NO_LEASE);
     }
-    let leases = leases(run);
+    let earlier = run.restore(&kept);
+    let leases = leases(run, &earlier);
+    let is_new = |op: &&Op<'_>| !run.returned_earlier(op);
     let deadlines = Deadlines::of(run, leases.len());
-    let extra = spread(leases.len()) + run.about.election_seconds;
+    let extra = deadlines.extension_max();
     let mut asked = 0;
     let mut alive = Vec::new();
     let mut early = Vec::new();
@@ -52,7 +60,13 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     for (id, lease) in &leases {
         let life = LazyCell::new(|| lease.possible(&[]));
         let before = alive.len() + early.len() + invalid_ttl.len();
-        for op in lease.asked.iter().chain(&lease.renewed).copied() {
+        for op in lease
+            .asked
+            .iter()
+            .chain(&lease.renewed)
+            .copied()
+            .filter(is_new)
+        {
             let Some(gone) = lease.gone_before(op) else {
                 continue;
             };
@@ -61,7 +75,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                 alive.push((gone, op));
             }
         }
-        asked += lease.gone.len() + lease.missed.len();
+        asked += lease.gone.iter().copied().filter(is_new).count() + lease.missed.len();
         let missed = lease.missed.iter().copied();
         let (stale, current): (Vec<_>, Vec<_>) =
             missed.partition(|(deadline, op)| is_stale_renewal(op, deadline.refresh));
@@ -82,8 +96,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                 ),
             )
         }));
-        invalid_ttl.extend(lease.invalid_ttl(extra));
-        invalid_ttl.extend(lease.overlong_renewal(extra));
+        let has_all_puts =
+            run.carryover().is_none() || !carried.kept.contains(*id) && !lease.granted.is_empty();
+        invalid_ttl.extend(lease.invalid_ttl(extra, has_all_puts));
+        invalid_ttl.extend(lease.overlong_renewal(extra).filter(|(op, _)| is_new(op)));
         if alive.len() + early.len() + invalid_ttl.len() > before {
             reported.insert(*id);
         }
@@ -106,7 +122,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             ended_early_finding(deadline, gone, early.len() - 1),
         );
     }
-    let expired = judge_expiry(&deadlines, &leases, &mut findings);
+    let expired =
+        judge_expiry(run, &deadlines, &leases, &mut findings).expired - carried.expiries.expired;
     if let Some((op, why)) = invalid_ttl.iter().min_by_key(|(op, _)| op.call) {
         findings.add_violation(
             FindingKind::UntrueTimeLeft,
@@ -116,7 +133,14 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut wrong = fields::judge(run);
     wrong.extend(stale_renewals);
     let claims = claims::judge(run, &leases, &deadlines);
-    let judged = claims.map(|claims| wrong.extend(claims));
+    let judged = claims.map(|(claims, too_old)| {
+        wrong.extend(claims);
+        findings.not_judged(
+            too_old,
+            "lease state",
+            "the member may have responded from the state of an earlier segment",
+        );
+    });
     // A lease that expired early or outlived its revocation contradicts most later responses.
     wrong.retain(|wrong| !reported.contains(&wrong.lease));
     report_wrong_responses(wrong, &mut findings);
@@ -132,7 +156,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             Err(why) => findings.not_judged(count, what, why),
         }
     }
-    let observed = leases.values().filter(|lease| lease.was_observed()).count();
+    let observed = leases
+        .iter()
+        .filter(|(id, lease)| lease.was_observed() && lease.ends_in(run, **id))
+        .count();
     findings.judged(observed, "lease");
     findings.judged(expired, "lease expiration");
     let holds = format!(
@@ -141,7 +168,13 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         count(asked, "request"),
     );
     let figures = [
-        ("leases", leases.len() as u64),
+        (
+            "leases",
+            leases
+                .values()
+                .filter(|lease| run.carryover().is_none() || lease.granted.iter().any(is_new))
+                .count() as u64,
+        ),
         ("asked_when_gone", asked as u64),
     ];
     findings.finish(holds, &figures)
@@ -194,34 +227,54 @@ fn report_wrong_responses(mut all: Vec<WrongResponse<'_>>, findings: &mut Findin
     }
 }
 
-/// Judges the expiry of every lease that was granted. Returns the number of leases that expired.
-fn judge_expiry(deadlines: &Deadlines, leases: &Leases<'_>, findings: &mut Findings) -> usize {
-    let (mut expired, mut excused, mut late) = (0, 0, Vec::new());
-    for lease in leases.values().filter(|lease| !lease.granted.is_empty()) {
+/// Judges the expiry of every lease that was granted. Returns the counts of the run so far.
+fn judge_expiry(
+    run: &Run<'_>,
+    deadlines: &Deadlines,
+    leases: &Leases<'_>,
+    findings: &mut Findings,
+) -> ExpiryCounts {
+    let (mut counts, mut late) = (CarriedLeases::before(run).expiries, Vec::new());
+    let mut excused = 0;
+    for (id, lease) in leases.iter().filter(|(_, lease)| !lease.granted.is_empty()) {
         match deadlines.judge(lease) {
-            Expiry::Expired => expired += 1,
-            Expiry::Excused => excused += 1,
             Expiry::Late(finding) => late.push(*finding),
+            _ if !lease.ends_in(run, *id) => {}
+            Expiry::Expired => counts.expired += 1,
+            Expiry::Excused => excused += 1,
             Expiry::NotJudged(why) => findings.not_judged(1, "lease expiration", why),
         }
     }
-    let why = "elections or outages kept postponing the deadline";
-    findings.not_judged(excused, "lease expiration", why);
+    findings.not_judged(excused, "lease expiration", POSTPONED);
+    counts.excused += excused;
     let more = late.len().saturating_sub(1);
     if let Some(first) = late.into_iter().min_by_key(|finding| finding.at) {
         findings.add_violation(FindingKind::Outlived, first.again(more));
-    } else if excused > 0 && expired == 0 {
-        let overdue = count(excused, "lease");
-        let title = format!("no lease expired, and {overdue} outlived the TTL, but {why}");
+    } else if run.boundary().is_none() && counts.excused > 0 && counts.expired == 0 {
+        let overdue = count(counts.excused, "lease");
+        let title = format!("no lease expired, and {overdue} outlived the TTL, but {POSTPONED}");
         findings.inconclusive(Finding::new(title, vec![]));
     }
-    expired
+    counts
 }
 
 impl<'a> Lease<'a> {
+    /// Whether this segment is the lease's last, in which it is counted.
+    fn ends_in(&self, run: &Run<'_>, id: i64) -> bool {
+        let may_have_existed = KeptLeases::before(run).may_exist(id)
+            || self.granted.iter().any(|op| !run.returned_earlier(op));
+        may_have_existed
+            && run
+                .boundary()
+                .is_none_or(|boundary| self.is_gone_at(boundary.at))
+    }
+
     /// Whether any response after the grant says something about the lease.
     fn was_observed(&self) -> bool {
-        let is_unseen = self.sightings.is_empty() && self.gone.is_empty() && self.asked.is_empty();
+        let is_unseen = self.sightings.is_empty()
+            && self.gone.is_empty()
+            && self.asked.is_empty()
+            && self.unlisted.is_none();
         !self.granted.is_empty() && !is_unseen
     }
 
@@ -230,8 +283,9 @@ impl<'a> Lease<'a> {
         let revocations = self.revoked.iter().copied().chain(self.doubtful(revokes));
         let revoked = revocations.map(|op| op.call).min().unwrap_or(u64::MAX);
         let granted = self.granted.iter().map(|op| op.latest()).min();
-        let mut gone = self.gone.iter();
-        gone.any(|op| granted.is_some_and(|at| at < op.call) && response_time(op) < revoked)
+        let gone = self.gone.iter().map(|op| Window::linearizable(op));
+        gone.chain(self.unlisted)
+            .any(|gone| granted.is_some_and(|at| at < gone.from) && gone.until < revoked)
     }
 
     /// The last response that showed the lease to be gone before `op` was sent.
@@ -281,8 +335,8 @@ fn spread(leases: usize) -> u64 {
 
 impl<'a> Lease<'a> {
     /// Finds an impossible TimeToLive response, with the reason. A new leader may have added `extra` seconds to the
-    /// TTL.
-    fn invalid_ttl(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
+    /// TTL. Its keys are judged only if this segment has all puts with the lease.
+    fn invalid_ttl(&self, extra: u64, has_all_puts: bool) -> Option<(&'a Op<'a>, String)> {
         let granted = self.granted_ttls();
         let mut asked = self.asked.iter();
         asked.find_map(|op| {
@@ -304,7 +358,9 @@ impl<'a> Lease<'a> {
             {
                 format!("it was granted for {granted_ttl} seconds")
             } else {
-                let key = keys.iter().find(|key| !self.keys.contains(key))?;
+                let key = keys
+                    .iter()
+                    .find(|key| has_all_puts && !self.keys.contains(key))?;
                 format!("it has the key {key}, which no put attached to it")
             };
             Some((*op, why))

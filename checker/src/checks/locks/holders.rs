@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use api::errors::messages as errors;
 
-use super::{Violations, messages, short};
+use super::{CarriedLocks, Violations, messages, short};
 use crate::history::words::timestamp;
 use crate::history::{Bytes, ErrorOrigin, LockRequest, Outcome};
-use crate::run::Op;
+use crate::run::{Op, Run};
 use crate::state::locks::Locks;
 use crate::verdict::FindingKind;
 
@@ -27,36 +27,49 @@ struct Tenure<'a> {
 
 impl<'a> Tenure<'a> {
     fn of(locks: &Locks<'_>, op: &'a Op<'a>) -> Option<Self> {
+        Self::until(op, locks.intact_until(op)?).filter(|tenure| tenure.from < tenure.until)
+    }
+
+    fn until(op: &'a Op<'a>, until: u64) -> Option<Self> {
         let call = op.lock_request().filter(|call| call.acquires())?;
         let response = messages(op).first()?;
-        let tenure = Self {
+        Some(Self {
             op,
             key: call.key()?,
             from: op.ret?,
-            until: locks.intact_until(op)?,
+            until,
             is_campaign: response.leader.is_some(),
             fence: response
                 .leader
                 .as_ref()
                 .map_or(response.header.revision, |leader| leader.rev),
-        };
-        (tenure.from < tenure.until).then_some(tenure)
+        })
     }
+}
+
+pub(super) fn was_holder(locks: &Locks<'_>, op: &Op<'_>) -> bool {
+    Tenure::of(locks, op).is_some()
 }
 
 /// Returns the number of holders that were judged.
 pub(super) fn check<'a>(
+    run: &Run<'_>,
     locks: &Locks<'_>,
     by_name: &BTreeMap<&Bytes, Vec<&'a Op<'a>>>,
     calls: &[&Op<'_>],
     violations: &mut Violations,
 ) -> usize {
+    let last_holders = CarriedLocks::last_holders(run);
     let mut all = BTreeMap::new();
     for (name, ops) in by_name {
         let mut tenures = Vec::from_iter(ops.iter().filter_map(|op| Tenure::of(locks, op)));
         tenures.sort_by_key(|tenure| tenure.from);
         check_exclusion(name, &tenures, violations);
-        check_fencing(name, &tenures, violations);
+        let last = last_holders.get(*name).and_then(|op| Tenure::until(op, 0));
+        let later = tenures
+            .iter()
+            .filter(|tenure| last.as_ref().is_none_or(|last| last.from < tenure.from));
+        check_fencing(name, &Vec::from_iter(last.iter().chain(later)), violations);
         all.insert(*name, tenures);
     }
     for op in calls {
@@ -75,7 +88,10 @@ pub(super) fn check<'a>(
             violations.add(FindingKind::LockError, &ops, title, rule);
         }
     }
-    all.values().map(Vec::len).sum()
+    all.values()
+        .flatten()
+        .filter(|tenure| !run.returned_earlier(tenure.op))
+        .count()
 }
 
 /// Both calls return only once `waitDeletes` has found no older key.
@@ -105,7 +121,7 @@ fn check_exclusion(name: &Bytes, tenures: &[Tenure<'_>], violations: &mut Violat
 }
 
 /// Keys become the oldest in the order of their creation, and each at a later revision than its predecessor.
-fn check_fencing(name: &Bytes, tenures: &[Tenure<'_>], violations: &mut Violations) {
+fn check_fencing(name: &Bytes, tenures: &[&Tenure<'_>], violations: &mut Violations) {
     for (earlier, later) in tenures.iter().zip(tenures.iter().skip(1)) {
         if earlier.is_campaign == later.is_campaign
             && earlier.key != later.key

@@ -4,12 +4,14 @@
 //! their keys. The rules follow `mutex.go`, `election.go` and `key.go` in etcd's `client/v3/concurrency`, which the
 //! services run inside the server.
 
+mod carried;
 mod holders;
 mod keys;
 mod responses;
 
 use std::collections::BTreeMap;
 
+pub(crate) use self::carried::CarriedLocks;
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{Detail, answer, count, request, timestamp};
 use crate::history::{Bytes, LockResponse, Request, Response};
@@ -18,7 +20,11 @@ use crate::state::locks::Locks;
 use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    let calls = Vec::from_iter(run.ops.iter().filter(|op| op.lock_request().is_some()));
+    let calls = Vec::from_iter(
+        run.ops
+            .iter()
+            .filter(|op| op.lock_request().is_some() && !run.returned_earlier(op)),
+    );
     if calls.is_empty() {
         return CheckResult::NotRun("no client used the Lock or Election service in this run");
     }
@@ -27,15 +33,17 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             "the keys behind the locks have no single history; see `linearizable`",
         );
     }
-    let locks = Locks::of(run);
+    let kept = CarriedLocks::evidence(run);
+    let earlier = run.restore(&kept);
+    let locks = Locks::of(run, &earlier);
     let mut by_name: BTreeMap<&Bytes, Vec<&Op<'_>>> = BTreeMap::new();
-    for op in &calls {
+    for op in earlier.iter().chain(calls.iter().copied()) {
         if let Some(name) = op.lock_request().and_then(|call| call.name()) {
             by_name.entry(name).or_default().push(op);
         }
     }
     let (mut findings, mut violations) = (Findings::default(), Violations::default());
-    let holders = holders::check(&locks, &by_name, &calls, &mut violations);
+    let holders = holders::check(run, &locks, &by_name, &calls, &mut violations);
     responses::check(&calls, &mut violations);
     if run.about.partial {
         findings.not_judged(

@@ -3,26 +3,71 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 
+use serde::{Deserialize, Serialize};
+
 use super::breaches::{Property, Violations, content, describe_event};
+use super::carried::WatchState;
 use super::known_events::{Contradiction, Difference, EventIndex, Fact, MemberRevisions, Origin};
+use super::wants;
 use crate::checks::at_rest::in_range;
 use crate::history::words::{quote, timestamp};
 use crate::history::{Bytes, Event, EventKind, KeyValue, WatchDelivery, WatchResponse};
 use crate::run::{About, OperationId, Watch};
 use crate::verdict::Finding;
 
-#[derive(Default)]
-pub(super) struct Deliveries<'a> {
-    pub(super) breaches: Violations,
+/// How far a watch has got.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Position {
     /// The lowest and highest revision at which the watch can have started.
     pub(super) start: Option<RangeInclusive<i64>>,
-    pub(super) events: HashSet<(i64, &'a Bytes, EventKind)>,
     /// Revision and time of the first event.
     pub(super) first: Option<(i64, u64)>,
     /// Revision and time of the event with the highest revision.
     pub(super) highest: Option<(i64, u64)>,
     /// The highest revision of a progress notification, and its arrival time.
     pub(super) progress: Option<(i64, u64)>,
+    /// The client has asked to cancel the watch. etcd then forgets its options, even for events that are still queued.
+    is_canceling: bool,
+    /// For the latest message that had events: the revision of its last event, and its arrival time.
+    ended_with: Option<(i64, u64)>,
+    /// Whether the latest message with events was a fragment, so that more events of its last revision will follow.
+    unfinished: bool,
+}
+
+impl Position {
+    /// The highest revision whose events have all been delivered, and the arrival time.
+    pub(super) fn complete(&self) -> Option<(i64, u64)> {
+        let (highest, at) = self.highest?;
+        Some((highest - i64::from(self.unfinished), at))
+    }
+
+    /// The first and last revision of which the watch must have delivered every event.
+    pub(super) fn passed(&self) -> Option<(i64, i64)> {
+        let low = match (&self.start, self.first) {
+            (Some(start), Some((first, _))) => first.clamp(*start.start(), *start.end()),
+            (Some(start), None) => *start.end(),
+            (None, first) => first?.0,
+        };
+        Some((low, self.complete().max(self.progress)?.0))
+    }
+
+    /// The revision after which the watch's next event is due.
+    pub(super) fn reported(&self) -> Option<i64> {
+        let last = self
+            .highest
+            .max(self.progress)
+            .map_or(i64::MIN, |(revision, _)| revision);
+        Some(last.max(self.start.as_ref()?.end() - 1))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Deliveries<'a> {
+    pub(super) breaches: Violations,
+    pub(super) position: Position,
+    /// The position at the start of this segment.
+    pub(super) resumed: Position,
+    pub(super) events: HashSet<(i64, &'a Bytes, EventKind)>,
     /// Every value that `highest` has had.
     pub(super) event_steps: Vec<(i64, u64)>,
     /// Every value that `progress` has had.
@@ -34,12 +79,6 @@ pub(super) struct Deliveries<'a> {
     /// The number of events that lack the requested previous key-value, but for which the store may have had a valid
     /// reason to omit it.
     pub(super) previous_excused: usize,
-    /// The client has asked to cancel the watch. etcd then forgets its options, even for events that are still queued.
-    is_canceling: bool,
-    /// For the latest message that had events: the revision of its last event, and its arrival time.
-    ended_with: Option<(i64, u64)>,
-    /// Whether the latest message with events was a fragment, so that more events of its last revision will follow.
-    unfinished: bool,
     last_of: HashMap<&'a Bytes, &'a Event>,
 }
 
@@ -47,17 +86,27 @@ impl<'a> Deliveries<'a> {
     /// Checks a watch's messages in order, and adds their events to `known_events`.
     pub(super) fn of(
         watch: &Watch<'a>,
+        earlier: &'a WatchState,
         known_events: &mut EventIndex<'a>,
         reached: &MemberRevisions<'a>,
         about: &About,
     ) -> Self {
+        let mut position = earlier.position.clone();
+        position.start = position.start.or_else(|| reached.start_of(watch));
+        let fragment = earlier.fragment.iter();
         let mut delivered = Self {
-            start: reached.start_of(watch),
+            events: fragment
+                .map(|(revision, key, kind)| (*revision, key, *kind))
+                .collect(),
+            event_steps: Vec::from_iter(position.highest),
+            progress_steps: Vec::from_iter(position.progress),
+            resumed: position.clone(),
+            position,
             ..Self::default()
         };
         for message in &watch.messages {
             let response = &message.response;
-            delivered.is_canceling |= response.meanwhile.taken_back > 0;
+            delivered.position.is_canceling |= response.meanwhile.taken_back > 0;
             if response.canceled {
                 delivered.canceled(watch, message, known_events, about);
             } else if !response.created && response.events.is_empty() {
@@ -73,20 +122,33 @@ impl<'a> Deliveries<'a> {
         delivered
     }
 
-    /// The highest revision whose events have all been delivered, and the arrival time.
-    pub(super) fn complete(&self) -> Option<(i64, u64)> {
-        let (highest, at) = self.highest?;
-        Some((highest - i64::from(self.unfinished), at))
+    /// The part of [`Position::passed`] for which every event that the watch delivered is among the known events.
+    pub(super) fn judged_revisions(&self, known_events: &EventIndex<'_>) -> Option<(i64, i64)> {
+        let (low, high) = self.position.passed()?;
+        let known_from = self.resumed.passed().map_or(low, |(_, passed)| {
+            known_events.sealed.floor.min(passed.saturating_add(1))
+        });
+        Some((low.max(known_from), high))
     }
 
-    /// The first and last revision of which the watch must have delivered every event.
-    pub(super) fn passed(&self) -> Option<(i64, i64)> {
-        let low = match (&self.start, self.first) {
-            (Some(start), Some((first, _))) => first.clamp(*start.start(), *start.end()),
-            (Some(start), None) => *start.end(),
-            (None, first) => first?.0,
+    /// The delivered events of a revision whose last fragment has not arrived.
+    pub(super) fn unfinished_events(&self) -> Vec<(i64, Bytes, EventKind)> {
+        let Some((highest, _)) = self.position.highest.filter(|_| self.position.unfinished) else {
+            return Vec::new();
         };
-        Some((low, self.complete().max(self.progress)?.0))
+        let events = self
+            .events
+            .iter()
+            .filter(|(revision, ..)| *revision == highest);
+        let mut events =
+            Vec::from_iter(events.map(|&(revision, key, kind)| (revision, key.clone(), kind)));
+        events.sort();
+        events
+    }
+
+    /// The revisions from the first to the last event of earlier segments.
+    fn sealed_revisions(&self) -> Option<(i64, i64)> {
+        Some((self.resumed.first?.0, self.resumed.highest?.0))
     }
 
     fn add(
@@ -104,7 +166,11 @@ impl<'a> Deliveries<'a> {
     fn bookmark(&mut self, message: &WatchDelivery) {
         let (revision, now) = (message.response.header.revision, message.at);
         self.bookmarks += 1;
-        if let Some((highest, at)) = self.highest.filter(|(highest, _)| *highest > revision) {
+        if let Some((highest, at)) = self
+            .position
+            .highest
+            .filter(|(highest, _)| *highest > revision)
+        {
             let title =
                 format!("got progress to revision {revision} after an event of revision {highest}");
             let why = format!(
@@ -120,7 +186,7 @@ impl<'a> Deliveries<'a> {
                 &[highest, revision],
             );
         }
-        match self.progress {
+        match self.position.progress {
             Some((before, at)) if before > revision => {
                 let title = format!(
                     "got progress to revision {revision} after progress to revision {before}"
@@ -136,7 +202,7 @@ impl<'a> Deliveries<'a> {
             }
             Some((before, _)) if before == revision => {}
             _ => {
-                self.progress = Some((revision, now));
+                self.position.progress = Some((revision, now));
                 self.progress_steps.push((revision, now));
             }
         }
@@ -153,7 +219,7 @@ impl<'a> Deliveries<'a> {
     ) {
         let compacted = message.response.compact_revision;
         // A negative start revision is below every compaction.
-        let before_all = watch.request.start_revision < 0 && self.highest.is_none();
+        let before_all = watch.request.start_revision < 0 && self.position.highest.is_none();
         if compacted <= 0 || before_all {
             return;
         }
@@ -161,21 +227,28 @@ impl<'a> Deliveries<'a> {
             self.compactions_not_judged += 1;
             return;
         }
-        let after_events = self.complete().map_or(0, |(revision, _)| revision + 1);
-        let start = self.start.as_ref().map_or(0, |start| *start.start());
+        let after_events = self
+            .position
+            .complete()
+            .map_or(0, |(revision, _)| revision + 1);
+        let start = self
+            .position
+            .start
+            .as_ref()
+            .map_or(0, |start| *start.start());
         let next = start.max(after_events);
         let asked = known_events
             .compaction_at(compacted)
-            .filter(|op| op.call <= message.at);
+            .filter(|(call, _)| *call <= message.at);
         let why = match asked {
             None => format!(
                 "No compaction at revision {compacted} had been requested by {}.",
                 timestamp(message.at)
             ),
-            Some(op) if next > 0 && compacted <= next => format!(
+            Some((call, op)) if next > 0 && compacted <= next => format!(
                 "The {} at {} keeps revision {compacted} and all after it.",
-                op.name(),
-                timestamp(op.call)
+                op.map_or_else(|| "compaction".to_owned(), |op| op.name()),
+                timestamp(call)
             ),
             Some(_) => return,
         };
@@ -183,7 +256,7 @@ impl<'a> Deliveries<'a> {
             format!("was canceled as compacted at {compacted} while waiting for revision {next}");
         let found = Finding::new(title, vec![why])
             .seen(message.at)
-            .citing(asked.map(|op| op.id))
+            .citing(asked.and_then(|(_, op)| Some(op?.id)))
             .of_revisions(&[compacted, next]);
         self.breaches.add(Property::Resumable, found);
     }
@@ -194,7 +267,10 @@ impl<'a> Deliveries<'a> {
             return;
         };
         let first = first.kv.mod_revision;
-        let ended_with = self.ended_with.filter(|_| !self.unfinished);
+        let ended_with = self
+            .position
+            .ended_with
+            .filter(|_| !self.position.unfinished);
         if let Some((_, before)) = ended_with.filter(|(revision, _)| *revision == first) {
             let title = format!("got events of revision {first} in two messages");
             let why = format!(
@@ -204,8 +280,8 @@ impl<'a> Deliveries<'a> {
             );
             self.add(Property::Atomic, at, title, vec![why], &[first]);
         }
-        self.ended_with = Some((last.kv.mod_revision, at));
-        self.unfinished = response.fragment;
+        self.position.ended_with = Some((last.kv.mod_revision, at));
+        self.position.unfinished = response.fragment;
         let revisions = response.events.iter().map(|event| event.kv.mod_revision);
         let header = response.header.revision;
         if let Some(highest) = revisions.max().filter(|highest| *highest > header) {
@@ -264,7 +340,7 @@ impl<'a> Deliveries<'a> {
             let found = of_event(event, at, title).because(&arrived);
             self.breaches.add(Property::Filtered, found);
         }
-        let start = self.start.as_ref().map(|start| *start.start());
+        let start = self.position.start.as_ref().map(|start| *start.start());
         if let Some(from) = start.filter(|start| revision < *start) {
             let start = match request.start_revision {
                 0 => format!(
@@ -278,7 +354,11 @@ impl<'a> Deliveries<'a> {
             let found = of_event(event, at, title).by_rule(start).because(arrived);
             self.breaches.add(Property::Filtered, found);
         }
-        if let Some((highest, before)) = self.highest.filter(|(highest, _)| revision < *highest) {
+        if let Some((highest, before)) = self
+            .position
+            .highest
+            .filter(|(highest, _)| revision < *highest)
+        {
             let title = format!("got {words} after an event of revision {highest}");
             let found = of_event(event, at, title)
                 .because(format!(
@@ -289,7 +369,9 @@ impl<'a> Deliveries<'a> {
                 .of_revisions(&[highest, revision]);
             self.breaches.add(Property::Ordered, found);
         }
-        let again = !self.events.insert((revision, key, event.kind));
+        let sealed = self.resumed.first.zip(self.resumed.complete());
+        let again = !self.events.insert((revision, key, event.kind))
+            || sealed.is_some_and(|(first, last)| (first.0..=last.0).contains(&revision));
         let by_one =
             event.kind == EventKind::Delete && known_events.may_be_deleted_twice(revision, key);
         if again && !by_one {
@@ -297,8 +379,10 @@ impl<'a> Deliveries<'a> {
                 .because(format!("The second arrived at {}.", timestamp(at)));
             self.breaches.add(Property::Unique, found);
         }
-        if let Some((progress, progress_at)) =
-            self.progress.filter(|(progress, _)| revision <= *progress)
+        if let Some((progress, progress_at)) = self
+            .position
+            .progress
+            .filter(|(progress, _)| revision <= *progress)
         {
             let title = format!("received progress to revision {progress}, then got {words}");
             let (progress_at, at_event) = (timestamp(progress_at), timestamp(at));
@@ -309,9 +393,13 @@ impl<'a> Deliveries<'a> {
                 .of_revisions(&[progress, revision]);
             self.breaches.add(Property::Bookmarkable, found);
         }
-        self.first.get_or_insert((revision, at));
-        if self.highest.is_none_or(|(highest, _)| revision > highest) {
-            self.highest = Some((revision, at));
+        self.position.first.get_or_insert((revision, at));
+        if self
+            .position
+            .highest
+            .is_none_or(|(highest, _)| revision > highest)
+        {
+            self.position.highest = Some((revision, at));
             self.event_steps.push((revision, at));
         }
     }
@@ -339,7 +427,13 @@ impl<'a> Deliveries<'a> {
         }
         let put_is_gone = event.kind == EventKind::Delete
             && known_events.may_be_compacted(revision, &kv.key, EventKind::Put);
-        if let Some(before) = self.last_of.insert(&kv.key, event)
+        let before = self.last_of.insert(&kv.key, event);
+        let sealed = self
+            .sealed_revisions()
+            .filter(|_| before.is_none())
+            .and_then(|revisions| known_events.last_sealed_event(&kv.key, revisions))
+            .filter(|before| wants(watch, before.kind));
+        if let Some(before) = before.or(sealed.as_ref())
             && !put_is_gone
             && let Some((property, why)) = follows(before, event, watch)
         {
@@ -388,7 +482,7 @@ impl<'a> Deliveries<'a> {
                         content(&known),
                         kv.key
                     ))
-                    .citing([known.origin.source()]);
+                    .citing(known.origin.source());
                 self.breaches.add(property, found);
             }
         }
@@ -417,7 +511,7 @@ impl<'a> Deliveries<'a> {
             let may_be_compacted = about.foreign_compactions
                 || known_events.is_initial(revision)
                 || known_events.compacted_before(at) >= revision;
-            if known && (may_be_compacted || self.is_canceling) {
+            if known && (may_be_compacted || self.position.is_canceling) {
                 self.previous_excused += 1;
             } else if known {
                 let title = format!("got {words} without the previous key-value");
@@ -488,7 +582,7 @@ fn wrong_previous<'a>(
         let origin = fact.origin.words();
         let why =
             format!("According to {origin}, the key changed at revision {other}, in between.");
-        return Some((why, Some(fact.origin.source())));
+        return Some((why, fact.origin.source()));
     }
     let (revision, fact) = (
         before.mod_revision,
@@ -506,7 +600,7 @@ fn wrong_previous<'a>(
         Contradiction::Fact(_, fact) => {
             let (origin, content) = (fact.origin.words(), content(&fact));
             let why = format!("According to {origin}, revision {revision} is {content}.");
-            (why, Some(fact.origin.source()))
+            (why, fact.origin.source())
         }
     })
 }

@@ -6,7 +6,10 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 use super::breaches::Property;
+use super::carried::WatchState;
 use super::delivered::Deliveries;
 use super::known_events::{EventIndex, MemberRevisions};
 use super::messages::at_message;
@@ -16,23 +19,32 @@ use super::wants;
 use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
 
+/// How many progress requests without a response are passed on to the next segment.
+const PENDING_MAX: usize = 16;
+
 /// `fills_batches` is false for stores other than etcd, which may end a batch of events after any revision.
 pub(super) fn judge(
     watch: &Watch<'_>,
+    earlier: &WatchState,
     delivered: &mut Deliveries<'_>,
     known_events: &EventIndex<'_>,
     reached: &MemberRevisions<'_>,
     fills_batches: bool,
 ) {
     let Some(start) = delivered
+        .position
         .start
         .as_ref()
         .filter(|_| watch.request.start_revision >= 0)
     else {
         return;
     };
-    let mut batch_start = *start.start();
-    let mut requests = RequestTimes::default();
+    let resumed = earlier
+        .position
+        .highest
+        .filter(|_| earlier.fragment.is_empty());
+    let mut batch_start = resumed.map_or(*start.start(), |(revision, _)| revision);
+    let mut requests = earlier.requests.clone();
     for (index, message) in watch.messages.iter().enumerate() {
         let response = &message.response;
         let revision = response.header.revision;
@@ -108,8 +120,8 @@ fn next_event(
 }
 
 /// Matches a watch's messages to the requests that caused them.
-#[derive(Default)]
-struct RequestTimes {
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct RequestTimes {
     /// The progress requests that may still get a response.
     progress: VecDeque<u64>,
     /// The time of a progress request after which their number is unknown.
@@ -117,6 +129,19 @@ struct RequestTimes {
 }
 
 impl RequestTimes {
+    /// The requests that are left after the watch's messages.
+    pub(super) fn after(&self, watch: &Watch<'_>) -> Self {
+        let mut times = self.clone();
+        for message in &watch.messages {
+            times.earliest(watch, &message.response);
+        }
+        if let Some(at) = times.progress.get(PENDING_MAX) {
+            times.uncounted_since = Some(*at);
+            times.progress.truncate(PENDING_MAX);
+        }
+        times
+    }
+
     /// The earliest time at which the next message can have been requested.
     fn earliest(&mut self, watch: &Watch<'_>, response: &WatchResponse) -> Option<u64> {
         let meanwhile = &response.meanwhile;

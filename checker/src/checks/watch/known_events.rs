@@ -4,10 +4,16 @@
 //! key-value in any response was put at its mod revision, and its key was created at its create revision. A write with
 //! an unknown outcome is known once a read or a watch shows it.
 
+mod window;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
 
+pub(super) use self::window::EventWindow;
+use self::window::SealedRevisions;
+use super::CarriedWatches;
 use crate::checks::at_rest::in_range;
+use crate::checks::served::KEPT_SECONDS;
 use crate::history::{
     Bytes, DeleteRequest, DeleteResponse, Event, EventKind, KeyValue, ProcessEventKind, PutRequest,
     PutResponse, RangeRequest, RangeResponse, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
@@ -15,6 +21,8 @@ use crate::history::{
 };
 use crate::model::is_serializable;
 use crate::run::{Class, LeftOut, Op, OperationId, Run, Watch, deletes, misreported_writes};
+use crate::segments::keep_last;
+use crate::state::leases::SECOND;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin<'a> {
@@ -23,12 +31,21 @@ pub(super) enum Origin<'a> {
     /// The event is known from a response that contains the key-value.
     Answer(Op<'a>),
     Watch(Op<'a>),
+    /// The key-value is among the keys with which this segment starts.
+    Start,
+    /// The event is known from an earlier segment.
+    Earlier,
 }
 
 impl Origin<'_> {
-    pub(super) fn source(&self) -> OperationId {
+    pub(super) fn is_sealed(&self) -> bool {
+        matches!(self, Self::Start | Self::Earlier)
+    }
+
+    pub(super) fn source(&self) -> Option<OperationId> {
         match self {
-            Self::Write(op) | Self::Answer(op) | Self::Watch(op) => op.id,
+            Self::Write(op) | Self::Answer(op) | Self::Watch(op) => Some(op.id),
+            Self::Start | Self::Earlier => None,
         }
     }
 
@@ -37,6 +54,8 @@ impl Origin<'_> {
             Self::Write(op) => format!("the {} through {}", op.name(), op.member),
             Self::Answer(op) => format!("the response to the {} through {}", op.name(), op.member),
             Self::Watch(op) => format!("the {} on {}", op.name(), op.member),
+            Self::Start => "the read of all keys before this segment".to_owned(),
+            Self::Earlier => "an earlier segment".to_owned(),
         }
     }
 }
@@ -46,6 +65,8 @@ impl Origin<'_> {
 pub(super) struct Fact<'a> {
     pub(super) kind: EventKind,
     pub(super) value: Option<&'a Bytes>,
+    /// The size of the value; 0 if unknown.
+    pub(super) size: usize,
     pub(super) lease: Option<i64>,
     pub(super) create: Option<i64>,
     pub(super) version: Option<i64>,
@@ -62,6 +83,7 @@ impl<'a> Fact<'a> {
         Self {
             kind: EventKind::Delete,
             value: None,
+            size: 0,
             lease: None,
             create: None,
             version: None,
@@ -75,6 +97,7 @@ impl<'a> Fact<'a> {
         Self {
             kind: EventKind::Put,
             value: Some(&kv.value),
+            size: kv.value.as_slice().len(),
             lease: (whole || kv.lease != 0).then_some(kv.lease),
             create: known(kv.create_revision),
             version: known(kv.version),
@@ -104,6 +127,7 @@ impl<'a> Fact<'a> {
 
     fn merge(&mut self, other: &Self) {
         self.value = self.value.or(other.value);
+        self.size = self.size.max(other.size);
         self.lease = self.lease.or(other.lease);
         self.create = self.create.or(other.create);
         self.version = self.version.or(other.version);
@@ -188,11 +212,15 @@ pub(super) struct EventIndex<'a> {
     /// For each compaction that may have taken effect: when it was sent, and the highest compaction revision requested
     /// by then. Sorted by time.
     compactions: Vec<(u64, i64)>,
-    compacted_at: BTreeMap<i64, Op<'a>>,
+    /// When each revision's first compaction was sent, and the request unless it is of an earlier segment.
+    compacted_at: BTreeMap<i64, (u64, Option<Op<'a>>)>,
+    /// Up to this revision, there may be compactions from before the run or from segments long past.
+    unrecorded_compactions: i64,
+    pub(super) sealed: SealedRevisions,
     /// Whether there may be compactions that the history does not record.
     foreign_compactions: bool,
-    /// The store's revision before the run.
-    initial_revision: i64,
+    /// The store's revision before the run or segment.
+    pub(super) initial_revision: i64,
     /// The changes that the run's requests can have made, used to find events that no request caused. Set only if the
     /// store may skip revisions; otherwise the linearizability check reports such an event's revision.
     possible: Option<PossibleChanges<'a>>,
@@ -212,6 +240,7 @@ impl<'a> EventIndex<'a> {
         let misreported: HashSet<_> = misreported.iter().map(|write| write.op.id).collect();
         let mut known_events = Self {
             initial_revision,
+            unrecorded_compactions: initial_revision,
             possible: may_skip.then(|| PossibleChanges::of(run, diverged)),
             left_out: run.left_out.clone(),
             disputed: run.left_out.disputed.clone(),
@@ -221,16 +250,14 @@ impl<'a> EventIndex<'a> {
             ),
             ..Self::default()
         };
+        if let Some(earlier) = run.carryover() {
+            known_events.resume(&earlier.watches.events, &earlier.start);
+        }
         for op in &run.ops {
             if let (Request::Compact { revision, .. }, true) =
                 (op.request, op.class != Class::Definite)
             {
-                known_events.compactions.push((op.call, *revision));
-                // The harness's requests are listed after all of the clients'.
-                let first = known_events.compacted_at.entry(*revision).or_insert(*op);
-                if op.call < first.call {
-                    *first = *op;
-                }
+                known_events.add_compaction(*revision, op.call, Some(*op));
             }
             let is_evidence = !misreported.contains(&op.id) && !diverged.contains(op.member);
             if let Some(response) = op.response().filter(|_| is_evidence) {
@@ -244,6 +271,15 @@ impl<'a> EventIndex<'a> {
             *revision = highest;
         }
         known_events
+    }
+
+    fn add_compaction(&mut self, revision: i64, call: u64, op: Option<Op<'a>>) {
+        self.compactions.push((call, revision));
+        // The harness's requests are listed after all of the clients'.
+        let first = self.compacted_at.entry(revision).or_insert((call, op));
+        if call < first.0 {
+            *first = (call, op);
+        }
     }
 
     fn answered(&mut self, op: &Op<'a>, response: &'a Response) {
@@ -283,6 +319,7 @@ impl<'a> EventIndex<'a> {
                 // not excluded if the linearizability check is inconclusive.
                 let fact = Fact {
                     value: None,
+                    size: 0,
                     lease: None,
                     ..Fact::shown(kv, Origin::Answer(*op))
                 };
@@ -304,6 +341,7 @@ impl<'a> EventIndex<'a> {
         if kv.version > 1 && kv.create_revision > 0 {
             let fact = Fact {
                 value: None,
+                size: 0,
                 lease: None,
                 version: Some(1),
                 ..Fact::shown(kv, origin)
@@ -323,6 +361,7 @@ impl<'a> EventIndex<'a> {
         let fact = Fact {
             kind: EventKind::Put,
             value: (!put.ignore_value).then_some(&put.value),
+            size: put.value.as_slice().len(),
             lease: (!put.ignore_lease).then_some(put.lease),
             create,
             version: version.map(|version| version + 1),
@@ -408,7 +447,7 @@ impl<'a> EventIndex<'a> {
             }
             Some(other) => {
                 other.merge(&fact);
-                if let Origin::Write(_) = fact.origin {
+                if matches!(fact.origin, Origin::Write(_)) && !other.origin.is_sealed() {
                     other.origin = fact.origin;
                 }
             }
@@ -447,6 +486,9 @@ impl<'a> EventIndex<'a> {
             None => {
                 if let Some((op, true)) = self.writers.get(&revision) {
                     return Some(Contradiction::Writer(*op));
+                }
+                if self.sealed.complete.contains(&revision) {
+                    return Some(Contradiction::NoRequest);
                 }
                 let is_impossible = |possible: &PossibleChanges<'a>| !possible.contains(key, &fact);
                 if revision > self.initial_revision
@@ -499,14 +541,14 @@ impl<'a> EventIndex<'a> {
             .map_or(0, |last| self.compactions[last].1)
     }
 
-    /// Whether the revision was made before the run, and so may have been compacted before it too.
+    /// Whether the revision is so old that its compaction need not be known.
     pub(super) fn is_initial(&self, revision: i64) -> bool {
-        (2..=self.initial_revision).contains(&revision)
+        (2..=self.unrecorded_compactions).contains(&revision)
     }
 
-    /// The first request for a compaction at exactly this revision.
-    pub(super) fn compaction_at(&self, revision: i64) -> Option<&Op<'a>> {
-        self.compacted_at.get(&revision)
+    /// The first request for a compaction at exactly this revision, after its send time.
+    pub(super) fn compaction_at(&self, revision: i64) -> Option<(u64, Option<Op<'a>>)> {
+        self.compacted_at.get(&revision).copied()
     }
 
     /// Whether the transaction at `revision` may have put the key and then deleted it. The deleted key then need not
@@ -541,6 +583,7 @@ impl<'a> EventIndex<'a> {
         }
         match self.last_change(revision, key) {
             Some(last) => last != kind,
+            None if revision <= self.sealed.last && !self.is_complete(revision) => self.rewrites,
             None => self.keys.get(key).is_some_and(|facts| {
                 let all = (revision, EventKind::Put)..=(revision, EventKind::Delete);
                 facts.range(all).count() > 1
@@ -570,6 +613,7 @@ impl<'a> EventIndex<'a> {
     /// Whether an acknowledged write accounts for all events of a revision.
     pub(super) fn is_complete(&self, revision: i64) -> bool {
         matches!(self.writers.get(&revision), Some((_, true)))
+            || self.sealed.complete.contains(&revision)
     }
 
     pub(super) fn acknowledged(&self) -> usize {
@@ -625,6 +669,9 @@ impl<'a> MemberRevisions<'a> {
             }
         }
         let mut members: HashMap<&str, MemberTimeline> = HashMap::new();
+        for (name, highest) in &CarriedWatches::before(run).reached {
+            members.entry(name).or_default().highest.clone_from(highest);
+        }
         let usable = |op: &&Op<'_>| !op.member.is_empty() && !run.left_out.contains(op.id);
         for op in run.ops.iter().filter(usable) {
             if let (Some(revision), Some(ret)) = (linearized_at(op), op.ret) {
@@ -656,6 +703,20 @@ impl<'a> MemberRevisions<'a> {
             }
         }
         Self(members)
+    }
+
+    /// The restarts, and the last revision of each recent second, to pass on to a segment that starts at `now`.
+    pub(super) fn recent(&self, now: u64) -> BTreeMap<String, Vec<(u64, i64)>> {
+        let since = now.saturating_sub(KEPT_SECONDS as u64 * SECOND);
+        let members = self.0.iter().filter_map(|(name, member)| {
+            let seconds = member
+                .highest
+                .chunk_by(|a, b| a == b || a.0 / SECOND == b.0 / SECOND && a.1 != 0);
+            let mut kept = Vec::from_iter(seconds.filter_map(|second| second.last().copied()));
+            keep_last(&mut kept, KEPT_SECONDS);
+            (kept.last()?.0 >= since).then(|| ((*name).to_owned(), kept))
+        });
+        members.collect()
     }
 
     /// The lowest and highest revision at which a watch can have started. A watch without a start revision starts after

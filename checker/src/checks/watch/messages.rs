@@ -6,6 +6,7 @@
 use api::errors::messages::{is_permission_denied, is_stale_token};
 
 use super::breaches::{Property, Violations};
+use super::carried::{CarriedWatches, WatchState};
 use super::known_events::EventIndex;
 use super::stray::{BROADCAST_ID, describe};
 use crate::checks::in_range;
@@ -20,7 +21,7 @@ use crate::verdict::Finding;
 pub(super) struct MessageRules {
     is_recorded: bool,
     conforms: bool,
-    may_have_auth: bool,
+    pub(super) may_have_auth: bool,
     /// Whether a transaction may have created a revision that has no acknowledged write.
     has_unknown_txn: bool,
 }
@@ -36,19 +37,22 @@ impl MessageRules {
         Self {
             is_recorded: run.conformance.records_watch_protocol,
             conforms: run.conformance.covers(ApiArea::Watches),
-            may_have_auth: has_past || run.ops.iter().any(enables_auth),
+            may_have_auth: has_past
+                || CarriedWatches::before(run).may_have_auth
+                || run.ops.iter().any(enables_auth),
             has_unknown_txn: has_past || run.ops.iter().any(is_unknown_txn),
         }
     }
 
-    pub(super) fn judge(&self, watch: &Watch<'_>, breaches: &mut Violations) {
+    pub(super) fn judge(&self, watch: &Watch<'_>, earlier: &WatchState, breaches: &mut Violations) {
         let Some(first) = watch.messages.first().filter(|_| self.is_recorded) else {
             return;
         };
-        let is_created = watch
-            .messages
-            .iter()
-            .any(|message| message.response.created);
+        let is_created = earlier.watch_id.is_some()
+            || watch
+                .messages
+                .iter()
+                .any(|message| message.response.created);
         // Other stores reject a watch with a plain cancellation.
         if !is_created && (self.conforms || !first.response.canceled) {
             let title = format!(
@@ -61,7 +65,8 @@ impl MessageRules {
         if !self.conforms || watch.request.start_revision < 0 {
             return;
         }
-        let mut previous: Option<&WatchResponse> = None;
+        let own_id = earlier.watch_id.unwrap_or(first.response.watch_id);
+        let mut previous = earlier.last.as_ref().map(|last| &last.response);
         for message in &watch.messages {
             let response = &message.response;
             if response.canceled && !self.has_cause(watch.request, response) {
@@ -71,9 +76,7 @@ impl MessageRules {
                 };
                 let title = format!("was canceled without a cause{reason}");
                 breaches.add(Property::CanceledWithoutCause, at_message(message, title));
-            } else if let Some(what) =
-                malformed(watch.request, first.response.watch_id, previous, response)
-            {
+            } else if let Some(what) = malformed(watch.request, own_id, previous, response) {
                 breaches.add(
                     Property::Message,
                     at_message(message, format!("received {what}")),
@@ -115,6 +118,7 @@ impl MessageRules {
                 let revision = events[0].kv.mod_revision;
                 let is_ordered = match known_events.writer_of(revision) {
                     Some(writer) => follow_writes(events, writer),
+                    None if revision <= known_events.sealed.last => true,
                     None => self.has_unknown_txn || events.is_sorted_by_key(|event| &event.kv.key),
                 };
                 if !is_ordered {

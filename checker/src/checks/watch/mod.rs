@@ -18,6 +18,7 @@
 //! more for each watch of that key.
 
 mod breaches;
+mod carried;
 mod delivered;
 mod headers;
 mod known_events;
@@ -27,26 +28,37 @@ mod prompt;
 mod stray;
 mod vanished;
 
+use std::collections::{BTreeMap, HashSet};
+
 use self::breaches::{Property, content};
+pub(crate) use self::carried::CarriedWatches;
+use self::carried::WatchState;
 use self::delivered::Deliveries;
 use self::known_events::{EventIndex, MemberRevisions};
 use self::messages::MessageRules;
-use self::prompt::{WatchActivity, prompt};
+use self::prompt::{WatchActivity, next_due, prompt};
 use self::vanished::VanishedKeys;
 use super::converges::diverged_members;
 use super::findings::{CheckResult, Findings};
 use super::served::was_held;
 use super::single_history::has_single_history;
 use crate::history::words::{count, timestamp};
-use crate::history::{EventKind, Request, Response};
+use crate::history::{Bytes, EventKind, Request, Response};
 use crate::run::{ApiArea, Class, Run, Watch};
 use crate::verdict::Finding;
 
+const NO_WATCH: &str = "no client watched anything in this run";
+
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    if run.watches.is_empty() {
-        return CheckResult::NotRun("no client watched anything in this run");
+    let (carried, boundary) = (CarriedWatches::before(run), run.boundary());
+    if run.watches.is_empty() && boundary.is_none() && !carried.progress.has_requests() {
+        return CheckResult::NotRun(NO_WATCH);
     }
-    let (watches, strays): (Vec<_>, Vec<_>) = run.watches.iter().map(stray::separate).unzip();
+    let (watches, strays): (Vec<_>, Vec<_>) = run
+        .watches
+        .iter()
+        .map(|watch| stray::separate(watch, carried.state(watch)))
+        .unzip();
     let diverged = diverged_members(run);
     let mut known_events = EventIndex::of(run, &diverged);
     let reached = MemberRevisions::of(run);
@@ -60,51 +72,150 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     // Diverged members come last, so that their events are not evidence against other members.
     let groups: (Vec<_>, Vec<_>) = watches
         .iter()
-        .zip(strays)
+        .zip(run.watches.iter().zip(strays))
         .partition(|(watch, _)| !diverged.contains(watch.op.member));
+    let (mut states, mut vanished) = (BTreeMap::new(), None);
     for group in [groups.0, groups.1] {
         let delivered: Vec<_> = group
             .iter()
-            .map(|(watch, _)| Deliveries::of(watch, &mut known_events, &reached, &run.about))
+            .map(|(watch, _)| {
+                Deliveries::of(
+                    watch,
+                    carried.state(watch),
+                    &mut known_events,
+                    &reached,
+                    &run.about,
+                )
+            })
             .collect();
-        let vanished =
-            (is_consistent && !group.is_empty()).then(|| VanishedKeys::of(run, &known_events));
-        for ((watch, strays), mut delivered) in group.into_iter().zip(delivered) {
-            events += delivered.events.len();
+        if is_consistent && !group.is_empty() {
+            vanished = Some(VanishedKeys::of(run, &known_events));
+        }
+        for ((watch, (recorded, strays)), mut delivered) in group.into_iter().zip(delivered) {
+            let earlier = carried.state(watch);
+            events += count_messages(&delivered, earlier, &known_events, &mut findings);
             bookmarks += delivered.bookmarks;
             missing(watch, &mut delivered, &known_events);
             if let Some(vanished) = &vanished {
-                vanished.judge(watch, &mut delivered);
+                vanished.judge(watch, &mut delivered, &known_events);
             }
             // A watch that lost or repeated events has wrong messages and headers as a consequence.
             if delivered.breaches.is_empty() {
-                rules.judge(watch, &mut delivered.breaches);
+                rules.judge(watch, earlier, &mut delivered.breaches);
             }
             if is_exact && delivered.breaches.is_empty() {
                 rules.judge_order(watch, &known_events, &mut delivered.breaches);
                 let is_etcd = !run.conformance.release.is_empty();
-                headers::judge(watch, &mut delivered, &known_events, &reached, is_etcd);
+                headers::judge(
+                    watch,
+                    earlier,
+                    &mut delivered,
+                    &known_events,
+                    &reached,
+                    is_etcd,
+                );
             }
-            prompt(watch, &mut delivered, (&known_events, &reached), &serving);
-            active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));
-            if delivered.breaches.is_empty() {
-                report_unfinished(run, watch, &mut findings);
+            if watch.op.ret.is_some() || boundary.is_some() {
+                prompt(
+                    watch,
+                    earlier,
+                    &mut delivered,
+                    (&known_events, &reached),
+                    &serving,
+                );
+            }
+            active += usize::from(!delivered.events.is_empty() || delivered.bookmarks > 0);
+            if earlier.ends_in(run, watch) {
+                count_watch(watch, &delivered, &serving, &mut findings);
+                if delivered.breaches.is_empty() {
+                    report_unfinished(run, watch, &mut findings);
+                }
+            }
+            if boundary.is_some() {
+                states.insert(
+                    watch.op.id.number(),
+                    WatchState::after(watch, recorded, &delivered, earlier),
+                );
             }
             delivered.breaches.report(watch, &mut findings);
             strays.report(watch, &mut findings);
         }
     }
-    progress::judge(
+    let progress = progress::count_requests(
         run,
         &watches,
         (&known_events, &reached),
         &serving,
         &mut findings,
     );
+    if let Some(boundary) = boundary {
+        let due = due_events(&watches, &states, &known_events);
+        let events = known_events.window(boundary.revision.unwrap_or(i64::MAX), &due);
+        run.watches_at_boundary.get_or_init(|| CarriedWatches {
+            states,
+            closed: Vec::new(),
+            unseen_deletes: vanished.map_or_else(Vec::new, |keys| keys.since(events.floor)),
+            events,
+            reached: reached.recent(boundary.at),
+            activity: serving.carry(&watches),
+            progress,
+            may_have_auth: rules.may_have_auth,
+        });
+        if watches.is_empty() {
+            return CheckResult::NotRun(NO_WATCH);
+        }
+    } else {
+        progress::judge(&progress, &mut findings);
+    }
+    report_missing_evidence(run, &known_events, &mut findings);
+    let mut holds = Vec::new();
+    if events > 0 {
+        let events = count(events, "event");
+        holds.push(format!(
+            "{events} arrived in order and once, with none skipped"
+        ));
+    }
+    if bookmarks > 0 {
+        let notifications = count(bookmarks as usize, "progress notification");
+        holds.push(format!("{notifications} matched the events"));
+    }
+    let holds = format!(
+        "on {}, {}",
+        count(active, "watch stream"),
+        holds.join(", and ")
+    );
+    let new = watches
+        .iter()
+        .filter(|watch| !carried.states.contains_key(&watch.op.id.number()));
+    let figures = [
+        ("watches", new.count() as u64),
+        ("events", events as u64),
+        ("progress", bookmarks),
+        ("acknowledged_revisions", known_events.acknowledged() as u64),
+    ];
+    findings.finish(holds, &figures)
+}
+
+/// The revision and key of the next known event of each open watch.
+fn due_events<'a>(
+    watches: &[Watch<'_>],
+    states: &BTreeMap<u64, WatchState>,
+    known_events: &EventIndex<'a>,
+) -> HashSet<(i64, &'a Bytes)> {
+    let open = watches.iter().filter(|watch| watch.op.ret.is_none());
+    let due = open.filter_map(|watch| {
+        let reported = states.get(&watch.op.id.number())?.position.reported()?;
+        next_due(watch, known_events, reported)
+    });
+    due.map(|(revision, key, _)| (revision, key)).collect()
+}
+
+/// Makes the check inconclusive if messages were not recorded, or if responses contradict each other.
+fn report_missing_evidence(run: &Run<'_>, known_events: &EventIndex<'_>, findings: &mut Findings) {
     let lost: Vec<_> = run
         .watches
         .iter()
-        .filter(|watch| lacks_messages(watch))
+        .filter(|watch| lacks_messages(watch, CarriedWatches::before(run).state(watch)))
         .map(Watch::name)
         .collect();
     if let Some(first) = lost.first() {
@@ -130,42 +241,16 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         torn.revisions = vec![*first, *last];
         findings.inconclusive(torn);
     }
-    let mut holds = Vec::new();
-    if events > 0 {
-        let events = count(events, "event");
-        holds.push(format!(
-            "{events} arrived in order and once, with none skipped"
-        ));
-    }
-    if bookmarks > 0 {
-        let notifications = count(bookmarks as usize, "progress notification");
-        holds.push(format!("{notifications} matched the events"));
-    }
-    let holds = format!(
-        "on {}, {}",
-        count(active, "watch stream"),
-        holds.join(", and ")
-    );
-    let figures = [
-        ("watches", watches.len() as u64),
-        ("events", events as u64),
-        ("progress", bookmarks),
-        ("acknowledged_revisions", known_events.acknowledged() as u64),
-    ];
-    findings.finish(holds, &figures)
 }
 
-/// Counts what was judged of one watch. Returns whether it delivered an event or a progress notification.
-fn count_coverage(
+/// Counts what was not judged of a watch as a whole.
+fn count_watch(
     watch: &Watch<'_>,
     delivered: &Deliveries<'_>,
     serving: &WatchActivity<'_>,
     findings: &mut Findings,
-) -> bool {
-    findings.judged(delivered.events.len(), "event");
-    findings.judged(delivered.bookmarks as usize, "progress notification");
-    let is_active = !delivered.events.is_empty() || delivered.bookmarks > 0;
-    if !is_active {
+) {
+    if delivered.position.highest.is_none() && delivered.position.progress.is_none() {
         findings.not_judged(1, "watch stream", "no event or progress notification");
     } else if !serving.can_be_late(watch) {
         findings.not_judged(
@@ -174,11 +259,33 @@ fn count_coverage(
             "the member served requests for less than 5 s while the watch was open",
         );
     }
+}
+
+/// Counts what was judged of a watch's messages. Returns the number of judged events.
+fn count_messages(
+    delivered: &Deliveries<'_>,
+    earlier: &WatchState,
+    known_events: &EventIndex<'_>,
+    findings: &mut Findings,
+) -> usize {
+    let all = delivered
+        .events
+        .len()
+        .saturating_sub(earlier.fragment.len());
+    let too_old = delivered
+        .events
+        .iter()
+        .filter(|(revision, ..)| (1..known_events.sealed.floor).contains(revision));
+    let events = all.saturating_sub(too_old.count());
+    findings.judged(events, "event");
+    findings.judged(delivered.bookmarks as usize, "progress notification");
+    let why = "written too long before the segment, so only the order was checked";
+    findings.not_judged(all - events, "event", why);
     let why = "the history does not record every compaction";
     findings.not_judged(delivered.compactions_not_judged, "cancellation", why);
     let why = "possibly compacted, or sent after a cancel request";
     findings.not_judged(delivered.previous_excused, "missing previous value", why);
-    is_active
+    events
 }
 
 /// Reports a watch that had not received all events when its client gave up waiting, although it exceeded no time
@@ -189,7 +296,13 @@ fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) 
         _ => return,
     };
     let member = watch.op.member;
-    let silent_since = watch.messages.last().map_or(watch.op.call, |last| last.at);
+    let sealed = CarriedWatches::before(run).state(watch).last.as_ref();
+    let silent_since = watch
+        .messages
+        .last()
+        .copied()
+        .or(sealed)
+        .map_or(watch.op.call, |last| last.at);
     // The client's reads during the wait show whether the member was reachable.
     let mut reads = run.traffic().iter().filter(|op| {
         op.client == watch.op.client
@@ -212,11 +325,12 @@ fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) 
 
 /// Whether the number of messages that the client counted for a watch differs from the number in the history. The
 /// client does not count messages that arrive after the watch is closed.
-fn lacks_messages(watch: &Watch<'_>) -> bool {
+fn lacks_messages(watch: &Watch<'_>, earlier: &WatchState) -> bool {
     let messages = watch.messages.iter();
     let before_end = messages.filter(|message| Some(message.at) <= watch.op.ret);
     let recorded = [before_end.count() as u64, watch.messages.len() as u64];
-    watch.counted().is_some_and(|n| !recorded.contains(&n))
+    let recorded = recorded.map(|own| own + earlier.messages);
+    !earlier.is_closed && watch.counted().is_some_and(|n| !recorded.contains(&n))
 }
 
 /// The first of the ascending pairs of a revision and a time that reaches `revision`.
@@ -236,15 +350,20 @@ fn wants(watch: &Watch<'_>, kind: EventKind) -> bool {
 /// Finds the known events that a watch skipped.
 fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: &EventIndex<'a>) {
     let request = watch.request;
-    let first = delivered.first.map(|(revision, _)| revision);
-    let last_event = delivered.complete().map_or(0, |(revision, _)| revision);
-    let Some((low, high)) = delivered.passed() else {
+    let first = delivered.position.first.map(|(revision, _)| revision);
+    let last_event = delivered
+        .position
+        .complete()
+        .map_or(0, |(revision, _)| revision);
+    let judged_earlier = delivered.resumed.passed().map_or(0, |(_, high)| high);
+    let Some((low, high)) = delivered.judged_revisions(known_events) else {
         return;
     };
     for (revision, key, fact) in
         known_events.within(&request.first_key(), &request.range_end, (low, high))
     {
         if !wants(watch, fact.kind)
+            || revision <= judged_earlier && fact.origin.is_sealed()
             || delivered.events.contains(&(revision, key, fact.kind))
             || known_events.may_be_compacted(revision, key, fact.kind)
         {
@@ -283,7 +402,7 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: 
                 timestamp(at)
             ))
             .seen(at)
-            .citing([fact.origin.source()])
+            .citing(fact.origin.source())
             .of_revisions(&[revision, high])
             .of_key(key);
         found.facts.missing = Some(fact.kind);

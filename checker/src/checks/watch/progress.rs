@@ -6,16 +6,20 @@
 //! A member is reported only if it sent no progress notification in the whole run, although it got many requests on
 //! streams that were delivering each write as it happened.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
+use super::CarriedWatches;
 use super::breaches::{Property, Violations};
 use super::known_events::{EventIndex, MemberRevisions};
 use super::prompt::WatchActivity;
 use crate::checks::findings::Findings;
 use crate::checks::served::was_held;
 use crate::history::words::{count, timestamp};
-use crate::history::{Meanwhile, Response, WatchResponse};
+use crate::history::{Meanwhile, Request, Response, WatchResponse};
 use crate::run::{Run, Watch};
+use crate::segments::KeptOp;
 use crate::verdict::Finding;
 
 /// A member that never sends a progress notification is reported once it has ignored this many progress requests.
@@ -28,52 +32,118 @@ const RESPONSE_NS: u64 = 250_000_000;
 /// requests is not enough, because only the first and last request between two watch messages are recorded.
 const REQUESTING_NS: u64 = 2_000_000_000;
 
-pub(super) fn judge<'a>(
+/// The progress requests and notifications of the run so far.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ProgressCounts {
+    /// Whether any member has sent a progress notification.
+    has_response: bool,
+    /// The members that have sent one, or that a fault may have blocked.
+    excused: BTreeSet<String>,
+    ignored: BTreeMap<String, IgnoredRequests>,
+    requests: usize,
+    requesting_ns: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct IgnoredRequests {
+    count: usize,
+    first: u64,
+    last: u64,
+    /// The watch of the first request.
+    watch: KeptOp,
+}
+
+impl ProgressCounts {
+    pub(super) fn has_requests(&self) -> bool {
+        self.requests > 0 || !self.ignored.is_empty()
+    }
+
+    fn add_ignored(&mut self, watch: &Watch<'_>, times: &[u64]) {
+        let (Some(&first), Some(&last)) = (times.first(), times.last()) else {
+            return;
+        };
+        let ignored = self
+            .ignored
+            .entry(watch.op.member.to_owned())
+            .or_insert_with(|| IgnoredRequests {
+                count: 0,
+                first,
+                last,
+                watch: KeptOp::of(&watch.op),
+            });
+        if first < ignored.first {
+            (ignored.first, ignored.watch) = (first, KeptOp::of(&watch.op));
+        }
+        ignored.last = ignored.last.max(last);
+        ignored.count += times.len();
+    }
+}
+
+/// Adds this segment's progress requests and notifications to those of earlier segments.
+pub(super) fn count_requests<'a>(
     run: &Run<'a>,
     watches: &[Watch<'a>],
     (known_events, reached): (&EventIndex<'a>, &MemberRevisions<'a>),
     serving: &WatchActivity<'_>,
     findings: &mut Findings,
-) {
-    let got_progress = |watch: &Watch<'_>| {
+) -> ProgressCounts {
+    let carried = CarriedWatches::before(run);
+    let mut counts = carried.progress.clone();
+    let (responsive, silent): (Vec<_>, Vec<_>) = watches.iter().partition(|watch| {
         let mut messages = watch.messages.iter();
-        messages.any(|message| is_progress(&message.response))
-    };
-    let responsive: HashSet<_> = watches
-        .iter()
-        .filter(|watch| got_progress(watch))
-        .map(|watch| watch.op.member)
-        .collect();
-    let mut ignored: BTreeMap<&str, Vec<(u64, &Watch<'a>)>> = BTreeMap::new();
-    let (mut requests, mut requesting_ns) = (0, 0);
-    for watch in watches.iter().filter(|watch| !got_progress(watch)) {
+        carried.state(watch).position.progress.is_some()
+            || messages.any(|message| is_progress(&message.response))
+    });
+    counts.has_response |= !responsive.is_empty();
+    let members = BTreeSet::from_iter(watches.iter().map(|watch| watch.op.member));
+    let held = members.into_iter().filter(|member| was_held(run, member));
+    let excused = responsive.iter().map(|watch| watch.op.member).chain(held);
+    counts.excused.extend(excused.map(str::to_owned));
+    let sealed_at = run.boundary().map(|boundary| boundary.at);
+    for watch in silent {
+        let earlier = carried.state(watch);
         let spans: Vec<_> = request_spans(watch).collect();
-        let Some(last) = spans.last() else { continue };
-        let why = "progress requests got no response, which etcd allows while a watch catches up";
-        findings.not_judged(1, "watch stream", why);
-        let member = watch.op.member;
-        if responsive.contains(member) {
-            continue;
+        if (earlier.has_requested_progress || !spans.is_empty()) && earlier.ends_in(run, watch) {
+            let why =
+                "progress requests got no response, which etcd allows while a watch catches up";
+            findings.not_judged(1, "watch stream", why);
         }
+        let Some(last) = spans.last().filter(|_| !earlier.is_closed) else {
+            continue;
+        };
         if serving.has_started(watch, reached, last.asked_last) {
             for span in &spans {
-                requests += request_times(span).count();
-                requesting_ns += span.asked_last.saturating_sub(span.asked_first);
+                counts.requests += request_times(span).count();
+                counts.requesting_ns = counts
+                    .requesting_ns
+                    .saturating_add(span.asked_last.saturating_sub(span.asked_first));
             }
         }
-        if serving.is_alone_on_stream(watch) {
-            let times = ignored_requests(watch, known_events, reached).into_iter();
-            let ignored = ignored.entry(member).or_default();
-            ignored.extend(times.map(|at| (at, watch)));
+        if let Some(end) = watch.op.ret.or(sealed_at)
+            && serving.is_alone_on_stream(watch)
+            && !earlier.has_paused
+            && !counts.excused.contains(watch.op.member)
+        {
+            counts.add_ignored(watch, &ignored_requests(watch, end, known_events, reached));
         }
     }
-    ignored.retain(|member, ignored| ignored.len() >= IGNORED_MIN && !was_held(run, member));
-    for (member, ignored) in &mut ignored {
-        ignored.sort_by_key(|(at, _)| *at);
-        report_ignored(member, ignored, findings);
+    counts
+        .ignored
+        .retain(|member, _| !counts.excused.contains(member));
+    counts
+}
+
+/// Judges the counts of a whole run.
+pub(super) fn judge(counts: &ProgressCounts, findings: &mut Findings) {
+    for ignored in counts
+        .ignored
+        .values()
+        .filter(|ignored| ignored.count >= IGNORED_MIN)
+    {
+        report_ignored(ignored, findings);
     }
-    let is_many = requests >= IGNORED_MIN || requesting_ns >= REQUESTING_NS;
-    if responsive.is_empty() && is_many && !findings.has_violation() {
+    let is_many = counts.requests >= IGNORED_MIN || counts.requesting_ns >= REQUESTING_NS;
+    if !counts.has_response && is_many && !findings.has_violation() {
         let title =
             "progress notifications were not judged: clients requested them, and none arrived";
         let why = "etcd drops a request while a watch catches up. Too few events arrived to rule that out.";
@@ -81,32 +151,38 @@ pub(super) fn judge<'a>(
     }
 }
 
-fn report_ignored(member: &str, ignored: &[(u64, &Watch<'_>)], findings: &mut Findings) {
-    let [(first, watch), .., (last, _)] = ignored else {
+fn report_ignored(ignored: &IgnoredRequests, findings: &mut Findings) {
+    let op = ignored.watch.op();
+    let (member, Request::Watch(request)) = (op.member, op.request) else {
         return;
     };
     let title = format!("got no response to its progress requests: {member} ignored all of them");
     let finding = Finding::new(title, Vec::new())
         .because(format!(
             "From {} to {}, at least {} went to {member} on streams that were delivering each new write.",
-            timestamp(*first),
-            timestamp(*last),
-            count(ignored.len(), "progress request"),
+            timestamp(ignored.first),
+            timestamp(ignored.last),
+            count(ignored.count, "progress request"),
         ))
         .because(format!(
             "{member} sent no progress notification in the whole run."
         ))
-        .seen(*last);
+        .seen(ignored.last);
     let mut breaches = Violations::default();
     breaches.add(Property::Progress, finding);
-    breaches.report(watch, findings);
+    let watch = Watch {
+        op,
+        request,
+        messages: Vec::new(),
+    };
+    breaches.report(&watch, findings);
 }
 
 fn is_progress(response: &WatchResponse) -> bool {
     response.events.is_empty() && !response.created && !response.canceled
 }
 
-fn request_spans<'w>(watch: &'w Watch<'_>) -> impl Iterator<Item = Meanwhile> + 'w {
+pub(super) fn request_spans<'w>(watch: &'w Watch<'_>) -> impl Iterator<Item = Meanwhile> + 'w {
     let at_the_end = match watch.op.response() {
         Some(Response::WatchEnd { meanwhile, .. }) => Some(*meanwhile),
         _ => None,
@@ -128,12 +204,10 @@ fn request_times(span: &Meanwhile) -> impl Iterator<Item = u64> {
 /// write that was sent after it.
 fn ignored_requests(
     watch: &Watch<'_>,
+    end: u64,
     known_events: &EventIndex<'_>,
     reached: &MemberRevisions<'_>,
 ) -> Vec<u64> {
-    let Some(end) = watch.op.ret else {
-        return Vec::new();
-    };
     let (mut ignored, mut pending) = (Vec::new(), Vec::new());
     let mut was_live = false;
     for message in &watch.messages {

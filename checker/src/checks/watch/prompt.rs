@@ -8,14 +8,18 @@
 //! unsynced or starts in the future (`progressIfSync` in `watchable_store.go`). One ignored request therefore proves
 //! nothing: the client must keep sending requests for the whole time limit, while the entire stream is silent.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+
+use serde::{Deserialize, Serialize};
 
 use super::breaches::{Property, content};
+use super::carried::{CarriedWatches, WatchState};
 use super::delivered::Deliveries;
-use super::known_events::{EventIndex, MemberRevisions};
+use super::known_events::{EventIndex, Fact, MemberRevisions};
+use super::wants;
 use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, timestamp};
-use crate::history::{Bytes, EventKind, Meanwhile, Response};
+use crate::history::{Bytes, Meanwhile, Response};
 use crate::run::{Run, Watch};
 use crate::verdict::{Finding, FindingKind, Kind};
 
@@ -37,10 +41,13 @@ fn is_too_long(seconds: u64, known_events: &EventIndex<'_>, reported: i64) -> bo
     let on_its_way = || {
         let all = Bytes::from([0]);
         let next = (reported + 1, reported.saturating_add(BATCH_MAX));
-        let values = known_events
+        let sizes = known_events
             .within(&all, &all, next)
-            .filter_map(|(.., fact)| fact.value);
-        values.map(|value| value.as_slice().len()).sum::<usize>()
+            .map(|(.., fact)| fact.size);
+        sizes.fold(
+            known_events.sealed.forgotten_bytes(next),
+            usize::saturating_add,
+        )
     };
     seconds >= SILENT_MAX && seconds >= SILENT_MAX + (on_its_way() / BYTES_PER_SECOND) as u64
 }
@@ -51,17 +58,29 @@ pub(super) struct WatchActivity<'a> {
     streams: HashMap<u64, Stream>,
     /// Whether the history shows when clients were not reading their streams. For a user's programs, it does not.
     knows_pauses: bool,
+    /// The end of this segment, if it is sealed.
+    sealed_at: Option<u64>,
 }
 
-#[derive(Default)]
+/// The part of [`WatchActivity`] that concerns the watches that are open at the end of a segment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct CarriedActivity {
+    members: BTreeMap<String, ServedSeconds>,
+    streams: BTreeMap<u64, Stream>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Stream {
     /// The highest start revision of the stream's watches.
     start: i64,
     watches: usize,
+    /// The arrival time of the last message in earlier segments.
+    last_sealed: u64,
+    #[serde(skip)]
     messages: Vec<u64>,
 }
 
-fn stream_of(watch: &Watch<'_>) -> u64 {
+pub(super) fn stream_of(watch: &Watch<'_>) -> u64 {
     watch.request.stream.unwrap_or(watch.op.id.number())
 }
 
@@ -69,8 +88,10 @@ impl<'a> WatchActivity<'a> {
     /// Collects the activity of members and watch streams. Skips members whose watches were all open too briefly to
     /// exceed the time limit for delivering events.
     pub(super) fn of(run: &Run<'a>, watches: &[Watch<'a>]) -> Self {
+        let earlier = CarriedWatches::before(run);
+        let open_until = run.boundary().map_or(0, |_| u64::MAX);
         let long = |watch: &&Watch<'_>| {
-            let end = watch.op.ret.unwrap_or_default();
+            let end = watch.op.ret.unwrap_or(open_until);
             end.saturating_sub(watch.op.call) > SILENT_MAX * SECOND
         };
         let mut members: Vec<_> = watches.iter().filter(long).map(|w| w.op.member).collect();
@@ -78,13 +99,20 @@ impl<'a> WatchActivity<'a> {
         members.dedup();
         let served = members.into_iter().map(|member| {
             let answers = run.traffic().iter().filter(|op| op.member == member);
-            (member, ServedSeconds::of(run, Some(member), answers))
+            let served = earlier
+                .activity
+                .members
+                .get(member)
+                .cloned()
+                .unwrap_or_default();
+            (member, served.with(run, Some(member), answers))
         });
         let members = served.collect();
-        let mut streams: HashMap<u64, Stream> = HashMap::new();
+        let mut streams: HashMap<u64, Stream> =
+            HashMap::from_iter(earlier.activity.streams.clone());
         for watch in watches {
             let stream = streams.entry(stream_of(watch)).or_default();
-            stream.watches += 1;
+            stream.watches += usize::from(!earlier.states.contains_key(&watch.op.id.number()));
             stream.start = stream.start.max(watch.request.start_revision);
             stream.messages.extend(watch.messages.iter().map(|m| m.at));
             // etcd treats a compacted watch as unsynced until the client cancels it.
@@ -103,13 +131,50 @@ impl<'a> WatchActivity<'a> {
             members,
             streams,
             knows_pauses: !run.has_external_clients(),
+            sealed_at: run.boundary().map(|boundary| boundary.at),
         }
+    }
+
+    pub(super) fn carry(&self, watches: &[Watch<'_>]) -> CarriedActivity {
+        let mut carried = CarriedActivity::default();
+        for watch in watches.iter().filter(|watch| watch.op.ret.is_none()) {
+            if let Some(served) = self.members.get(watch.op.member) {
+                carried
+                    .members
+                    .entry(watch.op.member.to_owned())
+                    .or_insert_with(|| served.recent());
+            }
+            let stream = &self.streams[&stream_of(watch)];
+            let kept = Stream {
+                last_sealed: stream
+                    .messages
+                    .last()
+                    .copied()
+                    .unwrap_or(stream.last_sealed),
+                messages: Vec::new(),
+                ..*stream
+            };
+            carried.streams.insert(stream_of(watch), kept);
+        }
+        carried
     }
 
     /// Whether the watch was open for long enough to exceed the time limit for delivering events.
     pub(super) fn can_be_late(&self, watch: &Watch<'_>) -> bool {
         let served = self.members.get(watch.op.member).zip(watch.op.ret);
         served.is_some_and(|(served, end)| served.between(watch.op.call, end) >= SILENT_MAX)
+    }
+
+    /// The time until which the client was certainly waiting for a message after the watch's last.
+    ///
+    /// A pause in reading is recorded only with the next message. A slow reader pauses from its first message on, so a
+    /// client that has read two without a pause is still reading at the end of a segment.
+    fn waiting_until(&self, watch: &Watch<'_>, earlier: &WatchState) -> Option<u64> {
+        let is_reading = self.knows_pauses
+            && self.is_alone_on_stream(watch)
+            && earlier.messages + watch.messages.len() as u64 >= 2
+            && !earlier.has_paused_after(watch);
+        watch.op.ret.or(self.sealed_at.filter(|_| is_reading))
     }
 
     pub(super) fn is_alone_on_stream(&self, watch: &Watch<'_>) -> bool {
@@ -145,7 +210,8 @@ impl<'a> WatchActivity<'a> {
             return 0;
         };
         let next = stream.messages.partition_point(|at| *at <= first);
-        let silent = stream.messages.get(next).is_none_or(|at| *at > last);
+        let silent =
+            stream.last_sealed <= first && stream.messages.get(next).is_none_or(|at| *at > last);
         if silent && self.has_started(watch, reached, first) {
             served.between(first, last)
         } else {
@@ -154,18 +220,42 @@ impl<'a> WatchActivity<'a> {
     }
 }
 
+/// The first known event after revision `reported` that a watch must deliver.
+pub(super) fn next_due<'a>(
+    watch: &Watch<'_>,
+    known_events: &EventIndex<'a>,
+    reported: i64,
+) -> Option<(i64, &'a Bytes, Fact<'a>)> {
+    let first = watch.request.first_key();
+    let events = known_events.within(
+        &first,
+        &watch.request.range_end,
+        (reported.saturating_add(1), i64::MAX),
+    );
+    let wanted = events.filter(|(revision, key, fact)| {
+        wants(watch, fact.kind) && !known_events.may_be_compacted(*revision, key, fact.kind)
+    });
+    let (revision, key, fact) = wanted.min_by_key(|(revision, ..)| *revision)?;
+    Some((revision, key, *fact))
+}
+
 /// Finds events that arrived late or never, and watches whose creation was never confirmed.
 pub(super) fn prompt<'a>(
     watch: &Watch<'a>,
+    earlier: &WatchState,
     delivered: &mut Deliveries<'a>,
     (known_events, reached): (&EventIndex<'a>, &MemberRevisions<'a>),
     serving: &WatchActivity<'_>,
 ) {
     let member = watch.op.member;
-    let (Some(served), Some(end)) = (serving.members.get(member), watch.op.ret) else {
+    let is_over = earlier.is_closed || earlier.cancellation().is_some();
+    let Some(served) = serving.members.get(member).filter(|_| !is_over) else {
         return;
     };
-    if watch.messages.is_empty() {
+    if let Some(end) = watch.op.ret
+        && watch.messages.is_empty()
+        && earlier.last.is_none()
+    {
         let seconds = served.between(watch.op.call, end);
         if seconds >= SILENT_MAX {
             let waited = count(seconds as usize, "second");
@@ -177,13 +267,11 @@ pub(super) fn prompt<'a>(
         }
         return;
     }
-    let Some(start) = &delivered.start else {
+    // Every matching event up to this revision was delivered.
+    let Some(mut reported) = delivered.resumed.reported() else {
         return;
     };
-    let request = watch.request;
-    // Every matching event up to this revision was delivered.
-    let mut reported = start.end() - 1;
-    let mut silent_since = None;
+    let mut silent_since = earlier.last.as_ref().map(|last| last.at);
     let messages = watch
         .messages
         .iter()
@@ -192,7 +280,10 @@ pub(super) fn prompt<'a>(
         Some(Response::WatchEnd { meanwhile, .. }) => *meanwhile,
         _ => Meanwhile::default(),
     };
-    for (arrived, message, meanwhile) in messages.chain([(end, None, at_the_end)]) {
+    let end = serving
+        .waiting_until(watch, earlier)
+        .map(|end| (end, None, at_the_end));
+    for (arrived, message, meanwhile) in messages.chain(end) {
         // No events are due after the client cancels the watch.
         let at = match meanwhile.taken_back {
             0 => arrived,
@@ -201,25 +292,20 @@ pub(super) fn prompt<'a>(
         if let Some(since) = silent_since.map(|since: u64| since.max(meanwhile.read_from))
             && at.saturating_sub(since) > SILENT_MAX * SECOND
         {
-            let first = request.first_key();
-            let events = known_events.within(&first, &request.range_end, (reported + 1, i64::MAX));
-            let wanted = events.filter(|(revision, key, fact)| {
-                let is_filtered = match fact.kind {
-                    EventKind::Put => request.filter_put,
-                    EventKind::Delete => request.filter_delete,
-                };
-                !is_filtered && !known_events.may_be_compacted(*revision, key, fact.kind)
-            });
-            let first = wanted.min_by_key(|(revision, ..)| *revision);
+            let is_open = message.is_none() && watch.op.ret.is_none();
+            let first = next_due(watch, known_events, reported);
             let applied = first.and_then(|(revision, key, fact)| {
                 let applied = reached.since(member, revision, since, at)?;
                 let seconds = served.between(applied, at);
-                let is_late = is_too_long(seconds, known_events, revision - 1);
+                // A cancel request that is not recorded yet would split the silence in two.
+                let proven = if is_open { seconds / 2 } else { seconds };
+                let is_late = is_too_long(proven, known_events, revision - 1);
                 is_late.then_some((revision, key, fact, applied, seconds))
             });
             if let Some((revision, key, fact, applied, seconds)) = applied {
                 let late = match message {
                     Some(_) => "for so long",
+                    None if is_open => "until the segment ended",
                     None => "until it ended",
                 };
                 let answered = count(seconds as usize, "second");
@@ -230,7 +316,7 @@ pub(super) fn prompt<'a>(
                     .because(format!(
                         "According to {}, revision {revision} is {} of {key}, which the watch asks for.",
                         fact.origin.words(),
-                        content(fact)
+                        content(&fact)
                     ))
                     .because(format!(
                         "{member} had applied it at {}. No message reached the watch from {} to {}.",
@@ -239,7 +325,7 @@ pub(super) fn prompt<'a>(
                         timestamp(at)
                     ))
                     .seen(at)
-                    .citing([fact.origin.source()])
+                    .citing(fact.origin.source())
                     .of_revisions(&[revision])
                     .of_key(key);
                 delivered.breaches.add(Property::Prompt, found);
@@ -263,7 +349,8 @@ pub(super) fn prompt<'a>(
             let silent = "Nothing arrived on its stream meanwhile.";
             let mut found = Finding::new(title, vec![silent.into()]).seen(arrived);
             // The stream has delivered events, so it is not stalled: only progress requests are ignored.
-            let is_working = delivered.highest.is_some() && delivered.bookmarks == 0;
+            let is_working =
+                delivered.position.highest.is_some() && delivered.position.progress.is_none();
             let property = if !is_too_long(asked, known_events, reported) {
                 Property::Prompt
             } else if is_working {

@@ -3,6 +3,7 @@
 //! The recorder files a message for an unknown ID under the first watch of its stream.
 
 use super::breaches::{Property, Violations};
+use super::carried::WatchState;
 use super::messages::at_message;
 use crate::history::words::{count, timestamp};
 use crate::history::{WatchDelivery, WatchResponse};
@@ -14,16 +15,17 @@ pub(super) const BROADCAST_ID: i64 = -1;
 
 /// Removes the stray messages from a watch: those after its cancellation, and those for another watch ID. Returns the
 /// watch without them, and the violations that they prove.
-pub(super) fn separate<'a>(watch: &Watch<'a>) -> (Watch<'a>, Violations) {
+pub(super) fn separate<'a>(watch: &Watch<'a>, earlier: &WatchState) -> (Watch<'a>, Violations) {
     let mut responses = watch.messages.iter().map(|message| &message.response);
     // Histories from other tools have no creation responses.
-    let own_id = responses
+    let created_id = responses
         .find(|response| response.created)
         .map(|response| response.watch_id);
+    let own_id = earlier.watch_id.or(created_id);
     let mut breaches = Violations::default();
     let mut messages = Vec::with_capacity(watch.messages.len());
-    let mut is_created = own_id.is_none();
-    let mut cancellation: Option<&WatchDelivery> = None;
+    let mut is_created = own_id.is_none() || earlier.watch_id.is_some();
+    let mut cancellation = earlier.cancellation();
     for &message in &watch.messages {
         let response = &message.response;
         let is_broadcast = response.watch_id == BROADCAST_ID;

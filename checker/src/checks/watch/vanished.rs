@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 
 use hashbrown::{HashMap, HashSet};
+use serde::{Deserialize, Serialize};
 
 use super::breaches::Property;
 use super::delivered::Deliveries;
-use super::first_past;
 use super::known_events::{EventIndex, Origin};
+use super::{CarriedWatches, first_past};
 use crate::checks::in_range;
 use crate::history::{Bytes, EventKind, KeyValue, RangeRequest, Request, Response};
 use crate::run::{ApiArea, Class, Op, Run, Watch};
@@ -46,7 +47,41 @@ struct VanishedKey<'a> {
     last: i64,
 }
 
-/// Ordered by [`VanishedKey::first`].
+/// A [`VanishedKey`] of an earlier segment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct UnseenDelete {
+    key: Bytes,
+    put_at: i64,
+    lease: i64,
+    first: i64,
+    last: i64,
+}
+
+impl UnseenDelete {
+    /// `None` if the delete has become known.
+    fn restore(&self, known_events: &EventIndex<'_>) -> Option<VanishedKey<'_>> {
+        let (first, last, no_end) = (self.first, self.last, Bytes::EMPTY);
+        let is_known = known_events
+            .within(&self.key, &no_end, (first, last))
+            .any(|(.., fact)| fact.kind == EventKind::Delete);
+        let put = OpenPut {
+            key: &self.key,
+            revision: self.put_at,
+            lease: self.lease,
+            origin: Origin::Earlier,
+            next: i64::MAX,
+            gone: None,
+        };
+        (!is_known).then_some(VanishedKey {
+            put,
+            evidence: Origin::Earlier,
+            first,
+            last,
+        })
+    }
+}
+
+/// Ordered by key.
 pub(super) struct VanishedKeys<'a>(Vec<VanishedKey<'a>>);
 
 impl<'a> VanishedKeys<'a> {
@@ -73,8 +108,12 @@ impl<'a> VanishedKeys<'a> {
         };
         let mut keys = Vec::from_iter(puts.into_iter().filter_map(|put| {
             let (gone, evidence) = put.gone?;
-            // A transaction can put a key and delete it again.
-            let (first, last) = (skip_complete(put.revision, 1), skip_complete(gone, -1));
+            let earliest = match put.origin {
+                Origin::Start => known_events.initial_revision.saturating_add(1),
+                // A transaction can put a key and delete it again.
+                _ => put.revision,
+            };
+            let (first, last) = (skip_complete(earliest, 1), skip_complete(gone, -1));
             (first <= last).then_some(VanishedKey {
                 put,
                 evidence,
@@ -82,23 +121,48 @@ impl<'a> VanishedKeys<'a> {
                 last,
             })
         }));
-        keys.sort_by_key(|key| key.first);
+        let earlier = CarriedWatches::before(run).unseen_deletes.iter();
+        keys.extend(earlier.filter_map(|delete| delete.restore(known_events)));
+        keys.sort_by_key(|key| (key.put.key, key.put.revision, key.last));
+        keys.dedup_by_key(|key| (key.put.key, key.put.revision));
         Self(keys)
     }
 
-    pub(super) fn judge(&self, watch: &Watch<'_>, delivered: &mut Deliveries<'_>) {
+    /// The deletes from revision `floor` on, for the next segment.
+    pub(super) fn since(&self, floor: i64) -> Vec<UnseenDelete> {
+        let recent = self.0.iter().filter(|key| key.first >= floor);
+        recent
+            .map(|key| UnseenDelete {
+                key: key.put.key.clone(),
+                put_at: key.put.revision,
+                lease: key.put.lease,
+                first: key.first,
+                last: key.last,
+            })
+            .collect()
+    }
+
+    pub(super) fn judge(
+        &self,
+        watch: &Watch<'_>,
+        delivered: &mut Deliveries<'_>,
+        known_events: &EventIndex<'_>,
+    ) {
         let request = watch.request;
         // A watch that is already known to have skipped events needs no further evidence.
         let is_judged = !request.filter_delete && delivered.breaches.is_empty();
-        let Some((low, high)) = delivered.passed().filter(|_| is_judged) else {
+        let Some((low, high)) = delivered
+            .judged_revisions(known_events)
+            .filter(|_| is_judged)
+        else {
             return;
         };
         let start = request.first_key();
-        let later = self.0[self.0.partition_point(|key| key.first < low)..].iter();
-        for key in later.take_while(|key| key.first <= high) {
-            if key.last > high || !in_range(key.put.key, &start, &request.range_end) {
-                continue;
-            }
+        let later = self.0[self.0.partition_point(|key| *key.put.key < start)..].iter();
+        let watched = later.take_while(|key| in_range(key.put.key, &start, &request.range_end));
+        let mut missed = Vec::from_iter(watched.filter(|key| low <= key.first && key.last <= high));
+        missed.sort_by_key(|key| (key.first, key.put.revision));
+        for key in missed {
             let (property, (past, at)) = match first_past(&delivered.event_steps, key.last) {
                 (0, _) => (
                     Property::Bookmarkable,
@@ -148,7 +212,7 @@ impl VanishedKey<'_> {
             format!("went on to revision {past} without the delete of {key} {when}"),
             explanation,
         )
-        .citing([origin.source(), self.evidence.source()])
+        .citing(origin.source().into_iter().chain(self.evidence.source()))
         .of_revisions(&[first, past])
         .of_key(key);
         found.facts.missing = Some(EventKind::Delete);

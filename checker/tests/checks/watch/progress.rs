@@ -9,7 +9,7 @@ use crate::checks::expect;
 
 /// Adds a watch that requests progress before each of `writes` puts and never gets any. The header of each event is
 /// `lag` revisions ahead, as for a watch that is catching up.
-fn unanswered(script: &mut Script, writes: u64, lag: i64) {
+pub(super) fn unanswered(script: &mut Script, writes: u64, lag: i64) {
     let id = script.invoke(Request::Watch(since(0)));
     script.deliver(id, vec![created(script.revision)]);
     let first = script.revision + 1;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use checker::history::{
-    DeleteRequest, DeleteResponse, ErrorOrigin, Event, EventKind, Invoke, KeyValue, Outcome,
-    PutRequest, PutResponse, RangeRequest, RangeResponse, Record, Request, Response,
-    ResponseHeader, Return, TxnOp, TxnOpResponse, TxnRequest, TxnResponse, WatchDelivery,
-    WatchRequest, WatchResponse,
+    DeleteRequest, DeleteResponse, ErrorOrigin, Event, EventKind, Invoke, KeyValue,
+    ObservationRecord, Outcome, PutRequest, PutResponse, RangeRequest, RangeResponse, Record,
+    Request, Response, ResponseHeader, Return, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    WatchDelivery, WatchRequest, WatchResponse,
 };
 use checker::run::{Recorded, Records};
 use checker::verdict::CheckReport;
@@ -14,6 +14,7 @@ use checker::verdict::Guarantee::Watch;
 use checker::verdict::Verdict::{Holds, Violated};
 
 use crate::checks::expect;
+use crate::checks::segmented::boundary;
 
 pub(super) const MS: u64 = 1_000_000;
 
@@ -25,6 +26,7 @@ pub(super) struct Script {
     live: BTreeMap<String, KeyValue>,
     pub(super) log: Vec<Event>,
     history: Vec<Record>,
+    observations: Vec<ObservationRecord>,
 }
 
 pub(super) fn header(revision: i64) -> ResponseHeader {
@@ -81,6 +83,7 @@ impl Script {
             live: BTreeMap::new(),
             log: vec![],
             history: vec![],
+            observations: vec![],
         }
     }
 
@@ -376,9 +379,17 @@ impl Script {
         }
     }
 
+    /// Ends a segment.
+    pub(super) fn seal(&mut self) {
+        let keys = self.live.values().cloned().collect();
+        let records = boundary(self.tick(), header(self.revision), keys, &[]);
+        self.observations.extend(records);
+    }
+
     pub(super) fn records(&self) -> Recorded {
         Recorded {
             history: Records::whole(self.history.clone()),
+            observations: Records::whole(self.observations.clone()),
             ..Recorded::default()
         }
     }
