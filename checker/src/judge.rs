@@ -16,7 +16,7 @@ pub use machine::machine_problem;
 use std::collections::BTreeMap;
 
 use crate::checks;
-use crate::history::{Request, SCHEMA_MAJOR, SCHEMA_MINOR};
+use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug};
 use crate::linearizable::{self, LeftOut};
 use crate::run::{OperationId, Run};
@@ -185,10 +185,7 @@ pub(crate) fn mark_unfinished(run: &Run<'_>, checks: &mut [CheckReport]) {
         let why = "holds so far, but the records are truncated";
         mark_inconclusive(checks, &[Finding::new(title, vec![])], why);
     }
-    if run
-        .boundary()
-        .is_some_and(|boundary| boundary.revision.is_none())
-    {
+    if run.boundary().is_some() && run.boundary_reads(Purpose::Boundary).is_empty() {
         let title = "no member served a read of all keys at the end of a segment, so the run could not go on";
         mark_inconclusive(
             checks,

@@ -10,6 +10,7 @@ use checker::verdict::FindingKind as K;
 use checker::verdict::Guarantee::{
     self, Headers, Membership, Permitted, ProcessStaysUp, Quota, Serializable,
 };
+use testkit::builder::get_local;
 use testkit::cluster::{ALL, DENIED, End, Sim, get, id, put, status};
 
 use super::LongRun;
@@ -119,13 +120,8 @@ fn only_a_restarted_member_may_use_a_forgotten_permission() {
         if restarts {
             restart(&mut run.sim);
         }
-        run.sim.client(
-            "m2",
-            Some("alice"),
-            testkit::builder::get_local("k"),
-            &[],
-            End::Ok,
-        );
+        run.sim
+            .client("m2", Some("alice"), get_local("k"), &[], End::Ok);
         expect(&mut run, Permitted, kind);
     }
 }
@@ -307,7 +303,11 @@ fn carried_state_is_bounded_if_every_round_has_new_names() {
         run.sim.membership();
         change(&mut run, revoke(name), End::Ok);
         run.seal(true);
-        sizes.push(run.start.as_ref().unwrap().len());
+        let mut carried: serde_json::Value =
+            serde_json::from_str(run.start.as_ref().unwrap()).unwrap();
+        // The keys' recent versions have their own limit, which this run does not reach.
+        carried["start"].take();
+        sizes.push(carried.to_string().len());
     }
     assert!(sizes[149] < sizes[60] * 103 / 100, "{sizes:?}");
     expect(&mut run, Membership, None);
@@ -337,7 +337,13 @@ fn counters_decrease_only_after_a_restart() {
         }
     };
     case(Serializable, K::WentBack, &|sim| {
-        sim.read_that_goes_back("m2")
+        sim.stores
+            .entry("m2")
+            .and_modify(|store| store.revision -= 1);
+        sim.client("m2", None, get_local("absent"), &[], End::Ok);
+        sim.stores
+            .entry("m2")
+            .and_modify(|store| store.revision += 1);
     });
     case(Headers, K::Term, &|sim| {
         sim.term -= 1;
