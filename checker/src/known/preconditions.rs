@@ -12,6 +12,7 @@ use api::errors::{self, Stage};
 pub(crate) use self::carry::select_preconditions;
 use self::emptied::emptied;
 use super::releases;
+use crate::checks::CarriedWatches;
 use crate::checks::may_forbid_only_reads;
 use crate::history::words::{and, moment};
 use crate::history::{
@@ -262,7 +263,8 @@ fn out_of_space(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
 }
 
 fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let watch = cited_watch(run, finding)?;
+    let watch =
+        cited_watch(run, finding).filter(|watch| !CarriedWatches::had_previous(run, watch))?;
     covers_only_leading_events(finding, events(watch)).then(|| Trigger {
         at: since,
         text: "the start of the watch, of which these are the first events".into(),

@@ -94,6 +94,15 @@ impl CarriedLocks {
 
 /// Passes on the calls that are in flight, and those with an unknown outcome that can still change their key.
 fn carry_open_calls(run: &Run<'_>, next: &mut Carryover) {
+    // The start state also has the leases that expired after its keys were read.
+    let may_exist = |id| {
+        next.leases.kept.may_exist(id)
+            || next
+                .start
+                .leases
+                .binary_search_by_key(&id, |lease| lease.id)
+                .is_ok()
+    };
     let (mut open, mut pending) = (Vec::new(), Vec::new());
     for op in run.traffic().iter().filter(|op| op.class == Class::Unknown) {
         let Some(call) = op.lock_request() else {
@@ -101,7 +110,7 @@ fn carry_open_calls(run: &Run<'_>, next: &mut Carryover) {
         };
         if op.ret.is_none() || call.key().is_some_and(|key| next.start.get(&key).is_some()) {
             open.push(op);
-        } else if lease_of(call).is_some_and(|id| next.leases.kept.may_exist(id)) {
+        } else if lease_of(call).is_some_and(may_exist) {
             pending.push(op);
         }
     }

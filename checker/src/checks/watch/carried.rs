@@ -152,6 +152,11 @@ impl CarriedWatches {
         next.watches = carried;
     }
 
+    /// Whether the watch delivered a previous key-value in an earlier segment.
+    pub(crate) fn had_previous(run: &Run<'_>, watch: &Watch<'_>) -> bool {
+        Self::before(run).state(watch).position.has_previous
+    }
+
     pub(crate) fn closed_ids(&self) -> impl Iterator<Item = OperationId> {
         self.closed
             .iter()

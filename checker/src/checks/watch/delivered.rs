@@ -32,6 +32,8 @@ pub(super) struct Position {
     ended_with: Option<(i64, u64)>,
     /// Whether the latest message with events was a fragment, so that more events of its last revision will follow.
     unfinished: bool,
+    /// Whether any event had a previous key-value.
+    pub(super) has_previous: bool,
 }
 
 impl Position {
@@ -393,6 +395,7 @@ impl<'a> Deliveries<'a> {
                 .of_revisions(&[progress, revision]);
             self.breaches.add(Property::Bookmarkable, found);
         }
+        self.position.has_previous |= event.prev_kv.is_some();
         self.position.first.get_or_insert((revision, at));
         if self
             .position
