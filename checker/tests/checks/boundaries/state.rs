@@ -305,8 +305,10 @@ fn carried_state_is_bounded_if_every_round_has_new_names() {
         run.seal(true);
         let mut carried: serde_json::Value =
             serde_json::from_str(run.start.as_ref().unwrap()).unwrap();
-        // The keys' recent versions have their own limit, which this run does not reach.
-        carried["start"].take();
+        // Recent versions, events and leases have their own limits, which this run does not reach.
+        for window in ["start", "watches", "leases"] {
+            carried[window].take();
+        }
         sizes.push(carried.to_string().len());
     }
     assert!(sizes[149] < sizes[60] * 103 / 100, "{sizes:?}");
