@@ -2,8 +2,46 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-pub use checker::history::words::moment;
-pub(crate) use checker::history::words::moment_to;
+use checker::history::words;
+
+const MINUTE: u64 = 60_000_000_000;
+const HOUR: u64 = 60 * MINUTE;
+
+/// Formats a time since the run's start: `2.36 s`, `12:05 min`, `7:00:13 h`.
+pub fn moment(ns: u64) -> String {
+    moment_to(ns, u64::MAX)
+}
+
+/// Like [`moment`], with enough digits to distinguish times that are `apart` nanoseconds apart.
+pub(crate) fn moment_to(ns: u64, apart: u64) -> String {
+    if ns < HOUR {
+        return words::moment_to(ns, apart);
+    }
+    let (digits, unit) = match apart {
+        1_000_000_000.. => (0, 1_000_000_000),
+        1_000_000.. => (3, 1_000_000),
+        _ => (6, 1_000),
+    };
+    let ns = ns.saturating_add(unit / 2) / unit * unit;
+    let (seconds, width) = (
+        (ns % MINUTE) as f64 / 1e9,
+        2 + digits + usize::from(digits > 0),
+    );
+    format!(
+        "{}:{:02}:{seconds:0width$.digits$} h",
+        ns / HOUR,
+        ns % HOUR / MINUTE
+    )
+}
+
+/// Formats the length of a run: `4.2 s`, `8 h 0 min`.
+pub(crate) fn run_length(ns: u64) -> String {
+    if ns < 2 * MINUTE {
+        format!("{:.1} s", ns as f64 / 1e9)
+    } else {
+        span(ns)
+    }
+}
 
 pub(crate) fn span(ns: u64) -> String {
     #[expect(clippy::cast_precision_loss, reason = "shown with two decimals")]
@@ -12,6 +50,7 @@ pub(crate) fn span(ns: u64) -> String {
         0..1_000_000 => format!("{} µs", ns / 1_000),
         1_000_000..1_000_000_000 => format!("{:.1} ms", at(1_000_000)),
         1_000_000_000..120_000_000_000 => format!("{:.2} s", at(1_000_000_000)),
+        HOUR.. => format!("{} h {} min", ns / HOUR, ns % HOUR / MINUTE),
         _ => format!("{} min {} s", ns / 60_000_000_000, ns / 1_000_000_000 % 60),
     }
 }
@@ -27,6 +66,7 @@ pub(crate) fn about(ns: u64) -> String {
     let seconds = ns.div_ceil(1_000_000_000);
     match seconds {
         ..120 => format!("{seconds} s"),
+        7_200.. => span(ns.saturating_add(MINUTE - 1)),
         _ => format!("{} min", seconds.div_ceil(60)),
     }
 }
@@ -69,6 +109,9 @@ mod tests {
         assert_eq!(span(1_250_000), "1.2 ms");
         assert_eq!(span(14_200_000_000), "14.20 s");
         assert_eq!(span(121_000_000_000), "2 min 1 s");
+        assert_eq!(about(7 * HOUR + 1), "7 h 1 min");
+        assert_eq!(moment(8 * HOUR - 1), "8:00:00 h");
+        assert_eq!(moment_to(HOUR + 3_250_000_000, 1_000_000), "1:00:03.250 h");
     }
 
     #[test]

@@ -203,6 +203,12 @@ pub(crate) fn count_effective(plan: &Plan, spans: &[FaultSpan<'_>]) -> u64 {
     steps.collect::<BTreeSet<_>>().len() as u64
 }
 
+/// Like [`count_effective`], without the faults that a segment which began at `start` has inherited.
+pub(crate) fn count_effective_since(plan: &Plan, spans: &[FaultSpan<'_>], start: u64) -> u64 {
+    let inherited = &spans[..spans.partition_point(|span| span.from < start)];
+    count_effective(plan, spans) - count_effective(plan, inherited)
+}
+
 fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
     let span = &spans[index];
     let own = span.ended.unwrap_or(healed).max(span.from);

@@ -40,6 +40,7 @@ mod explorer;
 mod faults;
 mod figure;
 pub mod inspection;
+mod long_run;
 mod member_files;
 mod members;
 mod page;
@@ -54,10 +55,11 @@ pub use carried::{plan_in, shown_in, verdict_in};
 pub use clock::{grouped, moment};
 pub use commands::{quoted, typed};
 pub use faults::NO_EFFECT;
+pub use long_run::{SealedSegments, summarize_segment};
 pub use member_files::{
     LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry, StackFrame, StackGroup,
 };
-pub use page::{PAGE_BYTES_MAX, html, html_with};
+pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
 pub use story::{Bug, Context, ContextEvent, Part, Proof, Relevance, Request, Story, store_of};
 pub use text::{Text, wrap};
 pub use witness::{checks_text, terminal_text, witness_text};

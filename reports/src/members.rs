@@ -90,6 +90,12 @@ pub(crate) fn rows<'a>(recorded: &Recorded<'a>) -> Vec<MemberRow<'a>> {
     for column in (0..COLUMNS.len()).filter(|column| AGREED[*column]) {
         mark_odd(&mut rows, column);
     }
+    // A compaction may be under way at the end of a segment, and a hash depends on it.
+    if recorded.run.boundary().is_some() && rows.iter().any(|row| row.cells[5].odd) {
+        for cell in rows.iter_mut().flat_map(|row| &mut row.cells[4..=5]) {
+            cell.odd = false;
+        }
+    }
     rows
 }
 

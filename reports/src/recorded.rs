@@ -22,6 +22,10 @@ pub(crate) struct Recorded<'a> {
     pub(crate) known: BTreeMap<&'a str, &'a MemberInfo>,
     pub(crate) notes: Vec<(u64, &'a str)>,
     pub(crate) members: Vec<&'a str>,
+    /// The number of this segment, if the run has several.
+    pub(crate) segment: Option<u32>,
+    /// The start of this segment.
+    pub(crate) start: u64,
     /// The latest timestamp in any record.
     pub(crate) end: u64,
 }
@@ -37,6 +41,8 @@ impl<'a> Recorded<'a> {
             known: BTreeMap::new(),
             notes: Vec::new(),
             members: Vec::new(),
+            segment: measure::segment_number(run),
+            start: measure::segment_start(run),
             end: 0,
         };
         for record in &run.recorded.observations.list {
@@ -71,14 +77,15 @@ impl<'a> Recorded<'a> {
             .chain(faults)
             .chain(phases)
             .chain(run.processes().map(|event| event.at))
-            .max()
-            .unwrap_or(0)
-            .max(1)
+            .chain(run.boundary().map(|boundary| boundary.at))
+            .fold(self.start.saturating_add(1), u64::max)
     }
 
     fn member_names(&self) -> Vec<&'a str> {
         let clients = self.report.plan.traffic.clients.iter();
+        // A long run's plan also has the clients of members that left in earlier segments, or have yet to join.
         let all = clients
+            .filter(|_| self.segment.is_none())
             .map(|client| client.member.as_str())
             .chain(self.run.processes().map(|event| event.member.as_str()))
             .chain(self.known.keys().copied())
@@ -90,6 +97,20 @@ impl<'a> Recorded<'a> {
         let mut names: Vec<_> = names.into_iter().collect();
         names.sort_by_key(|name| (name.len(), *name));
         names
+    }
+
+    /// When the members were compared: `the end`, or `the end of segment 3, at revision 1,200`.
+    pub(crate) fn describe_end(&self) -> String {
+        match self
+            .segment
+            .zip(self.run.boundary().and_then(|boundary| boundary.revision))
+        {
+            Some((number, revision)) => format!(
+                "the end of segment {number}, at revision {}",
+                crate::grouped(revision.unsigned_abs())
+            ),
+            None => "the end".to_owned(),
+        }
     }
 
     /// Whether the named process is a supporting service, such as a database, that the store's definition file

@@ -1,6 +1,6 @@
 //! Renders a run as text, for the terminal and for `witness.txt`.
 
-use checker::history::words::{Detail, answer, printable};
+use checker::history::words::{Detail, answer, count, printable};
 use checker::verdict::{Finding, Judgement, Verdict};
 use scenarios::Comparison;
 use scenarios::plan::{Expectation, ExpectedVerdict};
@@ -22,13 +22,16 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
             1 => "1 fault, ".to_owned(),
             faults => format!("{faults} faults, "),
         };
+        let segments = story.segments.map_or(String::new(), |number| {
+            count(number as usize, "segment") + ", "
+        });
         text.add(TextStyle::Dim, "✓ ");
         text.add(TextStyle::Plain, &story.sentence);
         text.add(
             TextStyle::Dim,
             &format!(
-                "   {requests} requests, {faults}{:.1} s",
-                story.took as f64 / 1e9
+                "   {requests} requests, {faults}{segments}{}",
+                clock::run_length(story.took)
             ),
         );
         text.end();
@@ -231,7 +234,7 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     let mut text = Text::of(story, LOG).whole();
     write_story(&mut text, story);
     text.end();
-    head(&mut text, &recorded);
+    head(&mut text, &recorded, story.requests);
     text.line("Checks");
     each_check(&mut text, report.judgement, Some(&recorded));
     if report.judgement.checks.is_empty() {
@@ -257,7 +260,7 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     text.text(false)
 }
 
-fn head(text: &mut Text<'_>, recorded: &Recorded<'_>) {
+fn head(text: &mut Text<'_>, recorded: &Recorded<'_>, requests: u64) {
     let (plan, judgement) = (recorded.report.plan, recorded.report.judgement);
     let verdict = judgement.verdict.name().to_uppercase();
     let of = judgement
@@ -301,9 +304,13 @@ fn head(text: &mut Text<'_>, recorded: &Recorded<'_>) {
     }
     let started = recorded.run.recorded.started_unix_ns;
     let started = started.map_or(String::new(), |at| format!(", from {}", clock::utc(at)));
-    let (requests, took) = (recorded.run.traffic().len(), clock::span(recorded.end));
+    let took = clock::span(recorded.end);
     let seed = format!("{}; {requests} operations in {took}{started}", plan.seed);
     fact("seed", &seed);
+    if let Some(number) = recorded.segment {
+        let [from, until] = [recorded.start, recorded.end].map(clock::moment);
+        fact("segment", &format!("{number}, from {from} to {until}"));
+    }
     if let Some(stated) = plan.expected() {
         fact("expected", &format!("{}: {comparison}", expected(stated)));
     }
@@ -342,7 +349,7 @@ fn requests(text: &mut Text<'_>, recorded: &Recorded<'_>, finding: &Finding) {
 
 fn end_state(text: &mut Text<'_>, recorded: &Recorded<'_>) {
     text.end();
-    text.line("Members at the end");
+    text.line(&format!("Members at {}", recorded.describe_end()));
     let rows = members::rows(recorded);
     if rows.is_empty() {
         text.line("  The run ended before the final reads.");

@@ -13,7 +13,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha512};
 
 /// The data that the script draws.
-fn figure(page: &str) -> Value {
+pub(crate) fn figure(page: &str) -> Value {
     let marker = r#"<script id="run-data" type="application/gzip">"#;
     let (_, rest) = page.split_once(marker).expect("the data");
     let (packed, _) = rest.split_once("</script>").expect("its end");

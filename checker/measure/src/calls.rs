@@ -62,8 +62,8 @@ fn read_window(
     readings: &mut Readings,
 ) {
     let unserved = calls.iter().filter(|call| call.unserved).count();
-    let ratio = unserved as f64 / calls.len() as f64;
-    readings.add(&format!("call_error_ratio:{kind}"), window, None, ratio);
+    let ratio = (unserved as f64, calls.len() as f64);
+    readings.add_ratio(&format!("call_error_ratio:{kind}"), window, None, ratio);
     let timed = calls.iter().filter(|call| call.succeeded || call.timed_out);
     let intervals = Vec::from_iter(timed.map(|call| call.interval));
     for (percent, calls_min) in PERCENTILES {

@@ -98,6 +98,22 @@ definitions! {
     "metric_family:" Count Different 0.0 0.0 Rest Max "1 if `/metrics` has this family";
 }
 
+/// The measurements that cannot fall if their period is extended.
+pub(crate) const MONOTONIC: [&str; 12] = [
+    "write_pause",
+    "read_pause",
+    "step_time",
+    "elections",
+    "leader_changes",
+    "leader_watches_ended",
+    "leader_watch_end_time",
+    "exit_time",
+    "forced_exits",
+    "held_connections",
+    "held_goroutines",
+    "held_watchers",
+];
+
 /// Looks up a measurement by name, and returns its position in the table too.
 pub(crate) fn find(name: &str) -> Option<(usize, &'static Definition)> {
     let mut definitions = DEFINITIONS.iter().enumerate();

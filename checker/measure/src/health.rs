@@ -48,7 +48,7 @@ pub(crate) fn read(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings
             let count = within.clone().count();
             let ok = within.filter(|probe| probe.status == Some(200)).count();
             if count > 0 {
-                readings.add(name, window, Some(member), ok as f64 / count as f64);
+                readings.add_ratio(name, window, Some(member), (ok as f64, count as f64));
             }
         }
     }

@@ -5,18 +5,38 @@ use std::collections::BTreeMap;
 use api::errors::messages;
 use checker::history::{Outcome, Response};
 use checker::run::Run;
+use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineDelays;
 use crate::readings::Readings;
+use crate::segment_start;
 use crate::windows::{Interval, Window, Windows};
+
+/// The state at the start of a segment. Zero stands for unknown.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Leadership {
+    term: u64,
+    /// The last leader's term and ID.
+    leader: (u64, u64),
+}
+
+impl Leadership {
+    pub(crate) fn after(self, run: &Run<'_>) -> Self {
+        Self {
+            term: terms(run, self.term).last().map_or(0, |(_, term)| *term),
+            leader: leader_changes(run, self.leader).1,
+        }
+    }
+}
 
 pub(crate) fn read(
     run: &Run<'_>,
+    start: Leadership,
     windows: &Windows<'_>,
     delays: &MachineDelays,
     readings: &mut Readings,
 ) {
-    let (terms, leader_changes) = (terms(run), leader_changes(run));
+    let (terms, leader_changes) = (terms(run, start.term), leader_changes(run, start.leader).0);
     let watches = leader_watches(run);
     for window in windows.all() {
         for (name, counter) in [("elections", &terms), ("leader_changes", &leader_changes)] {
@@ -42,10 +62,11 @@ fn growth(counter: &Counter, interval: Interval) -> Option<u64> {
 }
 
 /// The highest raft term in any response so far. Empty for a store that reports no terms.
-fn terms(run: &Run<'_>) -> Counter {
+fn terms(run: &Run<'_>, at_start: u64) -> Counter {
     let responses = run.ops.iter();
     let mut terms: Counter = responses
         .filter_map(|op| Some((op.ret?, op.response()?.header()?.raft_term)))
+        .chain([(0, at_start)])
         .collect();
     terms.sort_unstable();
     let mut highest = 0;
@@ -58,8 +79,8 @@ fn terms(run: &Run<'_>) -> Counter {
 }
 
 /// The number of leader changes so far. Only the first Status of each new term counts, since members that lag behind
-/// still name an earlier leader.
-fn leader_changes(run: &Run<'_>) -> Counter {
+/// still name an earlier leader. Also returns the last leader's term and ID.
+fn leader_changes(run: &Run<'_>, at_start: (u64, u64)) -> (Counter, (u64, u64)) {
     let statuses = run
         .asked()
         .filter_map(|asked| match asked.outcome.response()? {
@@ -68,7 +89,7 @@ fn leader_changes(run: &Run<'_>) -> Counter {
             }
             _ => None,
         });
-    let mut statuses: Vec<_> = statuses.collect();
+    let mut statuses: Vec<_> = statuses.chain([(0, at_start.0, at_start.1)]).collect();
     statuses.sort_unstable();
     let (mut last_term, mut last_leader) = (0, 0);
     let mut changes = Counter::new();
@@ -80,7 +101,7 @@ fn leader_changes(run: &Run<'_>) -> Counter {
             (last_term, last_leader) = (term, leader);
         }
     }
-    changes
+    (changes, (last_term, last_leader))
 }
 
 struct LeaderWatch {
@@ -94,19 +115,22 @@ fn leader_watches<'a>(run: &Run<'a>) -> BTreeMap<&'a str, Vec<LeaderWatch>> {
     let mut by_member: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let writes = run.traffic().iter().filter(|op| op.request.writes());
     let last_write = writes.map(|op| op.call).max().unwrap_or(0);
+    let (start, still_open) = (segment_start(run), run.boundary().map(|_| u64::MAX));
     for watch in run
         .watches
         .iter()
         .filter(|watch| watch.request.require_leader)
     {
-        if let Some((created, ended)) = watch.messages.first().zip(watch.op.ret) {
+        let inherited = (watch.op.call < start).then_some(start);
+        let created = inherited.or(watch.messages.first().map(|message| message.at));
+        if let Some((created, ended)) = created.zip(watch.op.ret.or(still_open)) {
             let lasted = watch.op.response().is_some() && ended >= last_write;
             let ended = if lasted { u64::MAX } else { ended };
             by_member
                 .entry(watch.op.member)
                 .or_default()
                 .push(LeaderWatch {
-                    open: Interval::new(created.at, ended),
+                    open: Interval::new(created, ended),
                     lost_leader: matches!(watch.op.outcome, Some(Outcome::Error { message, .. })
                     if messages::is_no_leader(message)),
                 });

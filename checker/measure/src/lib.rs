@@ -18,6 +18,7 @@ mod segments;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod totals;
 mod traffic;
 mod windows;
 
@@ -25,14 +26,15 @@ pub use catalog::{GROWTH, describe, names};
 pub use health::HEALTH_PATHS;
 pub use measurement::{Measurement, Measurements, Tolerance, Unit, Worse};
 pub use resources::{HTTP_PATHS, is_resource_family, is_settled, parse_metrics};
-pub use segments::SegmentSummary;
+pub use segments::{MemberUsage, SegmentSummary, segment_number, segment_start};
 pub use timeline::{Bucket, Latency, Timeline};
+pub use totals::Totals;
 pub use windows::is_wait;
 
 use checker::run::Run;
 
 use crate::machine::MachineDelays;
-use crate::readings::Readings;
+use crate::readings::{Reading, Readings};
 use crate::windows::Windows;
 
 /// The maximum number of steps whose measurements are listed, since a long run has thousands. Limits apply to all
@@ -41,25 +43,36 @@ const LISTED_STEPS_MAX: usize = 200;
 
 /// Computes all measurements that the records allow.
 pub fn measure(run: &Run<'_>) -> Measurements {
+    measure_after(run, &Totals::default())
+}
+
+/// Like [`measure`], for a long run up to the end of the segment `run`. Only this segment's steps are listed.
+pub fn measure_after(run: &Run<'_>, earlier: &Totals) -> Measurements {
     let mut windows = Windows::of(run);
     windows.steps.truncate(LISTED_STEPS_MAX);
     let delays = MachineDelays::of(run);
-    let readings = read_all(run, &windows, &delays).into_list();
+    let readings = read_all(run, &windows, &delays, earlier);
+    let (stalled, samples) = delays.count_stalls(earlier.stalls);
     Measurements {
         list: Vec::from_iter(readings.into_iter().map(|reading| reading.measurement)),
-        starved: delays.is_mostly_stalled(),
+        starved: stalled > samples / 2,
     }
 }
 
-fn read_all(run: &Run<'_>, windows: &Windows<'_>, delays: &MachineDelays) -> Readings {
-    let mut readings = Readings::default();
+fn read_all(
+    run: &Run<'_>,
+    windows: &Windows<'_>,
+    delays: &MachineDelays,
+    earlier: &Totals,
+) -> Vec<Reading> {
+    let mut readings = Readings::new(segment_number(run).is_some());
     traffic::read(run, windows, delays, &mut readings);
-    leadership::read(run, windows, delays, &mut readings);
+    leadership::read(run, earlier.leadership, windows, delays, &mut readings);
     exits::read(run, windows, delays, &mut readings);
     health::read(run, windows, &mut readings);
     resources::read_held(run, windows, &mut readings);
     resources::read(&resources::samples(run), &mut readings);
-    readings
+    readings.into_list_after(&earlier.traffic)
 }
 
 /// Converts nanoseconds to seconds.

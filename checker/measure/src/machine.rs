@@ -56,8 +56,16 @@ impl MachineDelays {
         interval.length().saturating_sub(delay)
     }
 
+    /// Whether a member stalled for a good part of an election timeout in or shortly before an interval, which can
+    /// cause an election.
+    pub(crate) fn may_explain(&self, interval: Interval, election_ms: u64) -> bool {
+        let election = election_ms.saturating_mul(1_000_000);
+        let lead_up = Interval::new(interval.from.saturating_sub(election), interval.until);
+        self.has_stall(lead_up, election / 2)
+    }
+
     /// Whether a member was stalled for at least `length` nanoseconds in a row during an interval.
-    pub(crate) fn has_stall(&self, interval: Interval, length: u64) -> bool {
+    fn has_stall(&self, interval: Interval, length: u64) -> bool {
         let mut stall = 0_u64;
         self.overlapping(interval).any(|sample| {
             stall = if is_stalled(sample) {
@@ -69,9 +77,13 @@ impl MachineDelays {
         })
     }
 
-    pub(crate) fn is_mostly_stalled(&self) -> bool {
+    /// Adds to the number of samples with a stall, and of all samples.
+    pub(crate) fn count_stalls(&self, earlier: (usize, usize)) -> (usize, usize) {
         let stalled = self.0.iter().filter(|sample| is_stalled(sample));
-        2 * stalled.count() > self.0.len()
+        (
+            earlier.0.saturating_add(stalled.count()),
+            earlier.1.saturating_add(self.0.len()),
+        )
     }
 
     /// The CPU time of all members during traffic; `None` if it was not sampled.

@@ -2,26 +2,43 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::catalog::{self, Members};
 use crate::machine::MachineDelays;
 use crate::measurement::Measurement;
 use crate::seconds;
+use crate::totals::Aggregate;
 use crate::windows::{Interval, Window};
 
 /// A measurement with the evidence that a limit needs.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Reading {
     pub(crate) measurement: Measurement,
     /// The value after discounting all delays that the test machine's load may have caused.
     pub(crate) undelayed: f64,
     /// The period in which the value was observed.
     pub(crate) interval: Interval,
+    pub(crate) aggregate: Aggregate,
+    /// Whether a stall of the machine in an earlier segment may explain the value.
+    pub(crate) has_stalled: bool,
 }
 
 #[derive(Default)]
-pub(crate) struct Readings(Vec<Reading>);
+pub(crate) struct Readings {
+    list: Vec<Reading>,
+    /// Whether the values will be aggregated with those of other segments.
+    pub(crate) is_of_segment: bool,
+}
 
 impl Readings {
+    pub(crate) fn new(is_of_segment: bool) -> Self {
+        Self {
+            list: Vec::new(),
+            is_of_segment,
+        }
+    }
+
     /// Adds a value. The name must be in the catalog.
     pub(crate) fn add(
         &mut self,
@@ -33,8 +50,8 @@ impl Readings {
         let Some((_, definition)) = catalog::find(name) else {
             unreachable!("{name} is not in the catalog")
         };
-        let index = self.0.len();
-        self.0.push(Reading {
+        let index = self.list.len();
+        self.list.push(Reading {
             measurement: Measurement {
                 name: name.to_owned(),
                 member: member.map(str::to_owned),
@@ -47,8 +64,21 @@ impl Readings {
             },
             undelayed: value,
             interval: window.interval,
+            aggregate: Aggregate::Sum,
+            has_stalled: false,
         });
-        &mut self.0[index]
+        &mut self.list[index]
+    }
+
+    /// Adds the quotient of two amounts.
+    pub(crate) fn add_ratio(
+        &mut self,
+        name: &str,
+        window: &Window<'_>,
+        member: Option<&str>,
+        (part, whole): (f64, f64),
+    ) {
+        self.add(name, window, member, part / whole).aggregate = Aggregate::Mean(whole);
     }
 
     /// Adds the length of the longest interval, if there is one.
@@ -71,12 +101,46 @@ impl Readings {
         }
         let reading = self.add(name, window, member, seconds(longest.length()));
         (reading.undelayed, reading.interval) = (seconds(undelayed), longest);
+        reading.aggregate = Aggregate::Max;
+    }
+
+    /// Like [`Self::into_list`], with the values of the traffic extended by those of earlier segments.
+    pub(crate) fn into_list_after(self, earlier: &[Reading]) -> Vec<Reading> {
+        let mut list = self.into_list();
+        if earlier.is_empty() {
+            return list;
+        }
+        for before in earlier {
+            let Measurement { name, member, .. } = &before.measurement;
+            let same = list.iter_mut().find(
+                |Reading {
+                     measurement: own, ..
+                 }| {
+                    own.step.is_none() && own.name == *name && own.member == *member
+                },
+            );
+            match same {
+                Some(reading) => reading.include(before),
+                None => list.push(before.clone()),
+            }
+        }
+        // The worst member differs between segments, so it is chosen again.
+        list.retain(|Reading { measurement, .. }| {
+            measurement.member.is_some()
+                || catalog::find(&measurement.name)
+                    .is_some_and(|(_, row)| row.members != Members::Min)
+        });
+        Self {
+            list,
+            is_of_segment: true,
+        }
+        .into_list()
     }
 
     /// All readings with the derived values of the cluster, ordered by step, catalog, name and member.
     pub(crate) fn into_list(self) -> Vec<Reading> {
         let mut groups: BTreeMap<_, Vec<Reading>> = BTreeMap::new();
-        for reading in self.0 {
+        for reading in self.list {
             let Measurement { name, step, .. } = &reading.measurement;
             let position = catalog::find(name).map(|(position, _)| position);
             let group = groups.entry((*step, position, name.clone()));
@@ -86,7 +150,9 @@ impl Readings {
         for ((_, _, name), mut group) in groups {
             group.sort_by(|a, b| a.measurement.member.cmp(&b.measurement.member));
             let members = catalog::find(&name).map(|(_, definition)| definition.members);
-            list.extend(members.and_then(|members| combine(&group, members)));
+            if group[0].measurement.member.is_some() {
+                list.extend(members.and_then(|members| combine(&group, members)));
+            }
             list.append(&mut group);
         }
         list

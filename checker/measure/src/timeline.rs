@@ -1,6 +1,7 @@
 //! Latency and throughput over time, in a fixed number of buckets.
 
 use checker::run::Run;
+use serde::{Deserialize, Serialize};
 
 use crate::seconds;
 use crate::traffic::{Call, RequestKind, calls, percentile};
@@ -19,7 +20,7 @@ pub struct Timeline {
     pub buckets: Vec<Bucket>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Bucket {
     /// Successful requests per second.
     pub succeeded: f64,
@@ -32,7 +33,7 @@ pub struct Bucket {
 }
 
 /// Latencies in seconds.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Latency {
     pub median: f64,
     pub max: f64,

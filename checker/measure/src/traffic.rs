@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use checker::history::{ErrorOrigin, Outcome, Request};
+use checker::history::{ErrorOrigin, Outcome, Purpose, Request};
 use checker::run::{Class, Op, Run};
 
 use crate::machine::MachineDelays;
 use crate::readings::Readings;
-use crate::seconds;
+use crate::totals::{Aggregate, Histogram};
 use crate::windows::{Interval, Window, Windows};
+use crate::{seconds, segment_start};
 
 /// The gRPC codes with which a store declines to serve: ResourceExhausted, Unavailable and DataLoss.
 const NOT_SERVING_CODES: [i32; 3] = [8, 14, 15];
@@ -36,7 +37,8 @@ pub(crate) struct Call<'a> {
 
 /// The completed client requests, in the order of their responses.
 pub(crate) fn calls<'a>(run: &Run<'a>) -> Vec<Call<'a>> {
-    let mut calls: Vec<_> = run.traffic().iter().filter_map(call_of).collect();
+    let (all, start) = (run.traffic().iter().filter_map(call_of), segment_start(run));
+    let mut calls = Vec::from_iter(all.filter(|call| call.interval.until >= start));
     calls.sort_by_key(|call| call.interval.until);
     calls
 }
@@ -125,9 +127,10 @@ fn read_rates(
     let rate = |ns: u64| succeeded / seconds(ns.max(1));
     let throughput = readings.add("throughput", traffic, None, rate(traffic.interval.length()));
     throughput.undelayed = rate(delays.undelayed(traffic.interval));
-    readings.add("error_ratio", traffic, None, unserved / calls.len() as f64);
+    throughput.aggregate = Aggregate::Mean(traffic.interval.length() as f64);
+    readings.add_ratio("error_ratio", traffic, None, (unserved, calls.len() as f64));
     if let Some(cpu) = delays.cpu_time().filter(|_| succeeded > 0.0) {
-        readings.add("cpu_per_request", traffic, None, seconds(cpu) / succeeded);
+        readings.add_ratio("cpu_per_request", traffic, None, (seconds(cpu), succeeded));
     }
 }
 
@@ -161,8 +164,18 @@ pub(crate) fn add_percentile(
         .map(|interval| (interval.length(), delays.undelayed(*interval)))
         .unzip();
     let value = percentile(&mut lengths, percent);
-    if let Some((value, undelayed)) = value.zip(percentile(&mut undelayed, percent)) {
-        readings.add(name, window, None, seconds(value)).undelayed = seconds(undelayed);
+    let Some((value, discounted)) = value.zip(percentile(&mut undelayed, percent)) else {
+        return;
+    };
+    let is_aggregated = readings.is_of_segment && window.step.is_none();
+    let reading = readings.add(name, window, None, seconds(value));
+    reading.undelayed = seconds(discounted);
+    if is_aggregated {
+        reading.aggregate = Aggregate::Percentile {
+            percent: percent as u64,
+            values: Histogram::of(&lengths),
+            undelayed: Histogram::of(&undelayed),
+        };
     }
 }
 
@@ -172,11 +185,14 @@ pub(crate) fn percentile(values: &mut [u64], percent: usize) -> Option<u64> {
     Some(*values.select_nth_unstable(rank).1)
 }
 
-/// The times at which `clients_pause` steps stopped the clients from sending.
+/// The times at which `clients_pause` steps or attempts to end a segment stopped the clients from sending.
 fn client_suspensions(run: &Run<'_>) -> Vec<u64> {
     let steps = Windows::of(run).steps.into_iter();
     let is_pause = |window: &Window<'_>| matches!(window.step, Some((_, "clients_pause")));
-    Vec::from_iter(steps.filter(is_pause).filter_map(|window| window.done))
+    let mut times = Vec::from_iter(steps.filter(is_pause).filter_map(|window| window.done));
+    times.extend(run.asked_for(Purpose::Boundary).map(|asked| asked.at));
+    times.sort_unstable();
+    times
 }
 
 /// The intervals in which a client was waiting and no request of this kind succeeded, in order and disjoint.
@@ -239,9 +255,15 @@ fn pause_within(gap: Interval, members: &BTreeMap<&str, MemberWaits>) -> Interva
     let is_active =
         |member: &&MemberWaits| member.active.from <= gap.until && member.active.until >= gap.from;
     let active = members.values().filter(is_active);
-    let mut starts: Vec<_> = active.map(|member| member.earliest).collect();
-    starts.sort_unstable();
-    let start = starts.get(1).or(starts.first()).copied();
+    let mut starts = active.map(|member| member.earliest);
+    let start = match (starts.next(), starts.next()) {
+        (Some(a), Some(b)) => {
+            let lowest_two =
+                |(first, second): (u64, u64), at: u64| (first.min(at), at.clamp(first, second));
+            Some(starts.fold((a.min(b), a.max(b)), lowest_two).1)
+        }
+        (only, _) => only,
+    };
     Interval::new(
         start.unwrap_or(gap.until).clamp(gap.from, gap.until),
         gap.until,

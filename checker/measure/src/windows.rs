@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use checker::history::{FaultAction, FaultPhase, FaultRecord, Phase};
 use checker::run::Run;
+use serde::{Deserialize, Serialize};
 
 /// A period of time, in nanoseconds since the run's start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Interval {
     pub(crate) from: u64,
     pub(crate) until: u64,
@@ -41,6 +42,8 @@ pub(crate) struct Window<'a> {
     pub(crate) interval: Interval,
     /// When the step succeeded.
     pub(crate) done: Option<u64>,
+    /// Whether the end of a segment cut the window short.
+    pub(crate) is_cut: bool,
 }
 
 pub(crate) struct Windows<'a> {
@@ -75,7 +78,11 @@ pub fn is_wait(action: &str) -> bool {
 pub(crate) fn traffic_interval(run: &Run<'_>) -> Option<Interval> {
     let from = run.phase_at(Phase::Traffic)?;
     let last_response = || run.traffic().iter().filter_map(|op| op.ret).max();
-    let until = run.phase_at(Phase::Heal).or_else(last_response)?;
+    let sealed = run.boundary().map(|boundary| boundary.since);
+    let until = run
+        .phase_at(Phase::Heal)
+        .or(sealed)
+        .or_else(last_response)?;
     Some(Interval::new(from, until))
 }
 
@@ -109,6 +116,7 @@ fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
                 targets,
                 interval: Interval::new(*at, traffic.until),
                 done: None,
+                is_cut: false,
             });
         } else if let Some(index) = running.remove(&key) {
             let window = &mut windows[index];
@@ -118,6 +126,9 @@ fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
             // A background step can outlast the start of the next step.
             window.interval.until = window.interval.until.max(*at);
         }
+    }
+    if let Some(last) = windows.last_mut() {
+        last.is_cut = run.boundary().is_some();
     }
     windows
 }

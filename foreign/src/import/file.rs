@@ -44,6 +44,10 @@ pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History
             let read = read_all(file).map_err(|error| wrong(&beside, error));
             let (observations, is_complete) = read?;
             history.recorded.observations.list = observations;
+            let mut records = history.recorded.observations.list.iter();
+            if records.any(|record| matches!(record, ObservationRecord::Continued { .. })) {
+                return Err(wrong(path, own_jsonl::LATER_SEGMENT));
+            }
             history.is_whole |= is_complete;
         }
         history.recorded.add_implied_requests();

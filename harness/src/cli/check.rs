@@ -10,7 +10,7 @@ use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
 use reports::quoted;
 use runner::run::archive::{Archive, TruncatedArchive};
 use runner::run::judging;
-use runner::run::measurements;
+use runner::run::{measurements, segments};
 use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::usage::usage;
 use triage::rerun::run_directory;
@@ -158,6 +158,8 @@ fn in_archives() -> Vec<&'static str> {
         "plan.toml",
         "verdict.json",
         judging::TEST_RECORD,
+        segments::START,
+        segments::SUMMARIES,
         "history.jsonl",
         "faults.jsonl",
         "observations.jsonl",

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use checker::verdict::Verdict;
 use clap::Args as ClapArgs;
 use runner::run::judging::read_verdict;
-use runner::run::run_dir;
+use runner::run::{run_dir, segments};
 use runner::system::console::outln;
 use runner::system::size::parse_size;
 use runner::system::usage::usage;
@@ -81,7 +81,11 @@ fn may_be_violated(dir: &Path) -> bool {
         Ok(judgement) => {
             judgement.verdict == Verdict::Violated || judgement.broken().next().is_some()
         }
-        Err(_) => dir.join("verdict.json").try_exists().unwrap_or(true),
+        Err(_) if dir.join("verdict.json").try_exists().unwrap_or(true) => true,
+        // An interrupted run has only the verdicts of its sealed segments.
+        Err(_) => segments::kept(dir)
+            .iter()
+            .any(|(_, segment)| may_be_violated(segment)),
     }
 }
 
@@ -115,6 +119,21 @@ fn bytes(dir: &Path) -> anyhow::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn verdicts_and_added_files_of_segments_keep_a_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let segment = dir.path().join("segments/000007");
+        std::fs::create_dir_all(&segment).unwrap();
+        let kept = ["history.jsonl.gz", "verdict.json", "notes.txt"].map(|name| {
+            std::fs::write(segment.join(name), "").unwrap();
+            (
+                may_be_violated(dir.path()),
+                run_dir::added_file(dir.path()).is_some(),
+            )
+        });
+        assert_eq!(kept, [(false, false), (true, false), (true, true)]);
+    }
 
     #[test]
     fn a_verdict_that_cannot_be_read_may_be_a_violation() {

@@ -47,7 +47,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             "{dir} is not a directory or an archive: pass one that contains runs, or create a run with gauntlet run steady"
         )));
     }
-    if args.dir.join("plan.toml").exists() {
+    if args.dir.join("plan.toml").exists()
+        && !args.dir.join(runner::run::segments::SEGMENTS_DIR).exists()
+    {
         return Err(usage(format!(
             "{dir} is one run: open its report.html, or pass its parent directory"
         )));

@@ -3,6 +3,7 @@
 //! To prevent DNS rebinding attacks, the `Host` header must name loopback. Reports may be untrusted, so they are
 //! served with a content security policy that forbids all network access.
 
+mod segments;
 mod shelf;
 
 use std::convert::Infallible;
@@ -24,6 +25,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use reports::browse::{self, Search};
+use runner::run::segments::{SUMMARIES, run_of};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
@@ -46,7 +48,8 @@ const FILES: [(&str, &str); 4] = [
 ];
 
 /// The files that are extracted from an archive: those that are served, and those that the index reads.
-pub(crate) const ARCHIVE_FILES: [&str; 11] = [
+pub(crate) const ARCHIVE_FILES: [&str; 12] = [
+    SUMMARIES,
     "report.html",
     "index.html",
     "log",
@@ -171,7 +174,7 @@ fn file(shelf: &RunIndex, path: &str) -> HttpResponse {
     let kind = FILES.into_iter().find(|(end, _)| path.ends_with(end));
     let opened = kind.and_then(|(_, kind)| Some((kind, shelf.open(path.trim_start_matches('/'))?)));
     let Some((kind, file)) = opened else {
-        return not_found("There is no such page.");
+        return segment_report(shelf, path);
     };
     let chunks = stream::try_unfold(file, |file| async {
         let read = move || {
@@ -187,10 +190,27 @@ fn file(shelf: &RunIndex, path: &str) -> HttpResponse {
     respond(StatusCode::OK, kind, body, FILE_POLICY)
 }
 
+/// Renders the report of a sealed segment, which a run does not write.
+fn segment_report(shelf: &RunIndex, path: &str) -> HttpResponse {
+    let dir = path.trim_start_matches('/').strip_suffix("/report.html");
+    let Some(dir) = dir.filter(|dir| run_of(dir.as_ref()).is_some()) else {
+        return not_found("There is no such page.");
+    };
+    match shelf.segment_report(dir) {
+        Some(report) => html(StatusCode::OK, report, FILE_POLICY),
+        None => not_found(
+            "This segment is not checked yet, or its records are missing. If it is in an archive, unpack that first.",
+        ),
+    }
+}
+
 fn page(code: StatusCode, page: String) -> HttpResponse {
-    let body = Full::<Bytes>::from(page).map_err(|never| match never {});
     // The page sets the rest of its policy itself.
-    let policy = "frame-ancestors 'none'";
+    html(code, page, "frame-ancestors 'none'")
+}
+
+fn html(code: StatusCode, page: String, policy: &'static str) -> HttpResponse {
+    let body = Full::<Bytes>::from(page).map_err(|never| match never {});
     respond(
         code,
         "text/html; charset=utf-8",

@@ -21,6 +21,7 @@ use reports::Story;
 use reports::browse::{self, Entry, Going, Hunt, Search, Side};
 use reports::suite::{Outcome, Suite};
 use runner::run::run_dir;
+use runner::run::segments::{SEGMENTS_DIR, SUMMARIES};
 use scenarios::plan::Plan;
 
 /// Maximum number of runs listed. The newest are kept.
@@ -29,7 +30,7 @@ const DIRS_MAX: usize = 200_000;
 const FINDS_MAX: usize = 200;
 const DEPTH_MAX: usize = 32;
 /// A directory with a plan and one of these files is a run directory, whatever its name.
-const RUN_FILES: [&str; 3] = ["faults.jsonl", "verdict.json", "story.json"];
+const RUN_FILES: [&str; 4] = [SEGMENTS_DIR, "faults.jsonl", "verdict.json", "story.json"];
 /// Maximum size of a file that is read into memory, in bytes.
 const FILE_MAX: u64 = 16 << 20;
 /// How many bytes are read from the end of a `.jsonl` file that a run is still writing.
@@ -37,8 +38,8 @@ const TAIL: u64 = 1 << 19;
 const TEXT_MAX: usize = 300;
 
 pub(crate) struct RunIndex {
-    root: PathBuf,
-    place: String,
+    pub(super) root: PathBuf,
+    pub(super) place: String,
     known: Mutex<HashMap<String, CachedRuns>>,
 }
 
@@ -144,13 +145,14 @@ impl RunIndex {
         let plan = self.plan(dir);
         let faults = self.tail::<FaultRecord>(&join_path(dir, "faults.jsonl"));
         let observations = self.tail::<ObservationRecord>(&join_path(dir, "observations.jsonl"));
-        let page = browse::going(&Going {
+        let going = Going {
             run: &run,
             dir: &format!("{}/{dir}", self.place.trim_end_matches('/')),
             planned_ms: plan.map(|plan| plan.traffic.time_ms),
             faults: &faults,
             observations: &observations,
-        });
+        };
+        let page = browse::going_with_segments(&going, &self.sealed_segments(dir));
         Some(RunPage::Page(page))
     }
 
@@ -193,7 +195,7 @@ impl RunIndex {
         Plan::from_toml("plan.toml", &text).ok()
     }
 
-    fn judgement(&self, dir: &str) -> Option<Judgement> {
+    pub(super) fn judgement(&self, dir: &str) -> Option<Judgement> {
         Judgement::read(&self.read(&join_path(dir, "verdict.json"))?).ok()
     }
 
@@ -325,7 +327,9 @@ impl RunIndex {
                 .read_until(b'\n', &mut first)
                 .ok()?;
             match FaultRecord::read(&first).ok()? {
-                FaultRecord::Header(header) => Some(header.clock.wall_unix_ns / 1_000_000_000),
+                FaultRecord::Header(header) => {
+                    Some(header.clock.wall_unix_ns.saturating_sub(header.clock.at) / 1_000_000_000)
+                }
                 _ => None,
             }
         };
@@ -402,6 +406,11 @@ impl RunIndex {
         let going = run_dir::claim(&self.root.join(&place.dir)).is_err();
         let (outcome, sentence) = if going {
             (None, "It is running.")
+        } else if self.open(&join_path(&place.dir, SUMMARIES)).is_some() {
+            (
+                Some(Outcome::Undecided),
+                "It was interrupted; its sealed segments have verdicts.",
+            )
         } else {
             (
                 Some(Outcome::Undecided),

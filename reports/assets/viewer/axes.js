@@ -1,7 +1,7 @@
 // The figure's layout and time axis. From the top: curves, leaders, faults, findings, and each member's marks and lanes.
 import { run } from "./data.js";
 import { state } from "./state.js";
-import { moment, sourceOf } from "./words.js";
+import { count, moment, sourceOf } from "./words.js";
 /** @import { Row } from "./data.js" */
 /** @import { Paint } from "./paint.js" */
 
@@ -18,7 +18,8 @@ export const ROOM = { axis: 22, top: 36, right: 8, track: 18, lane: 12, labelled
  * @param {number} plot The height of the curves.
  */
 export function layout(width, plot) {
-  const [from, until] = state.view, narrow = width < 600, left = narrow ? 54 : 64;
+  const [from, until] = state.view, narrow = width < 600, highest = run.curves.at(-1)?.revision.at(-1) ?? 0;
+  const left = Math.max(narrow ? 54 : 64, 10 + 7 * Math.min(count(highest).length, 13));
   const scale = (width - left - ROOM.right) / (until - from), floor = ROOM.top + plot;
   return {
     from, until, plot, narrow, left, scale, floor,
@@ -75,7 +76,7 @@ const timeStep = (least) => (least <= 20e6 ? round(least) : LONG_STEPS.find((ste
 /** @type {(sheet: Sheet, paint: Paint) => void} */
 export function drawAxes(sheet, paint) {
   const { ctx, colour } = paint, { from, until, scale, left, right, narrow } = sheet;
-  const step = timeStep((narrow ? 60 : 96) / scale);
+  const step = timeStep((narrow && until < 3600e6 ? 60 : 96) / scale);
   ctx.textAlign = "center";
   for (let time = Math.ceil(from / step) * step; time <= until; time += step) {
     const x = sheet.x(time);

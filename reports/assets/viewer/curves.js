@@ -46,7 +46,7 @@ export function drawCurves(sheet, paint) {
     ctx.stroke();
   };
   // A dotted line bridges periods without data: a restart, or a revision that rose while the member did not respond.
-  const silence = Math.max(250e3, run.end / 1000);
+  const silence = Math.max(250e3, (run.end - run.start) / 1000);
   /** @type {(member: number, from: number[], until: number[]) => void} */
   const dotted = (member, from, until) => stroke(differs(member, until[0]), () => {
     ctx.moveTo(x(from[0]), y(from[1]));

@@ -51,6 +51,7 @@
  * @property {number[]} odd The indexes of the faulty members.
  * @property {number | null} since When they diverged.
  * @property {number | null} moment The time of the violation.
+ * @property {number} start When this segment of a long run began, or 0.
  * @property {number} end
  * @property {{ member: number, at: number[], revision: number[] }[]} curves
  * @property {{ member: string, term: number, from: number, until: number }[]} leaders
@@ -77,7 +78,7 @@ export async function load(packed) {
   for (const curve of run.curves) [curve.at, curve.revision] = [sums(curve.at), sums(curve.revision)];
   run.byKind = decodeRows(table);
   run.rows = [...run.byKind.values()].flat().sort((a, b) => a.at - b.at);
-  run.end = Math.max(run.end, run.rows.at(-1)?.at ?? 0, 1000);
+  run.end = Math.max(run.end, run.rows.at(-1)?.at ?? 0, run.start + 1000);
   run.marks = run.rows.filter(({ extra }) => extra?.mark);
   run.lanes = groupLanes(run.rows);
   run.lanes.forEach(({ rows }, lane) => rows.forEach((row) => (row.lane = lane)));

@@ -46,7 +46,7 @@ function shortcuts(row) {
   /** @param {"key" | "lease"} field */
   const distinct = (field) => [...new Set(subjects.flatMap((subject) => subject[field] ?? []))].slice(0, SHORTCUTS_MAX);
   /** @type {(label: string, filters: Filters) => Node} */
-  const filterBy = (label, filters) => button("", () => update({ filters, tabs: [], historyKey: null, view: [0, run.end] }), label);
+  const filterBy = (label, filters) => button("", () => update({ filters, tabs: [], historyKey: null, view: [run.start, run.end] }), label);
   return element("p", "shortcuts",
     button("", () => reveal(row), "Zoom here"),
     ...distinct("key").map((key) => button("", () => update({ historyKey: key }), `History of ${key}`)),

@@ -10,7 +10,7 @@ export const VIEW_KEYS = {
   "+": () => zoom(0.5),
   "=": () => zoom(0.5),
   "-": () => zoom(2),
-  0: () => update({ view: [0, run.end] }),
+  0: () => update({ view: [run.start, run.end] }),
   Enter: () => state.selected && reveal(state.selected),
   Escape: () => select(null),
 };
@@ -74,10 +74,10 @@ function stepInTime(direction) {
 /** @returns {Record<string, number[] | null>} */
 function presetViews() {
   const requests = run.rows.filter(({ client }) => client !== null), last = requests.at(-1);
-  const margin = Math.min(Math.max(run.end / 16, 10_000), 2e6);
+  const margin = Math.min(Math.max((run.end - run.start) / 16, 10_000), 2e6);
   return {
-    whole: [0, run.end],
-    traffic: last ? [requests[0].at, last.until] : null,
+    whole: [run.start, run.end],
+    traffic: last ? [Math.max(requests[0].at, run.start), last.until] : null,
     near: run.moment === null ? null : [run.moment - margin, run.moment + margin],
   };
 }
@@ -92,11 +92,11 @@ function listenToViewControls() {
     observers.push(() => (control.ariaPressed = String(clampView(view).join() === state.view.join())));
   }
   for (const control of selectAll("[data-zoom]")) control.onclick = () => zoom(Number(control.dataset.zoom));
-  const slider = /** @type {HTMLInputElement} */ (byId("place")), room = () => run.end - viewSpan();
-  slider.oninput = () => pan((slider.valueAsNumber / 1000) * room() - state.view[0]);
+  const slider = /** @type {HTMLInputElement} */ (byId("place")), room = () => run.end - run.start - viewSpan();
+  slider.oninput = () => pan(run.start + (slider.valueAsNumber / 1000) * room() - state.view[0]);
   observers.push(() => {
     slider.disabled = room() < 1;
-    if (!slider.disabled) slider.valueAsNumber = (state.view[0] / room()) * 1000;
+    if (!slider.disabled) slider.valueAsNumber = ((state.view[0] - run.start) / room()) * 1000;
   });
   byId("views").hidden = false;
 }

@@ -14,7 +14,7 @@ function readLink() {
   const [from, until] = (params.get("time") ?? "").split("-").map((seconds) => Number(seconds) * 1e6);
   const [kind, number] = (params.get("row") ?? "").split("-");
   update({
-    view: from < until ? [from, until] : [0, run.end],
+    view: from < until ? [from, until] : [run.start, run.end],
     tabs: (params.get("show") ?? "").split(",").filter((tab) => run.byKind.has(tab)),
     filters: Object.fromEntries([...params].filter(([name]) => Object.hasOwn(FILTERS, name))),
     selected: findRow([kind, Number(number)]),
@@ -28,7 +28,7 @@ const isViewLink = () => location.hash.includes("=");
 function writeLink() {
   const { view, tabs, filters, selected, historyKey } = state;
   const parts = {
-    time: viewSpan() < run.end ? view.map((edge) => edge / 1e6).join("-") : "",
+    time: viewSpan() < run.end - run.start ? view.map((edge) => edge / 1e6).join("-") : "",
     show: tabs.join(","),
     ...filters,
     history: historyKey ?? "",

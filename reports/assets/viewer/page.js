@@ -1,6 +1,6 @@
 // Starts the viewer.
-import { load } from "./data.js";
-import { byId } from "./dom.js";
+import { load, run } from "./data.js";
+import { byId, selectAll } from "./dom.js";
 import { startExplorer } from "./explorer.js";
 import { figure, startFigure } from "./figure.js";
 import { startInput } from "./input.js";
@@ -8,6 +8,9 @@ import { startLink } from "./link.js";
 
 async function start() {
   await load(byId("run-data").textContent);
+  if (run.end >= 600e6) byId("explorer").style.setProperty("--time-width", "96px");
+  // Only `gauntlet serve` renders the reports of other segments on demand.
+  for (const links of selectAll("[data-served]")) links.hidden = !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
   startExplorer();
   startInput();
   startLink();

@@ -29,16 +29,19 @@ export function update(changes) {
 
 /** @param {number[]} view */
 export function clampView([from, until]) {
-  const span = Math.round(Math.min(Math.max(until - from, 200), run.end));
-  const start = Math.round(Math.min(Math.max(from, 0), run.end - span));
+  const span = Math.round(Math.min(Math.max(until - from, 200), run.end - run.start));
+  const start = Math.round(Math.min(Math.max(from, run.start), run.end - span));
   return [start, start + span];
 }
 
 export const viewSpan = () => state.view[1] - state.view[0];
 export const isFiltered = () => Object.values(state.filters).some(Boolean);
 
-/** @param {Row} row */
-export const isInView = ({ at, until }) => until >= state.view[0] && at <= state.view[1];
+/**
+ * A row from an earlier segment is listed at the start of this one.
+ * @param {Row} row
+ */
+export const isInView = ({ at, until }) => Math.max(until, run.start) >= state.view[0] && at <= state.view[1];
 
 /** @param {Row} row */
 export const isInTabs = (row) => !state.tabs.length || state.tabs.includes(tabOf(row));

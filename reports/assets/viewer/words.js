@@ -4,7 +4,7 @@
 export const count = new Intl.NumberFormat("en").format;
 
 /**
- * `2.36 s`, or `12:05` in a long run; as many digits as `step` needs.
+ * `2.36 s`, or `12:05` and `7:00:13` in a long run; as many digits as `step` needs.
  * @param {number} time
  */
 export function moment(time, step = 100) {
@@ -12,7 +12,8 @@ export function moment(time, step = 100) {
   if (time < 120e6) return (time / 1e6).toFixed(digits) + " s";
   const rounded = Math.round(time / 1e6 * 10 ** digits) / 10 ** digits;
   const seconds = (rounded % 60).toFixed(digits).padStart(digits ? digits + 3 : 2, "0");
-  return `${Math.floor(rounded / 60)}:${seconds}`;
+  const minutes = Math.floor(rounded / 60);
+  return minutes < 60 ? `${minutes}:${seconds}` : `${Math.floor(minutes / 60)}:${String(minutes % 60).padStart(2, "0")}:${seconds}`;
 }
 
 /** @param {number} time */

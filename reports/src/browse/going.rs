@@ -7,7 +7,8 @@ use maud::{Markup, html};
 
 use super::{Entry, page};
 use crate::document::url_encode;
-use crate::{clip, clock, commands, faults};
+use crate::page::whole_run;
+use crate::{SealedSegments, clip, clock, commands, faults};
 
 const FAULTS_MAX: usize = 12;
 const REFRESH_SECONDS: u32 = 1;
@@ -37,6 +38,11 @@ struct MemberState {
 }
 
 pub fn going(going: &Going<'_>) -> String {
+    going_with_segments(going, &SealedSegments::default())
+}
+
+/// Like [`going()`], with the verdicts and plots of the sealed segments.
+pub fn going_with_segments(going: &Going<'_>, sealed: &SealedSegments) -> String {
     let run = going.run;
     let on = format!("{} on {}", run.scenario, run.store);
     let under_way = run.outcome.is_none();
@@ -47,6 +53,7 @@ pub fn going(going: &Going<'_>) -> String {
             @if !under_way { p { "The run stopped before it was checked." } (check_command(going.dir)) }
             (members(going))
             (done(going))
+            (whole_run::served_section(sealed, run.dir.as_deref().unwrap_or_default()))
         }
     };
     page(&on, under_way.then_some(REFRESH_SECONDS), &body)
@@ -143,6 +150,7 @@ fn members(going: &Going<'_>) -> Markup {
 fn log(run: &Entry, member: &str) -> String {
     let names = run.dir.iter().flat_map(|dir| dir.split('/'));
     let names: Vec<_> = names
+        .filter(|name| !name.is_empty())
         .chain(["members", member, "log"])
         .map(url_encode)
         .collect();

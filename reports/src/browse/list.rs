@@ -117,7 +117,7 @@ fn row(run: &Entry) -> Markup {
                 }
                 @if !run.bugs.is_empty() { " " span.small { (run.bugs.join(", ")) } }
             }
-            td.took { @if run.took_ms > 0 { (format!("{:.1} s", run.took_ms as f64 / 1e3)) } }
+            td.took { @if run.took_ms > 0 { (crate::clock::run_length(run.took_ms.saturating_mul(1_000_000))) } }
         }
     }
 }

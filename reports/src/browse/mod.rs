@@ -11,7 +11,7 @@ mod pair;
 use checker::verdict::{Exit, Verdict};
 use maud::{Markup, html};
 
-pub use going::{Going, going};
+pub use going::{Going, going, going_with_segments};
 pub use hunts::{Find, Hunt};
 pub use list::list;
 pub use pair::{Side, pair};
@@ -23,6 +23,7 @@ use crate::{Story, clock};
 const STYLE: &str = concat!(
     include_str!("../../assets/theme.css"),
     include_str!("../../assets/browse.css"),
+    include_str!("../../assets/plots.css"),
 );
 const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/browse.js"));
 

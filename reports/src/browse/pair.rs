@@ -33,7 +33,7 @@ pub fn pair(sides: [Side<'_>; 2]) -> String {
         ("Seed", runs.map(|run| run.seed.clone())),
         (
             "Took",
-            runs.map(|run| format!("{:.1} s", run.took_ms as f64 / 1e3)),
+            runs.map(|run| crate::clock::run_length(run.took_ms.saturating_mul(1_000_000))),
         ),
         ("Requests", sides.map(requests)),
     ];

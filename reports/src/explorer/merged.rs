@@ -10,13 +10,13 @@ use super::row::{Kind, Row, RowId, Severity};
 /// The approximate number of merged rows.
 const ROWS: u64 = 20_000;
 
-/// One row for each client's requests within one slice of a run that lasts until `end`.
-pub(super) fn rows<'a>(ops: &[&Op<'a>], end: u64) -> Vec<Row<'a>> {
+/// One row for each client's requests within one slice of a run that lasts `length` nanoseconds.
+pub(super) fn rows<'a>(ops: &[&Op<'a>], length: u64) -> Vec<Row<'a>> {
     let mut lanes: BTreeMap<_, Vec<&Op<'a>>> = BTreeMap::new();
     for op in ops.iter().filter(|op| op.client.is_some()) {
         lanes.entry((op.client, op.member)).or_default().push(op);
     }
-    let slice = (end / ROWS + 1) * lanes.len() as u64;
+    let slice = (length / ROWS + 1) * lanes.len() as u64;
     let groups = lanes
         .values()
         .flat_map(|lane| lane.chunk_by(|a, b| a.call / slice == b.call / slice));

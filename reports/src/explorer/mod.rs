@@ -62,6 +62,7 @@ impl<'a> Explorer<'a> {
             .filter(|row| row.severity == Severity::Error);
         let mut interest: Vec<_> = violations.map(|row| row.at).chain(story.since).collect();
         let moment = story.since.or(interest.iter().copied().min());
+        let moment = moment.filter(|at| *at >= recorded.start);
         if interest.is_empty() {
             interest.extend(recorded.faults.iter().map(|fault| fault.from));
         }
@@ -96,7 +97,10 @@ impl<'a> Explorer<'a> {
             |op| requests::row(op, chars),
         );
         let unlisted: Vec<&Op<'_>> = requests.iter().map(|index| &run.ops[*index]).collect();
-        rows.extend(merged::rows(&unlisted, self.recorded.end));
+        rows.extend(merged::rows(
+            &unlisted,
+            self.recorded.end - self.recorded.start,
+        ));
 
         let messages = (WATCH_MESSAGES / divisor).fill(
             &mut rows,

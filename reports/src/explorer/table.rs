@@ -73,7 +73,8 @@ impl Deltas {
 
 impl<'a> Table<'a> {
     pub(super) fn new(mut rows: Vec<Row<'a>>, cited: &HashSet<RowId>, value_chars: usize) -> Self {
-        rows.sort_by_key(|row| row.id);
+        // Rows are large, and this sort moves each only once.
+        rows.sort_by_cached_key(|row| row.id);
         let mut table = Self::default();
         table.cited.extend(cited);
         table.cited.sort_unstable();

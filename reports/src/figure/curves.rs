@@ -23,7 +23,8 @@ pub(super) fn of(recorded: &Recorded<'_>, interest: &[u64]) -> Vec<Curve> {
     let mut seen: Vec<Vec<(u64, i64)>> = vec![Vec::new(); recorded.members.len()];
     for op in &recorded.run.ops {
         let revision = op.revision().filter(|revision| *revision > 0);
-        let (Some(revision), Some(ret)) = (revision, op.ret) else {
+        let (Some(revision), Some(ret)) = (revision, op.ret.filter(|at| *at >= recorded.start))
+        else {
             continue;
         };
         let member = recorded.members.iter().position(|name| *name == op.member);
@@ -45,7 +46,10 @@ pub(super) fn of(recorded: &Recorded<'_>, interest: &[u64]) -> Vec<Curve> {
             starts.get(next).is_none_or(|at| *at >= b.0)
         };
         for life in seen.chunk_by(same_process) {
-            curves.push(curve(member, &downsample(life, interest, recorded.end)));
+            curves.push(curve(
+                member,
+                &downsample(life, interest, recorded.end - recorded.start),
+            ));
         }
     }
     curves
@@ -53,10 +57,10 @@ pub(super) fn of(recorded: &Recorded<'_>, interest: &[u64]) -> Vec<Curve> {
 
 /// Converts observed revisions to curve points: computes their running maximum and drops redundant points. If too many
 /// remain, keeps one per time bucket.
-fn downsample(seen: &[(u64, i64)], interest: &[u64], end: u64) -> Vec<(u64, i64)> {
+fn downsample(seen: &[(u64, i64)], interest: &[u64], length: u64) -> Vec<(u64, i64)> {
     let bucket = match seen.len() {
         ..=POINTS_MAX => 1,
-        _ => end / POINTS_MAX as u64 + 1,
+        _ => length / POINTS_MAX as u64 + 1,
     };
     let near = |at: u64| {
         let next = interest.partition_point(|moment| moment + NEAR < at);

@@ -34,6 +34,7 @@ struct Figure<'a> {
     since: Option<u64>,
     /// The time of the violation.
     moment: Option<u64>,
+    start: u64,
     end: u64,
     curves: Vec<Curve>,
     leaders: Vec<Leadership<'a>>,
@@ -64,6 +65,7 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
         odd: story.odd.iter().filter_map(place).collect(),
         since: story.since.map(us),
         moment: explorer.moment.map(us),
+        start: us(recorded.start),
         end: us(recorded.end),
         curves: curves::of(recorded, &explorer.interest),
         leaders: leaders::of(recorded, &files.logs),
@@ -84,7 +86,7 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
 
 fn compress(figure: &Figure<'_>) -> String {
     let json = serde_json::to_vec(figure).expect("serializing to memory cannot fail");
-    let mut packer = GzEncoder::new(Vec::new(), Compression::new(5));
+    let mut packer = GzEncoder::new(Vec::new(), Compression::new(3));
     packer
         .write_all(&json)
         .expect("writing to memory cannot fail");

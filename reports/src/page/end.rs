@@ -22,7 +22,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let held = Contents::of(recorded, KEYS_MAX);
     html! {
         section.end aria-labelledby="end-head" {
-            h2 #end-head { "At the end" }
+            h2 #end-head { "At " (recorded.describe_end()) }
             @if rows.is_empty() {
                 p.small { "The run ended before the final reads." }
             } @else {

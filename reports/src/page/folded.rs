@@ -6,6 +6,7 @@ use checker::history::Request;
 use checker::history::words::printable;
 use checker::run::{Class, Op};
 use maud::{Markup, html};
+use measure::Measurements;
 use scenarios::plan::Network;
 
 use crate::faults::{FaultSpan, FaultState};
@@ -16,12 +17,16 @@ use crate::{carried, clip, clip_lines, clock};
 const ROWS_MAX: usize = 400;
 const LOG_LINES: usize = 60;
 
-pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
+pub(super) fn section(
+    recorded: &Recorded<'_>,
+    story: &Story,
+    measurements: &Measurements,
+) -> Markup {
     html! {
         section.more aria-label="More" {
             (exit_logs(recorded, story))
             (fold("Faults and other steps", &done(recorded)))
-            (fold("Measurements", &super::measurements::table(recorded)))
+            (fold("Measurements", &super::measurements::table(recorded, measurements)))
             (fold("Cluster, clients and seed", &settings(recorded, story)))
             (fold("Request outcomes and latency", &request_stats(recorded)))
             (fold("Signs of a problem in the harness", &evidence(recorded)))
@@ -78,6 +83,7 @@ fn done(recorded: &Recorded<'_>) -> Markup {
         @if faults.is_empty() {
             p.small {
                 @if planned == 0 { "The plan has no faults." }
+                @else if recorded.segment.is_some() { "This segment has no steps." }
                 @else { "None of the plan's " (planned) " steps was recorded." }
             }
         } @else {
@@ -85,7 +91,7 @@ fn done(recorded: &Recorded<'_>) -> Markup {
                 table.small { tbody { @for fault in faults.iter().take(ROWS_MAX) { (row(fault)) } } }
             }
             @if faults.len() > ROWS_MAX { p.small { (ROWS_MAX) " shown of " (faults.len()) ": see " code { "faults.jsonl" } "." } }
-            @if faults.len() < planned { p.small { (faults.len()) " of the plan's " (planned) " steps were recorded." } }
+            @if faults.len() < planned && recorded.segment.is_none() { p.small { (faults.len()) " of the plan's " (planned) " steps were recorded." } }
         }
     }
 }

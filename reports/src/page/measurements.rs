@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use measure::Measurement;
+use measure::{Measurement, Measurements};
 
 use crate::clip;
 use crate::recorded::Recorded;
@@ -11,8 +11,7 @@ use crate::recorded::Recorded;
 const ROWS_MAX: usize = 300;
 const MEMBERS_MAX: usize = 12;
 
-pub(super) fn table(recorded: &Recorded<'_>) -> Markup {
-    let measurements = measure::measure(recorded.run);
+pub(super) fn table(recorded: &Recorded<'_>, measurements: &Measurements) -> Markup {
     // Each kind of call in each step would crowd out the other rows.
     let is_listed = |value: &&Measurement| value.step.is_none() || !value.name.starts_with("call_");
     let listed: Vec<_> = measurements.without_metrics().filter(is_listed).collect();
@@ -25,6 +24,7 @@ pub(super) fn table(recorded: &Recorded<'_>) -> Markup {
         @if rows.is_empty() {
             p.small { "Nothing was measured." }
         } @else {
+            @if let Some(number) = recorded.segment { p.small { "Steps are those of segment " (number) ". The other values include all earlier segments." } }
             @if measurements.starved { p.small { "The machine was overloaded, so times say little about the store." } }
             div.scroll tabindex="0" role="region" aria-label="Measurements" {
                 table.small.numbers {

@@ -3,6 +3,7 @@
 //! The top shows the violation, whether it is known, how to reproduce it, and the proof. The timeline, the members'
 //! final state, the checks and the collapsed details follow.
 
+mod chart;
 mod checks;
 mod clients;
 mod command;
@@ -13,15 +14,17 @@ mod folded;
 mod measurements;
 mod plots;
 mod viewer;
+pub(crate) mod whole_run;
 
 use checker::history::words::printable;
 use checker::verdict::Verdict;
 use maud::{Markup, PreEscaped, html};
+use measure::Measurements;
 
 use crate::document::Document;
 use crate::recorded::Recorded;
 use crate::story::{Part, Story};
-use crate::{MemberFiles, Report, figure};
+use crate::{MemberFiles, Report, SealedSegments, figure};
 
 /// No report is larger than this, whatever the run.
 pub const PAGE_BYTES_MAX: usize = 10_000_000;
@@ -33,6 +36,23 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
 
 /// Like [`html()`], with the members' logs and Raft entries.
 pub fn html_with(report: &Report<'_>, story: &Story, files: &MemberFiles) -> String {
+    html_with_segments(
+        report,
+        story,
+        files,
+        &measure::measure(report.run),
+        &SealedSegments::default(),
+    )
+}
+
+/// Like [`html_with`], with the measurements and the sealed segments of the whole run.
+pub fn html_with_segments(
+    report: &Report<'_>,
+    story: &Story,
+    files: &MemberFiles,
+    measurements: &Measurements,
+    sealed: &SealedSegments,
+) -> String {
     let recorded = Recorded::new(report);
     let packed = figure::pack(&recorded, story, files);
     let body = html! {
@@ -43,11 +63,12 @@ pub fn html_with(report: &Report<'_>, story: &Story, files: &MemberFiles) -> Str
         (viewer::section(&recorded, story, &packed))
         (checks::violations(&recorded))
         (plots::section(&recorded))
+        (whole_run::section(&recorded, sealed))
         div.last {
             (end::section(&recorded, story))
             (checks::section(&recorded))
         }
-        (folded::section(&recorded, story))
+        (folded::section(&recorded, story, measurements))
     };
     around(&recorded, story, &body, &packed.data)
 }

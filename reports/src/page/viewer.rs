@@ -56,10 +56,16 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -
     html! {
         section.figure aria-labelledby="figure-head" {
             h2 #figure-head { (describe(story, &heading(recorded, story))) }
+            @if let Some(number) = recorded.segment {
+                p.small {
+                    "The timeline, the logs and the tables of faults and requests show segment " (number)
+                    ", from " (clock::moment(recorded.start)) " to " (clock::moment(recorded.end)) "."
+                }
+            }
             div.read {
                 span #note {}
                 span.views #views hidden {
-                    button type="button" data-view="whole" { "Whole run" }
+                    button type="button" data-view="whole" { @if recorded.segment.is_some() { "Whole segment" } @else { "Whole run" } }
                     button type="button" data-view="traffic" { "Traffic" }
                     button type="button" data-view="near" { "The moment" }
                     button type="button" data-zoom="0.5" aria-label="Zoom in" { "+" }
@@ -125,12 +131,17 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
         let rows = members::rows(recorded);
         rows.iter().any(|row| row.name == name && row.is_odd())
     };
-    match (story.odd.as_slice(), story.since) {
+    match (
+        story.odd.as_slice(),
+        story.since.filter(|at| *at >= recorded.start),
+    ) {
         ([odd], Some(at)) if differs(odd) && !is_about_outage(recorded.report.judgement) => {
             format!("{odd} diverged at {}", clock::moment(at))
         }
         (_, Some(at)) => format!("What happened at {}", clock::moment(at)),
-        _ => "The run".into(),
+        _ => recorded
+            .segment
+            .map_or("The run".into(), |number| format!("Segment {number}")),
     }
 }
 

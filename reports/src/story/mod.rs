@@ -79,6 +79,9 @@ pub struct Story {
     pub faults: u64,
     #[serde(default)]
     pub took: u64,
+    /// The number of a long run's segments. Added by [`Story::add_segments`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segments: Option<u32>,
     /// The result of the user's command, if this is a run of `gauntlet test`. That result then provides the headline
     /// and the exit code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -109,7 +112,11 @@ impl Story {
             bugs,
             command: commands::run_again(report),
             requests: report.run.traffic().len() as u64,
-            faults: crate::faults::count_effective(report.plan, &recorded.faults),
+            faults: crate::faults::count_effective_since(
+                report.plan,
+                &recorded.faults,
+                recorded.start,
+            ),
             took: recorded.end,
             ..Self::by_verdict(&effective_plan(report), judgement)
         };
@@ -120,7 +127,11 @@ impl Story {
             story.odd = odd(&recorded, check, finding);
             story.since = since(&recorded, check, finding, &story.odd);
             story.about = about::of(&recorded, check, finding, story.since);
-            story.proof = proof::of(&recorded, check.guarantee, finding);
+            // The records of a finding from an earlier segment are not at hand.
+            if finding.cited().next().is_some() || finding.at.is_none_or(|at| at >= recorded.start)
+            {
+                story.proof = proof::of(&recorded, check.guarantee, finding);
+            }
             if check.guarantee == Guarantee::Limits && check.findings.len() > 1 {
                 let more = count(check.findings.len() - 1, "more finding");
                 let about = format!("{} The report has {more} about limits.", story.about);
@@ -185,7 +196,9 @@ fn never_succeeded(run: &Run<'_>) -> Option<String> {
     let kinds = Vec::from_iter(
         counts.map(|(kind, failed)| format!("{kind} ({})", count(failed, "request"))),
     );
-    (!kinds.is_empty()).then(|| format!("Never succeeded: {}.", kinds.join(", ")))
+    // The request may have succeeded in an earlier segment.
+    (!kinds.is_empty() && run.carryover().is_none())
+        .then(|| format!("Never succeeded: {}.", kinds.join(", ")))
 }
 
 /// Describes the requests that the store rejected as not implemented, if there were any.
@@ -320,8 +333,12 @@ fn involves(finding: &Finding, members: &[String]) -> bool {
 /// A copy of the run's plan whose list of upgrade and downgrade targets keeps only the stores that a member was
 /// actually switched to.
 fn effective_plan(report: &Report<'_>) -> Plan {
-    let ran = report.run.swaps();
     let mut plan = report.plan.clone();
+    if report.run.carryover().is_some() {
+        // Members may have been switched in earlier segments.
+        return plan;
+    }
+    let ran = report.run.swaps();
     let steps = plan.steps.iter().enumerate();
     let stores: Vec<_> = steps
         .filter(|(index, _)| ran.get(index) == Some(&true))

@@ -202,7 +202,16 @@ fn held(recorded: &Recorded<'_>, odd: &[String]) -> Option<Proof> {
         None => String::new(),
     };
     Some(Proof {
-        lead: format!("Writes have stopped{same}. Yet {name} differs:"),
+        lead: match recorded
+            .run
+            .boundary()
+            .and_then(|boundary| boundary.revision)
+        {
+            Some(revision) => {
+                format!("Each member was read at revision {revision}. Yet {name} differs:")
+            }
+            None => format!("Writes have stopped{same}. Yet {name} differs:"),
+        },
         question: String::new(),
         requests,
     })

@@ -237,7 +237,24 @@ fn differ(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Op
             .iter()
             .any(|finding| is_any_of(finding, kinds))
     };
-    let others = others(recorded, &finding.odd);
+    let mut excluded = finding.odd.clone();
+    if recorded.run.boundary().is_some() {
+        // Faults may have kept members from being compared.
+        let is_unread = |name: &&&str| {
+            !recorded
+                .run
+                .asked_for(Purpose::ConvergenceContent)
+                .any(|asked| asked.member == **name && asked.outcome.response().is_some())
+        };
+        excluded.extend(
+            recorded
+                .members
+                .iter()
+                .filter(is_unread)
+                .map(ToString::to_string),
+        );
+    }
+    let others = others(recorded, &excluded);
     let data = has(&[FindingKind::Revision, FindingKind::Content]);
     if finding.odd.is_empty() {
         return data.then(|| format!("{others} have different data."));

@@ -9,6 +9,7 @@ use crate::catalog::{self, GROWTH, Members};
 use crate::measurement::label;
 use crate::readings::Reading;
 use crate::resources::at_start;
+use crate::totals::REMOVED_MEMBER;
 use crate::windows::{Interval, Window};
 
 /// Everything that limits are checked against.
@@ -26,6 +27,8 @@ pub(super) struct Case<'a> {
     pub(super) member: Option<&'a str>,
     /// The length of the period for which the step was measured, in nanoseconds.
     pub(super) window: Option<u64>,
+    /// Whether the end of a segment cut that period short.
+    pub(super) is_cut: bool,
     /// The measured value; `None` if it was not measured.
     pub(super) observed: Option<Observed<'a>>,
 }
@@ -33,6 +36,8 @@ pub(super) struct Case<'a> {
 pub(super) struct Observed<'a> {
     pub(super) value: f64,
     pub(super) undelayed: f64,
+    /// Whether a stall of the machine in an earlier segment may explain the value.
+    pub(super) has_stalled: bool,
     pub(super) interval: Interval,
     /// The first matching log line.
     pub(super) line: Option<&'a LogMatches>,
@@ -75,6 +80,7 @@ impl<'a> Evidence<'a> {
                 label: format!("{name} during {action}"),
                 member: None,
                 window: None,
+                is_cut: false,
                 observed: None,
             });
         }
@@ -107,6 +113,7 @@ impl<'a> Evidence<'a> {
         let is_of_each = catalog::find(name).is_some_and(|(_, definition)| {
             matches!(definition.members, Members::Max | Members::Min)
         });
+        let ends_with_step = name == "step_time" || name.starts_with("held_");
         let each = is_of_each.then_some(&MemberSelector::Each);
         let targets = window.map_or(&[][..], |window| window.targets);
         let members = select(limit.member.as_ref().or(each), known, targets);
@@ -117,9 +124,11 @@ impl<'a> Evidence<'a> {
                 label: label(name, member.name(), step),
                 member: member.name(),
                 window: window.map(|window| window.interval.length()),
+                is_cut: !ends_with_step && window.is_some_and(|window| window.is_cut),
                 observed: reading.map(|reading| Observed {
                     value: reading.measurement.value,
                     undelayed: reading.undelayed,
+                    has_stalled: reading.has_stalled,
                     interval: reading.interval,
                     line: None,
                 }),
@@ -131,7 +140,8 @@ impl<'a> Evidence<'a> {
     fn log_cases(&self, limit: &'a Limit) -> Vec<Case<'a>> {
         let text = limit.log.as_deref().unwrap_or_default();
         let logs = self.logs.iter().copied().filter(|log| log.text == text);
-        let known = logs.clone().map(|log| log.member.as_str()).collect();
+        let mut known = BTreeSet::from_iter(logs.clone().map(|log| log.member.as_str()));
+        known.remove(REMOVED_MEMBER);
         let case = |member: Selected<'a>| {
             let is_selected =
                 |log: &&LogMatches| member.is(None) || member.is(Some(log.member.as_str()));
@@ -145,9 +155,11 @@ impl<'a> Evidence<'a> {
                 label: format!("the number of lines with {text:?} in {whose}"),
                 member: member.name(),
                 window: None,
+                is_cut: false,
                 observed: end.map(|end| Observed {
                     value: count,
                     undelayed: count,
+                    has_stalled: false,
                     interval: Interval::new(0, end),
                     line: selected.find(|log| log.count > 0),
                 }),

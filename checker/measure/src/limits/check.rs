@@ -1,6 +1,8 @@
 //! Checks a run against its scenario's limits on measurements, such as the longest pause in writes, and reports whether
 //! the expectations that the scenario's steps state were met.
 
+use std::collections::BTreeMap;
+
 use checker::history::words::count;
 use checker::history::{
     Expectation, ExpectationOutcome, FaultPhase, FaultRecord, LogMatches, ObservationRecord,
@@ -18,7 +20,7 @@ use crate::machine::MachineDelays;
 use crate::measurement::Unit;
 use crate::readings::Readings;
 use crate::windows::{Interval, Windows};
-use crate::{catalog, read_all, resources, seconds};
+use crate::{Totals, catalog, read_all, resources, seconds};
 
 const ENGINE: &str = "stated-limits 1";
 
@@ -28,6 +30,8 @@ pub const NOT_CHECKED: &str = "not checked: ";
 
 /// The reason for skipping an expectation after a step has failed or an expectation was not met.
 pub const AFTER_FAILURE: &str = "an earlier step failed";
+
+const CUT_SHORT: &str = "a segment ended while the step was measured";
 
 /// Measured durations that cannot exceed the length of the period for which a step is measured.
 const CLIPPED: [&str; 3] = ["write_pause", "read_pause", "leader_watch_end_time"];
@@ -90,11 +94,36 @@ pub fn are_met_at_rest(
 
 /// Checks the guarantee `limits`. If there is nothing to check, the verdict is [`Verdict::NotRun`].
 pub fn check(run: &Run<'_>, settings: &Settings<'_>) -> CheckReport {
+    check_after(run, settings, &Totals::default())
+}
+
+/// Like [`check`], for a segment of a long run. A limit on the whole run is decided in the last segment, or as soon as
+/// it can no longer be met.
+pub fn check_after(run: &Run<'_>, settings: &Settings<'_>, earlier: &Totals) -> CheckReport {
+    evaluate(run, settings, earlier).report()
+}
+
+/// The value of [`Totals::step_limits`] after a segment.
+pub(crate) fn step_limits_after(
+    run: &Run<'_>,
+    settings: &Settings<'_>,
+    earlier: &Totals,
+) -> BTreeMap<usize, bool> {
+    if settings.applicable().all(|limit| limit.during.is_none()) {
+        return BTreeMap::new();
+    }
+    evaluate(run, settings, earlier).step_limits
+}
+
+fn evaluate(run: &Run<'_>, settings: &Settings<'_>, earlier: &Totals) -> LimitChecker {
     let (windows, delays) = (Windows::of(run), MachineDelays::of(run));
+    let readings = read_all(run, &windows, &delays, earlier);
     let mut checker = LimitChecker {
         election_ms: settings.election_ms,
-        delays: &delays,
-        is_complete: is_complete(run),
+        delays,
+        is_sealed: run.boundary().is_some(),
+        step_limits: earlier.step_limits.clone(),
+        is_complete: is_complete(run) && !earlier.has_failed_step,
         has_machine_problem: !run.exhaustion().is_empty(),
         violations: Vec::new(),
         doubts: Vec::new(),
@@ -108,20 +137,25 @@ pub fn check(run: &Run<'_>, settings: &Settings<'_>) -> CheckReport {
             _ => {}
         }
     }
-    let readings = read_all(run, &windows, &delays).into_list();
+
     let samples = resources::samples(run);
     let evidence = Evidence::new(&readings, &windows.steps, &samples, &logs);
-    for limit in settings.applicable() {
-        checker.check_limit(limit, &evidence.cases(limit));
+    for (position, limit) in settings.applicable().enumerate() {
+        checker.check_limit(position, limit, &evidence.cases(limit));
     }
-    let skipped = settings.limits.len() - settings.applicable().count();
-    let why = "only for other releases or stores";
-    checker.coverage.add_not_judged(skipped, "limit", why);
-    let faults = run.recorded.faults.list.iter();
+    if !checker.is_sealed {
+        let skipped = settings.limits.len() - settings.applicable().count();
+        let why = "only for other releases or stores";
+        checker.coverage.add_not_judged(skipped, "limit", why);
+    }
+    let start = crate::segment_start(run);
+    let is_own =
+        |record: &&FaultRecord| matches!(record, FaultRecord::Fault { at, .. } if *at >= start);
+    let faults = run.recorded.faults.list.iter().filter(is_own);
     for why in faults.filter_map(reason_not_checked) {
         checker.coverage.add_not_judged(1, "expectation", why);
     }
-    checker.report()
+    checker
 }
 
 /// Why a step's expectation was skipped, if this is the record of such a step.
@@ -171,7 +205,7 @@ fn why_missing(limit: &Limit) -> &'static str {
 }
 
 /// Whether the records are complete and no step failed.
-fn is_complete(run: &Run<'_>) -> bool {
+pub(crate) fn is_complete(run: &Run<'_>) -> bool {
     let has_failed = |record: &FaultRecord| {
         matches!(
             record,
@@ -184,9 +218,12 @@ fn is_complete(run: &Run<'_>) -> bool {
     run.recorded.is_whole() && !run.recorded.faults.list.iter().any(has_failed)
 }
 
-struct LimitChecker<'a> {
+struct LimitChecker {
     election_ms: u64,
-    delays: &'a MachineDelays,
+    delays: MachineDelays,
+    /// Whether the run goes on in another segment.
+    is_sealed: bool,
+    step_limits: BTreeMap<usize, bool>,
     is_complete: bool,
     has_machine_problem: bool,
     violations: Vec<Finding>,
@@ -195,7 +232,7 @@ struct LimitChecker<'a> {
     coverage: Coverage,
 }
 
-impl LimitChecker<'_> {
+impl LimitChecker {
     fn check_expectation(&mut self, expectation: &Expectation) {
         let Expectation {
             member,
@@ -227,27 +264,69 @@ impl LimitChecker<'_> {
         self.add_violation(kind, says, finding);
     }
 
-    fn check_limit(&mut self, limit: &Limit, cases: &[Case<'_>]) {
+    fn check_limit(&mut self, position: usize, limit: &Limit, cases: &[Case<'_>]) {
         let doubts = self.doubts.len();
         for case in cases {
-            match &case.observed {
-                Some(observed) => self.check_value(limit, case, observed),
-                None => {
-                    let title = format!("{} was not measured: {}", case.label, why_missing(limit));
-                    self.doubts.push(Finding::new(title, Vec::new()));
-                }
+            if case.window.is_some() {
+                let is_judged = self.check_step(limit, case);
+                *self.step_limits.entry(position).or_default() |= is_judged;
+            } else if self.is_sealed {
+                self.check_prefix(limit, case);
+            } else if !self.step_limits.contains_key(&position) {
+                self.check_case(limit, case);
             }
         }
-        if self.doubts.len() == doubts {
-            self.coverage.add_judged(1, "limit");
-        } else {
+        if self.is_sealed {
+            return;
+        }
+        if self.doubts.len() > doubts {
             self.coverage.add_not_judged(1, "limit", "inconclusive");
+        } else if self.step_limits.get(&position) == Some(&false) {
+            self.coverage.add_not_judged(1, "limit", CUT_SHORT);
+        } else {
+            self.coverage.add_judged(1, "limit");
+        }
+    }
+
+    /// Checks a value of a step, and returns whether it could be judged, if only up to the end of the segment.
+    fn check_step(&mut self, limit: &Limit, case: &Case<'_>) -> bool {
+        if !case.is_cut {
+            self.check_case(limit, case);
+            self.coverage
+                .add_judged(self.is_sealed.into(), "step limit");
+            return true;
+        }
+        self.check_prefix(limit, case);
+        self.coverage.add_not_judged(1, "measurement", CUT_SHORT);
+        let is_met =
+            |observed: &Observed<'_>| breach(limit, observed.value, self.election_ms).is_none();
+        case.observed.as_ref().is_some_and(is_met) && self.short_window(limit, case).is_none()
+    }
+
+    /// Checks a value whose period has not ended. It is a violation only if no continuation can meet the limit.
+    fn check_prefix(&mut self, limit: &Limit, case: &Case<'_>) {
+        if let Some(observed) = &case.observed
+            && limit.is_monotonic()
+            && let Some(side @ Breach::Above(_)) = breach(limit, observed.value, self.election_ms)
+            && self.excuse(limit, observed, side).is_none()
+        {
+            self.check_value(limit, case, observed);
+        }
+    }
+
+    fn check_case(&mut self, limit: &Limit, case: &Case<'_>) {
+        match &case.observed {
+            Some(observed) => self.check_value(limit, case, observed),
+            None => {
+                let title = format!("{} was not measured: {}", case.label, why_missing(limit));
+                self.doubts.push(Finding::new(title, Vec::new()));
+            }
         }
     }
 
     fn check_value(&mut self, limit: &Limit, case: &Case<'_>, observed: &Observed<'_>) {
         let Some(breach) = breach(limit, observed.value, self.election_ms) else {
-            return self.check_window(limit, case);
+            return self.doubts.extend(self.short_window(limit, case));
         };
         let mut finding = self.describe(limit, case, observed, breach);
         if let Some(excuse) = self.excuse(limit, observed, breach) {
@@ -270,9 +349,9 @@ impl LimitChecker<'_> {
         self.add_violation(kind, says, finding);
     }
 
-    /// Makes a limit inconclusive if its step was measured for less time than the limit's maximum, so that the maximum
+    /// A limit is inconclusive if its step was measured for less time than the limit's maximum, so that the maximum
     /// could not have been exceeded.
-    fn check_window(&mut self, limit: &Limit, case: &Case<'_>) {
+    fn short_window(&self, limit: &Limit, case: &Case<'_>) -> Option<Finding> {
         if let (Some(name), Some(max), Some(window)) = (&limit.measure, limit.max, case.window)
             && CLIPPED.contains(&name.as_str())
             && seconds(window) <= max.value(self.election_ms)
@@ -284,8 +363,9 @@ impl LimitChecker<'_> {
                 Unit::Seconds.format(seconds(window))
             );
             let remedy = "Delay the next step with `after`.";
-            self.doubts.push(Finding::new(title, vec![remedy.into()]));
+            return Some(Finding::new(title, vec![remedy.into()]));
         }
+        None
     }
 
     fn describe(
@@ -339,15 +419,13 @@ impl LimitChecker<'_> {
 
     /// The reason, if any, why a violated limit may not be the store's fault.
     fn excuse(&self, limit: &Limit, observed: &Observed<'_>, side: Breach) -> Option<&'static str> {
-        let election = self.election_ms.saturating_mul(1_000_000);
-        // A member that stalls for a good part of an election timeout can cause an election soon afterwards.
-        let Interval { from, until } = observed.interval;
-        let lead_up = Interval::new(from.saturating_sub(election), until);
         let is_delayed = match side {
             Breach::Below(min) => observed.undelayed >= min.value(self.election_ms),
             Breach::Above(max) => observed.undelayed <= max.value(self.election_ms),
         };
-        let has_stalled = !limit.is_at_rest() && self.delays.has_stall(lead_up, election / 2);
+        let has_stalled = !limit.is_at_rest()
+            && (observed.has_stalled
+                || self.delays.may_explain(observed.interval, self.election_ms));
         if self.has_machine_problem {
             Some("the machine ran out of a resource, so this is not held against the store")
         } else if is_delayed || has_stalled {

@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::bound::Bound;
 pub use self::check::{
-    AFTER_FAILURE, NOT_CHECKED, Settings, are_met_at_rest, check, reason_not_checked,
+    AFTER_FAILURE, NOT_CHECKED, Settings, are_met_at_rest, check, check_after, reason_not_checked,
 };
+pub(crate) use self::check::{is_complete, step_limits_after};
 use crate::catalog::{self, Members, Period};
 use crate::measurement::Unit;
 
@@ -153,6 +154,13 @@ impl Limit {
     pub fn is_contradictory(&self, election_ms: u64) -> bool {
         let bounds = self.min.zip(self.max);
         bounds.is_some_and(|(min, max)| min.value(election_ms) > max.value(election_ms))
+    }
+
+    /// Whether the limited value cannot fall if it is measured for longer.
+    fn is_monotonic(&self) -> bool {
+        self.measure
+            .as_deref()
+            .is_none_or(|name| catalog::MONOTONIC.contains(&name))
     }
 
     fn is_at_rest(&self) -> bool {

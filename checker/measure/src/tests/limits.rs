@@ -7,7 +7,7 @@ use checker::verdict::{CheckReport, FindingKind, Verdict};
 use super::*;
 use crate::limits::{Limit, MemberSelector, Settings, are_met_at_rest, check};
 
-fn at_most(name: &str, max: &str) -> Limit {
+pub(super) fn at_most(name: &str, max: &str) -> Limit {
     Limit {
         measure: Some(name.into()),
         max: Some(max.parse().unwrap()),
@@ -15,7 +15,7 @@ fn at_most(name: &str, max: &str) -> Limit {
     }
 }
 
-fn during(action: &str, member: Option<MemberSelector>, limit: Limit) -> Limit {
+pub(super) fn during(action: &str, member: Option<MemberSelector>, limit: Limit) -> Limit {
     Limit {
         during: Some(action.into()),
         member,
@@ -23,7 +23,7 @@ fn during(action: &str, member: Option<MemberSelector>, limit: Limit) -> Limit {
     }
 }
 
-fn settings(limits: &[Limit]) -> Settings<'_> {
+pub(super) fn settings(limits: &[Limit]) -> Settings<'_> {
     Settings {
         limits,
         election_ms: 1_000,
@@ -41,7 +41,7 @@ impl Script {
         report
     }
 
-    fn machine(&mut self, times: [u64; 2], waited: u64, stalled: u64) {
+    pub(super) fn machine(&mut self, times: [u64; 2], waited: u64, stalled: u64) {
         self.observe(ObservationRecord::Scheduler(SchedulerSample {
             since: times[0] * MS,
             at: times[1] * MS,

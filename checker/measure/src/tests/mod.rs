@@ -1,6 +1,7 @@
 //! Tests on synthetic runs. All times are in milliseconds, and traffic lasts from 0 to 10,000.
 
 mod limits;
+mod segments;
 mod values;
 
 use checker::history::{

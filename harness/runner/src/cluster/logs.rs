@@ -57,6 +57,11 @@ impl LogTail {
         }
     }
 
+    /// The offset at which a later tail can continue.
+    pub(crate) fn offset(&mut self) -> std::io::Result<u64> {
+        Ok(self.file.stream_position()? - self.partial.len() as u64)
+    }
+
     pub fn finds(&mut self, text: &str) -> anyhow::Result<bool> {
         let mut found = false;
         self.each_line(|line| found |= line.contains(text))?;

@@ -58,6 +58,9 @@ impl Nemesis {
             if Instant::now() + POLL_INTERVAL < end {
                 let moment = if are_steps_done && !self.has_active_fault().await? {
                     Moment::Calm
+                } else if plan.limits.iter().any(|limit| limit.during.is_some()) {
+                    // The previous step is still being measured.
+                    Moment::BetweenSteps
                 } else {
                     Moment::Waiting
                 };

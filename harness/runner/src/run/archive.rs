@@ -14,6 +14,7 @@ use checker::history::{is_tar, open, open_lines};
 use failpoints::process::Temporary;
 use tempfile::TempDir;
 
+use crate::run::segments;
 use crate::system::usage::usage;
 
 /// Maximum bytes extracted from an archive.
@@ -43,10 +44,20 @@ pub struct Archive {
 impl Archive {
     /// Reads the files with these names, with or without a `.gz` suffix, from a zip or tar archive. A tar archive may
     /// be compressed with gzip, xz or zstd. Returns `None` if the file is not an archive. Fails with [`TruncatedArchive`]
-    /// if its end is missing.
+    /// if its end is missing. A long run's sealed segments are ignored, unless the archive has nothing else.
     pub fn read(path: &Path, names: &[&str]) -> anyhow::Result<Option<Self>> {
         let mut found = Self::default();
-        let is_archive = visit_entries(path, &mut |entry| found.take(entry, names))?;
+        let mut has_segments = false;
+        let is_archive = visit_entries(path, &mut |entry| {
+            if entry.name.parent().and_then(segments::run_of).is_some() {
+                has_segments = true;
+                return Ok(());
+            }
+            found.take(entry, names)
+        })?;
+        if has_segments && found.files.is_empty() {
+            visit_entries(path, &mut |entry| found.take(entry, names))?;
+        }
         Ok(is_archive.then_some(found))
     }
 
@@ -171,6 +182,26 @@ mod tests {
     use super::*;
 
     const TEXT: &[u8] = b"name = \"x\"\n";
+
+    #[test]
+    fn a_long_run_is_one_run() {
+        for dirs in [
+            &["run/segments/000001", "run/segments/000002", "run"][..],
+            &["segments/000002"],
+        ] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let mut tar = tar::Builder::new(file.as_file());
+            for dir in dirs {
+                let mut header = tar::Header::new_gnu();
+                header.set_size(dir.len() as u64);
+                tar.append_data(&mut header, format!("{dir}/plan.toml"), dir.as_bytes())
+                    .unwrap();
+            }
+            tar.finish().unwrap();
+            let found = Archive::read(file.path(), &["plan.toml"]).unwrap().unwrap();
+            assert_eq!(found.files["plan.toml"], dirs.last().unwrap().as_bytes());
+        }
+    }
 
     #[test]
     fn damaged_or_truncated_archive_gives_bounded_output() {

@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use checker::history::{ObservationRecord, read_text};
 use checker::run::Run;
 use checker::verdict::{CheckReport, Guarantee};
-use measure::Measurements;
 use measure::limits::Settings;
+use measure::{Measurements, Totals};
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
 use super::judging;
@@ -32,8 +32,8 @@ pub fn to_json(measurements: &Measurements) -> serde_json::Value {
     serde_json::json!(Vec::from_iter(measurements.without_metrics()))
 }
 
-pub(super) fn write(dir: &Path, run: &Run<'_>) -> anyhow::Result<()> {
-    let json = serde_json::to_vec(&measure::measure(run))?;
+pub(super) fn write(dir: &Path, measurements: &Measurements) -> anyhow::Result<()> {
+    let json = serde_json::to_vec(measurements)?;
     output::write(&dir.join(FILE), OutputKind::RunMeasurements, &json)
 }
 
@@ -54,12 +54,12 @@ pub(crate) fn limit_settings(plan: &Plan) -> Settings<'_> {
 
 /// Checks the `limits` guarantee: the scenario's bounds on measurements and logs. `None` if the scenario does not use
 /// it.
-pub(super) fn check_limits(plan: &Plan, run: &Run<'_>) -> Option<CheckReport> {
+pub(super) fn check_limits(plan: &Plan, run: &Run<'_>, earlier: &Totals) -> Option<CheckReport> {
     let mut records = run.recorded.observations.list.iter();
     let mut faults = run.recorded.faults.list.iter();
     let applies = !plan.limits.is_empty()
         || faults.any(|record| measure::limits::reason_not_checked(record).is_some())
         || plan.tests.contains(&Guarantee::Limits)
         || records.any(|record| matches!(record, ObservationRecord::Expectation(_)));
-    applies.then(|| measure::limits::check(run, &limit_settings(plan)))
+    applies.then(|| measure::limits::check_after(run, &limit_settings(plan), earlier))
 }

@@ -75,7 +75,7 @@ pub struct RunSummary {
 
 /// The run was interrupted by a signal, or by an alarm of a running cluster. Its directory holds a prefix of the records.
 #[derive(Debug, thiserror::Error)]
-#[error("interrupted by {signal}; the partial records are in {}", dir.display())]
+#[error("interrupted by {signal}; the partial records are in {}{}", dir.display(), segments::describe_sealed(dir))]
 pub struct Interrupted {
     pub signal: &'static str,
     pub dir: PathBuf,
@@ -341,7 +341,12 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);
     let long_run = progress.long_run();
     long_run.set_traffic_end(Some(end));
-    let sealer = Arc::new(Sealer::new(admin, &shared, long_run.clone())?);
+    let sealer = Arc::new(Sealer::new(
+        admin,
+        &shared,
+        sampler.logs(),
+        long_run.clone(),
+    )?);
     let nemesis = nemesis.with_sealer(sealer.clone());
     let on_step = |step: &str| {
         progress.now(step);
@@ -368,7 +373,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         failed = sealer.wait_for_failure() => failed.map(|()| Tally::default()),
         walked = sampler.during(&shared.gate, traffic) => walked.and_then(|walked| walked),
         hung = hangs::wait_for_hang(admin, plan) => hung.map(|()| Tally::default()),
-        never = status_poller::watch(admin, Duration::from_millis(plan.traffic.time_ms)), if !plan.has_survey() => match never {},
+        never = status_poller::watch(admin), if !plan.has_survey() => match never {},
     };
     stop.send_replace(true);
     long_run.set_traffic_end(None);

@@ -133,7 +133,10 @@ pub fn added_file(dir: &Path) -> Option<PathBuf> {
         name.strip_prefix('m')
             .is_some_and(|number| number.parse::<u32>().is_ok())
     };
+    let sealed = dir.join(segments::SEGMENTS_DIR);
     unexpected_entry(dir, is_top_level)
+        .or_else(|| entries(&sealed).find(|segment| segments::run_of(segment).is_none()))
+        .or_else(|| entries(&sealed).find_map(|segment| unexpected_entry(&segment, is_top_level)))
         .or_else(|| unexpected_entry(&dir.join("tls"), is_tls_file))
         .or_else(|| unexpected_entry(&members, is_member))
         .or_else(|| entries(&members).find_map(|member| unexpected_entry(&member, is_of_member)))

@@ -13,14 +13,11 @@ use crate::workload::admin::Admin;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Maximum number of polls per member. Longer runs poll less often.
-const MAX_POLLS: u32 = 3_000;
-
 /// Polls until the future is dropped. Each member has at most one request in flight, and a slow member does not delay
 /// the others.
-pub(crate) async fn watch(admin: &Admin, traffic: Duration) -> Infallible {
+pub(crate) async fn watch(admin: &Admin) -> Infallible {
     let admin = admin.apart();
-    let mut ticks = interval(POLL_INTERVAL.max(traffic / MAX_POLLS));
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut in_flight = BTreeSet::new();
     let mut tasks = JoinSet::new();

@@ -46,25 +46,25 @@ pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
 /// checked again.
 pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let folder = Folder::Dir(dir);
-    with_run(dir, folder, Sealed::Stored, |plan, run| {
-        let mut judgement = judge_run(plan, run, seen_in(folder)?);
-        test_record::conclude((dir, folder), plan, run, &mut judgement)?;
+    with_run(dir, folder, Sealed::Stored, |segment, run| {
+        let mut judgement = judge_run(segment, run, seen_in(folder)?);
+        test_record::conclude((dir, folder), &segment.plan, run, &mut judgement)?;
         Ok(judgement)
     })
 }
 
 /// Checks a run as if its store were declared to conform in exactly these areas.
 pub fn judgement_assuming(dir: &Path, areas: &[ApiArea]) -> anyhow::Result<Judgement> {
-    with_run(dir, Folder::Dir(dir), Sealed::Stored, |plan, run| {
+    with_run(dir, Folder::Dir(dir), Sealed::Stored, |segment, run| {
         run.conformance.areas = areas.to_vec();
-        Ok(judge_run(plan, run, Evidence::new()))
+        Ok(judge_run(segment, run, Evidence::new()))
     })
 }
 
 /// Like [`judge`], but reads the files from `folder`, which may be an archive. `dir` is the name to display.
 pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
-    with_run(dir, folder, Sealed::Rechecked, |plan, run| {
-        judge_with_story(dir, folder, plan, run)
+    with_run(dir, folder, Sealed::Rechecked, |segment, run| {
+        judge_with_story(dir, folder, segment, run)
     })
 }
 
@@ -73,26 +73,26 @@ pub fn judge_and_measure(
     dir: &Path,
     folder: Folder<'_>,
 ) -> anyhow::Result<(Judgement, Measurements)> {
-    with_run(dir, folder, Sealed::Rechecked, |plan, run| {
-        let mut judgement = judge_run(plan, run, seen_in(folder)?);
-        test_record::conclude((dir, folder), plan, run, &mut judgement)?;
-        Ok((judgement, measure::measure(run)))
+    with_run(dir, folder, Sealed::Rechecked, |segment, run| {
+        let mut judgement = judge_run(segment, run, seen_in(folder)?);
+        test_record::conclude((dir, folder), &segment.plan, run, &mut judgement)?;
+        Ok((judgement, segment.measure(run)))
     })
 }
 
 /// Computes a run's measurements from its records.
 pub(super) fn measure(dir: &Path) -> anyhow::Result<Measurements> {
-    with_run(dir, Folder::Dir(dir), Sealed::Stored, |_, run| {
-        Ok(measure::measure(run))
+    with_run(dir, Folder::Dir(dir), Sealed::Stored, |segment, run| {
+        Ok(segment.measure(run))
     })
 }
 
-/// Reads a run directory, and passes the plan and records of its decisive segment to `evaluate`.
+/// Reads a run directory, and passes its decisive segment with the paired records to `evaluate`.
 fn with_run<T>(
     dir: &Path,
     folder: Folder<'_>,
     sealed: Sealed,
-    evaluate: impl FnOnce(&Plan, &mut Run<'_>) -> anyhow::Result<T>,
+    evaluate: impl FnOnce(&Segment, &mut Run<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     debug!(dir = %dir.display(), "reading a run");
     let segment = Segment::decisive(dir, folder, sealed)?;
@@ -101,19 +101,19 @@ fn with_run<T>(
         records = segment.recorded.history.list.len(),
         "checking the history"
     );
-    evaluate(&segment.plan, &mut segment.pair())
+    evaluate(&segment, &mut segment.pair())
 }
 
 fn judge_with_story(
     dir: &Path,
     folder: Folder<'_>,
-    plan: &Plan,
+    segment: &Segment,
     run: &mut Run<'_>,
 ) -> anyhow::Result<(Judgement, Story)> {
-    let mut judgement = judge_run(plan, run, seen_in(folder)?);
-    let test = test_record::conclude((dir, folder), plan, run, &mut judgement)?;
+    let mut judgement = judge_run(segment, run, seen_in(folder)?);
+    let test = test_record::conclude((dir, folder), &segment.plan, run, &mut judgement)?;
     let report = Report {
-        plan,
+        plan: &segment.plan,
         run,
         judgement: &judgement,
         dir: &dir.display().to_string(),
@@ -124,6 +124,7 @@ fn judge_with_story(
     } else {
         story::read(dir, &report, test.as_ref()).0
     };
+    story.add_segments(&report, &story::sealed_segments(folder));
     if let Some(test) = test {
         story.lead_with(test);
     }
@@ -150,12 +151,13 @@ fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
 }
 
 /// Judges a run up to the end of this segment.
-fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
-    let own = judge_segment(plan, run, seen);
+fn judge_run(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+    let own = judge_segment(segment, run, seen);
     checker::segments::conclude(run, own)
 }
 
-fn judge_segment(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+fn judge_segment(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+    let plan = &segment.plan;
     run.about.releases = known_bugs::member_releases(plan, run);
     let seen = expiry::without_expiry_effects(run, seen);
     let usual = linearizable::Options::default();
@@ -171,7 +173,7 @@ fn judge_segment(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     let options = checker::judge::Options {
         linearizable,
         seen,
-        limits: measurements::check_limits(plan, run),
+        limits: measurements::check_limits(plan, run, &segment.earlier_totals()),
         tests: plan.tests.clone(),
         build: BUILD.to_owned(),
         planted: plan.planted.iter().map(bugs::describe).collect(),
@@ -254,15 +256,16 @@ pub(super) fn judge_and_report(dir: &Path, typed: bool) -> anyhow::Result<(Judge
 
 fn write_results(dir: &Path, typed: bool, sealed: Sealed) -> anyhow::Result<(Judgement, Story)> {
     let folder = Folder::Dir(dir);
-    with_run(dir, folder, sealed, |plan, run| {
+    with_run(dir, folder, sealed, |segment, run| {
         output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
         output::check_in(dir, &[(measurements::FILE, OutputKind::RunMeasurements)])?;
         output::check_in(dir, &PAGES)?;
-        let mut judgement = judge_run(plan, run, seen_in(folder)?);
-        let test = test_record::conclude((dir, folder), plan, run, &mut judgement)?;
-        measurements::write(dir, run)?;
+        let mut judgement = judge_run(segment, run, seen_in(folder)?);
+        let test = test_record::conclude((dir, folder), &segment.plan, run, &mut judgement)?;
+        let measured = segment.measure(run);
+        measurements::write(dir, &measured)?;
         write_verdict(dir, &judgement)?;
-        let story = write_pages(dir, plan, run, &judgement, test, typed)?;
+        let story = write_pages(dir, &segment.plan, run, &judgement, &measured, test, typed)?;
         Ok((judgement, story))
     })
 }
@@ -270,11 +273,11 @@ fn write_results(dir: &Path, typed: bool, sealed: Sealed) -> anyhow::Result<(Jud
 /// Checks a scenario's run, and writes only `verdict.json` and `measurements.json`. The summary is based on the verdict
 /// alone.
 pub(super) fn judge_unreported(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
-    with_run(dir, Folder::Dir(dir), Sealed::Stored, |plan, run| {
-        let judgement = judge_run(plan, run, Evidence::new());
-        measurements::write(dir, run)?;
+    with_run(dir, Folder::Dir(dir), Sealed::Stored, |segment, run| {
+        let judgement = judge_run(segment, run, Evidence::new());
+        measurements::write(dir, &segment.measure(run))?;
         write_verdict(dir, &judgement)?;
-        let story = Story::by_verdict(plan, &judgement);
+        let story = Story::by_verdict(&segment.plan, &judgement);
         Ok((judgement, story))
     })
 }
@@ -303,7 +306,42 @@ pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> 
     output::check_in(dir, &PAGES)?;
     let (plan, run, mut judgement) = (&segment.plan, segment.pair(), judgement.clone());
     let test = test_record::conclude((dir, Folder::Dir(dir)), plan, &run, &mut judgement)?;
-    write_pages(dir, plan, &run, &judgement, test, false)
+    write_pages(
+        dir,
+        plan,
+        &run,
+        &judgement,
+        &segment.measure(&run),
+        test,
+        false,
+    )
+}
+
+/// Renders the report of a stored verdict from the files in `folder` alone, so without the members' logs. `dir` is the
+/// name to display.
+pub fn render_report(
+    dir: &Path,
+    folder: Folder<'_>,
+    judgement: &Judgement,
+) -> anyhow::Result<String> {
+    with_run(dir, folder, Sealed::Stored, |segment, run| {
+        let report = Report {
+            plan: &segment.plan,
+            run,
+            judgement,
+            dir: &dir.display().to_string(),
+        };
+        let (mut story, sealed) = (Story::of(&report), story::sealed_segments(folder));
+        story.add_segments(&report, &sealed);
+        let files = reports::MemberFiles::default();
+        Ok(reports::html_with_segments(
+            &report,
+            &story,
+            &files,
+            &segment.measure(run),
+            &sealed,
+        ))
+    })
 }
 
 const PAGES: [(&str, OutputKind); 3] = [
@@ -317,6 +355,7 @@ fn write_pages(
     plan: &Plan,
     run: &Run<'_>,
     judgement: &Judgement,
+    measured: &Measurements,
     test: Option<TestResult>,
     typed: bool,
 ) -> anyhow::Result<Story> {
@@ -327,6 +366,8 @@ fn write_pages(
         dir: &dir.display().to_string(),
     };
     let (mut story, files) = story::read(dir, &report, test.as_ref());
+    let sealed = story::sealed_segments(Folder::Dir(dir));
+    story.add_segments(&report, &sealed);
     if typed {
         story.command = Some(reports::typed(plan));
     }
@@ -340,7 +381,7 @@ fn write_pages(
     let contents = [
         serde_json::to_string_pretty(&story)?,
         reports::witness_text(&report, &story),
-        reports::html_with(&report, &story, &files),
+        reports::html_with_segments(&report, &story, &files, measured, &sealed),
     ];
     for ((name, kind), content) in PAGES.into_iter().zip(contents) {
         output::write(&dir.join(name), kind, content.as_bytes())?;

@@ -7,11 +7,12 @@ use checker::history::{Folder, ObservationRecord, Reader, Record, StreamRecord a
 use checker::run::{Recorded, Run};
 use checker::segments::{Carryover, conclude, ends_run};
 use checker::verdict::Judgement;
-use measure::SegmentSummary;
+use measure::{Measurements, SegmentSummary, Totals};
 use scenarios::plan::Plan;
 use tracing::debug;
 
 use super::{Evidence, about, conformance, judge_segment, plan_in};
+use crate::run::measurements::limit_settings;
 use crate::run::segments::{START_COMPRESSED, SegmentStart, kept};
 use crate::system::usage::usage;
 
@@ -102,6 +103,7 @@ impl Segment {
         }
         dialect::normalise(&plan, &mut recorded);
         if let Some(start) = &start {
+            start.measured.prepend_to(&mut recorded);
             start.checker.prepend_to(&mut recorded);
         }
         Ok(Self {
@@ -127,10 +129,22 @@ impl Segment {
         run
     }
 
+    pub(super) fn earlier_totals(&self) -> Totals {
+        self.start
+            .as_ref()
+            .map(|start| start.measured.clone())
+            .unwrap_or_default()
+    }
+
+    /// Measures the run up to the end of this segment.
+    pub(super) fn measure(&self, run: &Run<'_>) -> Measurements {
+        measure::measure_after(run, &self.earlier_totals())
+    }
+
     fn check(&self) -> anyhow::Result<CheckedSegment> {
         self.recorded.judgeable()?;
         let mut run = self.pair();
-        let own = judge_segment(&self.plan, &mut run, Evidence::new());
+        let own = judge_segment(self, &mut run, Evidence::new());
         // TEMPORARY
         let goes_on = std::env::var_os("GO_ON").is_some();
         for check in own.checks.iter().filter(|_| goes_on) {
@@ -146,14 +160,15 @@ impl Segment {
         }
         let checker = Carryover::after(&run, &own).filter(|_| goes_on || !ends_run(&own));
         Ok(CheckedSegment {
-            summary: SegmentSummary::of(&run, &own),
+            summary: reports::summarize_segment(&self.plan, &run, &own),
             next: checker.map(|checker| SegmentStart {
                 checker,
                 // lead
 
                 // L
-
-                // R
+                measured: self
+                    .earlier_totals()
+                    .after(&run, &limit_settings(&self.plan)),
             }),
             judgement: conclude(&run, own),
         })

@@ -2,12 +2,14 @@
 
 use std::path::Path;
 
+use checker::history::Folder;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use reports::inspection::{self, Answer, Inspection, Wrong};
 use reports::test_result::TestResult;
-use reports::{MemberFiles, Report, Story};
+use reports::{MemberFiles, Report, SealedSegments, Story};
 
 use super::member_files;
+use crate::run::segments::{kept, run_of, summaries};
 
 /// Builds the summary of the run in `dir`, and reads the parts of the members' files that its report shows.
 pub(super) fn read(
@@ -26,7 +28,7 @@ pub(super) fn read(
         .filter_map(|finding| finding.at)
         .chain(story.since)
         .chain(of_clients.map(|finding| finding.from));
-    let mut files = member_files::read(dir, report, times.collect());
+    let mut files = member_files::read(run_of(dir).unwrap_or(dir), report, times.collect());
     if let Some(found) = inspect_data(dir, report) {
         correct_blame(&mut story, report.judgement, &found);
         story.files = diagnosis(report.judgement, &found);
@@ -34,6 +36,18 @@ pub(super) fn read(
     }
     story.add_context(report, &files);
     (story, files)
+}
+
+/// The sealed segments of the run in `folder`, or of the run that it is a segment of.
+pub(super) fn sealed_segments(folder: Folder<'_>) -> SealedSegments {
+    let (folder, kept) = match folder {
+        Folder::Dir(dir) => (Folder::Dir(run_of(dir).unwrap_or(dir)), kept(dir)),
+        Folder::Files(_) => (folder, Vec::new()),
+    };
+    SealedSegments {
+        summaries: summaries(folder),
+        kept: kept.into_iter().map(|(number, _)| number).collect(),
+    }
 }
 
 const AVAILABILITY: [Guarantee; 2] = [Guarantee::Live, Guarantee::ProcessStaysUp];

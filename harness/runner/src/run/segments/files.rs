@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use checker::history::{Folder, in_either_form};
 use checker::segments::Carryover;
+use checker::verdict::Verdict;
 use client::recorder::RECORD_FILES;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -35,8 +36,8 @@ pub(crate) struct SegmentStart {
     // lead
 
     // L
-
-    // R
+    #[serde(default)]
+    pub measured: measure::Totals,
 }
 
 impl SegmentStart {
@@ -67,6 +68,15 @@ pub(super) fn path(run: &Path, number: u32) -> PathBuf {
     run.join(SEGMENTS_DIR).join(format!("{number:06}"))
 }
 
+/// The long run that `dir` is a sealed segment of, if its path has that form.
+pub fn run_of(dir: &Path) -> Option<&Path> {
+    let number = dir.file_name()?.to_str()?;
+    let is_numbered = number.len() >= 6 && number.parse::<u32>().is_ok();
+    dir.parent()
+        .filter(|parent| is_numbered && parent.ends_with(SEGMENTS_DIR))?
+        .parent()
+}
+
 /// The sealed segments that still have their records, oldest first.
 pub fn kept(run: &Path) -> Vec<(u32, PathBuf)> {
     let entries = fs::read_dir(run.join(SEGMENTS_DIR)).into_iter().flatten();
@@ -84,6 +94,22 @@ pub fn summaries(folder: Folder<'_>) -> Vec<SegmentSummary> {
     let file = folder.open(SUMMARIES).into_iter();
     let lines = file.flat_map(|file| file.take(SUMMARIES_BYTES_MAX).lines());
     Vec::from_iter(lines.map_while(|line| serde_json::from_str(&line.ok()?).ok()))
+}
+
+/// A clause on the verdicts of an interrupted run's sealed segments. Empty if it has none.
+pub(crate) fn describe_sealed(run: &Path) -> String {
+    let all = summaries(Folder::Dir(run));
+    if all.is_empty() {
+        return String::new();
+    }
+    let held = all
+        .iter()
+        .filter(|summary| summary.verdict == Verdict::Holds);
+    format!(
+        "; the guarantees hold in {} of {} sealed segments",
+        held.count(),
+        all.len()
+    )
 }
 
 pub(super) fn append_summary(run: &Path, summary: &SegmentSummary) -> anyhow::Result<()> {

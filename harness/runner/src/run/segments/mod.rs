@@ -15,14 +15,15 @@ use scenarios::stores::{Feature, lacks};
 use tokio::sync::Mutex;
 use tracing::debug;
 
-pub use self::files::{SEGMENTS_DIR, START, SUMMARIES, kept, summaries};
-pub(crate) use self::files::{START_COMPRESSED, SegmentStart, promote_failed};
+pub use self::files::{SEGMENTS_DIR, START, SUMMARIES, kept, run_of, summaries};
+pub(crate) use self::files::{START_COMPRESSED, SegmentStart, describe_sealed, promote_failed};
 use self::policy::OpenSegment;
 pub(crate) use self::policy::{Moment, Policy};
 use self::worker::Worker;
 use crate::run::progress::LongRun;
 use crate::run::run_dir::write_whole;
 use crate::workload::admin::Admin;
+use crate::workload::sampler::{self, LogSearch};
 use crate::workload::traffic::Shared;
 use crate::workload::wind_down;
 
@@ -33,6 +34,7 @@ const RETRY_FACTOR: u32 = 4;
 pub(crate) struct Sealer {
     admin: Admin,
     clients: Shared,
+    logs: LogSearch,
     dir: PathBuf,
     policy: Policy,
     worker: Worker,
@@ -52,6 +54,7 @@ impl Sealer {
     pub(crate) fn new(
         admin: &Admin,
         clients: &Shared,
+        logs: LogSearch,
         progress: Arc<LongRun>,
     ) -> anyhow::Result<Self> {
         let dir = admin.cluster().options().dir.clone();
@@ -59,6 +62,7 @@ impl Sealer {
         Ok(Self {
             admin: admin.clone(),
             clients: clients.clone(),
+            logs,
             worker: Worker::start(dir.clone(), policy.budget, progress)?,
             dir,
             policy,
@@ -100,6 +104,7 @@ impl Sealer {
         let revision = boundary.revision;
         let is_sealed = healed || revision.is_some();
         if is_sealed {
+            sampler::record_boundary(admin, &self.logs).await?;
             self.rotate(plan, boundary, state.sealed + 1).await?;
             state.sealed += 1;
             state.boundary_time = Some(began.elapsed());

@@ -1,12 +1,13 @@
 //! Polls the members' health endpoints during traffic, as a load balancer or the kubelet does.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use checker::history::{HealthProbe, ObservationRecord, ResourceSample};
 use client::connect::HttpClient;
 use measure::HEALTH_PATHS;
 use scenarios::plan::{Act, Action, Plan};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::workload::admin::Admin;
@@ -16,9 +17,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The polling interval for an endpoint that one of the scenario's `[[limit]]`s refers to.
 const LIMIT_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The maximum number of probes per member and path. Longer runs probe less often.
-const PROBES_MAX: u32 = 1_000;
 
 /// Polls every member, including those that join later, until the future is dropped or the recorder stops. Returns at
 /// once if there is nothing to poll.
@@ -33,13 +31,17 @@ pub(super) async fn poll(
         return Ok(());
     }
     let mut present = admin.cluster().present();
-    let (mut polled, mut tasks) = (BTreeSet::new(), JoinSet::new());
+    let (mut polled, mut tasks) = (BTreeMap::new(), JoinSet::new());
     loop {
         let members = present.borrow_and_update().clone();
+        polled.retain(|member, _| members.contains(member));
         for member in members {
-            if !polled.insert(member.clone()) {
+            if polled.contains_key(&member) {
                 continue;
             }
+            // Dropping the sender ends the member's probes.
+            let (sender, is_present) = watch::channel(());
+            polled.insert(member.clone(), sender);
             let http = HttpClient::new(&admin.cluster().http_endpoint(&member).await?)?;
             for &(path, interval) in &paths {
                 let endpoint = HealthEndpoint {
@@ -48,7 +50,7 @@ pub(super) async fn poll(
                     member: member.clone(),
                     path,
                 };
-                tasks.spawn(endpoint.poll(interval, clients.clone()));
+                tasks.spawn(endpoint.poll(interval, clients.clone(), is_present.clone()));
             }
         }
         tokio::select! {
@@ -77,12 +79,12 @@ fn paths_to_poll(plan: &Plan, at_start: &[ResourceSample]) -> Vec<(&'static str,
         .into_iter()
         .filter(|(path, name)| exists(path) && (!has_trigger || has_limit(name)));
     let with_interval = |(path, name): (&'static str, &'static str)| {
-        let shortest = if has_limit(name) {
+        let interval = if has_limit(name) {
             LIMIT_INTERVAL
         } else {
             INTERVAL
         };
-        (path, super::interval(plan, shortest, PROBES_MAX))
+        (path, interval)
     };
     wanted.map(with_interval).collect()
 }
@@ -96,9 +98,14 @@ struct HealthEndpoint {
 
 impl HealthEndpoint {
     /// Probes while the member runs, with at most one request in flight.
-    async fn poll(self, interval: Duration, clients: Gate) -> anyhow::Result<()> {
+    async fn poll(
+        self,
+        interval: Duration,
+        clients: Gate,
+        is_present: watch::Receiver<()>,
+    ) -> anyhow::Result<()> {
         let (cluster, recorder) = (self.admin.cluster(), self.admin.recorder());
-        loop {
+        while is_present.has_changed().is_ok() {
             // A scenario pauses its clients to keep the cluster idle.
             if clients.is_open() && cluster.is_running(&self.member).await {
                 let at = recorder.clock().now();
@@ -114,5 +121,6 @@ impl HealthEndpoint {
             }
             tokio::time::sleep(interval).await;
         }
+        Ok(())
     }
 }

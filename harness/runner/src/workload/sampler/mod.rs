@@ -2,6 +2,7 @@
 //! and at rest, and health and scheduling during traffic.
 
 mod health;
+mod logs;
 mod resources;
 mod scheduler;
 
@@ -11,6 +12,7 @@ use checker::history::{ObservationRecord, ResourceSample};
 use measure::limits::are_met_at_rest;
 use scenarios::plan::Plan;
 
+pub(crate) use self::logs::LogSearch;
 pub(crate) use self::resources::record_held_resources;
 use self::scheduler::SchedulerSampler;
 use crate::run::measurements::limit_settings;
@@ -31,6 +33,7 @@ pub struct Sampler<'a> {
     admin: &'a Admin,
     plan: &'a Plan,
     at_start: Vec<ResourceSample>,
+    logs: LogSearch,
 }
 
 impl<'a> Sampler<'a> {
@@ -45,7 +48,12 @@ impl<'a> Sampler<'a> {
             admin,
             plan,
             at_start,
+            logs: LogSearch::new(&limit_settings(plan)),
         })
+    }
+
+    pub(crate) fn logs(&self) -> LogSearch {
+        self.logs.clone()
     }
 
     /// Runs `traffic`, and samples health and scheduling meanwhile. Health is not probed while `clients` blocks
@@ -70,28 +78,29 @@ impl<'a> Sampler<'a> {
     pub async fn finish(&self) -> anyhow::Result<()> {
         let (admin, settings) = (self.admin, limit_settings(self.plan));
         let start = Instant::now();
-        let (at_rest, logs) = loop {
+        let at_rest = loop {
             let is_late = start.elapsed() > SETTLE_LIMIT;
             let is_last = start.elapsed() > LIMITS_SETTLE_LIMIT || admin.has_failed_liveness();
             let at_rest = resources::sample_members(admin, self.plan, true).await?;
-            let logs = resources::search_logs(admin, &settings).await?;
+            let logs = self.logs.advance(admin).await?;
             let samples = Vec::from_iter(self.at_start.iter().chain(&at_rest));
             let is_settled = is_late || at_rest.iter().all(measure::is_settled);
             if is_last || is_settled && are_met_at_rest(&settings, &samples, &Vec::from_iter(&logs))
             {
-                break (at_rest, logs);
+                break at_rest;
             }
             tokio::time::sleep(SETTLE_POLL).await;
         };
-        let samples = at_rest.into_iter().map(ObservationRecord::Resources);
-        for record in samples.chain(logs.into_iter().map(ObservationRecord::LogMatches)) {
+        for record in at_rest.into_iter().map(ObservationRecord::Resources) {
             admin.recorder().observe(record).await?;
         }
-        Ok(())
+        self.logs.record(admin).await
     }
 }
 
-/// The interval between samples: `shortest`, or longer if the plan's traffic would need more than `count_max` samples.
-fn interval(plan: &Plan, shortest: Duration, count_max: u32) -> Duration {
-    shortest.max(Duration::from_millis(plan.traffic.time_ms) / count_max)
+/// At the end of a segment, records the members' memory and the new log lines that limits refer to.
+pub(crate) async fn record_boundary(admin: &Admin, logs: &LogSearch) -> anyhow::Result<()> {
+    resources::record_memory(admin).await?;
+    logs.advance(admin).await?;
+    logs.record(admin).await
 }

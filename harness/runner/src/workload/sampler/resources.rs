@@ -1,24 +1,20 @@
-//! Reads members' resource usage, and searches their logs.
+//! Reads members' resource usage.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use checker::history::{LogMatches, ObservationRecord, Purpose, ResourceSample};
+use checker::history::{ObservationRecord, Purpose, ResourceSample};
 use client::connect::{HttpClient, HttpResponse};
 use futures_util::future::try_join_all;
-use measure::limits::Settings;
 use measure::{HEALTH_PATHS, HTTP_PATHS};
 use scenarios::plan::{Plan, StoreKind};
 
-use crate::cluster::{LogTail, usage};
+use crate::cluster::usage;
 use crate::workload::admin::Admin;
 
 const DB_SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
 
 /// How often a request is sent to etcd before it counts as unanswered. On a busy machine, one may time out.
 const ATTEMPTS: u32 = 3;
-
-const LINE_CHARS_MAX: usize = 1_000;
 
 pub(super) async fn sample_members(
     admin: &Admin,
@@ -150,50 +146,22 @@ fn limited_names<'a>(plan: &'a Plan, prefix: &'a str) -> impl Iterator<Item = &'
     limits.filter_map(move |limit| limit.measure.as_deref()?.strip_prefix(prefix))
 }
 
-/// For each `[[limit]]` on log lines, counts the matching lines in each member's log.
-pub(super) async fn search_logs(
-    admin: &Admin,
-    settings: &Settings<'_>,
-) -> anyhow::Result<Vec<LogMatches>> {
-    let texts = settings.applicable().filter_map(|limit| limit.log.clone());
-    let texts: BTreeSet<_> = texts.collect();
-    if texts.is_empty() {
-        return Ok(Vec::new());
+/// Records the memory of each running member. Sends no request, since faults may be active.
+pub(super) async fn record_memory(admin: &Admin) -> anyhow::Result<()> {
+    let (cluster, recorder) = (admin.cluster(), admin.recorder());
+    for member in cluster.names().await {
+        let Some(pid) = cluster.pid(&member).await else {
+            continue;
+        };
+        let sample = ResourceSample {
+            at: recorder.clock().now(),
+            member,
+            memory: tokio::task::spawn_blocking(move || usage::memory(pid)).await?,
+            ..ResourceSample::default()
+        };
+        recorder
+            .observe(ObservationRecord::Resources(sample))
+            .await?;
     }
-    let logs = admin.cluster().log_files().await;
-    let at = admin.recorder().clock().now();
-    let search = move || {
-        let logs = logs.iter().filter(|(_, log)| log.exists());
-        let matches = logs.map(|(member, log)| search_log(log, member, &texts, at));
-        matches.collect::<anyhow::Result<Vec<_>>>()
-    };
-    Ok(tokio::task::spawn_blocking(search).await??.concat())
-}
-
-fn search_log(
-    log: &Path,
-    member: &str,
-    texts: &BTreeSet<String>,
-    at: u64,
-) -> anyhow::Result<Vec<LogMatches>> {
-    let no_matches = |text: &String| LogMatches {
-        at,
-        member: member.to_owned(),
-        text: text.clone(),
-        count: 0,
-        first: String::new(),
-    };
-    let mut all: Vec<_> = texts.iter().map(no_matches).collect();
-    LogTail::open(log, 0)?.each_line(|line| {
-        for matches in all
-            .iter_mut()
-            .filter(|matches| line.contains(&matches.text))
-        {
-            if matches.count == 0 {
-                matches.first = line.trim_end().chars().take(LINE_CHARS_MAX).collect();
-            }
-            matches.count += 1;
-        }
-    })?;
-    Ok(all)
+    Ok(())
 }

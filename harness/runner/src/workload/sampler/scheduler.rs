@@ -14,8 +14,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The sampling interval if the scenario has `[[limit]]`s, whose check must know when the machine was busy.
 const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
 
-const SAMPLES_MAX: u32 = 10_000;
-
 type Threads = BTreeMap<ThreadId, ThreadTimes>;
 
 pub(super) struct SchedulerSampler<'a> {
@@ -31,7 +29,7 @@ pub(super) struct SchedulerSampler<'a> {
 
 impl<'a> SchedulerSampler<'a> {
     pub(super) async fn start(admin: &'a Admin, plan: &Plan) -> anyhow::Result<Self> {
-        let shortest = if plan.limits.is_empty() {
+        let interval = if plan.limits.is_empty() {
             INTERVAL
         } else {
             LIMIT_INTERVAL
@@ -39,7 +37,7 @@ impl<'a> SchedulerSampler<'a> {
         let mut steps = plan.steps.iter();
         let mut sampler = Self {
             admin,
-            interval: super::interval(plan, shortest, SAMPLES_MAX),
+            interval,
             counts_io: !steps.any(|step| matches!(step.action, Action::DiskFault(_))),
             since: admin.recorder().clock().now(),
             previous: Threads::new(),

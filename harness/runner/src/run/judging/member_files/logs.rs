@@ -1,6 +1,7 @@
 //! Puts log lines on the run's clock, and selects the entries that fit into a report.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use checker::history::LogLine;
 use checker::run::Run;
@@ -8,7 +9,7 @@ use reports::{LogEntry, LogLevel};
 
 use super::line;
 use super::secrets::{Values, redact};
-use crate::cluster::log_time::Stamp;
+use crate::cluster::log_time::{self, Stamp};
 use crate::cluster::logs::{is_fatal, zone_of};
 
 /// Further lines without a timestamp start a new entry.
@@ -26,12 +27,16 @@ pub(super) struct LogReader<'a> {
     at: u64,
     /// The offset of timestamps without a time zone.
     zone: Option<i64>,
+    /// The time of the reported segment. Other entries are skipped.
+    period: RangeInclusive<u64>,
 }
 
 impl<'a> LogReader<'a> {
     /// Returns `None` if the run's wall time was not recorded.
     pub(super) fn new(run: &Run<'a>, member: &'a str, values: Values) -> Option<Self> {
         let start = run.processes().find(|event| event.member == member);
+        let period =
+            measure::segment_start(run)..=run.boundary().map_or(u64::MAX, |boundary| boundary.at);
         Some(Self {
             member,
             values,
@@ -39,7 +44,17 @@ impl<'a> LogReader<'a> {
             fatal_lines: Vec::from_iter(run.fatal_lines().filter(|line| line.member == member)),
             at: start.map_or(0, |start| start.at),
             zone: None,
+            period,
         })
+    }
+
+    /// Infers the time zone from the last of `lines`, which was logged around `end`. The first line of a long run's log
+    /// can have any age.
+    pub(super) fn align_end(&mut self, lines: impl Iterator<Item = String>, end: u64) {
+        let stamps = lines.filter_map(|line| log_time::of(&line));
+        let last = stamps.take_while(|stamp| stamp.local).last();
+        self.zone =
+            last.map(|stamp| zone_of(stamp.unix_ns, self.started_unix_ns.saturating_add(end)));
     }
 
     /// Passes each entry to `emit`, without secrets.
@@ -50,7 +65,7 @@ impl<'a> LogReader<'a> {
     ) {
         let mut previous: Option<LogEntry> = None;
         for line in lines {
-            let entry = match (line::parse(&line), &mut previous) {
+            let entry = match (self.parse(&line), &mut previous) {
                 (Some((stamp, entry)), _) => LogEntry {
                     at: self.advance(stamp),
                     ..entry
@@ -64,6 +79,22 @@ impl<'a> LogReader<'a> {
             self.finish(previous.replace(entry), &mut emit);
         }
         self.finish(previous, &mut emit);
+    }
+
+    /// Parses a line, or only the timestamp of a JSON line outside the period.
+    fn parse(&self, line: &str) -> Option<(Stamp, LogEntry)> {
+        let is_skipped = |stamp: &Stamp| {
+            let at = stamp.unix_ns.saturating_sub(self.started_unix_ns);
+            !stamp.local
+                && (at.saturating_add(SECOND) < *self.period.start() || at > *self.period.end())
+        };
+        if self.period != (0..=u64::MAX)
+            && line.starts_with('{')
+            && let Some(stamp) = log_time::of(line).filter(is_skipped)
+        {
+            return Some((stamp, LogEntry::default()));
+        }
+        line::parse(line)
     }
 
     fn advance(&mut self, stamp: Stamp) -> u64 {
@@ -99,7 +130,9 @@ impl<'a> LogReader<'a> {
         // Debug output can have values in any form.
         let is_public =
             |entry: &LogEntry| self.values == Values::Shown || entry.level > LogLevel::Debug;
-        if let Some(entry) = entry.filter(is_public) {
+        if let Some(entry) =
+            entry.filter(|entry| is_public(entry) && self.period.contains(&entry.at))
+        {
             emit(LogEntry {
                 member: self.member.to_owned(),
                 message: redact(&entry.message, self.values),
@@ -189,6 +222,7 @@ mod tests {
             fatal_lines: Vec::new(),
             at: 0,
             zone: None,
+            period: SECOND / 2..=9 * SECOND,
         };
         let mut entries = Vec::new();
         reader.read(log.lines().map(String::from), |entry| entries.push(entry));
@@ -207,6 +241,17 @@ mod tests {
         assert_eq!(times, [1_500, 1_500, 1_500, 3_000]);
         assert_eq!(entries[2].level, LogLevel::Fatal);
         assert_eq!(entries[2].fields, "\n\nmain.f()\n\tf.go:1");
+    }
+
+    #[test]
+    fn entries_of_other_segments_are_skipped_with_their_further_lines() {
+        let log =
+            [10, 12, 20].map(|ts| format!("{{\"ts\":{ts}.0,\"msg\":\"at {ts}\"}}\ntrace {ts}\n"));
+        let entries = read(&log.concat()).into_iter();
+        assert_eq!(
+            Vec::from_iter(entries.map(|entry| entry.message + &entry.fields)),
+            ["at 12\ntrace 12"]
+        );
     }
 
     #[test]

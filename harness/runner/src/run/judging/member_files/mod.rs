@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use checker::history::Response;
+use checker::history::{Folder, Response};
 use checker::run::Run;
 use reports::inspection::Inspection;
 use reports::{MemberFiles, RaftEntry, Report};
@@ -29,10 +29,14 @@ pub(super) fn read(dir: &Path, report: &Report<'_>, finding_times: Vec<u64>) -> 
     let mut selection = Selection::new(finding_times, LOG_BYTES_MAX);
     let mut files = MemberFiles::default();
     let values = logged_values(report);
+    let last_sealed = crate::run::segments::summaries(Folder::Dir(dir)).pop();
     for (member, path) in member_dirs(dir) {
         if let Some(values) = values
-            && let Some(reader) = LogReader::new(report.run, &member, values)
+            && let Some(mut reader) = LogReader::new(report.run, &member, values)
         {
+            if let Some(segment) = &last_sealed {
+                reader.align_end(file_lines(&path.join("log")), segment.until);
+            }
             reader.read(file_lines(&path.join("log")), |entry| selection.add(entry));
         }
         let dump = file_lines(&path.join("stacks"));

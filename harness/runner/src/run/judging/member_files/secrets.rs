@@ -21,16 +21,21 @@ pub(super) fn may_be_hidden(name: &str) -> bool {
 }
 
 fn is_hidden(name: &str, values: Values) -> bool {
-    let name = name.to_ascii_lowercase();
-    SECRET_NAMES.iter().any(|end| name.ends_with(end))
-        || values == Values::Hidden && VALUE_NAMES.contains(&name.as_str())
+    let ends_with = |end: &&str| {
+        name.as_bytes()[name.len().saturating_sub(end.len())..].eq_ignore_ascii_case(end.as_bytes())
+    };
+    SECRET_NAMES.iter().any(ends_with)
+        || values == Values::Hidden
+            && VALUE_NAMES
+                .iter()
+                .any(|value| name.eq_ignore_ascii_case(value))
 }
 
 /// Masks the content of secret fields, and anything that has the form of a token or of credentials.
 pub(super) fn redact(text: &str, values: Values) -> String {
-    let is_in_word = |char: char| char.is_ascii_alphanumeric() || "-_.".contains(char);
+    let is_in_word = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | '.');
     let text = mask_addresses(text).replace(Credentials::of("").password(), "password of ");
-    let (mut redacted, mut rest) = (String::new(), text.as_str());
+    let (mut redacted, mut rest) = (String::with_capacity(text.len()), text.as_str());
     while let Some(start) = rest.find(is_in_word) {
         redacted += &rest[..start];
         let after = rest[start..].trim_start_matches(is_in_word);
@@ -91,6 +96,9 @@ fn is_token(word: &str) -> bool {
 
 /// Masks the password in each `user:password@host`.
 fn mask_addresses(text: &str) -> String {
+    if !text.contains('@') {
+        return text.to_owned();
+    }
     let mask = |word: &str| {
         let (before, host) = word.rsplit_once('@')?;
         let user = before.find("://").map_or(0, |scheme| scheme + 3);
