@@ -66,12 +66,12 @@ pub struct Flags {
     /// Entries kept after a raft snapshot, so that slow followers can catch up
     #[arg(long, default_value = "5000")]
     pub experimental_snapshot_catchup_entries: u64,
-    /// Ignored: all WAL files are kept
+    /// WAL files to keep, unless more are needed; 0 keeps all
     #[arg(long, default_value = "0")]
-    max_wals: u64,
-    /// Ignored: all snapshot files are kept
+    pub(crate) max_wals: usize,
+    /// Snapshot files to keep; 0 keeps all
     #[arg(long, default_value = "0")]
-    max_snapshots: u64,
+    pub(crate) max_snapshots: usize,
     /// Ignored: writes are always synced
     #[arg(long, default_value = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     unsafe_no_fsync: bool,

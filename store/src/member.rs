@@ -8,6 +8,7 @@ use clap::error::ErrorKind;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::{Config, Flags};
+use crate::replication::Retention;
 use crate::server::{Ending, Server};
 use crate::service::Listeners;
 use crate::{failpoint, log};
@@ -23,13 +24,13 @@ const THREADS: usize = 4;
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     log::open();
     let args = std::iter::once("etcd".into()).chain(args);
-    let config = match Flags::try_parse_from(args) {
+    let flags = match Flags::try_parse_from(args) {
         Ok(flags) if flags.version => {
             println!("etcd Version: {}", crate::ETCD_VERSION);
             println!("gauntlet's embedded store, which imitates that release");
             return ExitCode::SUCCESS;
         }
-        Ok(flags) => flags.settle(),
+        Ok(flags) => flags,
         Err(error) => {
             // There is nowhere to report a failure to print.
             let _ = error.print();
@@ -39,7 +40,11 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             };
         }
     };
-    let config = match config {
+    let retention = Retention {
+        wals: flags.max_wals,
+        snapshots: flags.max_snapshots,
+    };
+    let config = match flags.settle() {
         Ok(config) => config,
         Err(error) => {
             log::line(
@@ -59,7 +64,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .enable_all()
         .build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(run_member(config)),
+        Ok(runtime) => runtime.block_on(run_member(config, retention)),
         Err(error) => Err(error.into()),
     };
     match result {
@@ -68,7 +73,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-async fn run_member(config: Config) -> anyhow::Result<()> {
+async fn run_member(config: Config, retention: Retention) -> anyhow::Result<()> {
     let bugs: Vec<_> = config.bugs.iter().map(|bug| format!("#{bug}")).collect();
     crate::info!("embedded store",
         "name": config.name, "etcd-version": crate::ETCD_VERSION,
@@ -76,7 +81,9 @@ async fn run_member(config: Config) -> anyhow::Result<()> {
     let listeners = Listeners::bind(&config.listen_client_urls)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let data_dir = config.data_dir.clone();
     let server = Server::start(config).await?;
+    retention.enforce(data_dir);
     let serve = async {
         tokio::select! {
             () = server.publish() => listeners.serve(&server).await,

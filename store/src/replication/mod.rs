@@ -12,6 +12,7 @@ mod lines;
 mod memory;
 mod node;
 mod planted;
+mod purge;
 mod reads;
 mod snapshots;
 mod start;
@@ -27,6 +28,7 @@ use tokio::sync::watch;
 
 use crate::bugs::Bugs;
 pub use node::Node;
+pub(crate) use purge::Retention;
 pub use transport::ask;
 
 /// The maximum size of an append message, as in etcd (maxSizePerMsg, server/etcdserver/raft.go).

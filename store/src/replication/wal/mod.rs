@@ -3,13 +3,13 @@
 //!
 //! A frame is a single write: a magic number, a length, a CRC-32 and records. It is synced before the next
 //! frame is written, so a crash can only tear the last frame. An invalid frame followed by a valid one is
-//! corruption, and is rejected. Segments are never removed.
+//! corruption, and is rejected. Only segments that a snapshot covers are purged.
 
 mod frame;
 mod read;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -17,12 +17,15 @@ use anyhow::{Context as _, ensure};
 use raft::eraftpb::{Entry, HardState};
 
 use super::Identity;
-use frame::Frame;
 pub(super) use frame::SnapshotMeta;
+use frame::{Frame, Record};
 pub(super) use read::{WalContents, read};
 
 /// The size after which a new segment is started, as in etcd.
 const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
+
+/// The first frame of a segment other than the first holds no entries, and is smaller than this.
+const HEAD_BYTES_MAX: u64 = 64 * 1024;
 
 pub(super) struct Wal {
     dir: PathBuf,
@@ -157,6 +160,31 @@ impl Wal {
     }
 }
 
+/// Removes the segments that a snapshot covered when the last segment was started, but leaves at least `keep`.
+pub(super) fn purge(dir: &Path, keep: usize) -> anyhow::Result<()> {
+    let all = segments(dir)?;
+    let [_, .., (_, _, last)] = &all[..] else {
+        return Ok(());
+    };
+    let mut head = Vec::new();
+    File::open(last)?
+        .take(HEAD_BYTES_MAX)
+        .read_to_end(&mut head)?;
+    let (head, _) = frame::split(&head).context("the segment's first record is corrupt")?;
+    let covered = frame::records(head)?
+        .into_iter()
+        .find_map(|record| match record {
+            Record::SnapshotMeta(meta) => Some(meta.index),
+            _ => None,
+        });
+    let excess = all.windows(2).take(all.len().saturating_sub(keep));
+    for pair in excess.take_while(|pair| Some(pair[1].1) <= covered) {
+        fs::remove_file(&pair[0].2)?;
+        sync_dir(dir)?;
+    }
+    Ok(())
+}
+
 fn segment(dir: &Path, number: u64, index: u64) -> PathBuf {
     dir.join(format!("{number:016x}-{index:016x}.wal"))
 }
@@ -207,7 +235,7 @@ fn segments(dir: &Path) -> anyhow::Result<Vec<(u64, u64, PathBuf)>> {
     all.sort();
     for (at, (number, _, path)) in all.iter().enumerate() {
         ensure!(
-            *number == at as u64,
+            *number - all[0].0 == at as u64,
             "a WAL segment is missing before {}",
             path.display()
         );

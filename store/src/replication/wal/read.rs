@@ -35,13 +35,22 @@ pub(in super::super) fn read(dir: &Path) -> anyhow::Result<Option<WalContents>> 
     let Some((number, _, path)) = all.last() else {
         return Ok(None);
     };
-    let mut state = Replay::default();
+    let (first_number, first_index, first_path) = &all[0];
+    let mut state = Replay {
+        purged_before: (*first_number > 0).then_some(*first_index),
+        ..Replay::default()
+    };
     let mut size = 0;
     for (at, (_, _, path)) in all.iter().enumerate() {
         let last = at + 1 == all.len();
         size = (|| state.segment(&fs::read(path)?, last))()
             .with_context(|| path.display().to_string())?;
     }
+    ensure!(
+        state.purged_before.is_none(),
+        "a WAL segment is missing before {}",
+        first_path.display()
+    );
     Ok(Some(WalContents {
         identity: state.identity.context("the WAL has no member ID")?,
         hard_state: state.hard_state,
@@ -57,6 +66,8 @@ pub(in super::super) fn read(dir: &Path) -> anyhow::Result<Option<WalContents>> 
 
 #[derive(Default)]
 struct Replay {
+    /// The first index after the purged segments, until a snapshot is read that covers them.
+    purged_before: Option<u64>,
     identity: Option<Identity>,
     hard_state: HardState,
     snapshots: Vec<SnapshotMeta>,
@@ -108,8 +119,18 @@ impl Replay {
                         self.entries.clear();
                     }
                     self.entries.retain(|entry| entry.index > meta.index);
+                    self.purged_before.take_if(|first| *first <= meta.index);
                     self.snapshots.push(meta);
                 }
+            }
+            Record::Entry(entry)
+                if self.purged_before.is_some()
+                    && self
+                        .entries
+                        .first()
+                        .is_none_or(|first| entry.index < first.index) =>
+            {
+                self.entries = vec![entry];
             }
             Record::Entry(entry) => {
                 if let Some(first) = self.entries.first() {

@@ -173,3 +173,31 @@ fn entries_up_to_a_snapshot_are_left_out() {
     let found = read(dir.path()).unwrap().unwrap();
     assert_eq!(indexes(&found), [(51, 2)]);
 }
+
+#[test]
+fn purging_keeps_the_entries_after_the_last_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut wal = Wal::create(dir.path(), IDENTITY, &[], &HardState::default()).unwrap();
+    wal.segment_bytes = 200;
+    for index in 1..=30 {
+        append(&mut wal, &[entry(index, 1)]);
+        if index == 20 {
+            let meta = meta(15);
+            wal.append(&Batch {
+                meta: Some(&meta),
+                ..Batch::default()
+            })
+            .unwrap();
+        }
+        let before = read(dir.path()).unwrap().unwrap();
+        purge(dir.path(), 1).unwrap();
+        assert_eq!(
+            indexes(&read(dir.path()).unwrap().unwrap()),
+            indexes(&before)
+        );
+    }
+    let (number, _, oldest) = segments(dir.path()).unwrap().remove(0);
+    assert!(number > 0);
+    fs::remove_file(oldest).unwrap();
+    assert!(read(dir.path()).is_err());
+}
