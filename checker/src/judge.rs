@@ -1,7 +1,7 @@
 //! Runs every check on a run and combines the verdicts.
 
 mod machine;
-mod planned;
+pub(crate) mod planned;
 pub(crate) mod summary;
 mod unmodelled;
 

@@ -67,6 +67,7 @@ mod library;
 mod limits;
 #[cfg(feature = "models")]
 pub mod models;
+mod more_rounds;
 mod names;
 mod overrides;
 pub mod plan;

@@ -9,7 +9,7 @@ use crate::scenario::Overrides;
 use crate::stores::flags;
 
 /// Fields that identify the plan and cannot be overridden.
-const FIXED: [&str; 12] = [
+const FIXED: [&str; 13] = [
     "major",
     "minor",
     "build",
@@ -22,6 +22,7 @@ const FIXED: [&str; 12] = [
     "drawn",
     "typed",
     "issue",
+    "more_rounds",
 ];
 
 /// `edits` are the `--set` flags that have already been applied to the scenario. They are only noted.
@@ -67,7 +68,7 @@ pub(crate) fn apply(
     Ok(plan)
 }
 
-fn set(plan: &Plan, path: &str, text: &str) -> Result<Plan, String> {
+pub(crate) fn set(plan: &Plan, path: &str, text: &str) -> Result<Plan, String> {
     let parts: Vec<_> = path.split('.').collect();
     if FIXED.contains(&parts[0]) {
         return Err(format!(

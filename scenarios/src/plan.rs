@@ -11,6 +11,7 @@ pub use failpoints::trace::{Act, Edge, Returns};
 pub use measure::limits::Limit;
 
 pub use crate::cluster::{AuthPlan, ClusterPlan, ConfiguredBy, ListenerKind, UserPlan};
+pub use crate::more_rounds::{MoreRounds, Round, RoundGenerator};
 pub use crate::steps::{
     About, Action, Arm, Binding, Clients, Cut, DiskFault, DropConnections, Event, Network, Place,
     PowerLoss, RecordPart, Shape, SlowLink, Step, StepPhase, Target, When, about,
@@ -61,6 +62,12 @@ pub struct Plan {
     /// after the traffic's time has elapsed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rounds: Vec<usize>,
+    /// Set if the plan is too long to list all rounds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub more_rounds: Option<MoreRounds>,
+    /// How long the traffic had lasted when a run stored this plan, if that was long before its planned end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached_ms: Option<u64>,
     /// The guarantees that the scenario targets. A run that did not exercise them is inconclusive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tests: Vec<Guarantee>,

@@ -10,7 +10,7 @@ use crate::draft::Draft;
 use crate::error::{At, Error, Flaw, Problem};
 use crate::field::{Source, Table};
 use crate::fields::Fields;
-use crate::plan::{ExpectedVerdict, PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
+use crate::plan::{ExpectedVerdict, MoreRounds, PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
 use crate::stores::pin::StorePin;
 use crate::variation::{KEEPS_KNOWN_BUGS, VARIATIONS};
 use crate::{Overrides, Scenario, bugs, check, cluster, edit, library, overrides, steps, traffic};
@@ -18,6 +18,9 @@ use crate::{Overrides, Scenario, bugs, check, cluster, edit, library, overrides,
 /// The number of seeds with which a scenario file is validated: enough to sample every option of a field that has only
 /// a few.
 const CHECKED_SEEDS: u64 = 64;
+
+/// If a scenario file states a longer time than this, its steps repeat as with `--time`.
+const ONE_ROUND_MS_MAX: u64 = 3_600_000;
 
 /// Generates a scenario's plan. The same seed and overrides give the same plan, byte for byte.
 /// Fails with [`Error::Set`] if an override is invalid, or [`Error::Plan`] if the overridden plan cannot be run.
@@ -61,13 +64,30 @@ fn generate(
     edits: &[(String, String)],
 ) -> Result<Plan, Error> {
     let Scenario { file, text, .. } = scenario;
-    let drawn = read_edited(file, text, edits, |root| {
-        GeneratedPlan::new(root, seed, overrides)
-    })?;
+    let sample = |overrides: &Overrides| {
+        read_edited(file, text, edits, |root| {
+            GeneratedPlan::new(root, seed, overrides)
+        })
+    };
+    let mut drawn = sample(overrides)?;
+    if overrides.time_ms.is_none() && drawn.plan.traffic.time_ms > ONE_ROUND_MS_MAX {
+        drawn = sample(&Overrides {
+            time_ms: Some(drawn.plan.traffic.time_ms),
+            ..overrides.clone()
+        })?;
+    }
     if !drawn.draft.flaws.is_empty() {
         return Err(check::refuse(&drawn.plan, &drawn.draft.flaws));
     }
-    let plan = overrides::apply(drawn.plan, overrides, edits)?;
+    let mut plan = overrides::apply(drawn.plan, overrides, edits)?;
+    if drawn.draft.has_more_rounds {
+        plan.more_rounds = Some(MoreRounds::new(
+            text,
+            drawn.draft.releases,
+            &overrides.set,
+            edits,
+        ));
+    }
     let flaws = check::flaws(&plan);
     if !flaws.is_empty() {
         return Err(check::refuse(&plan, &flaws));
@@ -149,7 +169,7 @@ pub(crate) fn read<T>(
 }
 
 /// Like [`read`], after setting the fields at these paths to these values.
-fn read_edited<T>(
+pub(crate) fn read_edited<T>(
     file: &str,
     text: &str,
     edits: &[(String, String)],
@@ -262,6 +282,8 @@ impl GeneratedPlan {
             store: StorePin::default(),
             drawn: std::mem::take(&mut f.draft.drawn),
             rounds,
+            more_rounds: None,
+            reached_ms: None,
             tests: tests.unwrap_or_default(),
             cluster,
             auth,

@@ -1,4 +1,4 @@
-//! Derives smaller plans from a plan, for shrinking.
+//! Derives smaller plans from a plan, for shrinking. With fewer steps or members, a plan generates no more rounds.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +36,7 @@ impl Plan {
     fn of_steps(&self, kept: &[usize]) -> Self {
         let mut plan = self.clone();
         plan.steps.clear();
+        plan.more_rounds = None;
         let mut next = 0;
         for &index in kept {
             let mut step = self.steps[index].clone();
@@ -54,12 +55,7 @@ impl Plan {
             .into_iter()
             .map(str::to_owned)
             .collect();
-        plan.traffic
-            .clients
-            .retain(|client| members.contains(&client.member));
-        plan.traffic
-            .watchers
-            .retain(|watcher| members.contains(&watcher.member));
+        plan.retain_clients(|member| members.contains(member));
         plan
     }
 
@@ -81,6 +77,7 @@ impl Plan {
         }
         let mut plan = self.clone();
         plan.cluster.members = members;
+        plan.more_rounds = None;
         let mut value = Value::try_from(&plan).ok()?;
         for part in ["steps", "traffic"] {
             rename(value.get_mut(part)?, members, self.cluster.members);

@@ -26,6 +26,8 @@ impl Plan {
             typed,
             drawn,
             rounds,
+            more_rounds,
+            reached_ms,
             tests,
             cluster,
             auth,
@@ -71,6 +73,9 @@ impl Plan {
         }
         if let Some(spec) = under_test {
             line(&mut text, "under_test", spec);
+        }
+        if let Some(ms) = reached_ms {
+            line(&mut text, "reached_ms", ms);
         }
         if !rounds.is_empty() {
             line(&mut text, "rounds", rounds);
@@ -212,6 +217,10 @@ impl Plan {
         text.push_str("\n[traffic.profile.weights]\n");
         for (operation, weight) in weights.entries() {
             line(&mut text, operation.name(), &weight);
+        }
+        if let Some(more) = more_rounds {
+            text.push_str("\n[more_rounds]\n");
+            text += &toml::to_string(more).expect("every value of a plan can be written as TOML");
         }
         text
     }

@@ -6,107 +6,193 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
 use crate::history::words::and;
-use crate::history::{FaultPhase, FaultRecord, How, ProcessEventKind, Request};
-use crate::run::{About, Class, Run};
+use crate::history::{FaultAction, FaultPhase, FaultRecord, How, ProcessEventKind, Request};
+use crate::run::{Class, Run};
 use crate::verdict::{CheckReport, Finding, Guarantee, Verdict};
 
-/// Findings for everything that the plan requires and that did not happen.
-pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
-    let mut missing = Vec::new();
-    let mut noted = BTreeSet::new();
-    let mut failed: BTreeMap<usize, String> = BTreeMap::new();
-    let faults = &run.recorded.faults;
-    for record in &faults.list {
-        let FaultRecord::Fault {
-            step,
-            action,
-            phase,
-            detail,
-            ..
-        } = record
-        else {
-            continue;
-        };
-        match phase {
-            FaultPhase::Begin => continue,
-            FaultPhase::End => {}
-            FaultPhase::Skipped => missing.push(Finding::new(detail, vec![])),
-            FaultPhase::Failed => {
-                let why = format!("step {} ({action}): {detail}", step.saturating_add(1));
-                failed.entry(*step).or_insert(why);
+/// The number of failed steps whose messages are carried into later segments.
+const CARRIED_FAILURES_MAX: usize = 20;
+
+/// How much of its plan a run has completed, over all segments so far.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PlanProgress {
+    rounds: usize,
+    complete_rounds: usize,
+    steps: usize,
+    failed_steps: usize,
+    failures: Vec<String>,
+    /// The number of steps without a result, and the first of them.
+    silent_steps: usize,
+    first_silent: Option<usize>,
+    has_response: bool,
+    /// When each member first read flipped bits.
+    damaged: BTreeMap<String, u64>,
+}
+
+/// The results of a segment's steps.
+#[derive(Default)]
+struct StepResults {
+    noted: BTreeSet<usize>,
+    failed: BTreeMap<usize, String>,
+    skipped: Vec<Finding>,
+    /// The step indexes of each round (repetition of the scenario's steps) that started and is over.
+    rounds: Vec<Range<usize>>,
+    /// The round that goes on in the next segment.
+    open_round: Option<Range<usize>>,
+}
+
+impl StepResults {
+    fn of(run: &Run<'_>) -> Self {
+        let mut results = Self::default();
+        let carried = run.carryover().map(|earlier| earlier.faults.len());
+        // The first round always starts.
+        let mut started = BTreeSet::from_iter(carried.is_none().then_some(0));
+        for (index, record) in run.recorded.faults.list.iter().enumerate() {
+            let FaultRecord::Fault {
+                step,
+                action,
+                phase,
+                detail,
+                ..
+            } = record
+            else {
+                continue;
+            };
+            match phase {
+                FaultPhase::Begin => continue,
+                FaultPhase::Skipped if Some(index) >= carried => {
+                    results.skipped.push(Finding::new(detail, vec![]));
+                }
+                FaultPhase::End | FaultPhase::Skipped => {}
+                FaultPhase::Failed => {
+                    let why = format!("step {} ({action}): {detail}", step.saturating_add(1));
+                    results.failed.entry(*step).or_insert(why);
+                }
+            }
+            results.noted.insert(*step);
+            // A hit, or the lack of one, may refer to a step of an earlier segment.
+            let may_be_late = *phase == FaultPhase::Skipped || action == FaultAction::Hit.name();
+            if *step < run.about.steps && (carried.is_none() || !may_be_late) {
+                started.insert(*step);
             }
         }
-        noted.insert(*step);
+        if let (Some(first), Some(last)) = (started.first(), started.last()) {
+            let ends = [&[0], &run.about.rounds[..], &[run.about.steps]].concat();
+            let rounds = ends.windows(2).map(|ends| ends[0]..ends[1]);
+            results
+                .rounds
+                .extend(rounds.filter(|round| round.end > *first && round.start <= *last));
+        }
+        if is_within_round(run) {
+            results.open_round = results.rounds.pop();
+        }
+        results
     }
-    let rounds = started_rounds(&run.about, &noted);
-    let steps = rounds.last().map_or(0, |round| round.end);
-    let mut silent = BTreeSet::new();
-    if faults.is_whole() {
-        silent.extend((0..steps).filter(|step| !noted.contains(step)));
+}
+
+/// Whether the segment ends while faults may be active.
+fn is_within_round(run: &Run<'_>) -> bool {
+    run.boundary().is_some_and(|boundary| !boundary.healed)
+}
+
+impl PlanProgress {
+    fn of(run: &Run<'_>, results: &StepResults) -> Self {
+        let earlier = run.carryover().map(|earlier| earlier.plan.clone());
+        let mut progress = earlier.unwrap_or_default();
+        for round in &results.rounds {
+            let failed = Vec::from_iter(
+                results
+                    .failed
+                    .range(round.clone())
+                    .map(|(_, why)| why.clone()),
+            );
+            let is_silent =
+                |step: &usize| run.recorded.faults.is_whole() && !results.noted.contains(step);
+            let silent = Vec::from_iter(round.clone().filter(is_silent));
+            progress.rounds += 1;
+            progress.complete_rounds += usize::from(failed.is_empty() && silent.is_empty());
+            progress.steps += round.len();
+            progress.failed_steps += failed.len();
+            progress.failures.extend(failed);
+            progress.silent_steps += silent.len();
+            progress.first_silent = progress.first_silent.or(silent.first().copied());
+        }
+        let mut traffic = run.traffic().iter();
+        progress.has_response |=
+            traffic.any(|op| op.class == Class::Ok && !matches!(op.request, Request::Watch(_)));
+        progress
     }
-    let whole = |round: &&Range<usize>| {
-        failed.range((*round).clone()).next().is_none()
-            && silent.range((*round).clone()).next().is_none()
-    };
-    if rounds.len() > 1 && 2 * rounds.iter().filter(whole).count() > rounds.len() {
-        failed.retain(|step, _| *step >= steps);
-        silent.clear();
-    }
-    if let Some(first) = failed
-        .values()
-        .next()
-        .and_then(|first| first.lines().next())
-    {
-        let title = match failed.len() {
+
+    fn failure_finding(&self) -> Option<Finding> {
+        let mut lines = self.failures.iter().flat_map(|why| why.lines());
+        let first = lines.next()?;
+        let title = match self.failed_steps {
             1 => format!("a step of the plan failed: {first}"),
             more => format!("{more} steps of the plan failed, first {first}"),
         };
-        let lines = failed.values().flat_map(|why| why.lines()).skip(1);
-        missing.push(Finding::new(title, lines.map(str::to_owned).collect()));
+        Some(Finding::new(title, lines.map(str::to_owned).collect()))
     }
-    if let Some(first) = silent.first() {
+
+    fn silence_finding(&self) -> Option<Finding> {
         let title = format!(
-            "faults.jsonl has no result for {} of the plan's {steps} steps, starting with step {}",
-            silent.len(),
-            first + 1,
+            "faults.jsonl has no result for {} of the plan's {} steps, starting with step {}",
+            self.silent_steps,
+            self.steps,
+            self.first_silent?.saturating_add(1),
         );
-        missing.push(Finding::new(title, vec![]));
+        Some(Finding::new(title, vec![]))
     }
-    let mut idle = run.swaps().into_iter().filter(|(_, ran)| !ran);
-    if let (true, Some((step, _))) = (run.recorded.observations.is_whole(), idle.next()) {
+}
+
+/// The progress up to the end of a sealed segment, and the records of the round that goes on after it.
+pub(crate) fn carry(run: &Run<'_>) -> (PlanProgress, Vec<FaultRecord>) {
+    let results = StepResults::of(run);
+    let mut progress = PlanProgress::of(run, &results);
+    progress.failures.truncate(CARRIED_FAILURES_MAX);
+    let damaged = damaged(run).into_iter();
+    progress.damaged = damaged
+        .map(|(member, at)| (member.to_owned(), at))
+        .collect();
+    let open = results.open_round.unwrap_or_default();
+    let is_open = |record: &&FaultRecord| matches!(record, FaultRecord::Fault { step, .. } if open.contains(step));
+    let records = run.recorded.faults.list.iter().filter(is_open);
+    (progress, records.cloned().collect())
+}
+
+/// Findings for everything that the plan requires and that did not happen. Whether enough rounds and requests succeeded
+/// is decided for the whole run, in its last segment.
+pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
+    let mut results = StepResults::of(run);
+    let mut progress = PlanProgress::of(run, &results);
+    let is_last = run.boundary().is_none();
+    let lacks_response = is_last && run.about.clients && !progress.has_response;
+    if !is_last || 2 * progress.complete_rounds > progress.rounds {
+        progress = PlanProgress::default();
+    }
+    let unplanned = results.failed.split_off(&run.about.steps);
+    progress.failed_steps += unplanned.len();
+    progress.failures.extend(unplanned.into_values());
+
+    let mut missing = results.skipped;
+    missing.extend(progress.failure_finding());
+    missing.extend(progress.silence_finding());
+    if run.recorded.observations.is_whole()
+        && !is_within_round(run)
+        && let Some((step, _)) = run.swaps().into_iter().find(|(_, ran)| !ran)
+    {
         let number = step.saturating_add(1);
         let title = format!(
             "no member was started after step {number} (swap), so the new binary never ran"
         );
         missing.push(Finding::new(title, vec![]));
     }
-    let answered =
-        |asked: &Request, class| class == Class::Ok && !matches!(asked, Request::Watch(_));
-    let mut traffic = run.traffic().iter();
-    if run.about.clients
-        && run.recorded.history.is_whole()
-        && !traffic.any(|op| answered(op.request, op.class))
-    {
-        let title = "no client request succeeded";
-        missing.push(Finding::new(title, vec![]));
+    if lacks_response && run.recorded.history.is_whole() {
+        missing.push(Finding::new("no client request succeeded", vec![]));
     }
     missing
-}
-
-/// The step indexes of each round (repetition of the scenario's steps) that started. Always includes the first round.
-fn started_rounds(about: &About, noted: &BTreeSet<usize>) -> Vec<Range<usize>> {
-    let last = noted.range(..about.steps).next_back().copied().unwrap_or(0);
-    let mut rounds = Vec::new();
-    let mut start = 0;
-    for next in about.rounds.iter().copied().chain([about.steps]) {
-        if start > 0 && start > last {
-            break;
-        }
-        rounds.push(start..next);
-        start = next;
-    }
-    rounds
 }
 
 /// Withdraws violations that injected bit flips may explain, and returns whether there were any.
@@ -153,7 +239,11 @@ pub(super) fn discount_bit_flips(checks: &mut [CheckReport], run: &Run<'_>) -> b
 /// The members that read data with injected bit flips, each with the time of the first such read. That time is recorded
 /// with the process's exit. Without such a record, as in an interrupted run, the time of the step is used.
 fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
-    let mut damaged = BTreeMap::new();
+    let earlier = run
+        .carryover()
+        .into_iter()
+        .flat_map(|earlier| &earlier.plan.damaged);
+    let mut damaged = BTreeMap::from_iter(earlier.map(|(member, at)| (member.as_str(), *at)));
     for record in &run.recorded.faults.list {
         let FaultRecord::Fault {
             step,
@@ -194,4 +284,80 @@ fn seen_after(run: &Run<'_>, finding: &Finding, since: u64) -> bool {
     let answered = |id| run.op(id).and_then(|op| op.ret);
     finding.at.is_none_or(|at| at >= since)
         || finding.cited().filter_map(answered).any(|at| at >= since)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::{Boundary, ObservationRecord};
+    use crate::run::{About, Recorded, Records};
+    use crate::segments::Carryover;
+
+    /// The findings of a run with two steps in each round. Each word is a step that succeeds, one that fails (`!3`), or
+    /// a boundary: `healed` or `within`.
+    fn findings(script: &str) -> Vec<String> {
+        let (mut titles, mut faults) = (Vec::new(), Vec::new());
+        let mut earlier: Option<Carryover> = None;
+        for word in script.split(' ').chain(["end"]) {
+            if let Ok(step) = word.trim_start_matches('!').parse() {
+                let phase = if word.starts_with('!') {
+                    FaultPhase::Failed
+                } else {
+                    FaultPhase::End
+                };
+                let (action, detail) = ("kill".into(), "why".into());
+                faults.push(FaultRecord::Fault {
+                    step,
+                    at: 0,
+                    action,
+                    targets: vec![],
+                    phase,
+                    detail,
+                });
+                continue;
+            }
+            let boundary = ObservationRecord::Boundary(Boundary {
+                healed: word == "healed",
+                ..Boundary::default()
+            });
+            let recorded = Recorded {
+                history: Records::whole(Vec::new()),
+                faults: Records::whole(faults),
+                observations: Records::whole(Vec::from_iter((word != "end").then_some(boundary))),
+                started_unix_ns: None,
+            };
+            let about = About {
+                steps: 8,
+                rounds: vec![2, 4, 6],
+                ..About::default()
+            };
+            let mut next = Carryover::default();
+            let mut run = Run::of(&recorded, about);
+            if let Some(earlier) = &earlier {
+                run.continue_from(earlier);
+            }
+            titles.extend(missing(&run).into_iter().map(|finding| finding.title));
+            (next.plan, next.faults) = carry(&run);
+            drop(run);
+            faults = next.faults.clone();
+            earlier = Some(next);
+        }
+        titles
+    }
+
+    #[test]
+    fn rounds_are_counted_once_over_all_segments() {
+        for script in [
+            "within 0 within within 1 healed healed",
+            "0 !1 healed 2 3 4 within 5",
+            "0 1 healed 6 7 healed 6 !7",
+        ] {
+            assert_eq!(findings(script), [""; 0], "{script}");
+        }
+        let failed = "a step of the plan failed: step 1 (kill): why";
+        assert_eq!(findings("!0 within 1 within 2 3 within healed"), [failed]);
+        assert!(
+            findings("0 1 healed 2 within")[0].contains("no result for 1 of the plan's 4 steps")
+        );
+    }
 }

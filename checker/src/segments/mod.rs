@@ -15,6 +15,7 @@ pub(crate) use self::precedents::{Earlier, RECENT, REMEMBERED, Selection, first_
 pub use self::totals::{conclude, ends_run};
 use crate::checks::{CarriedLeases, CarriedLocks, CarriedWatches};
 use crate::history::{Boundary, FaultRecord, ObservationRecord, Record, StartState};
+use crate::judge::planned::{self, PlanProgress};
 use crate::run::{Recorded, Run, time_of};
 use crate::verdict::Judgement;
 
@@ -43,7 +44,8 @@ pub struct Carryover {
     pub(crate) leases: CarriedLeases,
     #[serde(default)]
     pub(crate) locks: CarriedLocks,
-    // P
+    #[serde(default)]
+    pub(crate) plan: PlanProgress,
 }
 
 impl Carryover {
@@ -68,7 +70,7 @@ impl Carryover {
         next.precedents = precedents::Precedents::after(run, judgement);
         next.totals = Some(totals::after(run, judgement));
 
-        // P
+        (next.plan, next.faults) = planned::carry(run);
 
         Some(next)
     }

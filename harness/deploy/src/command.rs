@@ -203,13 +203,36 @@ fn append_to_log(log: &Path, label: &str, began: SystemTime, result: &anyhow::Re
     let millis = began.elapsed().unwrap_or_default().as_millis();
     let entry = format!("{time} {label} ({millis} ms): {}\n", outcome.trim_end());
     // Healing must go on even if the disk is full.
+    let _ = trim_log(log, LOG_BYTES_MAX);
     let file = OpenOptions::new().create(true).append(true).open(log);
     let _ = file.and_then(|mut file| file.write_all(entry.as_bytes()));
+}
+
+const LOG_BYTES_MAX: u64 = 4 << 20;
+
+/// Discards the older half of a log that is larger than `bytes_max`.
+fn trim_log(log: &Path, bytes_max: u64) -> std::io::Result<()> {
+    if log.metadata()?.len() <= bytes_max {
+        return Ok(());
+    }
+    let text = std::fs::read(log)?;
+    let mut parts = text[text.len() / 2..].splitn(2, |byte| *byte == b'\n');
+    std::fs::write(log, parts.nth(1).unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_log_keeps_its_newest_lines() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&log, "one\ntwo\nthree\nfour\n").unwrap();
+        for _ in 0..2 {
+            trim_log(log.path(), 10).unwrap();
+            assert_eq!(std::fs::read_to_string(&log).unwrap(), "four\n");
+        }
+    }
 
     async fn run(dir: &Path, script: &str, timeout: Duration) -> anyhow::Result<Finished> {
         let mut command = Command::new("sh");

@@ -73,6 +73,8 @@ pub fn plan(shape: Shape) -> Plan {
         planted: None,
         swaps: Vec::new(),
         under_test: None,
+        more_rounds: None,
+        reached_ms: None,
         traffic: TrafficPlan {
             watchers: Vec::new(),
             time_ms: 8_000,

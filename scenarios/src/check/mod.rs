@@ -10,7 +10,7 @@ use crate::cluster::UserPlan;
 use crate::error::{At, Error, Flaw};
 use crate::expect;
 use crate::names::suggest;
-use crate::plan::Plan;
+use crate::plan::{Plan, RoundGenerator};
 use crate::stores::flags;
 pub(crate) use steps::all_members;
 use steps::unknown_user;
@@ -20,9 +20,14 @@ impl Plan {
     /// [`crate::plan()`] and [`Plan::from_toml`] both do this; only the former also rejects ineffective steps.
     /// Fails with [`Error::Plan`], which lists every problem.
     pub fn check(&self) -> Result<(), Error> {
+        if self.generated_steps() > 0 && head(self).is_empty() {
+            return self.rewound().check();
+        }
         let flaws = fatal_flaws(self);
         if flaws.is_empty() {
-            Ok(())
+            let round =
+                RoundGenerator::new(self)?.map(|mut rounds| rounds.generate(|_| Vec::new()));
+            round.transpose().map(drop)
         } else {
             Err(refuse(self, &flaws))
         }
@@ -52,6 +57,20 @@ pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
     let mut flaws = fatal_flaws(plan);
     if flaws.is_empty() {
         ineffective::check(plan, &mut |at, message| flaws.push(Flaw { at, message }));
+    }
+    flaws
+}
+
+/// Finds the problems in the steps of a newly generated round.
+pub(crate) fn step_flaws(plan: &Plan) -> Vec<Flaw> {
+    let mut flaws = Vec::new();
+    steps::check(plan, &mut |at, message| flaws.push(Flaw { at, message }));
+    if flaws.is_empty() {
+        ineffective::check(plan, &mut |at, message| flaws.push(Flaw { at, message }));
+    }
+    if flaws.is_empty() && !plan.is_composed() {
+        flaws = cluster_fit::flaws(plan);
+        flaws.retain(|flaw| flaw.at != At::Cluster);
     }
     flaws
 }

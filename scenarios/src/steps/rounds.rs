@@ -6,10 +6,14 @@ use crate::field::Field;
 use crate::fields::Fields;
 
 /// The minimum duration of a round, including healing.
-const ROUND_MIN: u64 = SECOND;
+pub(crate) const ROUND_MIN: u64 = SECOND;
+
+/// A plan whose traffic lasts longer than this lists only [`FIRST_ROUNDS`] rounds.
+pub(crate) const LISTED_MS_MAX: u64 = 600_000;
+pub(crate) const FIRST_ROUNDS: usize = 32;
 
 /// Generates rounds until their delays add up to `time_ms`, and returns the index at which each starts. Each round
-/// first undoes the effects of the previous one.
+/// first undoes the effects of the previous one. Of a long plan, generates only the first rounds.
 pub(crate) fn read<'t>(
     f: &mut Fields<'t, '_>,
     steps: &Field<'t>,
@@ -22,6 +26,12 @@ pub(crate) fn read<'t>(
     let mut planned = total_delay(out);
     while planned < time && !out.is_empty() && f.table.source.is_valid() {
         match reset_steps(&out[last..]) {
+            Ok(_) if time_ms > LISTED_MS_MAX && rounds.len() + 1 == FIRST_ROUNDS => {
+                f.draft.has_more_rounds = true;
+                f.draft
+                    .note_first("rounds", "as many as there is time for".into());
+                return rounds;
+            }
             Ok(steps) => {
                 rounds.push(out.len());
                 out.extend(steps);
@@ -47,12 +57,15 @@ pub(crate) fn read<'t>(
 }
 
 /// The total delay of these steps, in microseconds.
-fn total_delay(steps: &[Step]) -> u64 {
-    steps.iter().map(|step| step.after_us).sum()
+pub(crate) fn total_delay(steps: &[Step]) -> u64 {
+    steps
+        .iter()
+        .map(|step| step.after_us)
+        .fold(0, u64::saturating_add)
 }
 
 /// The steps that restore the cluster to its state before this round, or the reason why that is impossible.
-fn reset_steps(round: &[Step]) -> Result<Vec<Step>, &'static str> {
+pub(crate) fn reset_steps(round: &[Step]) -> Result<Vec<Step>, &'static str> {
     let mut added = Vec::new();
     let mut others_removed = 0;
     let mut permissions: Vec<(&str, &str, bool)> = Vec::new();

@@ -103,7 +103,7 @@ pub(crate) fn read(
         let known = PROFILES.map(|name| (name, name));
         profile(field.word("profile", &known)?)
     });
-    let time_ms = f.millis("time", 0..=HOUR, Dist::Range(2 * SECOND, 3 * SECOND));
+    let time_ms = f.millis("time", 0..=168 * HOUR, Dist::Range(2 * SECOND, 3 * SECOND));
     let request_timeout_ms = f.millis("request_timeout", 10 * MS..=HOUR, SECOND);
     let clients = f.number(
         "clients",

@@ -95,7 +95,8 @@ impl Execution<'_> {
         plan: &Plan,
         first_request_after: Option<Duration>,
     ) -> anyhow::Result<FinishedRun> {
-        let control = ControlServer::start(cluster, plan.steps.len(), self.options.seed).await?;
+        let control =
+            ControlServer::start(cluster, plan.first_unplanned_step(), self.options.seed).await?;
         let has_ended = Notify::new();
         let command = async {
             sleep(

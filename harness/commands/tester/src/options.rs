@@ -38,6 +38,9 @@ pub struct TestOptions {
     pub command: Vec<String>,
 }
 
+/// Up to this time a plan lists all rounds, so that the faults that a test requests are numbered right after them.
+const LISTED_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+
 impl TestOptions {
     pub(crate) fn scenario_name(&self) -> &str {
         self.scenario.as_deref().unwrap_or(DEFAULT_SCENARIO)
@@ -62,6 +65,9 @@ impl TestOptions {
             return Err(usage(format!(
                 "{name} uses TLS, and the test command's requests cannot be recorded over TLS: choose a scenario without it"
             )));
+        }
+        if self.time <= LISTED_TIME_MAX {
+            plan.list_all_rounds()?;
         }
         TEST_SCENARIO.clone_into(&mut plan.scenario);
         // The plan is written before the test command has revealed its passwords, so it omits the command line.

@@ -100,7 +100,7 @@ impl Rerun<'_> {
         if requests.is_some_and(|requests| requests.setup.other_store().is_some()) {
             return Err(needs_replay(original, "needs two stores"));
         }
-        let mut plan = original.plan.clone();
+        let mut plan = original.plan.for_rerun()?;
         if let Some(requests) = requests {
             plan.cluster.flags.clone_from(&requests.setup.flags);
         }

@@ -55,6 +55,12 @@ impl Disks {
         Ok(())
     }
 
+    pub(super) async fn unmount(&self, member: &str) -> anyhow::Result<()> {
+        let disk = self.of(member).await?;
+        self.mounted.lock().await.remove(member);
+        Ok(disk.unmount().await?)
+    }
+
     pub(super) async fn of(&self, member: &str) -> anyhow::Result<Disk> {
         let mounted = self.mounted.lock().await;
         let disk = mounted.get(member).cloned();

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use client::recorder::Recorder;
 use deploy::{Alarm, Deployment, Gateway, RunningCluster, Site, accepts_connections};
 use futures_util::future::join_all;
+use scenarios::plan::Plan;
 use tokio::net::TcpListener;
 
 use super::member::{Control, Life, Member};
@@ -61,12 +62,17 @@ impl Topology {
 pub(crate) struct Environment {
     pub(super) site: Option<Arc<Site>>,
     gateway: Option<Arc<Gateway>>,
+    /// Whether the run is so long that members must purge their WAL and snapshot files.
+    pub(super) purges_files: bool,
 }
 
 impl Environment {
     /// Creates the environment of the run in `dir`. Runs and sends nothing yet.
-    pub(crate) fn new(program: &Program, dir: &Path) -> anyhow::Result<Self> {
-        let mut environment = Self::default();
+    pub(crate) fn new(plan: &Plan, program: &Program, dir: &Path) -> anyhow::Result<Self> {
+        let mut environment = Self {
+            purges_files: super::retention::purges_files(plan),
+            ..Self::default()
+        };
         match program.arguments.topology() {
             Some(Topology::Deployed(deployment, _)) => {
                 let site = Site::new(deployment.clone(), &dir.join(COMMANDS_LOG));

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::Path;
 
 use checker::history::LogLine;
 use install::failure_cause::{UsageText, failure_cause};
 
-use crate::cluster::log_time;
+use crate::cluster::{log_time, open_log};
 
 const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -29,10 +29,8 @@ pub struct LogTail {
 
 impl LogTail {
     pub fn open(path: &Path, from: u64) -> std::io::Result<Self> {
-        let mut file = File::open(path)?;
-        file.seek(SeekFrom::Start(from))?;
         Ok(Self {
-            file,
+            file: open_log(path, from)?,
             partial: Vec::new(),
         })
     }
@@ -83,6 +81,13 @@ pub(crate) fn is_fatal(line: &str) -> bool {
             .is_some_and(|rest| rest.contains(" F | ") || rest.contains(" C | "))
 }
 
+/// A byte offset in a log, and a time before which no later line was logged.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LogPosition {
+    pub(super) offset: u64,
+    pub(super) at: u64,
+}
+
 /// The part of a log that one process wrote.
 pub(super) struct LogSegment {
     /// The byte offset in the member's log at which this process's output starts.
@@ -92,30 +97,36 @@ pub(super) struct LogSegment {
     pub(super) ended: u64,
 }
 
-/// Returns the fatal lines of a member's log, given the run's start time. If a line has no timestamp, the timestamps
-/// before and after it bound its time.
+/// Returns the fatal lines in these parts of a member's log, given the run's start time, and the offset at which to
+/// continue. If a line has no timestamp, the timestamps before and after it bound its time.
 pub(super) fn fatal_lines(
     path: &Path,
     member: &str,
     started_unix_ns: u64,
     segments: &[LogSegment],
-) -> std::io::Result<Vec<LogLine>> {
+    is_growing: bool,
+) -> std::io::Result<(Vec<LogLine>, u64)> {
     let mut found: Vec<LogLine> = Vec::new();
     let mut segments = segments.iter().peekable();
     let Some(mut segment) = segments.next() else {
-        return Ok(found);
+        return Ok((found, 0));
     };
     let (mut segment_start, mut untimed) = (0, 0);
     let (mut before, mut zone) = (segment.started, None);
-    let mut at = 0;
-    for line in BufReader::new(File::open(path)?).split(b'\n') {
+    let mut log = open_log(path, segment.from)?;
+    let (mut at, length) = (log.stream_position()?, log.metadata()?.len());
+    for line in BufReader::new(log.take(length.saturating_sub(at))).split(b'\n') {
         let line = line?;
+        let is_unterminated = at + line.len() as u64 == length;
+        if is_unterminated && is_growing {
+            break;
+        }
         while let Some(next) = segments.next_if(|next| next.from <= at) {
             segment = next;
             (segment_start, untimed) = (found.len(), found.len());
             (before, zone) = (segment.started, None);
         }
-        at += line.len() as u64 + 1;
+        at += line.len() as u64 + u64::from(!is_unterminated);
         let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned();
         let then = log_time::of(&line).map(|stamp| {
             let start = started_unix_ns + segment.started;
@@ -137,7 +148,8 @@ pub(super) fn fatal_lines(
                 .for_each(|fatal| fatal.at = then);
             (before, untimed) = (then, found.len());
         }
-        if is_fatal(&line) && found.len() < segment_start + FATAL_LINES_MAX {
+        if is_fatal(&line) && found.len() < ALL_FATAL_LINES_MAX.min(segment_start + FATAL_LINES_MAX)
+        {
             found.push(LogLine {
                 at: then.unwrap_or(segment.ended),
                 since: then.is_none().then_some(before),
@@ -146,11 +158,8 @@ pub(super) fn fatal_lines(
                 line,
             });
         }
-        if found.len() == ALL_FATAL_LINES_MAX {
-            break;
-        }
     }
-    Ok(found)
+    Ok((found, at))
 }
 
 /// Estimates the local time zone's offset, rounded to 15 minutes, from a timestamp `local` logged just after `start`.
@@ -164,8 +173,7 @@ pub(crate) fn zone_of(local: u64, start: u64) -> i64 {
 /// there is one, and include no usage text.
 pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
     let read = || -> std::io::Result<Vec<String>> {
-        let mut log = File::open(path)?;
-        log.seek(SeekFrom::Start(from))?;
+        let log = open_log(path, from)?;
         let (mut fatal, mut last) = (Vec::new(), VecDeque::new());
         let mut in_fatal_block = false;
         let mut usage = UsageText::default();
@@ -195,8 +203,7 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
 /// The lines that say why a process exited. Its log starts at `from`.
 pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
     let read = || -> std::io::Result<Vec<String>> {
-        let mut log = File::open(path)?;
-        log.seek(SeekFrom::Start(from))?;
+        let log = open_log(path, from)?;
         let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
         Ok(failure_cause(lines.map(|line| {
             String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned()
@@ -208,8 +215,7 @@ pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
 /// Returns the error message if the process whose log starts at `from` exited because of one of `flags`. etcd prints
 /// that message either at the start of its output or, through its logger, at the end.
 pub(super) fn rejected_flag(path: &Path, from: u64, flags: &[String]) -> Option<String> {
-    let mut log = File::open(path).ok()?;
-    log.seek(SeekFrom::Start(from)).ok()?;
+    let log = open_log(path, from).ok()?;
     let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
     let rejected = lines.take(FLAG_ERROR_LINES).find_map(|line| {
         let line = String::from_utf8_lossy(&line).into_owned();
@@ -291,6 +297,27 @@ mod tests {
     }
 
     #[test]
+    fn a_growing_log_yields_each_fatal_line_once() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let mut from = 0;
+        let mut search = |text: &str, is_growing| {
+            std::fs::write(&log, text).unwrap();
+            let segments = [LogSegment {
+                from,
+                pid: 1,
+                started: 0,
+                ended: 1,
+            }];
+            let (found, end) = fatal_lines(log.path(), "m1", 0, &segments, is_growing).unwrap();
+            from = end;
+            Vec::from_iter(found.into_iter().map(|fatal| fatal.line))
+        };
+        assert_eq!(search("panic: a\npan", true), ["panic: a"]);
+        assert_eq!(search("panic: a\npanic: b", false), ["panic: b"]);
+        assert!(search("panic: a\npanic: b", false).is_empty());
+    }
+
+    #[test]
     fn fatal_line_gets_its_own_timestamp_or_the_known_bounds() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
@@ -309,7 +336,7 @@ mod tests {
         };
         // The run began 10 s after the epoch, and the log's local time is UTC+2.
         let segments = [segment("", 1, 0, 5), segment(first, 2, 10, 15)];
-        let found = fatal_lines(&path, "m1", 10_000_000_000, &segments).unwrap();
+        let (found, _) = fatal_lines(&path, "m1", 10_000_000_000, &segments, false).unwrap();
         let seconds = |ns| ns / 1_000_000_000;
         let found: Vec<_> = found
             .iter()

@@ -14,7 +14,9 @@ use failpoints::process::{ExitStatus, Process};
 use super::Program;
 use super::ends::{InjectedDiskFault, InjectedFaults};
 use super::listeners::ExtraListener;
+use super::logs::LogPosition;
 use super::remote::RemoteState;
+use super::retention::Retention;
 use super::services::ServiceState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,8 +80,11 @@ pub(super) struct Member {
     pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
     /// Whether the member is joining while some peers have not applied its MemberAdd yet.
     pub(super) unknown_to_some: bool,
-    /// Every process that the member has run, with the byte offset at which its output starts in the log.
+    /// The member's processes in the open segment, each with the byte offset at which its output starts in the log.
     pub(super) processes: Vec<(u64, Arc<InjectedFaults>)>,
+    /// How far the log has been searched for fatal lines.
+    pub(super) searched: LogPosition,
+    pub(super) retention: Retention,
     /// The value of `--initial-cluster`, which is reused for restarts.
     pub(super) initial_cluster: String,
     pub(super) existing: bool,

@@ -29,6 +29,7 @@ mod reach;
 mod releases;
 mod remote;
 mod removal;
+mod retention;
 mod services;
 mod settings;
 pub mod sparse;
@@ -70,6 +71,7 @@ use self::member::{Control, Member};
 pub use self::processes::MemberEnded;
 pub(crate) use self::processes::ShutdownHang;
 pub use self::reach::ReachProbe;
+pub(crate) use self::retention::{compact_logs, open_log};
 pub(crate) use self::settings::CONFIG_FILE;
 pub(crate) use self::starved::Waits;
 pub(crate) use self::template::member_placeholders;
@@ -482,6 +484,8 @@ fn new_member(
         slow_fsyncs: Vec::new(),
         unknown_to_some: false,
         processes: Vec::new(),
+        searched: logs::LogPosition::default(),
+        retention: retention::Retention::default(),
         initial_cluster: String::new(),
         existing: false,
         running: None,

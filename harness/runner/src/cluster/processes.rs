@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use checker::history::{Hang, HangStage, How, ObservationRecord, ProcessEvent, ProcessEventKind};
+use checker::history::{
+    Hang, HangStage, How, LogLine, ObservationRecord, ProcessEvent, ProcessEventKind,
+};
 use failpoints::process::{Handle, SpawnSpec};
 use futures_util::future::join_all;
 use scenarios::plan::{Planted, PlantedBy, StoreKind};
@@ -13,7 +15,7 @@ use scenarios::plan::{Planted, PlantedBy, StoreKind};
 use super::ends::InjectedFaults;
 use super::flip_bit::tear_at_sector;
 use super::member::{Life, Member, Running};
-use super::{Cluster, LogTail, find, find_mut, logs, points, settings, starved};
+use super::{Cluster, LogTail, find, find_mut, logs, points, retention, settings, starved};
 
 /// How long a member may take to exit after SIGTERM, in addition to four election timeouts. etcd waits for open
 /// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
@@ -94,6 +96,9 @@ impl Cluster {
         let binary = &member.program.binary;
         let mut spec = SpawnSpec::new(&inner.options.launcher, binary, member.log());
         let mut arguments = member.program.arguments.fill(&flags);
+        if inner.environment.purges_files {
+            retention::enable_purging(&mut arguments);
+        }
         for listener in &member.listeners {
             listener.add_to(&mut arguments, flags.plan.tls);
         }
@@ -408,31 +413,46 @@ impl Cluster {
         (paused.map(|(name, _)| name.clone()).collect(), down)
     }
 
+    /// Records the fatal lines that were logged since the last call.
     pub async fn record_fatal_lines(&self) -> anyhow::Result<()> {
-        let logs: Vec<_> = {
-            let members = self.inner.members.lock().await;
-            let logs = members.iter();
-            logs.map(|(name, m)| (name.clone(), m.log(), m.processes.clone()))
-                .collect()
-        };
-        let clock = self.inner.recorder.clock();
-        for (member, log, processes) in logs {
-            let segments: Vec<_> = processes
-                .iter()
-                .map(|(from, injected)| logs::LogSegment {
-                    from: *from,
-                    pid: injected.pid,
-                    started: clock.at(injected.started),
-                    ended: injected.ended_at().unwrap_or_else(|| clock.now()),
-                })
-                .collect();
-            let found = logs::fatal_lines(&log, &member, clock.wall_start(), &segments);
-            for line in found.unwrap_or_default() {
+        for name in self.names_where(|_| true).await {
+            let lines = self.take_fatal_lines(&name).await?;
+            if !lines.is_empty() {
+                // If a fault explains the lines, the record of the exit says so. Both belong into one segment.
+                self.runs_on(&name).await?;
+            }
+            for line in lines {
                 let line = ObservationRecord::FatalLog(line);
                 self.inner.recorder.observe(line).await?;
             }
         }
         Ok(())
+    }
+
+    async fn take_fatal_lines(&self, name: &str) -> anyhow::Result<Vec<LogLine>> {
+        let mut members = self.inner.members.lock().await;
+        let (member, clock) = (find_mut(&mut members, name)?, self.inner.recorder.clock());
+        let (searched, now) = (member.searched, clock.now());
+        let processes = member.processes.iter();
+        let segments = Vec::from_iter(processes.map(|(from, injected)| logs::LogSegment {
+            from: searched.offset.max(*from),
+            pid: injected.pid,
+            started: searched.at.max(clock.at(injected.started)),
+            ended: injected.ended_at().unwrap_or(now),
+        }));
+        let found = logs::fatal_lines(
+            &member.log(),
+            name,
+            clock.wall_start(),
+            &segments,
+            member.is_running(),
+        );
+        let (lines, offset) = found.unwrap_or((Vec::new(), searched.offset));
+        // The lines of a remote member are fetched long after they were logged.
+        let at = if self.is_remote() { 0 } else { now };
+        member.searched = logs::LogPosition { offset, at };
+        member.processes.drain(..segments.len().saturating_sub(1));
+        Ok(lines)
     }
 
     /// Waits for removed members to exit, then kills every process.

@@ -122,8 +122,8 @@ impl Cluster {
         let (command, log, log_from, number) = {
             let mut members = self.inner.members.lock().await;
             // Real pids are unknown, so the run's processes are numbered.
-            let earlier: usize = members.values().map(|member| member.processes.len()).sum();
-            let number = u32::try_from(earlier + 1)?;
+            let latest = members.values().map(|member| member.latest_process().1);
+            let number = latest.max().unwrap_or(0) + 1;
             let member = find_mut(&mut members, name)?;
             let mut command = Command::new(&member.program.binary);
             command.args(

@@ -40,6 +40,7 @@ impl Default for Faults {
 
 #[derive(Default)]
 struct Fault {
+    /// The first step that armed the fault.
     step: usize,
     /// Whether the plan requires this fault to trigger at least once.
     needed: bool,
@@ -67,8 +68,10 @@ impl Nemesis {
     pub async fn arm(&self, step: usize, arm: &Arm, targets: &[String]) -> anyhow::Result<String> {
         let before = {
             let mut table = self.faults.table.lock().await;
-            let fault = table.entry(arm.fault.clone()).or_default();
-            fault.step = step;
+            let fault = table.entry(arm.fault.clone()).or_insert_with(|| Fault {
+                step,
+                ..Fault::default()
+            });
             fault.is_armed = true;
             fault.needed |= !arm.optional && arm.act != Act::Report;
             fault.acted_since = 0;

@@ -102,9 +102,7 @@ impl Nemesis {
 
     /// Undoes every fault, and waits until all members serve and have caught up.
     pub async fn heal(&self) -> anyhow::Result<String> {
-        self.client_faults.interrupt().await;
-        self.clear_all_faults().await?;
-        wind_down::heal(&self.admin).await?;
+        self.undo_faults().await?;
         self.clients.open().await;
         let names = self.admin.cluster().names().await;
         let whole = names.iter().map(async |member| {
@@ -113,6 +111,12 @@ impl Nemesis {
         });
         try_join_all(whole).await?;
         Ok(String::new())
+    }
+
+    pub(super) async fn undo_faults(&self) -> anyhow::Result<()> {
+        self.client_faults.interrupt().await;
+        self.clear_all_faults().await?;
+        wind_down::heal(&self.admin).await
     }
 
     pub(super) async fn wait_caught_up(

@@ -17,26 +17,27 @@ mod probes;
 mod releases;
 mod requested;
 mod requests;
+mod schedule;
 mod targets;
 mod tokens;
 mod unhelpful;
 mod verify;
+mod walk;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use checker::history::FaultPhase;
 use client::recorder::RecorderGone;
-use scenarios::plan::{Act, Action, Plan, Step, StepPhase, StoreKind};
+use scenarios::plan::{Act, Action, Plan, Step, StoreKind};
 use tokio::sync::{Mutex, watch};
-use tokio::task::JoinSet;
 
 pub use self::clients::{ClientActivity, ClientUsage};
 pub use self::requested::FaultReceipt;
+pub(crate) use self::schedule::Schedule;
 use crate::cluster::ShutdownHang;
-use crate::run::segments::{Moment, Sealer};
 use crate::workload::admin::Admin;
 pub use crate::workload::setup::account;
 use crate::workload::traffic::Gate;
@@ -45,9 +46,6 @@ use crate::workload::traffic::Gate;
 const STEP_LIMIT: Duration = Duration::from_secs(20);
 
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
-
-/// The rest of a round is skipped once its failed steps have taken this long in total, as they do if the store hangs.
-const FAILED_STEPS_LIMIT: Duration = Duration::from_secs(19);
 
 #[derive(Clone)]
 pub struct Nemesis {
@@ -59,7 +57,8 @@ pub struct Nemesis {
     faults: armed::Faults,
     disk_faults: disk::DiskFaults,
     deferred: verify::Deferred,
-    /// The index of the last step that adds a member, or `usize::MAX` if one runs in the background.
+    /// The index of the last step that adds a member, or `usize::MAX` if one runs in the background or more rounds
+    /// are generated.
     last_join: Option<usize>,
     /// Whether the plan has a single round. With many rounds, a failure to arm a fault is tolerated.
     one_round: bool,
@@ -77,7 +76,7 @@ pub struct Nemesis {
     lock_clients: Arc<AtomicU32>,
     /// The TTL of simple auth tokens, if the plan sets it.
     token_ttl: Option<Duration>,
-    sealer: Option<Arc<Sealer>>,
+    boundaries: Option<Arc<boundaries::Boundaries>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -121,7 +120,7 @@ impl Nemesis {
             off_course: Arc::default(),
             spare_ports: probes::SparePorts::default(),
             lock_clients: Arc::default(),
-            sealer: None,
+            boundaries: None,
             token_ttl: (plan.auth_token_ttl()).map(|seconds| Duration::from_secs(seconds.into())),
         }
     }
@@ -136,93 +135,6 @@ impl Nemesis {
     pub async fn stop(&self) {
         self.stopped.send_replace(true);
         self.client_faults.interrupt().await;
-    }
-
-    /// Runs a phase's steps in rounds, until `end`. A failed step is recorded, and the run is still checked. If failed
-    /// steps take too long, the rest of the round is skipped, and so are all later rounds if the cluster cannot be
-    /// healed.
-    pub async fn walk(
-        &self,
-        plan: &Plan,
-        phase: StepPhase,
-        end: Instant,
-        on_step: impl Fn(&str),
-    ) -> anyhow::Result<Tally> {
-        let mut background = JoinSet::new();
-        let mut tally = Tally::default();
-        let mut time_failing = Duration::ZERO;
-        let steps = plan.steps.iter().enumerate();
-        for (index, step) in steps.filter(|(_, step)| step.phase == phase) {
-            let next_round = plan.rounds.binary_search(&index).is_ok();
-            if self.has_given_up() || next_round && Instant::now() >= end {
-                break;
-            }
-            if next_round {
-                time_failing = Duration::ZERO;
-            } else if time_failing >= FAILED_STEPS_LIMIT {
-                continue;
-            }
-            while let Some(done) = background.try_join_next() {
-                count(&mut tally, done??);
-            }
-            let mut delay = Duration::from_micros(step.after_us);
-            if background.is_empty() && step.when.is_none() {
-                let moment = if next_round {
-                    Moment::Calm
-                } else {
-                    Moment::BetweenSteps
-                };
-                self.seal_if_due(plan, moment).await?;
-                self.idle_until(plan, Instant::now() + std::mem::take(&mut delay), false)
-                    .await?;
-            }
-            tally.rounds += u64::from(next_round || tally.rounds == 0);
-            on_step(step.action.name());
-            let began = Instant::now();
-            let mut stopped = self.stopped.subscribe();
-            let due = tokio::select! {
-                biased;
-                _ = stopped.wait_for(|stopped| *stopped) => break,
-                due = self.wait_until_due(step, delay) => due,
-            };
-            if let Err(why) = due {
-                let failed = (FaultPhase::Failed, format!("{why:#}"));
-                self.record(index, &step.action, &[], failed).await?;
-                count(&mut tally, false);
-                time_failing += began.elapsed();
-                continue;
-            }
-            let this = self.clone();
-            let owned = step.clone();
-            if step.background {
-                background.spawn(async move { this.step(index, &owned).await });
-            } else {
-                let began = Instant::now();
-                let is_done = this.step(index, &owned).await?;
-                count(&mut tally, is_done);
-                if !is_done {
-                    time_failing += began.elapsed();
-                }
-                if time_failing >= FAILED_STEPS_LIMIT && (next_round || self.one_round) {
-                    self.given_up.store(true, Ordering::Relaxed);
-                }
-            }
-        }
-        while let Some(done) = background.join_next().await {
-            count(&mut tally, done??);
-        }
-        Ok(tally)
-    }
-
-    /// Waits for a step's event, and then for its delay.
-    async fn wait_until_due(&self, step: &Step, delay: Duration) -> anyhow::Result<()> {
-        if let Some(when) = &step.when {
-            self.wait(when).await?;
-        }
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
-        }
-        Ok(())
     }
 
     async fn step(&self, index: usize, step: &Step) -> Result<bool, RecorderGone> {
@@ -277,19 +189,17 @@ fn last_join(plan: &Plan) -> Option<usize> {
     let steps = plan.steps.iter().enumerate();
     let joins = steps.filter(|(_, step)| matches!(step.action, Action::MemberAdd { .. }));
     joins
-        .map(|(index, step)| if step.background { usize::MAX } else { index })
+        .map(|(index, step)| {
+            if step.background || plan.more_rounds.is_some() {
+                usize::MAX
+            } else {
+                index
+            }
+        })
         .max()
 }
 
 /// Whether the run is meaningless without this fault.
 fn is_required(action: &Action) -> bool {
     matches!(action, Action::Arm(arm) if !arm.optional && arm.act != Act::Report)
-}
-
-fn count(tally: &mut Tally, done: bool) {
-    if done {
-        tally.done += 1;
-    } else {
-        tally.failed += 1;
-    }
 }

@@ -362,9 +362,16 @@ impl Nemesis {
                 range_end,
             }
         };
-        self.admin
+        let changed = self
+            .admin
             .change_auth(Purpose::Nemesis, change, STEP_LIMIT)
-            .await?;
+            .await;
+        let permission = (user.to_owned(), prefix.to_owned());
+        self.admin
+            .permissions()
+            .await
+            .insert(permission, grant && changed.is_ok());
+        changed?;
         let may = if grant { "may now" } else { "may no longer" };
         Ok(format!("{user} {may} use {prefix}"))
     }

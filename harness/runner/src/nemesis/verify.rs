@@ -4,7 +4,7 @@
 //! A check fails only on positive evidence, such as a response, and never on a timeout. A slow machine therefore
 //! cannot fail it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -48,6 +48,8 @@ struct DeferredChecks {
     /// The proxies and simulated disks that faults relied on, with each fault's step and action.
     routes: Vec<(usize, &'static str, Route)>,
     failpoints: Vec<FailpointWatch>,
+    /// For each failpoint that is no longer watched, the first step that set it, and whether any process hit it.
+    hits: BTreeMap<String, (usize, bool)>,
 }
 
 /// A failpoint that a `gofail` step has set in one process.
@@ -215,34 +217,42 @@ impl Nemesis {
 
     /// Records the faults that turned out to have had no effect.
     pub(super) async fn verify_deferred(&self) -> anyhow::Result<()> {
-        let deferred = std::mem::take(&mut *self.deferred.0.lock().await);
-        let mut ineffective = Vec::new();
-        for (step, action, route) in deferred.routes {
+        self.verify_routes().await?;
+        self.stop_watching_failpoints().await?;
+        let hits = std::mem::take(&mut self.deferred.0.lock().await.hits);
+        for (failpoint, (step, was_hit)) in hits {
+            if !was_hit {
+                let why = format!("the failpoint {failpoint:?} was never hit");
+                self.admin
+                    .recorder()
+                    .fault(step, "gofail", &[], FaultPhase::Skipped, why)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the faults since the last call whose proxies or disks the store has bypassed.
+    pub(super) async fn verify_routes(&self) -> anyhow::Result<()> {
+        let routes = std::mem::take(&mut self.deferred.0.lock().await.routes);
+        for (step, action, route) in routes {
             if let Err(error) = self.check_route(&route).await {
                 let why = format!("step {} ({action}) had no effect: {error:#}", step + 1);
-                ineffective.push((step, action, why));
+                self.admin
+                    .recorder()
+                    .fault(step, action, &[], FaultPhase::Skipped, why)
+                    .await?;
             }
         }
-        let (mut hit, mut not_hit) = (BTreeSet::new(), Vec::new());
-        for mut watch in deferred.failpoints {
-            if watch.task.is_finished() && (&mut watch.task).await? {
-                hit.insert(watch.failpoint.clone());
-            } else {
-                not_hit.push((watch.step, watch.failpoint.clone()));
-            }
-        }
-        for (step, failpoint) in not_hit {
-            // Each failpoint is reported once, and only if no process hit it.
-            if hit.insert(failpoint.clone()) {
-                let why = format!("the failpoint {failpoint:?} was never hit");
-                ineffective.push((step, "gofail", why));
-            }
-        }
-        for (step, action, why) in ineffective {
-            let recorder = self.admin.recorder();
-            recorder
-                .fault(step, action, &[], FaultPhase::Skipped, why)
-                .await?;
+        Ok(())
+    }
+
+    pub(super) async fn stop_watching_failpoints(&self) -> anyhow::Result<()> {
+        let mut deferred = self.deferred.0.lock().await;
+        for mut watch in std::mem::take(&mut deferred.failpoints) {
+            let was_hit = watch.task.is_finished() && (&mut watch.task).await?;
+            let known = deferred.hits.entry(watch.failpoint.clone());
+            known.or_insert((watch.step, false)).1 |= was_hit;
         }
         Ok(())
     }

@@ -5,45 +5,35 @@ pub mod archive;
 pub mod capabilities;
 pub mod judging;
 pub mod measurements;
+mod phases;
 pub mod progress;
 pub mod run_dir;
 pub mod segments;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use checker::history::{FaultPhase, Phase};
+use checker::history::FaultPhase;
 use checker::verdict::{Judgement, Verdict};
 use client::clock::RunClock;
 use client::recorder::Recorder;
-use client::rpc::Endpoint;
-use futures_util::future::{BoxFuture, try_join};
+use futures_util::future::BoxFuture;
 use reports::Story;
-use scenarios::plan::{Action, Plan, StepPhase, about};
-use scenarios::stores::{Feature, lacks};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use scenarios::plan::{Action, Plan};
 use tracing::debug;
 
+pub(crate) use self::phases::come_to_rest;
+pub use self::phases::phases;
 use crate::BUILD;
 use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;
 use crate::cluster::{self, Cluster, Program, SERVICES_DIR};
-use crate::nemesis::{Nemesis, Tally};
+use crate::nemesis::Tally;
 use crate::run::progress::Progress;
-use crate::run::segments::Sealer;
 use crate::system::signals;
-use crate::system::usage::usage;
 use crate::workload::admin::Admin;
-use crate::workload::sampler::Sampler;
-use crate::workload::traffic::{Client, Gate, Shared, Watcher};
-use crate::workload::{hangs, setup, status_poller, wind_down};
-
-/// How long clients may take to finish after traffic stops: a request timeout plus a margin.
-const CLIENTS_END_LIMIT: Duration = Duration::from_secs(30);
 
 /// The settings of a run that are not part of its plan.
 #[derive(Clone, Debug)]
@@ -192,11 +182,11 @@ pub async fn record<T>(
         .context("the plan's seed is not a number")?;
     let dir = run_dir::create(&options.out, &plan.scenario, seed, options.private)?;
     let _claim = run_dir::claim(&dir)?;
-    run_dir::write_whole(&dir.join("plan.toml"), plan.to_toml().as_bytes())?;
+    run_dir::write_whole(&dir.join("plan.toml"), plan.rewound().to_toml().as_bytes())?;
     run_dir::point(&options.out, "latest", &dir);
 
     debug!(dir = %dir.display(), store = plan.store.spec, seed, "starting a run");
-    let environment = Environment::new(&options.program, &dir)?;
+    let environment = Environment::new(plan, &options.program, &dir)?;
     let clock = RunClock::start();
     let (recorder, writer) = Recorder::create(&dir, clock, BUILD)?;
     let wordings = plan.store.errors.clone();
@@ -208,6 +198,7 @@ pub async fn record<T>(
         signal = signals::ended() => Err(Interrupted { signal, dir: dir.clone() }.into()),
     };
     environment.close(signals::received().is_some()).await;
+    cluster::compact_logs(&dir);
     let operations = recorder.operations();
     if driven.is_err() {
         recorder.abandon();
@@ -266,7 +257,7 @@ async fn drive<T>(
     let result = phases(&admin).await;
     if cluster.planted_hits() == Some(0) {
         let why = "the planted bug was never triggered: the function call that it skips never ran";
-        let step = plan.steps.len();
+        let step = plan.first_unplanned_step();
         let recorder = admin.recorder();
         recorder
             .fault(step, "plant", &[], FaultPhase::Skipped, why)
@@ -300,223 +291,6 @@ fn certificate_users(plan: &Plan) -> Vec<String> {
         .flat_map(|auth| &auth.users)
         .map(|user| user.name.clone());
     users.chain(["root".into(), String::new()]).collect()
-}
-
-pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
-    wind_down::enter(admin, Phase::Setup).await?;
-    let gate = Gate::default();
-    let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());
-    let waits = admin.cluster().waits().await;
-    let steps = nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| {
-        progress.now(step)
-    });
-    let prepared = tokio::select! {
-        prepared = try_join(steps, setup::set_up(admin, plan)) => prepared,
-        why = admin.cluster().wait_for_shortage() => return Err(usage(format!("the setup was stopped, since {why}"))),
-    };
-    let mut faults = match prepared {
-        Ok((faults, ())) => faults,
-        Err(error) => {
-            hangs::record_failed_start(admin, plan, &waits, error).await?;
-            return Ok(Tally::default());
-        }
-    };
-    let sampler = Sampler::start(admin, plan).await?;
-
-    progress.now("traffic");
-    wind_down::enter(admin, Phase::Traffic).await?;
-    let (stop, stopped) = watch::channel(false);
-    let shared = Shared {
-        stop: stopped,
-        gate,
-        counters: progress.counters(),
-        leases: Arc::default(),
-        revoked: watch::Sender::default(),
-        seen: Arc::default(),
-        streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
-        confirms_in_order: plan.store.is_started_directly(),
-        has_serializable: !lacks(plan, Feature::Serializable),
-    };
-    let clients = start_clients(plan, admin, &shared);
-    let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);
-    let long_run = progress.long_run();
-    long_run.set_traffic_end(Some(end));
-    let sealer = Arc::new(Sealer::new(
-        admin,
-        &shared,
-        sampler.logs(),
-        long_run.clone(),
-    )?);
-    let nemesis = nemesis.with_sealer(sealer.clone());
-    let on_step = |step: &str| {
-        progress.now(step);
-        if about(step).is_some_and(|action| !action.quiet) {
-            long_run.add_fault();
-        }
-    };
-    let traffic = async {
-        let walked = nemesis.walk(plan, StepPhase::Traffic, end, on_step).await?;
-        if !nemesis.has_given_up() {
-            nemesis.idle_until(plan, end, true).await?;
-        }
-        Ok(walked)
-    };
-    // A step that has begun is not dropped, since its requests must be recorded.
-    let stop_at_shortage = async {
-        admin.cluster().wait_for_shortage().await;
-        stop.send_replace(true);
-        nemesis.stop().await;
-        std::future::pending().await
-    };
-    let walked = tokio::select! {
-        never = stop_at_shortage => never,
-        failed = sealer.wait_for_failure() => failed.map(|()| Tally::default()),
-        walked = sampler.during(&shared.gate, traffic) => walked.and_then(|walked| walked),
-        hung = hangs::wait_for_hang(admin, plan) => hung.map(|()| Tally::default()),
-        never = status_poller::watch(admin), if !plan.has_survey() => match never {},
-    };
-    stop.send_replace(true);
-    long_run.set_traffic_end(None);
-    if sealer.has_failed().await? {
-        drop(clients);
-        admin.cluster().end_traffic();
-        nemesis.disarm_all().await?;
-        admin.cluster().heal_disks().await?;
-        return Ok(faults);
-    }
-    end_clients(clients, admin).await?;
-    admin.cluster().end_traffic();
-    if let Some(why) = admin.cluster().shortage() {
-        let why = format!("traffic was stopped early, since {why}");
-        admin
-            .recorder()
-            .fault(plan.steps.len(), "traffic", &[], FaultPhase::Skipped, why)
-            .await?;
-    }
-    faults += walked?;
-    nemesis.disarm_all().await?;
-
-    let leases = shared.leases.lock();
-    let leases = leases.map(|leases| leases.clone()).unwrap_or_default();
-    come_to_rest(plan, admin, progress, &leases).await?;
-    sampler.finish().await?;
-    Ok(faults)
-}
-
-/// Heals all faults, probes liveness and reads the members' final state.
-pub(crate) async fn come_to_rest(
-    plan: &Plan,
-    admin: &Admin,
-    progress: &Progress,
-    leases: &[i64],
-) -> anyhow::Result<()> {
-    progress.now("healing");
-    wind_down::enter(admin, Phase::Heal).await?;
-    match wind_down::heal(admin).await {
-        // The store is not to blame if it stays unavailable, so it is not probed.
-        Err(error) if admin.cluster().is_remote() => {
-            let (step, why) = (
-                plan.steps.len(),
-                format!("the faults were not healed: {error:#}"),
-            );
-            admin
-                .recorder()
-                .fault(step, "heal", &[], FaultPhase::Skipped, why)
-                .await?;
-            return wind_down::enter(admin, Phase::Stop).await;
-        }
-        healed => healed?,
-    }
-    admin.take_back_alarms().await?;
-    admin.take_back_rest().await?;
-    progress.now("liveness");
-    wind_down::enter(admin, Phase::Liveness).await?;
-    wind_down::ask_liveness(admin, plan).await?;
-    progress.now("reading final state");
-    wind_down::enter(admin, Phase::Final).await?;
-    wind_down::ask_auth(admin, plan).await?;
-    wind_down::read_final_state(admin, plan, leases).await?;
-    wind_down::enter(admin, Phase::Stop).await
-}
-
-fn start_clients(plan: &Plan, admin: &Admin, shared: &Shared) -> JoinSet<anyhow::Result<()>> {
-    let mut clients = JoinSet::new();
-    let traffic = Arc::new(plan.traffic.clone());
-    let has_filters = !lacks(plan, Feature::WatchOptions);
-    for watcher in &plan.traffic.watchers {
-        let (plan, traffic) = (watcher.clone(), traffic.clone());
-        let run = async move |endpoint: Endpoint, recorder, shared| {
-            let mut watcher = Watcher::new(&plan, &traffic, &endpoint, recorder, shared)?;
-            watcher.uses_filters = has_filters;
-            Ok(watcher.run().await?)
-        };
-        let member = watcher.member.clone();
-        clients.spawn(while_present(admin.clone(), shared.clone(), member, run));
-    }
-    for client in &plan.traffic.clients {
-        let (plan, traffic) = (client.clone(), traffic.clone());
-        let run = async move |endpoint: Endpoint, recorder, shared| {
-            let client = Client::new(&plan, &traffic, &endpoint, recorder, shared)?;
-            Ok(client.run().await?)
-        };
-        let member = client.member.clone();
-        clients.spawn(while_present(admin.clone(), shared.clone(), member, run));
-    }
-    clients
-}
-
-/// Runs a client from its member's first start until the member is removed or traffic ends.
-async fn while_present<F>(
-    admin: Admin,
-    shared: Shared,
-    member: String,
-    client: impl FnOnce(Endpoint, Recorder, Shared) -> F,
-) -> anyhow::Result<()>
-where
-    F: Future<Output = anyhow::Result<()>>,
-{
-    let cluster = admin.cluster();
-    let mut present = cluster.present();
-    tokio::select! {
-        found = present.wait_for(|names| names.contains(&member)) => { found?; }
-        () = shared.wait_stopped() => return Ok(()),
-    }
-    let endpoint = cluster.next_client_endpoint(&member).await?;
-    let (stop, stopped) = watch::channel(false);
-    let own = Shared {
-        stop: stopped,
-        ..shared.clone()
-    };
-    let mut run = std::pin::pin!(client(endpoint, admin.recorder().clone(), own));
-    tokio::select! {
-        end = &mut run => return end,
-        gone = present.wait_for(|names| !names.contains(&member)) => { gone?; }
-        () = shared.wait_stopped() => {}
-    }
-    stop.send_replace(true);
-    run.await
-}
-
-async fn end_clients(
-    mut clients: JoinSet<anyhow::Result<()>>,
-    admin: &Admin,
-) -> anyhow::Result<()> {
-    let all = async {
-        while let Some(end) = clients.join_next().await {
-            end??;
-        }
-        anyhow::Ok(())
-    };
-    match tokio::time::timeout(CLIENTS_END_LIMIT, all).await {
-        Ok(end) => end,
-        Err(_) => {
-            admin
-                .recorder()
-                .note("some clients did not finish in time and were aborted")
-                .await?;
-            Ok(())
-        }
-    }
 }
 
 /// Disk space a member needs: etcd preallocates WAL files of 64 MiB each, two at a time.

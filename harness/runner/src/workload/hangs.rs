@@ -68,7 +68,7 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
                 "traffic was stopped early, since {TIMEOUTS_MAX} reads on {member} timed out in a row while no fault was active"
             );
             let recorder = admin.recorder();
-            let step = plan.steps.len();
+            let step = plan.first_unplanned_step();
             return Ok(recorder
                 .fault(step, "traffic", &[], FaultPhase::Skipped, why)
                 .await?);

@@ -35,6 +35,9 @@ const POLL: Duration = Duration::from_millis(50);
 
 type Sessions = Arc<Mutex<HashMap<(String, String), Arc<Mutex<Session>>>>>;
 
+/// For each user and prefix whose permission a step has changed, whether it is certainly granted.
+type Permissions = BTreeMap<(String, String), bool>;
+
 /// Sends the harness's requests to members, as root if auth is enabled. Clones share sessions.
 #[derive(Clone)]
 pub struct Admin {
@@ -43,6 +46,7 @@ pub struct Admin {
     auth_on: Arc<AtomicBool>,
     client_auth: Arc<ClientAuth>,
     sessions: Sessions,
+    permissions: Arc<Mutex<Permissions>>,
     left: Leftovers,
     last_leader: Arc<AtomicU64>,
     /// The running voters that failed the liveness probes, if any did.
@@ -57,6 +61,7 @@ impl Admin {
             auth_on: Arc::default(),
             client_auth: Arc::default(),
             sessions: Arc::default(),
+            permissions: Arc::default(),
             left: Leftovers::default(),
             last_leader: Arc::default(),
             failed_liveness: Arc::default(),
@@ -84,6 +89,10 @@ impl Admin {
         &self.left
     }
 
+    pub(crate) async fn permissions(&self) -> tokio::sync::MutexGuard<'_, Permissions> {
+        self.permissions.lock().await
+    }
+
     pub fn auth_is_on(&self) -> bool {
         self.auth_on.load(Ordering::SeqCst)
     }
@@ -107,6 +116,8 @@ impl Admin {
         let session = Arc::new(Mutex::new(Session::new(
             &self.cluster.endpoint(member).await?,
         )?));
+        let known = self.cluster.names_with_removed().await;
+        sessions.retain(|(member, _), _| known.contains(member));
         sessions.insert(key, session.clone());
         Ok(session)
     }

@@ -5,6 +5,9 @@
 //! reads instead. Each element is unique in the run, because it combines the client ID and a counter. A long list is
 //! replaced by a new one, so that request sizes do not grow during the run.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use checker::history::{
     Bytes, Compare, CompareResult, CompareTarget, Outcome, PutRequest, RangeRequest, Response,
     TxnOp, TxnOpResponse, TxnRequest,
@@ -18,7 +21,50 @@ const LENGTH_MAX: usize = 64;
 /// The maximum number of appends per client. Each client numbers its elements within its own range of this size.
 const APPENDS_MAX: u64 = 1_000_000_000;
 
+/// The lists of each slot that clients have abandoned, by generation.
+#[derive(Debug, Default)]
+pub(super) struct Generations(Mutex<BTreeMap<usize, Slot>>);
+
+#[derive(Debug, Default)]
+struct Slot {
+    /// The oldest list that no client has found full.
+    newest: u32,
+    /// The oldest list that clients may use.
+    usable: u32,
+    /// The oldest list that has not been deleted.
+    stored: u32,
+}
+
+impl Generations {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<usize, Slot>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes all clients abandon the full lists, and returns the keys of the lists that the previous call did that for.
+    pub(super) fn take_abandoned(&self) -> Vec<Bytes> {
+        let mut keys = Vec::new();
+        for (number, slot) in &mut *self.slots() {
+            keys.extend((slot.stored..slot.usable).map(|generation| list_key(*number, generation)));
+            (slot.stored, slot.usable) = (slot.usable, slot.newest);
+        }
+        keys
+    }
+
+    /// Notes the list that a client would use, and returns the list that it must use.
+    fn catch_up(&self, slot: usize, generation: u32) -> u32 {
+        let mut slots = self.slots();
+        let slot = slots.entry(slot).or_default();
+        slot.newest = slot.newest.max(generation);
+        slot.usable.max(generation)
+    }
+}
+
+fn list_key(slot: usize, generation: u32) -> Bytes {
+    Bytes::from(format!("lists/{slot}-{generation}"))
+}
+
 pub(super) struct Lists {
+    shared: Arc<Generations>,
     rng: ChaCha20Rng,
     client: u32,
     appends: u64,
@@ -30,8 +76,9 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    pub(super) fn new(seed: u64, client: u32, count: u32) -> Self {
+    pub(super) fn new(seed: u64, client: u32, count: u32, shared: Arc<Generations>) -> Self {
         Self {
+            shared,
             rng: Stream::new(seed, "lists").into_rng(),
             client,
             appends: 0,
@@ -51,6 +98,9 @@ impl Lists {
         self.reading = (first..first + count)
             .map(|slot| slot % self.generations.len())
             .collect();
+        for &slot in &self.reading {
+            self.generations[slot] = self.shared.catch_up(slot, self.generations[slot]);
+        }
         let reads = self.reading.iter().map(|slot| self.get(*slot));
         TxnRequest {
             success: reads.collect(),
@@ -59,7 +109,7 @@ impl Lists {
     }
 
     fn key(&self, slot: usize) -> Bytes {
-        Bytes::from(format!("lists/{slot}-{}", self.generations[slot]))
+        list_key(slot, self.generations[slot])
     }
 
     fn get(&self, slot: usize) -> TxnOp {
@@ -159,8 +209,20 @@ mod tests {
     }
 
     #[test]
+    fn full_lists_are_deleted_once_no_client_uses_them() {
+        let shared = Arc::<Generations>::default();
+        shared.catch_up(0, 2);
+        assert!(shared.take_abandoned().is_empty());
+        let mut late = Lists::new(1, 3, 1, shared.clone());
+        late.read();
+        assert_eq!(late.key(0), list_key(0, 2));
+        assert_eq!(shared.take_abandoned(), [list_key(0, 0), list_key(0, 1)]);
+        assert!(shared.take_abandoned().is_empty());
+    }
+
+    #[test]
     fn append_is_guarded_by_the_revisions_that_were_read() {
-        let mut lists = Lists::new(1, 3, 10);
+        let mut lists = Lists::new(1, 3, 10, Arc::default());
         let mut sizes = [0; 4];
         for n in 1..200 {
             assert_eq!(lists.take(), None);
@@ -189,7 +251,7 @@ mod tests {
 
     #[test]
     fn no_append_follows_a_failed_read_or_a_full_list() {
-        let mut lists = Lists::new(1, 3, 1);
+        let mut lists = Lists::new(1, 3, 1, Arc::default());
         let read = lists.read();
         lists.learn(&Outcome::Error {
             code: 14,

@@ -5,12 +5,14 @@
 //! unknown outcome it only reads until a read succeeds, so an outage causes at most one indeterminate write per
 //! client.
 
+mod cleanup;
 mod client;
 mod compaction;
 mod draw;
 mod gate;
 mod kubernetes;
 mod lists;
+mod pool;
 mod recent_writes;
 mod tombstone;
 mod watcher;
@@ -22,9 +24,11 @@ use std::sync::{Arc, Mutex};
 use checker::history::{Outcome, Request};
 use tokio::sync::watch;
 
+pub(crate) use self::cleanup::Cleanup;
 pub use self::client::{Client, ClientEnd};
 pub(crate) use self::draw::sorted_reads;
 pub use self::gate::Gate;
+pub(crate) use self::pool::ClientPool;
 pub use self::watchers::Watcher;
 
 /// Counters shared by the clients, for the progress line.
@@ -49,6 +53,7 @@ pub struct Seen {
     /// Whether any watch has received a progress notification.
     has_progress: AtomicBool,
     writes: recent_writes::RecentWrites,
+    lists: Arc<lists::Generations>,
 }
 
 impl Seen {
@@ -73,7 +78,7 @@ pub struct Shared {
     pub stop: watch::Receiver<bool>,
     pub gate: Gate,
     pub counters: Arc<Counters>,
-    /// Every requested lease, whether or not the grant was acknowledged. They are revoked at the end of the run.
+    /// The requested leases that may exist, oldest first. They are revoked at the end of the run.
     pub leases: Arc<Mutex<Vec<i64>>>,
     pub revoked: watch::Sender<i64>,
     /// The revisions that clients have seen, from which watchers choose their start revisions.

@@ -101,7 +101,7 @@ pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         list_accounts(admin, &voter).await?;
         for user in &auth.users {
             log_in(Purpose::AuthLogin, &user.name, &user.name).await?;
-            for prefix in prefixes_at_the_end(plan, &user.name) {
+            for prefix in permitted_prefixes(admin, user).await {
                 let put = Request::Put(PutRequest {
                     key: Bytes::from(format!("{prefix}gauntlet-allowed")),
                     value: Bytes::from(format!("allowed-{voter}-{}-{prefix}", user.name)),
@@ -212,28 +212,13 @@ fn conclusive(outcome: &Outcome) -> bool {
     }
 }
 
-/// The prefixes that a user's role may access after all steps.
-fn prefixes_at_the_end(plan: &Plan, user: &str) -> Vec<String> {
-    let auth = plan.auth.iter().flat_map(|auth| &auth.users);
-    let mut prefixes: Vec<String> = auth
-        .filter(|planned| planned.name == user)
-        .flat_map(|planned| [planned.prefixes.as_slice(), &planned.write_only].concat())
-        .collect();
-    for step in &plan.steps {
-        match &step.action {
-            Action::GrantPermission {
-                user: whose,
-                prefix,
-            } if whose == user => {
-                prefixes.push(prefix.clone());
-            }
-            Action::RevokePermission {
-                user: whose,
-                prefix,
-            } if whose == user => {
-                prefixes.retain(|other| other != prefix);
-            }
-            _ => {}
+/// The prefixes that a user's role may access after the steps so far.
+async fn permitted_prefixes(admin: &Admin, user: &UserPlan) -> Vec<String> {
+    let mut prefixes = [user.prefixes.as_slice(), &user.write_only].concat();
+    for ((whose, prefix), is_granted) in &*admin.permissions().await {
+        if *whose == user.name {
+            prefixes.retain(|other| other != prefix);
+            prefixes.extend(is_granted.then(|| prefix.clone()));
         }
     }
     prefixes.sort();

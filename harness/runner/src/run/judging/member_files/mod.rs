@@ -5,7 +5,6 @@ mod logs;
 mod secrets;
 mod stacks;
 
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
@@ -18,6 +17,7 @@ use scenarios::plan::StoreKind;
 use self::logs::{LogReader, Selection};
 use self::secrets::Values;
 use super::test_record;
+use crate::cluster::open_log;
 
 /// The limit on the log entries of all members together.
 const LOG_BYTES_MAX: usize = 4_000_000;
@@ -71,7 +71,7 @@ fn member_dirs(dir: &Path) -> Vec<(String, PathBuf)> {
 /// The lines of a regular file. The directory may be untrusted, and reading a pipe or a device might never finish.
 fn file_lines(path: &Path) -> impl Iterator<Item = String> + use<> {
     let regular = path.symlink_metadata().ok().filter(|file| file.is_file());
-    let file = regular.and_then(|file| Some(File::open(path).ok()?.take(file.len())));
+    let file = regular.and_then(|file| Some(open_log(path, 0).ok()?.take(file.len())));
     file.map(BufReader::new).into_iter().flat_map(lines)
 }
 

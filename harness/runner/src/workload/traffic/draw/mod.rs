@@ -95,7 +95,7 @@ impl Draw {
             seen: BTreeMap::new(),
             held: Vec::new(),
             renewal: None,
-            lists: Lists::new(seed, client, profile.keys),
+            lists: Lists::new(seed, client, profile.keys, shared.seen.lists.clone()),
             attempt: VecDeque::new(),
             tombstone: Tombstone::default(),
             api_server: ApiServer::default(),
@@ -448,7 +448,8 @@ impl Draw {
     }
 
     fn grant(&mut self) -> Request {
-        self.leases += 1;
+        // The counter must not reach the bits of the client ID.
+        self.leases = (self.leases + 1) % (1 << 24);
         let salt = i64::from(self.rng.next_u32() & 0xffff);
         let id =
             (i64::from(self.client) << 40) | (i64::try_from(self.leases).unwrap_or(0) << 16) | salt;
@@ -630,14 +631,14 @@ impl Draw {
             self.seen.remove(&request.key);
         }
         if !request.keys_only {
-            for kv in kvs {
+            for kv in kvs.iter().filter(|kv| is_sampled(&self.profile, &kv.key)) {
                 self.seen.insert(kv.key.clone(), kv.clone());
             }
         }
     }
 
     fn see_put(&mut self, put: &PutRequest, revision: i64) {
-        if put.ignore_value || put.ignore_lease {
+        if put.ignore_value || put.ignore_lease || !is_sampled(&self.profile, &put.key) {
             self.seen.remove(&put.key);
             return;
         }
@@ -652,6 +653,14 @@ impl Draw {
             lease: put.lease,
         };
     }
+}
+
+/// Whether clients sample this key. Other keys, such as those of lists and locks, are unlimited in number.
+fn is_sampled(profile: &Profile, key: &Bytes) -> bool {
+    let prefixes = profile.prefixes.iter();
+    prefixes
+        .filter_map(|prefix| key.as_slice().strip_prefix(prefix.as_bytes()))
+        .any(|number| number.iter().all(u8::is_ascii_digit))
 }
 
 fn txn_of(op: TxnOp) -> TxnRequest {

@@ -1,0 +1,175 @@
+//! Runs a plan's steps in order, each at its time.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use checker::history::FaultPhase;
+use client::recorder::RecorderGone;
+use scenarios::plan::{Plan, Step, StepPhase};
+use tokio::task::JoinSet;
+
+use super::{Nemesis, Schedule, Tally};
+
+/// The rest of a round is skipped once its failed steps have taken this long in total, as they do if the store hangs.
+const FAILED_STEPS_LIMIT: Duration = Duration::from_secs(19);
+
+/// The state of the steps of one phase.
+pub(super) struct Walk<'a> {
+    pub(super) nemesis: &'a Nemesis,
+    pub(super) schedule: &'a mut Schedule,
+    background: JoinSet<Result<bool, RecorderGone>>,
+    /// How long the failed steps of this round have taken.
+    time_failing: Duration,
+}
+
+impl Nemesis {
+    /// Runs a phase's steps in rounds, until `end`. A failed step is recorded, and the run is still checked. If failed
+    /// steps take too long, the rest of the round is skipped, and so are all later rounds if the cluster cannot be
+    /// healed.
+    pub async fn walk(
+        &self,
+        plan: &Plan,
+        phase: StepPhase,
+        end: Instant,
+        on_step: impl Fn(&str),
+    ) -> anyhow::Result<Tally> {
+        let mut schedule = Schedule::new(plan, self.admin.cluster(), None);
+        Walk::new(self, &mut schedule)
+            .run(phase, end, on_step)
+            .await?;
+        Ok(schedule.tally)
+    }
+
+    /// Like [`Self::walk`] for the traffic's steps, but does not return before `end` unless it gives up or is stopped.
+    pub(crate) async fn walk_traffic(
+        &self,
+        schedule: &mut Schedule,
+        end: Instant,
+        on_step: impl Fn(&str),
+    ) -> anyhow::Result<()> {
+        let mut walk = Walk::new(self, schedule);
+        walk.run(StepPhase::Traffic, end, on_step).await?;
+        if !self.has_given_up() {
+            walk.idle_until(end, true).await?;
+        }
+        Ok(())
+    }
+
+    /// `None` if the nemesis is stopped first.
+    pub(super) async fn unless_stopped<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        let mut stopped = self.stopped.subscribe();
+        tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => None,
+            output = future => Some(output),
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        *self.stopped.borrow()
+    }
+}
+
+impl<'a> Walk<'a> {
+    fn new(nemesis: &'a Nemesis, schedule: &'a mut Schedule) -> Self {
+        Self {
+            nemesis,
+            schedule,
+            background: JoinSet::new(),
+            time_failing: Duration::ZERO,
+        }
+    }
+
+    async fn run(
+        &mut self,
+        phase: StepPhase,
+        end: Instant,
+        on_step: impl Fn(&str),
+    ) -> anyhow::Result<()> {
+        while !self.nemesis.has_given_up() && !self.nemesis.is_stopped() {
+            let has_time = Instant::now() < end;
+            if has_time && phase == StepPhase::Traffic {
+                self.schedule.refill()?;
+            }
+            let starts_round = self.schedule.starts_round();
+            let step = self.schedule.plan.steps.get(self.schedule.next);
+            let Some(step) = step.filter(|_| has_time || !starts_round).cloned() else {
+                break;
+            };
+            if starts_round {
+                self.time_failing = Duration::ZERO;
+            }
+            if step.phase == phase && self.time_failing < FAILED_STEPS_LIMIT {
+                self.seal_before(&step).await?;
+                let rounds = &mut self.schedule.tally.rounds;
+                *rounds += u64::from(starts_round || *rounds == 0);
+                on_step(step.action.name());
+                if self.wait_until_due(&step).await? {
+                    self.start(step).await?;
+                }
+            }
+            self.schedule.next += 1;
+        }
+        self.join_background().await
+    }
+
+    /// Waits for a step's event, and then for its delay. Returns whether the step is to be run.
+    async fn wait_until_due(&mut self, step: &Step) -> anyhow::Result<bool> {
+        let (nemesis, began) = (self.nemesis, Instant::now());
+        if let Some(when) = &step.when
+            && let Some(Err(why)) = nemesis.unless_stopped(nemesis.wait(when)).await
+        {
+            let failed = (FaultPhase::Failed, format!("{why:#}"));
+            nemesis
+                .record(self.schedule.next, &step.action, &[], failed)
+                .await?;
+            self.count(false);
+            self.time_failing += began.elapsed();
+            return Ok(false);
+        }
+        let due = Instant::now() + Duration::from_micros(step.after_us);
+        self.idle_until(due, false).await?;
+        Ok(!nemesis.is_stopped())
+    }
+
+    async fn start(&mut self, step: Step) -> anyhow::Result<()> {
+        let (nemesis, index) = (self.nemesis.clone(), self.schedule.next);
+        if step.background {
+            self.background
+                .spawn(async move { nemesis.step(index, &step).await });
+            return Ok(());
+        }
+        let began = Instant::now();
+        let is_done = nemesis.step(index, &step).await?;
+        self.count(is_done);
+        if !is_done {
+            self.time_failing += began.elapsed();
+        }
+        if self.time_failing >= FAILED_STEPS_LIMIT
+            && (self.schedule.starts_round() || nemesis.one_round)
+        {
+            nemesis.given_up.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Counts the background steps that have ended, and returns whether any is still running.
+    pub(super) fn poll_background(&mut self) -> anyhow::Result<bool> {
+        while let Some(is_done) = self.background.try_join_next() {
+            self.count(is_done??);
+        }
+        Ok(!self.background.is_empty())
+    }
+
+    pub(super) async fn join_background(&mut self) -> anyhow::Result<()> {
+        while let Some(is_done) = self.background.join_next().await {
+            self.count(is_done??);
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, is_done: bool) {
+        self.schedule.tally.done += u64::from(is_done);
+        self.schedule.tally.failed += u64::from(!is_done);
+    }
+}

@@ -1,0 +1,207 @@
+//! The phases of a run whose members have been started: setup, traffic with faults, and wind-down.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use checker::history::{FaultPhase, Phase};
+use futures_util::future::try_join;
+use scenarios::plan::{Plan, StepPhase, about};
+use scenarios::stores::{Feature, lacks};
+use tokio::sync::watch;
+
+use super::progress::Progress;
+use super::segments::Sealer;
+use crate::nemesis::{Nemesis, Schedule, Tally};
+use crate::system::usage::usage;
+use crate::workload::admin::Admin;
+use crate::workload::sampler::Sampler;
+use crate::workload::traffic::{Cleanup, ClientPool, Gate, Shared};
+use crate::workload::{hangs, setup, status_poller, wind_down};
+
+pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
+    let plan = &plan.rewound();
+    let gate = Gate::default();
+    let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());
+    let Some(mut faults) = set_up(plan, admin, progress, &nemesis).await? else {
+        return Ok(Tally::default());
+    };
+    let sampler = Sampler::start(admin, plan).await?;
+
+    progress.now("traffic");
+    wind_down::enter(admin, Phase::Traffic).await?;
+    let traffic = Traffic::new(plan, admin, progress, gate);
+    let clients = Arc::new(ClientPool::new(plan, admin, &traffic.shared));
+    clients.start(&plan.traffic)?;
+    let sealer = Arc::new(Sealer::new(
+        admin,
+        &traffic.shared,
+        sampler.logs(),
+        progress.long_run(),
+    )?);
+    let nemesis = nemesis.with_sealer(sealer.clone(), Cleanup::new(traffic.shared.clone()));
+    let mut schedule = Schedule::new(plan, admin.cluster(), Some(clients.clone()));
+    let walked = tokio::select! {
+        failed = sealer.wait_for_failure() => failed,
+        walked = traffic.inject_faults(&nemesis, &mut schedule, &sampler) => walked,
+    };
+    traffic.stop.send_replace(true);
+    progress.long_run().set_traffic_end(None);
+    faults += schedule.tally;
+    if sealer.has_failed().await? {
+        drop((clients, schedule));
+        admin.cluster().end_traffic();
+        nemesis.disarm_all().await?;
+        admin.cluster().heal_disks().await?;
+        return Ok(faults);
+    }
+    traffic.end(&clients).await?;
+    walked?;
+    schedule.note_progress()?;
+    nemesis.disarm_all().await?;
+
+    let leases = traffic.shared.leases.lock();
+    let leases = leases.map(|leases| leases.clone()).unwrap_or_default();
+    come_to_rest(plan, admin, progress, &leases).await?;
+    sampler.finish().await?;
+    Ok(faults)
+}
+
+/// Prepares the store, and runs the setup's steps. `None` if the store crashed or hung.
+async fn set_up(
+    plan: &Plan,
+    admin: &Admin,
+    progress: &Progress,
+    nemesis: &Nemesis,
+) -> anyhow::Result<Option<Tally>> {
+    wind_down::enter(admin, Phase::Setup).await?;
+    let waits = admin.cluster().waits().await;
+    let steps = nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| {
+        progress.now(step)
+    });
+    let prepared = tokio::select! {
+        prepared = try_join(steps, setup::set_up(admin, plan)) => prepared,
+        why = admin.cluster().wait_for_shortage() => return Err(usage(format!("the setup was stopped, since {why}"))),
+    };
+    match prepared {
+        Ok((faults, ())) => Ok(Some(faults)),
+        Err(error) => {
+            hangs::record_failed_start(admin, plan, &waits, error).await?;
+            Ok(None)
+        }
+    }
+}
+
+/// The traffic phase.
+struct Traffic<'a> {
+    plan: &'a Plan,
+    admin: &'a Admin,
+    progress: &'a Progress,
+    shared: Shared,
+    /// Stops the clients.
+    stop: watch::Sender<bool>,
+}
+
+impl<'a> Traffic<'a> {
+    fn new(plan: &'a Plan, admin: &'a Admin, progress: &'a Progress, gate: Gate) -> Self {
+        let (stop, stopped) = watch::channel(false);
+        let shared = Shared {
+            stop: stopped,
+            gate,
+            counters: progress.counters(),
+            leases: Arc::default(),
+            revoked: watch::Sender::default(),
+            seen: Arc::default(),
+            streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
+            confirms_in_order: plan.store.is_started_directly(),
+            has_serializable: !lacks(plan, Feature::Serializable),
+        };
+        Self {
+            plan,
+            admin,
+            progress,
+            shared,
+            stop,
+        }
+    }
+
+    /// Runs the steps and observes the members, until the traffic's time has elapsed or it must stop early.
+    async fn inject_faults(
+        &self,
+        nemesis: &Nemesis,
+        schedule: &mut Schedule,
+        sampler: &Sampler<'_>,
+    ) -> anyhow::Result<()> {
+        let (plan, admin, long_run) = (self.plan, self.admin, self.progress.long_run());
+        let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);
+        long_run.set_traffic_end(Some(end));
+        let steps = nemesis.walk_traffic(schedule, end, |step| {
+            self.progress.now(step);
+            if about(step).is_some_and(|action| !action.quiet) {
+                long_run.add_fault();
+            }
+        });
+        // A step that has begun is not dropped, since its requests must be recorded.
+        let stop_at_shortage = async {
+            admin.cluster().wait_for_shortage().await;
+            self.stop.send_replace(true);
+            nemesis.stop().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            never = stop_at_shortage => never,
+            walked = sampler.during(&self.shared.gate, steps) => walked?,
+            hung = hangs::wait_for_hang(admin, plan) => hung,
+            never = status_poller::watch(admin), if !plan.has_survey() => match never {},
+        }
+    }
+
+    async fn end(&self, clients: &ClientPool) -> anyhow::Result<()> {
+        clients.join().await?;
+        let (cluster, recorder) = (self.admin.cluster(), self.admin.recorder());
+        cluster.end_traffic();
+        if let Some(why) = cluster.shortage() {
+            let why = format!("traffic was stopped early, since {why}");
+            let step = self.plan.first_unplanned_step();
+            recorder
+                .fault(step, "traffic", &[], FaultPhase::Skipped, why)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Heals all faults, probes liveness and reads the members' final state.
+pub(crate) async fn come_to_rest(
+    plan: &Plan,
+    admin: &Admin,
+    progress: &Progress,
+    leases: &[i64],
+) -> anyhow::Result<()> {
+    progress.now("healing");
+    wind_down::enter(admin, Phase::Heal).await?;
+    match wind_down::heal(admin).await {
+        // The store is not to blame if it stays unavailable, so it is not probed.
+        Err(error) if admin.cluster().is_remote() => {
+            let (step, why) = (
+                plan.first_unplanned_step(),
+                format!("the faults were not healed: {error:#}"),
+            );
+            admin
+                .recorder()
+                .fault(step, "heal", &[], FaultPhase::Skipped, why)
+                .await?;
+            return wind_down::enter(admin, Phase::Stop).await;
+        }
+        healed => healed?,
+    }
+    admin.take_back_alarms().await?;
+    admin.take_back_rest().await?;
+    progress.now("liveness");
+    wind_down::enter(admin, Phase::Liveness).await?;
+    wind_down::ask_liveness(admin, plan).await?;
+    progress.now("reading final state");
+    wind_down::enter(admin, Phase::Final).await?;
+    wind_down::ask_auth(admin, plan).await?;
+    wind_down::read_final_state(admin, plan, leases).await?;
+    wind_down::enter(admin, Phase::Stop).await
+}
