@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug};
-use crate::linearizable::{self, LeftOut};
+use crate::linearizable::{self, LeftOut, OrderStep};
 use crate::run::{OperationId, Run};
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{
@@ -59,11 +59,14 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         differences: run.about.differences,
         ..options.linearizable
     };
-    let (report, left_out) = match unmodelled::Limit::of(run, Guarantee::Linearizable) {
+    let (report, left_out, order) = match unmodelled::Limit::of(run, Guarantee::Linearizable) {
         Some(limit) => limit.check_before(run, |prefix| linearizable(prefix, &bounds)),
         None => linearizable(run, &bounds),
     };
     run.left_out = left_out;
+    if run.boundary().is_some() {
+        run.order = order;
+    }
     let harness_fault = options.harness_fault.clone();
     let mut checks = vec![report];
     checks.extend(checks::all(run));
@@ -232,11 +235,14 @@ fn operations(run: &Run<'_>) -> Vec<(String, u64)> {
 
 /// Runs the linearizability engine; for a truncated run, on the time span that both streams cover. If it finds no
 /// order, also looks for anomalies in list-append transactions.
-fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckReport, LeftOut) {
+fn linearizable(
+    run: &Run<'_>,
+    options: &linearizable::Options<'_>,
+) -> (CheckReport, LeftOut, Vec<OrderStep>) {
     let cut = run.recorded.whole_part();
     let recorded = cut.as_ref().unwrap_or(run.recorded);
     let (history, observations) = (&recorded.history.list, &recorded.observations.list);
-    let (mut report, rest) = linearizable::report(history, observations, options);
+    let (mut report, rest, order) = linearizable::report_with_order(history, observations, options);
     for (kind, count) in run.unimplemented() {
         let what = format!("{kind} request");
         report
@@ -257,6 +263,7 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
     (
         report,
         rest.map_or_else(LeftOut::default, |rest| rest.left_out),
+        order,
     )
 }
 

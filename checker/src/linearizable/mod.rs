@@ -244,6 +244,16 @@ pub fn report(
     observations: &[ObservationRecord],
     options: &Options,
 ) -> (CheckReport, Option<Rest>) {
+    let (report, rest, _) = report_with_order(history, observations, options);
+    (report, rest)
+}
+
+/// Like [`report`], and also returns the linearization, which is empty unless the guarantee holds.
+pub(crate) fn report_with_order(
+    history: &[Record],
+    observations: &[ObservationRecord],
+    options: &Options,
+) -> (CheckReport, Option<Rest>, Vec<OrderStep>) {
     let mut progress = Progress::default();
     let outcome = judge(history, observations, options, &mut progress);
     let Progress {
@@ -254,9 +264,10 @@ pub fn report(
         unknown_past_reads,
         dropped_write_at,
     } = progress;
-    let mut left = None;
+    let (mut left, mut linearization) = (None, Vec::new());
     let (verdict, summary, mut findings) = match outcome {
-        Outcome::Holds { .. } => {
+        Outcome::Holds { order } => {
+            linearization = order;
             let origin = if options.differences.allows_skips() {
                 "without an acknowledged write"
             } else {
@@ -311,5 +322,5 @@ pub fn report(
     report.figures.extend(
         dropped_write_at.map(|revision| (dropped::FIGURE.to_owned(), revision.unsigned_abs())),
     );
-    (report, left)
+    (report, left, linearization)
 }

@@ -47,6 +47,7 @@ use crate::history::{
     Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent,
     ProcessEventKind, Purpose, Request,
 };
+use crate::linearizable::OrderStep;
 use crate::segments::{Carryover, Earlier};
 use crate::state::LocalWindows;
 
@@ -110,6 +111,8 @@ pub struct Run<'a> {
     pub oddities: Oddities,
     /// Responses that the linearizability check excluded. The other checks do not use them as evidence.
     pub left_out: LeftOut,
+    /// The linearization of a sealed segment, once the check has found one.
+    pub(crate) order: Vec<OrderStep>,
     /// The number of client operations at the start of `ops`.
     traffic: usize,
     places: HashMap<OperationId, usize>,

@@ -62,6 +62,7 @@ impl<'a> Run<'a> {
             watches: watches.collect(),
             oddities,
             left_out: LeftOut::default(),
+            order: Vec::new(),
             traffic,
             places,
             ops,

@@ -45,6 +45,9 @@ pub fn split(whole: &Recorded) -> Vec<Recorded> {
 
 /// Each segment's own judgement, as long as the previous one leaves a start state. That state passes through JSON.
 pub fn judge_segments(whole: &Recorded, about: &About) -> Vec<Judgement> {
+    let mut options = Options::default();
+    // A search that explodes fails the test quickly.
+    options.linearizable.steps_max = 100_000;
     let mut judgements = Vec::new();
     let mut carryover: Option<Carryover> = None;
     for mut segment in split(whole) {
@@ -55,7 +58,7 @@ pub fn judge_segments(whole: &Recorded, about: &About) -> Vec<Judgement> {
         carryover
             .iter()
             .for_each(|earlier| run.continue_from(earlier));
-        let judgement = judge(&mut run, &Options::default());
+        let judgement = judge(&mut run, &options);
         let next =
             Carryover::after(&run, &judgement).map(|next| serde_json::to_vec(&next).unwrap());
         judgements.push(judgement);

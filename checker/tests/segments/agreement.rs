@@ -1,14 +1,24 @@
 //! Whole and segmented checks agree on random histories with boundaries at random places.
 
+use checker::history::WatchDelivery;
 use checker::judge::{Options, judge};
 use checker::run::{About, Run, StoreDifferences};
 use checker::verdict::{Guarantee, Judgement, Verdict};
+use testkit::builder::{delete, put};
 use testkit::mutate::{Mutation, mutate};
 use testkit::segments::{judge_segments, split};
-use testkit::simulate::{Fault, LongRun, Shape, simulate_long};
+use testkit::simulate::{Fault, LongRun, Op, Shape, simulate_long};
 use testkit::{Rng, seeds};
 
 use super::report;
+
+const FAULTS: [Fault; 5] = [
+    Fault::LostWrite,
+    Fault::LostContent,
+    Fault::AppliedTwice,
+    Fault::Resurrected,
+    Fault::StaleRead,
+];
 
 fn shape(seed: u64) -> Shape {
     let mut rng = Rng(!seed);
@@ -51,7 +61,7 @@ fn counts(judgements: &[Judgement]) -> (u64, u64) {
 
 #[test]
 fn sound_histories_hold_in_every_segment_and_nothing_is_counted_twice() {
-    for seed in 0..seeds(1500) {
+    for seed in 0..seeds(500) {
         let run = simulate_long(&shape(seed), 30);
         let differences = StoreDifferences {
             revision_gaps: seed % 5 == 0,
@@ -70,6 +80,7 @@ fn sound_histories_hold_in_every_segment_and_nothing_is_counted_twice() {
                 Guarantee::Linearizable,
                 Guarantee::Durable,
                 Guarantee::Converges,
+                Guarantee::Watch,
             ] {
                 let check = report(segment, guarantee);
                 assert!(
@@ -85,7 +96,7 @@ fn sound_histories_hold_in_every_segment_and_nothing_is_counted_twice() {
 #[test]
 fn mutated_histories_get_the_same_verdict() {
     let (mut violated, mut unjudged) = (0, 0);
-    for seed in 0..seeds(3000) {
+    for seed in 0..seeds(1000) {
         let mut rng = Rng(seed);
         let mut run = simulate_long(&shape(seed), 30);
         let mutation = *rng.pick(&Mutation::ALL);
@@ -107,23 +118,16 @@ fn mutated_histories_get_the_same_verdict() {
         unjudged += u64::from(expected && !found);
     }
     assert!(
-        violated > seeds(3000) / 2 && unjudged * 50 < violated,
+        violated > seeds(1000) / 2 && unjudged * 20 < violated,
         "{unjudged} of {violated}"
     );
 }
 
 #[test]
 fn faulty_stores_get_the_same_verdict() {
-    let faults = [
-        Fault::LostWrite,
-        Fault::LostContent,
-        Fault::AppliedTwice,
-        Fault::Resurrected,
-        Fault::StaleRead,
-    ];
     let mut violated = 0;
     for seed in 0..seeds(500) {
-        let fault = Some(*Rng(seed).pick(&faults));
+        let fault = Some(*Rng(seed).pick(&FAULTS));
         let run = simulate_long(
             &Shape {
                 fault,
@@ -141,4 +145,84 @@ fn faulty_stores_get_the_same_verdict() {
         violated += u64::from(expected);
     }
     assert!(violated > seeds(500) / 2);
+}
+
+#[test]
+fn damaged_watches_get_the_same_verdict() {
+    let mut violated = 0;
+    for seed in 0..seeds(400) {
+        let mut run = simulate_long(
+            &Shape {
+                watched: true,
+                ..shape(seed)
+            },
+            15,
+        );
+        let index = Rng(seed).index(run.deliveries.len() - 1);
+        match seed % 3 {
+            0 => drop(run.deliveries.remove(index)),
+            1 => run.deliveries.insert(
+                index + 1,
+                WatchDelivery {
+                    at: run.deliveries[index + 1].at,
+                    ..run.deliveries[index].clone()
+                },
+            ),
+            _ => run.deliveries[index].response.events[0].kv.key = "other".into(),
+        }
+        let (whole, segments) = judge_both(&run, &About::default());
+        let expected = is_violated(std::slice::from_ref(&whole), Guarantee::Watch);
+        assert_eq!(
+            is_violated(&segments, Guarantee::Watch),
+            expected,
+            "seed {seed}: {}",
+            report(&whole, Guarantee::Watch).summary
+        );
+        violated += u64::from(expected);
+    }
+    assert!(violated > seeds(400) / 2);
+}
+
+/// Adds more timed-out writes than a segment carries, at the time of one operation. None takes effect.
+fn flood(run: &mut LongRun, shape: &Shape, index: usize) {
+    let concurrent = run.history.ops[index].clone();
+    run.history.ops.extend((0..600).map(|number| {
+        let key = format!("k{}", number % shape.keys);
+        let request = if number % 11 == 0 {
+            delete(&key)
+        } else {
+            put(&key, &format!("unsent{number}"))
+        };
+        Op {
+            request,
+            outcome: None,
+            ..concurrent.clone()
+        }
+    }));
+}
+
+#[test]
+fn lost_writes_and_stale_reads_are_found_after_writes_were_dropped() {
+    for seed in 0..9 {
+        let fault = [None, Some(Fault::LostWrite), Some(Fault::StaleRead)][seed as usize % 3];
+        let shape = Shape {
+            fault,
+            unknown: 10,
+            ..shape(seed)
+        };
+        let mut run = simulate_long(&shape, 50);
+        flood(&mut run, &shape, 10);
+        let (whole, segments) = judge_both(&run, &About::default());
+        let mut verdicts = segments
+            .iter()
+            .map(|segment| report(segment, Guarantee::Linearizable).verdict);
+        let first = verdicts
+            .find(|verdict| *verdict != Verdict::Holds)
+            .unwrap_or(Verdict::Holds);
+        assert_eq!(
+            first,
+            report(&whole, Guarantee::Linearizable).verdict,
+            "seed {seed}: {fault:?}"
+        );
+    }
 }

@@ -12,7 +12,7 @@ use super::super::candidates::{MaybeWrites, Step};
 use super::super::dropped::touches;
 use super::super::leases::{Leases, lease_of};
 use super::super::operation::{Operation, OperationId, Role};
-use super::super::{Options, OrderStep, Outcome, check, start};
+use super::super::{OrderStep, start};
 use super::Sealed;
 use crate::history::{Bytes, KeyValue, ReplacedVersion, Request};
 use crate::run::deletes;
@@ -20,9 +20,6 @@ use crate::run::deletes;
 /// The maximum number of replaced versions that are kept, and the maximum size of their values.
 const VERSIONS_MAX: usize = 2048;
 const BYTES_MAX: usize = 1 << 20;
-
-/// The budget for finding a linearization again.
-const STEPS_MAX: u64 = 2_000_000;
 
 /// A revision in one linearization.
 struct ReplayedRevision<'a> {
@@ -104,13 +101,15 @@ impl<'a> Sealed<'a, '_> {
 
     /// Calls `visit` for each revision up to `last`. `None` if no order accounts for all of them.
     fn replay(&self, last: i64, mut visit: impl FnMut(ReplayedRevision<'a>)) -> Option<()> {
-        let order = self.strict_order()?;
+        if self.run.about.differences != Default::default() {
+            return None;
+        }
         let mut store = start::store(self.operations.start);
         let mut current: HashMap<_, _> = store
             .key_values()
             .map(|kv| (kv.key.clone(), kv.clone()))
             .collect();
-        let mut steps = order.into_iter();
+        let mut steps = self.run.order.iter().copied();
         while store.revision() < last {
             store.forget_changes();
             let before = store.checkpoint();
@@ -142,28 +141,6 @@ impl<'a> Sealed<'a, '_> {
             }
         }
         Some(())
-    }
-
-    /// A linearization in which a request or a lease expiry produces every revision.
-    fn strict_order(&self) -> Option<Vec<OrderStep>> {
-        let (about, recorded) = (&self.run.about, self.run.recorded);
-        if about.differences != Default::default() || !self.run.left_out.is_empty() {
-            return None;
-        }
-        let options = Options {
-            steps_max: STEPS_MAX,
-            foreign_compactions: about.foreign_compactions,
-            partial: about.partial,
-            ..Options::default()
-        };
-        match check(
-            &recorded.history.list,
-            &recorded.observations.list,
-            &options,
-        ) {
-            Outcome::Holds { order } => Some(order),
-            _ => None,
-        }
     }
 
     /// Whether only this write, or an identical one, can have produced the revision.
