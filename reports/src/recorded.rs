@@ -180,6 +180,7 @@ pub(crate) fn purpose(purpose: Purpose) -> &'static str {
         Purpose::WindDown => "wind-down",
         Purpose::ConvergenceStatus => "final status",
         Purpose::ConvergenceHash => "final hash",
+        Purpose::List => "list of preloaded keys",
         Purpose::ConvergenceContent => "final content",
     }
 }

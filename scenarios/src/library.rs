@@ -18,6 +18,8 @@ macro_rules! library {
     };
 }
 
+const LARGE_FILES: [(&str, &str); 1] = library!["kubernetes-scale"];
+
 fn files() -> Vec<(&'static str, &'static str)> {
     let files = library![
         "steady",
@@ -108,7 +110,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "removed-stuck-disk",
         "blocked-log",
     ];
-    files.into()
+    files.into_iter().chain(LARGE_FILES).collect()
 }
 
 static LIBRARY: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
@@ -148,8 +150,14 @@ impl Scenario {
     }
 }
 
+/// The built-in scenarios, except for the [large ones](large_scenarios).
 pub fn library() -> &'static [Scenario] {
-    &LIBRARY
+    &LIBRARY[..LIBRARY.len() - LARGE_FILES.len()]
+}
+
+/// The built-in scenarios that need gigabytes and minutes. They run only by name, or in the nightly suite.
+pub fn large_scenarios() -> &'static [Scenario] {
+    &LIBRARY[library().len()..]
 }
 
 /// Loads a built-in scenario by name, or a file if the argument contains `/` or ends in `.toml`.
@@ -167,7 +175,7 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
         let (file, text) = survey::FILES[index];
         return Scenario::built_in(file, text);
     }
-    let built_in = || library().iter().chain(client_scenarios());
+    let built_in = || LIBRARY.iter().chain(client_scenarios());
     let names: Vec<_> = built_in().map(|s| s.name.as_str()).collect();
     let found = built_in().find(|scenario| scenario.name == name_or_path);
     found.cloned().ok_or_else(|| Error::UnknownScenario {

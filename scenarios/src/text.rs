@@ -174,6 +174,8 @@ impl Plan {
             request_timeout_ms,
             preload_keys,
             preload_bytes,
+            preload_leases,
+            preload_listers,
             value_bytes,
             profile,
             clients,
@@ -185,6 +187,14 @@ impl Plan {
         line(&mut text, "preload_keys", preload_keys);
         if let Some(bytes) = preload_bytes {
             line(&mut text, "preload_bytes", bytes);
+        }
+        for (key, count) in [
+            ("preload_leases", preload_leases),
+            ("preload_listers", preload_listers),
+        ] {
+            if *count > 0 {
+                line(&mut text, key, count);
+            }
         }
         line(&mut text, "value_bytes", value_bytes);
         list(&mut text, "clients", clients);

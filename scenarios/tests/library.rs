@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use scenarios::plan::{Action, ExpectedVerdict, Plan, WatchStart};
-use scenarios::{Overrides, Scenario, find, library, plan};
+use scenarios::{Overrides, Scenario, find, large_scenarios, library, plan};
 
 fn plans(name: &str) -> impl Iterator<Item = Plan> {
     let scenario = find(name).unwrap();
@@ -29,7 +29,7 @@ fn steps(plan: &Plan, expected: &[(&str, RangeInclusive<u64>)]) {
 /// Built-in scenarios are not validated when gauntlet starts.
 #[test]
 fn every_built_in_scenario_is_valid() {
-    for scenario in library() {
+    for scenario in library().iter().chain(large_scenarios()) {
         if let Err(error) = Scenario::parse(&scenario.file, &scenario.text) {
             panic!("{error}");
         }
@@ -38,7 +38,7 @@ fn every_built_in_scenario_is_valid() {
 
 #[test]
 fn every_plan_can_be_written_and_read() {
-    for scenario in library() {
+    for scenario in library().iter().chain(large_scenarios()) {
         for plan in plans(&scenario.name).take(5) {
             let text = plan.to_toml();
             assert_eq!(Plan::from_toml("plan.toml", &text).unwrap(), plan);
@@ -48,7 +48,7 @@ fn every_plan_can_be_written_and_read() {
 
 #[test]
 fn every_scenario_is_documented() {
-    for scenario in library() {
+    for scenario in library().iter().chain(large_scenarios()) {
         assert!(
             !scenario.title.is_empty() && scenario.about.len() > 200,
             "{}",

@@ -18,6 +18,7 @@ mod duration;
 mod ended;
 mod fault_action;
 mod file;
+mod large;
 mod locks;
 mod machine;
 mod observed;
@@ -37,6 +38,7 @@ pub use duration::parse_duration;
 pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind};
 pub use fault_action::FaultAction;
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
+pub use large::{KeySpan, Modelled, Page, Preload, time_allowance};
 pub use locks::{LeaderKey, LockRequest, LockResponse};
 pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::bytes::id_string;
 use super::clients::ClientEvent;
 use super::ended::{NoExit, ProcessEvent};
+use super::large::{Page, Preload};
 use super::machine::Exhaustion;
 use super::samples::{Expectation, Hang, HealthProbe, LogMatches, ResourceSample, SchedulerSample};
 use super::{Boundary, Footer, Header, Outcome, Request, StartState};
@@ -77,6 +78,8 @@ pub enum ObservationRecord {
     LogMatches(LogMatches),
     Expectation(Expectation),
     Hang(Hang),
+    Preload(Preload),
+    Page(Page),
     /// The revisions that changed the run's keys, in a cluster that has other writers.
     OwnRevisions(OwnRevisions),
     /// The last record of a sealed segment.
@@ -174,6 +177,8 @@ pub enum Purpose {
     Implied,
     /// At the end of a segment: a read of the keys or leases with which the next one starts.
     Boundary,
+    /// One page of a list of the preloaded keys, during traffic.
+    List,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,12 +17,12 @@ use super::findings::{CheckResult, Findings};
 use crate::history::words::{and, count, moment, ms};
 use crate::history::{
     Asked, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind,
-    Purpose, Request, Response,
+    Purpose, Request, Response, time_allowance,
 };
 use crate::run::{Class, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
 
-/// The time that a cluster has to serve again after healing.
+/// The time that a cluster has to serve again after healing, unless its data is large.
 const LIMIT_NS: u64 = 30_000_000_000;
 /// If the harness stopped retrying this close to the liveness deadline, it counts as having tried until the deadline:
 /// another attempt would have ended too late.
@@ -52,7 +52,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             vec![],
         ));
     }
-    let deadline = began.saturating_add(LIMIT_NS);
+    let allowance = time_allowance(run.data_bytes(began)).as_nanos() as u64;
+    let deadline = began.saturating_add(LIMIT_NS + allowance);
     let mut slowest = 0;
     for voter in &roster.voters {
         for (purpose, what) in [
@@ -172,7 +173,7 @@ fn serves(
         moment(began),
         moment(last.until)
     );
-    let limit = LIMIT_NS / 1_000_000_000;
+    let limit = (deadline - began) / 1_000_000_000;
     let ordered = if is_left_down(run, voter) {
         Some("the plan stopped it and never restarted it".to_owned())
     } else {
@@ -279,7 +280,7 @@ fn is_quorum_gone(run: &Run<'_>) -> bool {
 }
 
 fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: &mut Findings) {
-    let limit = LIMIT_NS / 1_000_000_000;
+    let limit = (deadline - began) / 1_000_000_000;
     match catch_up(run, member) {
         CatchUp::Reached { at, .. } if at <= deadline => {}
         CatchUp::Reached { at, behind } => {

@@ -9,6 +9,7 @@ mod conformance;
 mod differences;
 mod exhaustion;
 mod implied;
+mod large;
 mod left_out;
 mod op;
 mod pairing;

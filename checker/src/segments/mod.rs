@@ -72,6 +72,8 @@ impl Carryover {
 
         (next.plan, next.faults) = planned::carry(run);
 
+        let preload = run.preload().cloned().map(ObservationRecord::Preload);
+        next.observations.extend(preload);
         Some(next)
     }
 

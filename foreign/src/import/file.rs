@@ -51,6 +51,7 @@ pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History
             history.is_whole |= is_complete;
         }
         history.recorded.add_implied_requests();
+        history.recorded.expand_large_data(None);
     }
     Ok((format, history))
 }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use checker::history::{
     Asked, ErrorOrigin, FaultPhase, FaultRecord, Footer, Header, Invoke, Mark, ObservationRecord,
-    Outcome, Purpose, Record, Request, Return, SCHEMA_MAJOR, SCHEMA_MINOR, Stream, StreamRecord,
-    WatchDelivery, WatchResponse,
+    Outcome, Page, Purpose, RangeResponse, Record, Request, Response, Return, SCHEMA_MAJOR,
+    SCHEMA_MINOR, Stream, StreamRecord, WatchDelivery, WatchResponse,
 };
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -343,7 +343,45 @@ impl Recorder {
     where
         F: AsyncFnOnce(&Request) -> Outcome,
     {
-        let id = self.observations.fetch_add(1, Ordering::Relaxed);
+        let id = self.reserve_id();
+        self.ask_with_id(id, (purpose, round), member, user, request, call)
+            .await
+    }
+
+    /// Returns the ID for one call of [`Self::ask_with_id`].
+    pub fn reserve_id(&self) -> u64 {
+        self.observations.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Records a part of the response to one of the harness's own requests, while that request is in flight.
+    pub async fn record_page(&self, mut page: Page) -> Result<(), RecorderGone> {
+        if let Some(secrets) = self.secrets.get() {
+            let kvs = std::mem::take(&mut page.kvs);
+            let mut response = Response::Range(RangeResponse {
+                kvs,
+                ..RangeResponse::default()
+            });
+            secrets.hide_response(&mut response);
+            if let Response::Range(hidden) = response {
+                page.kvs = hidden.kvs;
+            }
+        }
+        self.observe(ObservationRecord::Page(page)).await
+    }
+
+    /// Like [`Self::ask`], for a request whose ID other records refer to.
+    pub async fn ask_with_id<F>(
+        &self,
+        id: u64,
+        (purpose, round): (Purpose, u32),
+        member: &str,
+        user: Option<&str>,
+        request: Request,
+        call: F,
+    ) -> Result<Outcome, RecorderGone>
+    where
+        F: AsyncFnOnce(&Request) -> Outcome,
+    {
         let at = self.clock.now();
         let mut redacted = request.clone();
         if let Some(secrets) = self.secrets.get() {
@@ -637,7 +675,7 @@ impl LineWriter {
 
 #[cfg(test)]
 mod tests {
-    use checker::history::{Bytes, PutRequest, RangeRequest, Reader, Response, open_lines};
+    use checker::history::{Bytes, PutRequest, RangeRequest, Reader, open_lines};
     use checker::run::Recorded;
 
     use super::*;

@@ -45,6 +45,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 fn built_in() -> impl Iterator<Item = &'static Scenario> {
     scenarios::library()
         .iter()
+        .chain(scenarios::large_scenarios())
         .chain(scenarios::client_scenarios())
 }
 

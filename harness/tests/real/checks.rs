@@ -44,6 +44,18 @@ fn leases_are_judged_after_traffic_has_ended() {
     assert_eq!(check["findings"][0]["kind"]["what"], "outlived");
 }
 
+#[test]
+#[ignore = "needs etcd 3.6.17"]
+fn large_preload_is_compared_by_digest() {
+    let scenario = r#"
+        cluster = { heartbeat = "100 ms", election = "1 s", flags = ["--max-txn-ops=50"] }
+        traffic = { profile = "watches", time = "1 s", clients = 1, rate = 20, preload = 1200, preload_bytes = 8000, preload_leases = 60, preload_listers = 1 }
+    "#;
+    let (code, check) = run(scenario, "durable");
+    assert_eq!(code, 0, "{check}");
+    assert_eq!(check["coverage"]["judged"][1]["what"], "digested key-value");
+}
+
 /// <https://github.com/etcd-io/etcd/issues/22294>
 #[test]
 #[ignore = "needs etcd 3.6.17 and ptrace"]

@@ -81,6 +81,8 @@ pub fn plan(shape: Shape) -> Plan {
             request_timeout_ms: 2_000,
             preload_keys: 12_000,
             preload_bytes: None,
+            preload_leases: 0,
+            preload_listers: 0,
             value_bytes: u32::try_from(shape.padding).unwrap(),
             profile: Profile::default(),
             clients: (1..=shape.clients).map(client).collect(),

@@ -4,6 +4,7 @@ mod kinds;
 mod profiles;
 mod watchers;
 
+use checker::history::is_default;
 use serde::{Deserialize, Serialize};
 
 pub use kinds::{Operation, Weights};
@@ -28,6 +29,12 @@ pub struct TrafficPlan {
     /// Bytes of padding in the preloaded values, if that differs from `value_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preload_bytes: Option<u32>,
+    /// Leases granted before traffic starts, each with one key. They outlive the traffic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub preload_leases: u32,
+    /// Clients that list the preloaded keys in pages during the traffic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub preload_listers: u32,
     /// Bytes of padding in each value.
     #[serde(default)]
     pub value_bytes: u32,
@@ -36,6 +43,17 @@ pub struct TrafficPlan {
     pub clients: Vec<ClientPlan>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watchers: Vec<WatcherPlan>,
+}
+
+impl TrafficPlan {
+    /// Whether the preload has more than 20,000 keys or 16 MB, or has listers. It is then written in batches and recorded
+    /// compactly.
+    pub fn has_large_preload(&self) -> bool {
+        let padding = self.preload_bytes.unwrap_or(self.value_bytes);
+        self.preload_listers > 0
+            || self.preload_keys > 20_000
+            || u64::from(self.preload_keys) * u64::from(padding) > 16_000_000
+    }
 }
 
 /// One client, pinned to one member for the whole run.
@@ -118,6 +136,8 @@ pub(crate) fn read(
     let value_bytes = f.count("value_bytes", 0..=1 << 20, paddings) as u32;
     let usual = u64::from(value_bytes);
     let preload_bytes = f.count("preload_bytes", 0..=1 << 20, usual) as u32;
+    let preload_leases = f.count("preload_leases", 0..=100_000, 0) as u32;
+    let preload_listers = f.count("preload_listers", 0..=16, 0) as u32;
     let profile = profile_of(&mut f, base.unwrap_or_default());
 
     let mut users = f.strings("users").unwrap_or_default();
@@ -148,6 +168,8 @@ pub(crate) fn read(
         request_timeout_ms,
         preload_keys,
         preload_bytes: (preload_bytes != value_bytes).then_some(preload_bytes),
+        preload_leases,
+        preload_listers,
         value_bytes,
         profile,
         clients,

@@ -76,6 +76,7 @@ impl TestOptions {
         plan.traffic.clients.truncate(1);
         plan.traffic.watchers.clear();
         plan.traffic.preload_keys = 0;
+        plan.traffic.preload_leases = 0;
         plan.tests.clear();
         plan.expect.clear();
         // The test command may request network faults. A `cmd:` or `cmd-file:` store may not support peer proxies.

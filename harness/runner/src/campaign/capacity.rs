@@ -145,6 +145,17 @@ fn memory_limit(root: &Path) -> Option<u64> {
     cgroups(root, "memory").iter().filter_map(limit).min()
 }
 
+/// The memory that new processes can get without swapping, within the limit of the cgroup.
+pub(crate) fn available_memory(root: &Path) -> Option<u64> {
+    let info = read(root, "proc/meminfo").unwrap_or_default();
+    let kib = field(&info, "MemAvailable:")
+        .and_then(|text| text.strip_suffix(" kB")?.parse::<u64>().ok());
+    kib.map(|kib| kib << 10)
+        .into_iter()
+        .chain(memory_limit(root))
+        .min()
+}
+
 /// The lowest processor quota, and the processor seconds used by the cgroup that has it.
 fn quota_and_usage(root: &Path) -> Option<(f64, f64)> {
     let version_2 = |dir: &Path| {

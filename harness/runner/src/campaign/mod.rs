@@ -37,7 +37,7 @@ use crate::cluster::launcher::launcher;
 use crate::cluster::{Program, Unfit, check_faults};
 use crate::run::progress::Progress;
 use crate::run::{
-    Interrupted, RunOptions, RunSummary, capabilities, run as run_plan, run_unreported,
+    Interrupted, RunOptions, RunSummary, capabilities, footprint, run as run_plan, run_unreported,
 };
 use crate::subject::{self, Subject};
 use crate::system::console::{causes, errln};
@@ -111,13 +111,8 @@ impl<'a> Cell<'a> {
         subject::enable_assertions(&mut plan, programs());
         plan.avoid_known_bugs();
         // Without local members there is no binary to look into, and faults at functions are skipped below.
-        let topology = start.program.arguments.topology();
-        let has_binary = topology.is_none_or(|topology| {
-            topology
-                .deployment()
-                .is_some_and(|file| file.remote.is_none())
-        });
-        let checked = has_binary.then(|| check_faults(&plan, &start.program.binary));
+        let checked =
+            has_local_members(&start.program).then(|| check_faults(&plan, &start.program.binary));
         match checked.unwrap_or(Ok(())) {
             Ok(()) => {}
             Err(Unfit::Store(why)) => missing.push(why),
@@ -174,6 +169,15 @@ impl<'a> Cell<'a> {
         }
         scenarios::plan(self.scenario, self.seed, overrides)
     }
+}
+
+fn has_local_members(program: &Program) -> bool {
+    let topology = program.arguments.topology();
+    topology.is_none_or(|topology| {
+        topology
+            .deployment()
+            .is_some_and(|file| file.remote.is_none())
+    })
 }
 
 /// Finds or installs the release that an upgrade starts from, and disables the features that `tested` lacks.
@@ -235,6 +239,9 @@ impl PreparedRun {
         let mut missing = subject::fit_topology(&mut plan, &program);
         if missing.is_empty() {
             missing = capabilities::missing(&plan, &launcher);
+        }
+        if has_local_members(&program) {
+            missing.extend(footprint::shortages(&plan, out));
         }
         Ok(Self {
             missing,

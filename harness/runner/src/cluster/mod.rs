@@ -7,6 +7,7 @@
 //! A `cmd-file:` store file can add [services] and move the members to [other machines](remote); see [`environment`].
 
 mod client_links;
+mod data_size;
 mod database;
 mod disks;
 mod ends;
@@ -44,6 +45,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -108,6 +110,7 @@ pub struct Cluster {
 }
 
 struct Inner {
+    data_bytes: AtomicU64,
     options: Options,
     environment: Environment,
     token: String,
@@ -230,6 +233,7 @@ impl Cluster {
         }
         let cluster = Self {
             inner: Arc::new(Inner {
+                data_bytes: AtomicU64::new(0),
                 options,
                 environment,
                 token,

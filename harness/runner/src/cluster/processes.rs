@@ -245,7 +245,10 @@ impl Cluster {
         }
         let election = Duration::from_millis(self.inner.options.plan.election_ms);
         let listeners = u32::try_from(self.inner.options.plan.listeners.len())?;
-        let limit = TERMINATE_LIMIT + 4 * election + listeners * (LISTENER_LIMIT + 2 * election);
+        let limit = TERMINATE_LIMIT
+            + self.time_allowance()
+            + 4 * election
+            + listeners * (LISTENER_LIMIT + 2 * election);
         let start = Instant::now();
         let had_fault = self.may_delay_shutdown(name).await?;
         let waits = self.waits().await;

@@ -104,7 +104,8 @@ impl Nemesis {
         let session = Session::new(&self.admin.cluster().endpoint(member).await?)?;
         for _ in 0..SNAPSHOT_ATTEMPTS {
             let revision = self.current_revision(member).await?;
-            let saved = tokio::time::timeout(SNAPSHOT_LIMIT, download_snapshot(&session, to));
+            let limit = SNAPSHOT_LIMIT + self.admin.cluster().time_allowance();
+            let saved = tokio::time::timeout(limit, download_snapshot(&session, to));
             saved.await.context("the snapshot timed out")??;
             if self.current_revision(member).await? == revision {
                 return Ok(revision);

@@ -127,6 +127,7 @@ impl Nemesis {
         if self.admin.cluster().is_paused(member).await {
             bail!("{member} is paused and cannot catch up: resume it first");
         }
+        let limit = limit + self.admin.cluster().time_allowance();
         let caught_up = self.admin.wait_caught_up(Purpose::Nemesis, member, limit);
         if !caught_up.await? {
             bail!("{member} had not caught up after {} ms", limit.as_millis());

@@ -3,6 +3,7 @@
 
 pub mod archive;
 pub mod capabilities;
+pub(crate) mod footprint;
 pub mod judging;
 pub mod measurements;
 mod phases;

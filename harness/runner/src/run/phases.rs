@@ -15,7 +15,7 @@ use crate::nemesis::{Nemesis, Schedule, Tally};
 use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;
-use crate::workload::traffic::{Cleanup, ClientPool, Gate, Shared};
+use crate::workload::traffic::{Cleanup, ClientPool, Gate, Seen, Shared};
 use crate::workload::{hangs, setup, status_poller, wind_down};
 
 pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
@@ -32,6 +32,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     let traffic = Traffic::new(plan, admin, progress, gate);
     let clients = Arc::new(ClientPool::new(plan, admin, &traffic.shared));
     clients.start(&plan.traffic)?;
+    clients.start_listers(plan.traffic.preload_listers);
     let sealer = Arc::new(Sealer::new(
         admin,
         &traffic.shared,
@@ -78,8 +79,9 @@ async fn set_up(
     let steps = nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| {
         progress.now(step)
     });
+    let on_progress = |text: &str| progress.now(text);
     let prepared = tokio::select! {
-        prepared = try_join(steps, setup::set_up(admin, plan)) => prepared,
+        prepared = try_join(steps, setup::set_up_with_progress(admin, plan, &on_progress)) => prepared,
         why = admin.cluster().wait_for_shortage() => return Err(usage(format!("the setup was stopped, since {why}"))),
     };
     match prepared {
@@ -110,7 +112,7 @@ impl<'a> Traffic<'a> {
             counters: progress.counters(),
             leases: Arc::default(),
             revoked: watch::Sender::default(),
-            seen: Arc::default(),
+            seen: Arc::new(Seen::after_preload(admin.preloaded().revision)),
             streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
             confirms_in_order: plan.store.is_started_directly(),
             has_serializable: !lacks(plan, Feature::Serializable),

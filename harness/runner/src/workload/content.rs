@@ -1,6 +1,6 @@
 //! Reads all keys of a member.
 
-use checker::history::{Purpose, RangeRequest, Request, Response};
+use checker::history::{Bytes, Preload, Purpose, RangeRequest, Request, Response};
 use scenarios::plan::Plan;
 
 use crate::workload::admin::Admin;
@@ -31,4 +31,22 @@ pub(crate) async fn read_at(
         }
     }
     Ok(Some(revision))
+}
+
+/// Like [`content_reads`], but a read of all keys skips a large preload.
+pub(crate) fn reads_around_preload(plan: &Plan) -> Vec<RangeRequest> {
+    let mut reads = content_reads(plan);
+    if let [all] = reads.as_mut_slice()
+        && all.key.as_slice() == [0]
+        && plan.traffic.has_large_preload()
+    {
+        let prefix = Bytes::from(Preload::PREFIX);
+        let after = RangeRequest {
+            key: prefix.prefix_end(),
+            ..all.clone()
+        };
+        all.range_end = prefix;
+        reads.push(after);
+    }
+    reads
 }

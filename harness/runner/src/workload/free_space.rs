@@ -4,6 +4,7 @@ use checker::history::{MaintenanceRequest, Purpose, Request, StatusResponse};
 use scenarios::plan::Plan;
 
 use crate::workload::admin::Admin;
+use crate::workload::preload::flag_value;
 
 /// The number of bytes by which one write may grow the database: one bbolt page.
 const PAGE: i64 = 4096;
@@ -46,7 +47,5 @@ pub(crate) async fn is_over_quota(
 
 /// The backend quota that the plan's flags set. `None` if it is 0 (the default) or negative (no quota).
 pub(crate) fn quota(plan: &Plan) -> Option<i64> {
-    let flags = plan.cluster.flags.iter().rev();
-    let mut given = flags.filter_map(|flag| flag.strip_prefix("--quota-backend-bytes="));
-    given.next()?.parse().ok().filter(|quota| *quota > 0)
+    flag_value(plan, "--quota-backend-bytes").filter(|quota| *quota > 0)
 }

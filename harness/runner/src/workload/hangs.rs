@@ -10,18 +10,16 @@ use futures_util::future::try_join_all;
 use scenarios::plan::{Act, Action, Plan, StepPhase, StoreKind};
 
 use crate::cluster::{MemberEnded, Waits};
-use crate::workload::admin::Admin;
+use crate::workload::admin::{ASK_LIMIT, Admin};
 use crate::workload::setup::Unresponsive;
 
 /// How long traffic runs before members are first probed for hangs. Shorter runs are not probed at all.
 const FIRST_PROBE: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A member hangs if this many linearizable reads in a row time out, each after 5 s.
+/// A member hangs if this many linearizable reads in a row time out, each after 5 s. On large data it takes more, since
+/// a defragmentation or a snapshot blocks reads.
 const TIMEOUTS_MAX: u32 = 3;
-
-/// Above this number of keys, a defragmentation can block a member for as long as a hang does.
-const QUICK_DEFRAGMENT_KEYS: u32 = 100_000;
 
 /// Text with which the Go and Rust runtimes report a crash.
 const CRASH_MESSAGES: [&str; 3] = ["panic", "fatal error:", "SIGSEGV"];
@@ -59,13 +57,15 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
             (member, count)
         });
         timeouts = counted.collect();
+        let timeouts_max =
+            TIMEOUTS_MAX + (cluster.time_allowance().as_secs() / ASK_LIMIT.as_secs()) as u32;
         if timeouts.is_empty() || waits.blames_machine() {
             timeouts.clear();
             tokio::time::sleep(PROBE_INTERVAL).await;
-        } else if let Some((member, _)) = timeouts.iter().find(|(_, count)| **count >= TIMEOUTS_MAX)
+        } else if let Some((member, _)) = timeouts.iter().find(|(_, count)| **count >= timeouts_max)
         {
             let why = format!(
-                "traffic was stopped early, since {TIMEOUTS_MAX} reads on {member} timed out in a row while no fault was active"
+                "traffic was stopped early, since {timeouts_max} reads on {member} timed out in a row while no fault was active"
             );
             let recorder = admin.recorder();
             let step = plan.first_unplanned_step();
@@ -80,7 +80,6 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
 fn may_block_members(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| match &step.action {
         Action::Arm(arm) => !matches!(arm.act, Act::Skip { .. } | Act::Report),
-        Action::Defragment { .. } => plan.traffic.preload_keys > QUICK_DEFRAGMENT_KEYS,
         Action::Gofail { .. } | Action::DiskFault(_) | Action::SortedReads { .. } => true,
         _ => false,
     })

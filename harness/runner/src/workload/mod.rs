@@ -5,6 +5,8 @@ pub mod admin;
 pub(crate) mod content;
 pub(crate) mod free_space;
 pub(crate) mod hangs;
+mod pages;
+pub(crate) mod preload;
 pub mod sampler;
 pub mod setup;
 pub(crate) mod status_poller;

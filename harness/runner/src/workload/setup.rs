@@ -2,17 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use checker::history::{
-    Access, AuthRequest, Bytes, Outcome, Purpose, PutRequest, RangeRequest, Request,
-};
+use checker::history::{Access, AuthRequest, Bytes, Purpose, RangeRequest, Request};
 use client::rpc::Credentials;
-use futures_util::future::try_join_all;
 use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 
 use crate::workload::admin::Admin;
+use crate::workload::preload;
 
-const PRELOADED_AT_ONCE: usize = 64;
+/// Shows how far the setup is.
+pub(crate) type OnProgress<'a> = &'a (dyn Fn(&str) + Sync);
 
 /// How long the setup may go without progress, for example until all members serve for the first time.
 const START_LIMIT: Duration = Duration::from_secs(50);
@@ -22,7 +21,7 @@ const START_LIMIT: Duration = Duration::from_secs(50);
 const RETRY_LIMIT: Duration = START_LIMIT.saturating_mul(2);
 
 /// The member that is asked first for a request that any voter can serve.
-const FIRST_MEMBER: &str = "m1";
+pub(super) const FIRST_MEMBER: &str = "m1";
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,7 +34,7 @@ pub(crate) struct Unresponsive {
 }
 
 /// Runs a part of the setup. Fails with [`Unresponsive`] if it has not finished within [`START_LIMIT`] of `since`.
-async fn in_time<T>(
+pub(super) async fn in_time<T>(
     member: &str,
     since: Instant,
     part: impl Future<Output = anyhow::Result<T>>,
@@ -48,6 +47,14 @@ async fn in_time<T>(
 /// Waits for every member, then creates the plan's keys, users, roles and permissions. Fails if the cluster does not
 /// start or rejects a request.
 pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    set_up_with_progress(admin, plan, &|_| {}).await
+}
+
+pub(crate) async fn set_up_with_progress(
+    admin: &Admin,
+    plan: &Plan,
+    on_progress: OnProgress<'_>,
+) -> anyhow::Result<()> {
     wait_for_members(admin).await?;
     if !lacks(plan, Feature::Membership) {
         in_time(
@@ -70,7 +77,7 @@ pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
                 .await?;
         }
     }
-    preload(admin, plan).await?;
+    preload::write(admin, plan, on_progress).await?;
     let Some(auth) = &plan.auth else {
         return Ok(());
     };
@@ -143,49 +150,6 @@ pub fn grant(role: &str, prefix: &str, access: Access) -> AuthRequest {
         key,
         range_end,
     }
-}
-
-/// Writes the plan's initial keys, spreading the puts over the voters.
-async fn preload(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    let voters = admin.cluster().voters().await;
-    let numbers: Vec<u32> = (0..plan.traffic.preload_keys).collect();
-    let mut last_progress = Instant::now();
-    for some in numbers.chunks(PRELOADED_AT_ONCE) {
-        let puts = some
-            .iter()
-            .zip(voters.iter().cycle())
-            .map(|(number, member)| preload_one(admin, plan, member, *number));
-        let responses = in_time(FIRST_MEMBER, last_progress, try_join_all(puts)).await?;
-        if responses.contains(&true) {
-            last_progress = Instant::now();
-        }
-    }
-    Ok(())
-}
-
-/// Writes one initial key, and returns whether the put was acknowledged.
-async fn preload_one(
-    admin: &Admin,
-    plan: &Plan,
-    member: &str,
-    number: u32,
-) -> anyhow::Result<bool> {
-    let traffic = &plan.traffic;
-    let bytes = traffic.preload_bytes.unwrap_or(traffic.value_bytes);
-    let padding = "x".repeat(bytes as usize);
-    let put = PutRequest {
-        key: Bytes::from(format!("preload/{number:06}")),
-        value: Bytes::from(format!("p{number}{padding}")),
-        ..Default::default()
-    };
-    // A put without a response is not retried. It stays in the history with an unknown outcome.
-    let put = admin.ask(Purpose::Setup, 0, member, Request::Put(put));
-    if let Outcome::Error { code, message, .. } = put.await? {
-        let note = format!("preload {number}: code {code}: {message}");
-        admin.recorder().note(note).await?;
-        return Ok(false);
-    }
-    Ok(true)
 }
 
 /// A read of all keys or, if the store does not support that, one read for each of the traffic's prefixes.

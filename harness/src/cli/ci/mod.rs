@@ -115,6 +115,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut scenarios = super::scenarios(&args.scenarios)?;
     if scenarios.is_empty() {
         scenarios = args.suite.scenarios();
+        if args.suite == SuiteName::Nightly {
+            scenarios.extend_from_slice(scenarios::large_scenarios());
+        }
     }
     // The hunt gets the last third of the time.
     let hunts = args.scenarios.is_empty() && args.suite == SuiteName::Nightly;

@@ -56,7 +56,7 @@ fn prow_runs_the_nightly_suite_and_its_hunt() {
     // The last of as many shards as there are scenarios has one of the shortest.
     let quick = format!(
         "--for 9s --seed 1 --shard {0}/{0}",
-        scenarios::library().len()
+        scenarios::library().len() + scenarios::large_scenarios().len()
     );
     let words = words.map(|word| string(word).replace("--for 3h", &quick));
     let words = Vec::from_iter(words);

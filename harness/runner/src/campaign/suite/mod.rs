@@ -62,6 +62,8 @@ struct Planned<'a> {
     store: usize,
     /// The traffic duration of a long run, if the scenario's faults can repeat.
     long_ms: Option<u64>,
+    /// Whether the scenario has large data. Its runs would starve others, so they are made alone.
+    is_large: bool,
 }
 
 /// A run to execute, with the index of its scenario-and-store pair in the suite. The index is `None` for the positive
@@ -107,14 +109,26 @@ impl<'a> Work<'a> {
             next.1.overrides.time_ms = long_ms.filter(has_time);
             next
         };
-        let of_all = |number| (0..planned.len()).map(move |index| next(number, index));
+        let (large, small): (Vec<_>, Vec<_>) =
+            (0..planned.len()).partition(|index| planned[*index].is_large);
+        // Large scenarios fill the time only if there are no others.
+        let (alone, repeated, jobs) = if small.is_empty() {
+            (small, large, Jobs::These(1))
+        } else {
+            (large, small, self.options.jobs)
+        };
+        let of_all = |number| repeated.iter().map(move |index| next(number, *index));
         // There is nothing to repeat if the shard is empty or every scenario is skipped.
         let can_repeat = std::cell::Cell::new(!planned.is_empty());
+        let of_alone = |number| alone.iter().map(move |index| usual(number, *index));
+        self.execute(Jobs::These(1), (0..runs).flat_map(of_alone), &can_repeat)?;
         let in_time = || can_repeat.get() && until.is_some_and(|until| Instant::now() < until);
         let further = (runs..).take_while(|_| in_time()).flat_map(of_all);
         let further = further.take_while(|_| in_time());
         let all = std::iter::once(control(0)).chain((0..runs).flat_map(of_all));
-        self.execute(self.options.jobs, all.chain(further), &can_repeat)?;
+        if self.suite.ended.is_none() {
+            self.execute(jobs, all.chain(further), &can_repeat)?;
+        }
 
         for number in 1..=FURTHER_RUNS {
             if self.suite.ended.is_some() {
@@ -156,7 +170,9 @@ impl<'a> Work<'a> {
                 rejected = ready.err().or(rejected);
             }
             let long_ms = self.long(scenario)?;
+            let plan = scenarios::plan(scenario, self.first_seed, &Overrides::default())?;
             planned.push(Planned {
+                is_large: plan.traffic.has_large_preload(),
                 cell,
                 store,
                 long_ms,

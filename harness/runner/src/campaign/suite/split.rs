@@ -10,7 +10,7 @@ use scenarios::{Overrides, Scenario};
 use crate::campaign::shard::Shard;
 
 /// Scenarios that take much longer than their traffic: they wait for etcd's own timers, or have many steps.
-const LONG: [&str; 11] = [
+const LONG: [&str; 12] = [
     "downgrade",
     "flipped-bit",
     "corrupt-alarm",
@@ -18,6 +18,7 @@ const LONG: [&str; 11] = [
     "watch-progress",
     "force-new-learner",
     "lease-checkpoints",
+    "kubernetes-scale",
     "long-log",
     "upgrade",
     "upgrade-log",

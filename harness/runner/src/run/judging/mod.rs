@@ -180,7 +180,21 @@ fn judge_segment(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgem
         bugs: known_bugs::of_plan(plan),
         ..Default::default()
     };
-    checker::judge::judge(run, &options)
+    let mut judgement = checker::judge::judge(run, &options);
+    count_digested(run, &mut judgement);
+    judgement
+}
+
+/// Adds the preloaded keys that the checks of the members' content judged through their representatives.
+fn count_digested(run: &Run<'_>, judgement: &mut Judgement) {
+    let digested = run.preload().map_or(0, |preload| preload.digested as usize);
+    for check in &mut judgement.checks {
+        if matches!(check.guarantee, Guarantee::Durable | Guarantee::Converges)
+            && !check.coverage.judged.is_empty()
+        {
+            check.coverage.add_judged(digested, "digested key-value");
+        }
+    }
 }
 
 /// Reads `plan.toml`. Fails if it is missing, malformed or cannot be run.

@@ -82,7 +82,11 @@ impl Segment {
         Self::read(dir, folder, starts.max_by_key(|start| start.checker.sealed))
     }
 
-    fn read(dir: &Path, folder: Folder<'_>, start: Option<SegmentStart>) -> anyhow::Result<Self> {
+    fn read(
+        dir: &Path,
+        folder: Folder<'_>,
+        mut start: Option<SegmentStart>,
+    ) -> anyhow::Result<Self> {
         let (plan, mut recorded) = (plan_in(dir, folder)?, Recorded::read_in(folder)?);
 
         let sealed = start.as_ref().map_or(0, |start| start.checker.sealed);
@@ -100,6 +104,9 @@ impl Segment {
                     needed.saturating_add(1)
                 ))
             );
+        }
+        if let Some(start) = &mut start {
+            recorded.expand_large_data(Some(&mut start.checker));
         }
         dialect::normalise(&plan, &mut recorded);
         if let Some(start) = &start {
@@ -164,8 +171,6 @@ impl Segment {
             next: checker.map(|checker| SegmentStart {
                 checker,
                 // lead
-
-                // L
                 measured: self
                     .earlier_totals()
                     .after(&run, &limit_settings(&self.plan)),

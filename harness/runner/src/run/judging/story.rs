@@ -29,7 +29,13 @@ pub(super) fn read(
         .chain(story.since)
         .chain(of_clients.map(|finding| finding.from));
     let mut files = member_files::read(run_of(dir).unwrap_or(dir), report, times.collect());
-    if let Some(found) = inspect_data(dir, report) {
+    let bytes = report.run.data_bytes(u64::MAX);
+    if bytes > INSPECTED_BYTES_MAX && may_be_explained_by_data(report.judgement) {
+        story.files = vec![format!(
+            "The members' files were not inspected, since a database has {} MiB: run gauntlet inspect on members/*/data.",
+            bytes >> 20
+        )];
+    } else if let Some(found) = inspect_data(dir, report) {
         correct_blame(&mut story, report.judgement, &found);
         story.files = diagnosis(report.judgement, &found);
         files.raft_entries = member_files::raft_entries(dir, report.run, &found);
@@ -50,6 +56,9 @@ pub(super) fn sealed_segments(folder: Folder<'_>) -> SealedSegments {
     }
 }
 
+/// An inspection replays the WAL in memory, so a report includes one only up to this size of a database.
+const INSPECTED_BYTES_MAX: u64 = 128 << 20;
+
 const AVAILABILITY: [Guarantee; 2] = [Guarantee::Live, Guarantee::ProcessStaysUp];
 const CONSISTENCY: [Guarantee; 3] = [
     Guarantee::Linearizable,
@@ -57,9 +66,13 @@ const CONSISTENCY: [Guarantee; 3] = [
     Guarantee::Converges,
 ];
 
+fn may_be_explained_by_data(judgement: &Judgement) -> bool {
+    violates(judgement, &CONSISTENCY) || violates(judgement, &AVAILABILITY)
+}
+
 /// Inspects the members' data directories, if they could explain a violation.
 fn inspect_data(dir: &Path, report: &Report<'_>) -> Option<Inspection> {
-    if !violates(report.judgement, &CONSISTENCY) && !violates(report.judgement, &AVAILABILITY) {
+    if !may_be_explained_by_data(report.judgement) {
         return None;
     }
     let mut found = inspect::of_run(dir, &report.plan.store.version)?;

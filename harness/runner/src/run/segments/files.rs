@@ -34,8 +34,6 @@ const SUMMARIES_BYTES_MAX: u64 = 256 << 20;
 pub(crate) struct SegmentStart {
     pub checker: Carryover,
     // lead
-
-    // L
     #[serde(default)]
     pub measured: measure::Totals,
 }

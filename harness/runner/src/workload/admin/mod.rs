@@ -2,6 +2,7 @@
 //! their responses as observations, not as client traffic.
 
 mod client_auth;
+mod large;
 mod leftovers;
 mod responsiveness;
 mod tokens;
@@ -25,10 +26,11 @@ use self::client_auth::ClientAuth;
 use self::leftovers::Leftovers;
 pub(crate) use self::responsiveness::Responsiveness;
 use crate::cluster::Cluster;
+use crate::workload::preload::Preloaded;
 
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// The timeout of requests that process a member's whole database: defragmentation and snapshots.
+/// The timeout of requests that move much data: defragmentation, snapshots, and each batch or page of large data.
 const FULL_SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 const POLL: Duration = Duration::from_millis(50);
@@ -51,6 +53,7 @@ pub struct Admin {
     last_leader: Arc<AtomicU64>,
     /// The running voters that failed the liveness probes, if any did.
     failed_liveness: Arc<OnceLock<BTreeMap<String, Responsiveness>>>,
+    preloaded: Arc<OnceLock<Preloaded>>,
 }
 
 impl Admin {
@@ -65,6 +68,7 @@ impl Admin {
             left: Leftovers::default(),
             last_leader: Arc::default(),
             failed_liveness: Arc::default(),
+            preloaded: Arc::default(),
         }
     }
 
@@ -299,24 +303,48 @@ impl Admin {
         mut request: Request,
     ) -> anyhow::Result<Outcome> {
         self.use_root_password(session, &mut request);
-        let limit = match request {
-            Request::Maintenance(MaintenanceRequest::Defragment | MaintenanceRequest::Snapshot) => {
-                FULL_SCAN_LIMIT
-            }
-            _ => ASK_LIMIT,
+        let id = self.recorder.reserve_id();
+        let scan = self.scan_for(id, purpose, &request);
+        let limit = if scan.is_some() && purpose != Purpose::List {
+            FULL_SCAN_LIMIT
+        } else {
+            self.time_limit(&request)
         };
         let limit = self.shortened_limit(member, &request).unwrap_or(limit);
         let changed = (purpose == Purpose::Nemesis).then(|| request.clone());
         let outcome = self
             .recorder
-            .ask(purpose, round, member, user, request, async |r| {
-                session.call(r, limit).await
-            })
+            .ask_with_id(
+                id,
+                (purpose, round),
+                member,
+                user,
+                request,
+                async |r| match scan {
+                    Some(scan) => Box::pin(scan.run(session, &self.recorder, limit)).await,
+                    None => session.call(r, limit).await,
+                },
+            )
             .await?;
+        if let Some(Response::Status(status)) = outcome.response() {
+            self.cluster
+                .note_data_bytes(status.db_size.try_into().unwrap_or(0));
+        }
         if let Some(changed) = changed {
             self.left.note(&changed, &outcome);
         }
         Ok(outcome)
+    }
+
+    fn time_limit(&self, request: &Request) -> Duration {
+        use MaintenanceRequest::{Defragment, Hash, HashKv, Snapshot};
+        let allowance = self.cluster.time_allowance();
+        match request {
+            Request::Maintenance(Defragment | Snapshot) => FULL_SCAN_LIMIT + allowance,
+            Request::Maintenance(Hash | HashKv { .. })
+            | Request::Compact { physical: true, .. } => ASK_LIMIT + allowance,
+            _ => ASK_LIMIT,
+        }
     }
 
     /// Retries a request on each serving voter in turn until it succeeds. Fails after `limit`, or immediately on an
@@ -377,8 +405,10 @@ impl Admin {
     }
 
     /// Waits up to `limit` until a member serves requests. A voter must respond to a linearizable read, or reject it
-    /// with an auth error, which happens after the read index is confirmed. A learner must respond to Status.
+    /// with an auth error, which happens after the read index is confirmed. A learner must respond to Status. The limit
+    /// grows with the data.
     pub async fn wait_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
+        let limit = limit + self.cluster.time_allowance();
         self.poll_until_ready(member, limit).await?;
         self.cluster.mark_served(member).await;
         Ok(())

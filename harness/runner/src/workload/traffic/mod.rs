@@ -11,6 +11,7 @@ mod compaction;
 mod draw;
 mod gate;
 mod kubernetes;
+mod lister;
 mod lists;
 mod pool;
 mod recent_writes;
@@ -50,6 +51,8 @@ impl Counters {
 pub struct Seen {
     revision: AtomicI64,
     compacted: AtomicI64,
+    /// The last revision of a large preload, or 0. Watchers start after it, since they would record all its values.
+    preloaded: i64,
     /// Whether any watch has received a progress notification.
     has_progress: AtomicBool,
     writes: recent_writes::RecentWrites,
@@ -57,6 +60,14 @@ pub struct Seen {
 }
 
 impl Seen {
+    pub(crate) fn after_preload(revision: i64) -> Self {
+        Self {
+            revision: revision.into(),
+            preloaded: revision,
+            ..Self::default()
+        }
+    }
+
     fn saw(&self, revision: i64) {
         self.revision.fetch_max(revision, Ordering::Relaxed);
     }

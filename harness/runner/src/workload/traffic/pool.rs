@@ -10,6 +10,7 @@ use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::lister::list_preload;
 use super::{Client, Shared, Watcher};
 use crate::workload::admin::Admin;
 
@@ -61,6 +62,13 @@ impl ClientPool {
             tasks.spawn(while_present(admin.clone(), shared.clone(), member, run));
         }
         Ok(())
+    }
+
+    pub(crate) fn start_listers(&self, count: u32) {
+        for turn in 0..count as usize {
+            let lister = list_preload(self.admin.apart(), self.shared.clone(), turn);
+            self.tasks().spawn(lister);
+        }
     }
 
     /// Waits for the clients, which must have been told to stop.

@@ -18,6 +18,9 @@ use super::{ClientEnd, Shared};
 /// Delay after a watch that failed or that the store closed.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// How many failed watches are opened again per second on one member. Each attempt on a member that is down is recorded.
+const RETRIES_PER_SECOND: u64 = 500;
+
 const LIST_MAX: i64 = 10_000;
 
 pub struct Watcher {
@@ -28,6 +31,8 @@ pub struct Watcher {
     /// The request with which to resume watching, if this watcher imitates a Kubernetes watch cache.
     next: Option<WatchRequest>,
     opened: tokio::sync::watch::Sender<bool>,
+    /// The further delay after a watch that failed.
+    backoff: Duration,
     /// Whether some watches filter their events.
     pub(crate) uses_filters: bool,
 }
@@ -83,7 +88,13 @@ impl Watcher {
             0 => Session::new(endpoint)?,
             _ => Session::with_small_window(endpoint)?,
         };
+        let neighbours = traffic
+            .watchers
+            .iter()
+            .filter(|other| other.member == plan.member);
+        let watches: u64 = neighbours.map(|other| u64::from(other.together)).sum();
         Ok(Self {
+            backoff: Duration::from_secs(watches / RETRIES_PER_SECOND),
             plan: plan.clone(),
             profile: traffic.profile.clone(),
             rng: ChaCha20Rng::seed_from_u64(plan.seed.parse()?),
@@ -177,7 +188,9 @@ impl Watcher {
             });
             let whole = matches!(ended.outcome.response(), Some(Response::WatchEnd { .. }))
                 && options.lives.is_some_and(|lives| ended.at - began >= lives);
-            if !whole {
+            if ended.outcome.response().is_none() {
+                self.client.pause_from(ended.at + self.backoff).await;
+            } else if !whole {
                 self.client.pause_from(ended.at).await;
             }
         }
@@ -229,11 +242,12 @@ impl Watcher {
             WatchOf::Turns => (Bytes::from(TURNS), Bytes::default()),
         };
         let (newest, compacted) = self.client.shared.seen.revisions();
+        let oldest = self.client.shared.seen.preloaded + 1;
         let start_revision = match start {
             WatchStart::Now | WatchStart::Listed => 0,
             WatchStart::Future => newest + ahead,
-            WatchStart::Compacted if compacted > 0 => compacted,
-            WatchStart::Past | WatchStart::Compacted => (newest - back).max(1),
+            WatchStart::Compacted if compacted >= oldest => compacted,
+            WatchStart::Past | WatchStart::Compacted => (newest - back).max(oldest),
         };
         let filter = self.rng.random_range(0..10);
         let request = WatchRequest {

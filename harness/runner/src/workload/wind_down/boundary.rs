@@ -89,7 +89,8 @@ async fn compare_members(
         // A learner serves only serializable reads, which do not wait for the revision.
         let is_learner = !voters.contains(&member);
         if is_learner {
-            let caught_up = admin.wait_caught_up(Purpose::Watchdog, &member, REST_LIMIT);
+            let limit = REST_LIMIT + cluster.time_allowance();
+            let caught_up = admin.wait_caught_up(Purpose::Watchdog, &member, limit);
             caught_up.await?;
         }
         for _ in 0..attempts {

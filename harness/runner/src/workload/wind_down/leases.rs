@@ -9,7 +9,7 @@ use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 
 use crate::workload::admin::Admin;
-use crate::workload::setup::content_reads;
+use crate::workload::content::reads_around_preload;
 
 /// At its end, every run waits for leases with a TTL of up to this many seconds to expire.
 const TTL_MAX: u64 = 5;
@@ -64,13 +64,14 @@ pub(super) async fn wait_for_expiry(
         // the leases that caused it.
         let is_after_gap = std::mem::replace(&mut revision, header.revision) + 1 != header.revision;
         let mut has_leased_keys = false;
-        for read in content_reads(plan)
+        for read in reads_around_preload(plan)
             .into_iter()
             .filter(|_| is_after_gap || is_by_key)
         {
             let read = admin.ask(Purpose::WindDown, round, &member, Request::Range(read));
+            // A response that was read in pages has only a count.
             has_leased_keys |= !matches!(read.await?.response(), Some(Response::Range(range))
-                if range.kvs.iter().all(|kv| kv.lease == 0));
+                if range.count <= range.kvs.len() as i64 && range.kvs.iter().all(|kv| kv.lease == 0));
         }
         let have_expired = if is_by_key {
             // The limit starts again with each key that expires.

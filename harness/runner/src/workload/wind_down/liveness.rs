@@ -41,7 +41,7 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let can_wait = admin.cluster().has_quorum().await && admin.cluster().permits_status();
     let catch_up = members.iter().map(async |member| {
         let limit = if can_wait && admin.cluster().is_running(member).await {
-            LIVENESS_LIMIT.saturating_sub(start.elapsed())
+            time_limit(admin).saturating_sub(start.elapsed())
         } else {
             Duration::ZERO
         };
@@ -56,8 +56,8 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         admin.set_failed_liveness(BTreeMap::from_iter(classified));
     }
     // Starvation is only meaningful over a long interval, since any member waits briefly.
-    if start.elapsed() > LIVENESS_LIMIT / 2 {
-        if start.elapsed() > LIVENESS_LIMIT {
+    if start.elapsed() > time_limit(admin) / 2 {
+        if start.elapsed() > time_limit(admin) {
             admin.cluster().record_exhaustion().await?;
             for member in hung_members(&failed, &members, &caught_up) {
                 admin.cluster().mark_hung(member).await;
@@ -70,6 +70,10 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+fn time_limit(admin: &Admin) -> Duration {
+    LIVENESS_LIMIT + admin.cluster().time_allowance()
 }
 
 /// The voters that did not serve, unless an alarm explains it. If all served, the members that did not catch up:
@@ -118,7 +122,7 @@ async fn probe_voters(admin: &Admin, plan: &Plan, start: Instant) -> anyhow::Res
                 failed.push(probe);
             }
         }
-        let is_over = failed.is_empty() || start.elapsed() > LIVENESS_LIMIT;
+        let is_over = failed.is_empty() || start.elapsed() > time_limit(admin);
         if is_over || !admin.cluster().has_quorum().await {
             break;
         }
@@ -146,7 +150,7 @@ async fn probe(admin: &Admin, voter: String, round: u32, start: Instant) -> anyh
         .ask(Purpose::LivenessWrite, round, &voter, put)
         .await?;
     let mut is_served = serves(&write);
-    if is_served || start.elapsed() <= LIVENESS_LIMIT {
+    if is_served || start.elapsed() <= time_limit(admin) {
         is_served &= serves(&admin.ask(Purpose::LivenessRead, round, &voter, get).await?);
     }
     Ok(Probe {

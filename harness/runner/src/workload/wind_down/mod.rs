@@ -20,9 +20,10 @@ use scenarios::stores::{Feature, lacks};
 pub(crate) use self::boundary::read_boundary;
 pub use self::liveness::ask_liveness;
 use crate::workload::admin::Admin;
+use crate::workload::content::reads_around_preload;
 use crate::workload::setup::{account, content_reads};
 
-/// Time after healing within which every voter must serve and every member must catch up.
+/// Time after healing within which every voter must serve and every member must catch up, unless the data is large.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
 
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
@@ -286,6 +287,7 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     }
     let applied = |at: usize| Some(statuses.get(at)?.as_ref()?.raft_applied_index);
     let latest = (0..members.len()).filter_map(applied).max();
+    let mut has_linearizable_read = false;
     for (at, member) in members.iter().enumerate() {
         // Its content cannot be compared, and reading a half-applied entry crashes etcd before its stacks are taken.
         if admin.is_stuck(member) && applied(at).is_some() && applied(at) < latest {
@@ -298,14 +300,21 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
             let Some(serializable) = serializable else {
                 continue;
             };
-            for read in content_reads(plan) {
+            // One linearizable read of a large preload is enough, since the members' own reads are compared.
+            let reads = if own && !serializable && has_linearizable_read {
+                reads_around_preload(plan)
+            } else {
+                content_reads(plan)
+            };
+            for read in reads {
                 let read = Request::Range(RangeRequest {
                     serializable,
                     ..read
                 });
-                admin
+                let outcome = admin
                     .ask(Purpose::ConvergenceContent, 0, member, read)
                     .await?;
+                has_linearizable_read |= !serializable && outcome.response().is_some();
             }
         }
     }
@@ -316,7 +325,7 @@ fn retry_limit(admin: &Admin, usual: Duration) -> Duration {
     if admin.has_failed_liveness() {
         FAILED_LIMIT
     } else {
-        usual
+        usual + admin.cluster().time_allowance()
     }
 }
 
@@ -339,7 +348,7 @@ async fn read_hashes(admin: &Admin, members: &[String], revision: i64) -> anyhow
             break;
         }
         if round + 1 < HASH_ROUNDS {
-            tokio::time::sleep(HASH_PAUSE).await;
+            tokio::time::sleep(HASH_PAUSE + admin.cluster().time_allowance() / 4).await;
         }
     }
     Ok(())

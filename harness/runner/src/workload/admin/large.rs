@@ -1,0 +1,71 @@
+//! The requests that are recorded compactly if the data is large.
+
+use std::sync::LazyLock;
+
+use checker::history::{Outcome, Purpose, Request, Response};
+
+use super::{Admin, FULL_SCAN_LIMIT};
+use crate::workload::pages::Scan;
+use crate::workload::preload::Preloaded;
+
+/// From this size of the database on, a member's content is read in pages.
+const PAGED_BYTES_MIN: u64 = 16 << 20;
+
+impl Admin {
+    pub(crate) fn set_preloaded(&self, preloaded: Preloaded) {
+        self.preloaded.get_or_init(|| preloaded);
+    }
+
+    /// The large preload. It has no keys if the run has none.
+    pub(crate) fn preloaded(&self) -> &Preloaded {
+        static NONE: LazyLock<Preloaded> = LazyLock::new(Preloaded::default);
+        self.preloaded.get().unwrap_or(&NONE)
+    }
+
+    /// Sends a batch of a large preload, and records `first_put` in its place.
+    pub(crate) async fn write_batch(
+        &self,
+        member: &str,
+        batch: &Request,
+        first_put: Request,
+    ) -> anyhow::Result<Outcome> {
+        let session = self.session(member, "").await?;
+        let mut session = session.lock().await.clone();
+        let call = async |_: &Request| {
+            let mut outcome = session.call(batch, FULL_SCAN_LIMIT).await;
+            if let Outcome::Ok {
+                response: Response::Txn(txn),
+            } = &mut outcome
+            {
+                txn.responses.truncate(1);
+            }
+            outcome
+        };
+        let asked = self
+            .recorder
+            .ask(Purpose::Setup, 0, member, None, first_put, call);
+        Ok(asked.await?)
+    }
+
+    /// The scan that replaces a request, if it reads a member's content and that is large.
+    pub(super) fn scan_for(
+        &self,
+        id: u64,
+        purpose: Purpose,
+        request: &Request,
+    ) -> Option<Scan<'_>> {
+        use Purpose::{Boundary, ConvergenceContent, List, Setup, WindDown};
+        let (Setup | List | Boundary | WindDown | ConvergenceContent, Request::Range(range)) =
+            (purpose, request)
+        else {
+            return None;
+        };
+        let is_large =
+            self.preloaded.get().is_some() || self.cluster.data_bytes() >= PAGED_BYTES_MIN;
+        let is_whole = !range.range_end.is_empty()
+            && range.limit == 0
+            && !range.keys_only
+            && !range.count_only;
+        (is_large && is_whole).then(|| Scan::new(id, range, self.preloaded()))
+    }
+}
