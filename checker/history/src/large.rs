@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::{Bytes, KeyValue, PutRequest, Request, TxnOp, TxnRequest, is_default};
 
@@ -24,11 +24,23 @@ pub struct Preload {
     /// Keys per request.
     pub batch: u32,
     /// The keys that the checks see, by number. Derived when a run is read.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(
+        default,
+        skip_serializing_if = "is_default",
+        deserialize_with = "by_number"
+    )]
     pub modelled: BTreeMap<u32, Modelled>,
     /// The number of key-values in the digests of the members' content. Derived when a run is read.
     #[serde(skip)]
     pub digested: u64,
+}
+
+/// Inside a tagged record, serde does not convert a JSON object's keys to numbers.
+fn by_number<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<u32, Modelled>, D::Error> {
+    let entries = BTreeMap::<String, Modelled>::deserialize(input)?.into_iter();
+    entries
+        .map(|(number, how)| Ok((number.parse().map_err(de::Error::custom)?, how)))
+        .collect()
 }
 
 /// How the checks see a preloaded key.
@@ -123,5 +135,21 @@ pub struct KeySpan {
 impl KeySpan {
     pub fn numbers(&self) -> Range<u32> {
         self.first..self.first.saturating_add(self.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ObservationRecord;
+
+    #[test]
+    fn modelled_keys_can_be_stored_for_the_next_segment() {
+        let record = ObservationRecord::Preload(Preload {
+            modelled: BTreeMap::from([(9, Modelled::Exact), (10, Modelled::Representative)]),
+            ..Preload::default()
+        });
+        let json = serde_json::to_string(&record).unwrap();
+        assert_eq!(serde_json::from_str(&json).ok(), Some(record));
     }
 }
