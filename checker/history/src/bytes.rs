@@ -237,7 +237,7 @@ pub(crate) mod id_string {
         T::Err: Display,
         D: Deserializer<'de>,
     {
-        let text = String::deserialize(deserializer)?;
+        let text = crate::tagged::Text::deserialize(deserializer)?.0;
         text.parse()
             .map_err(|error| de::Error::custom(format!("{text:?} is not an id: {error}")))
     }

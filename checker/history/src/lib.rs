@@ -29,6 +29,7 @@ mod request;
 mod response;
 mod samples;
 mod segments;
+mod tagged;
 pub mod words;
 
 pub use archive::is_tar;
@@ -129,7 +130,7 @@ pub struct Footer {
 
 /// One line of `history.jsonl`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
+#[serde(tag = "type", rename_all = "snake_case", remote = "Self")]
 pub enum Record {
     Header(Header),
     /// A client is about to send a request.
@@ -176,7 +177,7 @@ pub struct WatchDelivery {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "status", rename_all = "snake_case")]
+#[serde(tag = "status", rename_all = "snake_case", remote = "Self")]
 pub enum Outcome {
     Ok {
         response: Response,

@@ -43,7 +43,7 @@ pub enum FaultPhase {
 
 /// One line of `observations.jsonl`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
+#[serde(tag = "type", rename_all = "snake_case", remote = "Self")]
 pub enum ObservationRecord {
     Header(Header),
     /// One of the harness's own requests, with its outcome.

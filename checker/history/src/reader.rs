@@ -72,13 +72,22 @@ pub trait StreamRecord: Sized {
     fn as_footer(&self) -> Option<&Footer>;
 }
 
+/// Validates a line's UTF-8 at once, which is faster than doing so for each of its strings.
+fn as_text(line: &[u8]) -> serde_json::Result<&str> {
+    std::str::from_utf8(line).map_err(|error| {
+        // The parser's own error has a column, and says whether the line is only truncated.
+        let located = serde_json::from_slice::<serde_json::Value>(line).err();
+        located.unwrap_or_else(|| serde::de::Error::custom(error))
+    })
+}
+
 macro_rules! stream_record {
     ($record:ident, $stream:expr, $name:literal) => {
         impl StreamRecord for $record {
             const STREAM: Stream = $stream;
             const NAME: &'static str = $name;
             fn read(line: &[u8]) -> serde_json::Result<Self> {
-                serde_json::from_slice(line)
+                serde_json::from_str(as_text(line)?)
             }
             fn write(&self) -> serde_json::Result<Vec<u8>> {
                 serde_json::to_vec(self)

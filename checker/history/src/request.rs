@@ -9,7 +9,7 @@ use super::{Bytes, LockRequest, TxnResponse, is_default};
 
 /// A request of the v3 API. `op` in the JSON names the kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case")]
+#[serde(tag = "op", rename_all = "snake_case", remote = "Self")]
 pub enum Request {
     Range(RangeRequest),
     Put(PutRequest),
@@ -317,7 +317,7 @@ pub enum Service {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case")]
+#[serde(tag = "op", rename_all = "snake_case", remote = "Self")]
 pub enum TxnOp {
     Range(RangeRequest),
     Put(PutRequest),

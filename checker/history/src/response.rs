@@ -47,7 +47,7 @@ pub struct KeyValue {
 
 /// A response of the v3 API. `op` in the JSON names the kind, as in the request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case")]
+#[serde(tag = "op", rename_all = "snake_case", remote = "Self")]
 pub enum Response {
     Range(RangeResponse),
     Put(PutResponse),
@@ -221,7 +221,7 @@ pub struct TxnResponse {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case")]
+#[serde(tag = "op", rename_all = "snake_case", remote = "Self")]
 pub enum TxnOpResponse {
     Range(RangeResponse),
     Put(PutResponse),
