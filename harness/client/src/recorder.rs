@@ -45,8 +45,8 @@ enum QueueEntry {
     Observation(ObservationRecord),
     /// A harness request that is about to be sent. Its record is written when the response arrives.
     RequestStarted(Asked),
-    /// Completes the files with a last observation, moves them to a directory, and starts new ones.
-    Seal(Box<ObservationRecord>, PathBuf, oneshot::Sender<()>),
+    /// Moves the files to a directory, and starts new ones.
+    Rotate(PathBuf, oneshot::Sender<RotatedFiles>),
 }
 
 impl QueueEntry {
@@ -75,7 +75,7 @@ impl QueueEntry {
             Self::Observation(ObservationRecord::Note { text, .. }) => debug!(text, "note"),
             Self::Observation(record) => trace!("{}", json(record)),
             Self::Fault(record) => trace!("{}", json(record)),
-            Self::RequestStarted(_) | Self::Seal(..) => {}
+            Self::RequestStarted(_) | Self::Rotate(..) => {}
         }
     }
 }
@@ -190,19 +190,18 @@ impl Recorder {
         self.operations.load(Ordering::Relaxed)
     }
 
-    /// The uncompressed size of the records since the last [`Self::seal`].
+    /// The uncompressed size of the records since the last [`Self::rotate`].
     pub fn segment_bytes(&self) -> u64 {
         self.segment_bytes.load(Ordering::Relaxed)
     }
 
-    /// Ends a segment: completes the record files with `last`, moves them into `dir`, and goes on in new files. A
-    /// request of the harness that is in flight is recorded in those.
-    pub async fn seal(&self, last: ObservationRecord, dir: PathBuf) -> Result<(), RecorderGone> {
-        let (done, sealed) = oneshot::channel();
-        self.queue(QueueEntry::Seal(Box::new(last), dir, done))
-            .await?;
-        match sealed.await {
-            Ok(()) => Ok(()),
+    /// Moves the record files into `dir`, and goes on in new ones. A request of the harness that is in flight is
+    /// recorded in the new files.
+    pub async fn rotate(&self, dir: PathBuf) -> Result<RotatedFiles, RecorderGone> {
+        let (done, rotated) = oneshot::channel();
+        self.queue(QueueEntry::Rotate(dir, done)).await?;
+        match rotated.await {
+            Ok(files) => Ok(files),
             Err(_) => Err(RecorderGone(self.failed().await)),
         }
     }
@@ -426,6 +425,27 @@ impl Writer {
     }
 }
 
+/// The record files of a segment, before their footers are written.
+pub struct RotatedFiles {
+    files: Box<StreamFiles>,
+    clock: RunClock,
+}
+
+impl RotatedFiles {
+    /// The time of the rotation.
+    pub fn end(&self) -> u64 {
+        self.files.marked_at
+    }
+
+    /// Appends the last observations, and completes the files.
+    pub fn seal(mut self, last: &[ObservationRecord]) -> anyhow::Result<()> {
+        for record in last {
+            self.files.observations.write(record)?;
+        }
+        self.files.write_footers(self.clock)
+    }
+}
+
 struct StreamFiles {
     /// The header that all record files share, except for the stream name in it.
     header: Header,
@@ -510,8 +530,7 @@ impl StreamFiles {
         self.write_footers(clock)
     }
 
-    fn seal(&mut self, dir: &Path, clock: RunClock) -> anyhow::Result<()> {
-        self.write_footers(clock)?;
+    fn rotate(&mut self, dir: &Path, clock: RunClock) -> anyhow::Result<RotatedFiles> {
         for name in RECORD_FILES {
             std::fs::rename(self.dir.join(name), dir.join(name))
                 .with_context(|| format!("cannot move {name} to {}", dir.display()))?;
@@ -522,13 +541,15 @@ impl StreamFiles {
             ..self.header.clone()
         };
         let sealed = self.sealed + 1;
-        *self = Self {
+        let mut next = Self {
             sealed,
             ..Self::with_header(&self.dir, header, self.bytes.clone())?
         };
-        self.observations
+        next.observations
             .write(&ObservationRecord::Continued { sealed })?;
-        self.flush()
+        next.flush()?;
+        let files = Box::new(std::mem::replace(self, next));
+        Ok(RotatedFiles { files, clock })
     }
 
     fn write_footers(&mut self, clock: RunClock) -> anyhow::Result<()> {
@@ -565,10 +586,9 @@ impl StreamFiles {
             QueueEntry::RequestStarted(asked) => {
                 self.in_flight.insert(asked.id, asked);
             }
-            QueueEntry::Seal(last, dir, done) => {
-                self.observations.write(&*last)?;
-                self.seal(&dir, clock)?;
-                let _ = done.send(());
+            QueueEntry::Rotate(dir, done) => {
+                self.mark(at)?;
+                let _ = done.send(self.rotate(&dir, clock)?);
             }
         }
         self.bytes.store(

@@ -8,11 +8,12 @@ use checker::history::{
 };
 use checker::run::Recorded;
 
+use crate::numbering::Table;
 use crate::revisions::{Role, for_each_outcome, visit};
 
 /// Removes other writers' revisions by renumbering, if the run recorded which revisions changed its own keys. Otherwise
 /// does nothing.
-pub(crate) fn hide(recorded: &mut Recorded) {
+pub(crate) fn hide(recorded: &mut Recorded, table: &mut Table) {
     let (mut own, mut known_until, mut is_complete) = (Vec::new(), None, false);
     for record in &recorded.observations.list {
         if let ObservationRecord::OwnRevisions(part) = record {
@@ -20,34 +21,41 @@ pub(crate) fn hide(recorded: &mut Recorded) {
             (known_until, is_complete) = (Some(part.until), part.complete);
         }
     }
-    let Some(known_until) = known_until else {
+    // A later segment may have been interrupted before its first such record.
+    let earlier = Some(table.last().revision).filter(|last| *last > 1);
+    let Some(known_until) = known_until.or(earlier) else {
         return;
     };
     if !is_complete {
         truncate(recorded, known_until);
     }
-    renumber(recorded, own);
+    renumber(recorded, own, table);
 }
 
 /// Renumbers revisions consecutively, counting only those in `own` and those that the run's own writes returned.
-fn renumber(recorded: &mut Recorded, mut own: Vec<i64>) {
+fn renumber(recorded: &mut Recorded, mut own: Vec<i64>, table: &mut Table) {
     visit(recorded, &mut |revision, role| {
         own.extend((role == Role::Change && *revision > 0).then_some(*revision));
     });
     own.sort_unstable();
-    own.dedup();
+    own.into_iter().for_each(|revision| table.add(revision, 1));
     forget_compactions(recorded);
     visit(recorded, &mut |revision, role| {
         if *revision <= 0 {
             return;
         }
-        *revision = match (own.binary_search(revision), role) {
-            (Ok(index), _) | (Err(index), Role::Start) => index as i64 + 2,
-            // No key has this revision.
-            (Err(_), Role::Operand) => -1,
-            (Err(index), _) => index as i64 + 1,
-        };
+        *revision = table.look_up(*revision).unwrap_or_else(|(below, above)| {
+            let is_forgotten = above.is_some_and(|above| above.number > below.number + 1);
+            match role {
+                // No key has this revision.
+                Role::Operand => -1,
+                Role::Change if !is_forgotten => 1,
+                Role::State if !is_forgotten => below.number,
+                Role::Start | Role::Change | Role::State => below.number + 1,
+            }
+        });
     });
+    table.forget(i64::MAX);
 }
 
 /// Marks the records as truncated before the first response that shows a revision above `known_until`.
@@ -170,7 +178,7 @@ mod tests {
                 complete,
                 ..OwnRevisions::default()
             }));
-        hide(&mut recorded);
+        hide(&mut recorded, &mut Table::default());
         let mut run = Run::of(&recorded, About::default());
         let judgement = checker::judge::judge(&mut run, &checker::judge::Options::default());
         let mut checks = judgement.checks.iter();

@@ -1,9 +1,9 @@
 //! Visits every revision in a run's requests and responses.
 
 use checker::history::{
-    CompareResult, CompareTarget, KeyValue, LockRequest, LockResponse, ObservationRecord, Outcome,
-    RangeRequest, Record, Request, Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest,
-    TxnResponse,
+    Boundary, CompareResult, CompareTarget, KeyValue, LockRequest, LockResponse, ObservationRecord,
+    Outcome, RangeRequest, Record, Request, Response, ResponseHeader, TxnOp, TxnOpResponse,
+    TxnRequest, TxnResponse,
 };
 use checker::run::Recorded;
 
@@ -60,8 +60,13 @@ pub(crate) fn visit(recorded: &mut Recorded, visitor: Visitor<'_>) {
     }
     let observations = &mut recorded.observations;
     for record in &mut observations.list {
-        if let ObservationRecord::Asked(asked) = record {
-            visit_request(&mut asked.request, visitor);
+        match record {
+            ObservationRecord::Asked(asked) => visit_request(&mut asked.request, visitor),
+            ObservationRecord::Boundary(Boundary {
+                revision: Some(revision),
+                ..
+            }) => visitor(revision, Role::State),
+            _ => {}
         }
     }
     for asked in observations

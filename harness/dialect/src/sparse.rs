@@ -5,14 +5,22 @@ use std::collections::HashSet;
 use checker::history::{ObservationRecord, Purpose, Record, Request, Response};
 use checker::run::{Recorded, StoreDifferences};
 
-use crate::revisions::{Role, visit};
+use crate::numbering::{Entry, Numbering};
+use crate::revisions::{Role, for_each_outcome, visit};
 
 /// Revisions are renumbered only if the number of unused revisions in a run may exceed this.
 const UNUSED_MAX: i64 = 200_000;
 
+/// The room between two revisions for writes that timed out in earlier segments.
+const LATE_WRITES_MAX: i64 = 16;
+
 /// Renumbers the revisions of a store that starts at a high revision or skips very many. Keeps their order, and enough
 /// unused revisions between them for every change that the records may not show.
-pub(crate) fn shorten_gaps(recorded: &mut Recorded, differences: StoreDifferences) {
+pub(crate) fn shorten_gaps(
+    recorded: &mut Recorded,
+    differences: StoreDifferences,
+    numbering: &mut Numbering,
+) {
     if !differences.revision_gaps && !differences.initial_data {
         return;
     }
@@ -26,28 +34,70 @@ pub(crate) fn shorten_gaps(recorded: &mut Recorded, differences: StoreDifference
     });
     used.sort_unstable();
     used.dedup();
-    if highest <= UNUSED_MAX + used.len() as i64 {
-        return;
-    }
-    let step_max = if differences.revision_gaps {
-        2 + hidden_changes_max(recorded, differences)
+    let table = &mut numbering.used;
+    let earlier = table.last().revision - 1;
+    let is_sparse = highest - earlier > UNUSED_MAX + used.len() as i64;
+    let step_max = if is_sparse && differences.revision_gaps {
+        let carried = if earlier > 0 {
+            numbering.leased_keys + LATE_WRITES_MAX
+        } else {
+            0
+        };
+        2 + carried + hidden_changes_max(recorded, differences)
     } else {
         i64::MAX
     };
-    let mut numbers = vec![1];
-    for pair in used.windows(2) {
-        let step_max = if Some(pair[1]) <= initial {
-            1
-        } else {
-            step_max
-        };
-        numbers.push(numbers[numbers.len() - 1] + step_max.min(pair[1] - pair[0]));
+    for revision in used {
+        let is_initial = is_sparse && Some(revision) <= initial;
+        table.add(revision, if is_initial { 1 } else { step_max });
     }
-    visit(recorded, &mut |revision, _| {
-        if let Ok(index) = used.binary_search(revision) {
-            *revision = numbers[index];
-        }
+    for_each_outcome(recorded, &mut |outcome| {
+        let header = outcome.response().and_then(Response::header);
+        highest = highest.max(header.map_or(0, |header| header.revision));
     });
+    visit(recorded, &mut |revision, _| {
+        *revision = match table.look_up(*revision) {
+            Ok(number) => number,
+            Err((below, Some(above))) if *revision > 1 => interpolate(*revision, below, above),
+            Err(_) => *revision,
+        };
+    });
+    table.forget(highest);
+    numbering.leased_keys = if differences.expiry_by_key {
+        0
+    } else {
+        leased_keys(recorded)
+    };
+}
+
+/// Numbers a revision that falls between two of an earlier segment. Exact unless that gap was shortened.
+fn interpolate(revision: i64, below: Entry, above: Entry) -> i64 {
+    let from_below = below.number + (revision - below.revision);
+    let from_above = above.number - (above.revision - revision);
+    below
+        .number
+        .midpoint(above.number)
+        .max(from_above)
+        .min(from_below)
+}
+
+/// The number of keys with a lease at the segment's boundary.
+fn leased_keys(recorded: &Recorded) -> i64 {
+    let reads = recorded
+        .observations
+        .list
+        .iter()
+        .filter_map(|record| match record {
+            ObservationRecord::Asked(asked) if asked.purpose == Purpose::Boundary => {
+                asked.outcome.response()
+            }
+            _ => None,
+        });
+    let keys = reads.flat_map(|response| match response {
+        Response::Range(range) => &range.kvs[..],
+        _ => &[],
+    });
+    keys.filter(|kv| kv.lease != 0).count() as i64
 }
 
 /// The revision of the harness's first read of the store's keys.

@@ -73,7 +73,7 @@ pub(super) struct Args {
     /// Check that each scenario is valid and fits the store, and print its first plan instead of running it.
     #[arg(long)]
     dry_run: bool,
-    /// Minimum duration of the traffic, for example 5s or 1500ms.
+    /// Minimum duration of the traffic, for example 5s or 8h. A long run is checked as it goes, and stops at its first violation.
     #[arg(long, value_parser = duration)]
     time: Option<Duration>,
     /// The expected verdict: holds, violated, or violated:GUARANTEE.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{Gauntlet, processes_naming};
+use crate::support::{Gauntlet, processes_naming, wait_until};
 
 fn end_in_mid_run(signal: Signal) {
     let gauntlet = Gauntlet::new();
@@ -53,17 +53,6 @@ fn end_in_mid_run(signal: Signal) {
     assert_eq!(checked.status.code(), Some(2), "{printed}");
     assert!(printed.contains("verdict: inconclusive"), "{printed}");
     assert!(printed.contains("cut short"), "{printed}");
-}
-
-fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(
-            start.elapsed() < Duration::from_secs(60),
-            "waited too long until {what}"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]

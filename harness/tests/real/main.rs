@@ -29,6 +29,7 @@ mod links;
 mod mistakes;
 mod recipes;
 mod reproduce;
+mod segments;
 mod shrink;
 mod test;
 mod together;

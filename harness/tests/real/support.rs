@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::{Duration, Instant};
 
 /// Runs the binary in a temporary directory.
 pub(crate) struct Gauntlet {
@@ -73,4 +74,15 @@ pub(crate) fn processes_naming(needle: &str) -> Vec<u32> {
         }
     }
     found
+}
+
+pub(crate) fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !done() {
+        assert!(
+            start.elapsed() < Duration::from_secs(60),
+            "waited too long until {what}"
+        );
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }

@@ -151,7 +151,7 @@ impl ForwardedCall {
         } else {
             upstream.namespace.map_request(self.call, bytes)?
         };
-        let may_use_reserve = upstream.has_traffic_ended.load(Ordering::SeqCst);
+        let may_use_reserve = upstream.is_probing.load(Ordering::SeqCst);
         upstream
             .cluster
             .guard

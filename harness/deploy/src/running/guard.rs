@@ -52,6 +52,19 @@ impl Guard {
         self.state().budget.to_string()
     }
 
+    pub(super) fn remaining_budget(&self) -> u64 {
+        self.state().budget.remaining()
+    }
+
+    /// Charges one of the gateway's own puts to the budget.
+    pub(super) fn charge_put(&self, key: &str) {
+        let put = pb::PutRequest {
+            key: key.into(),
+            ..Default::default()
+        };
+        let _ = self.admit(Call::Put, &put.encode_to_vec(), true);
+    }
+
     /// Charges a request to the budget, or fails if it must not be sent.
     pub(super) fn admit(
         &self,

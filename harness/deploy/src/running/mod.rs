@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use api::errors::{is_invalid_auth_token, is_lease_not_found, is_permission_denied, is_user_empty};
 use checker::history::{
-    Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request,
-    Response, TxnOp, TxnRequest,
+    Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, OwnRevisions, PutRequest,
+    RangeRequest, Request, Response, TxnOp, TxnRequest,
 };
 use client::connect::{
     ConnectOptions, MemberConnection, RESPONSE_TIMEOUT, explain, query_failure, within,
@@ -148,6 +148,11 @@ impl RunningCluster {
         self.guard.describe_budget()
     }
 
+    /// The bytes that may still be written.
+    pub fn remaining_budget(&self) -> u64 {
+        self.guard.remaining_budget()
+    }
+
     /// Whether the user may request the Status of every member.
     pub fn permits_status(&self) -> bool {
         self.permits_status
@@ -208,7 +213,7 @@ pub struct Gateway {
 struct Upstream {
     cluster: Arc<RunningCluster>,
     namespace: Namespace,
-    has_traffic_ended: AtomicBool,
+    is_probing: AtomicBool,
     /// The connections that hold each member's auth token.
     logins: Vec<tokio::sync::Mutex<MemberConnection>>,
 }
@@ -219,7 +224,7 @@ impl Gateway {
         let connections = cluster.options.connect()?.into_iter();
         let upstream = Upstream {
             namespace: Namespace::new(&cluster.key_prefix, crate::random_id()),
-            has_traffic_ended: AtomicBool::new(false),
+            is_probing: AtomicBool::new(false),
             logins: connections.map(tokio::sync::Mutex::new).collect(),
             cluster,
         };
@@ -273,9 +278,23 @@ impl Gateway {
     /// Admits the few writes of the run's final probes even if the budget is spent. Their rejection would be blamed on
     /// the store.
     pub fn end_traffic(&self) {
-        self.upstream
-            .has_traffic_ended
-            .store(true, Ordering::SeqCst);
+        self.set_probing(true);
+    }
+
+    /// Like [`Self::end_traffic`], but only while `is_probing`.
+    pub fn set_probing(&self, is_probing: bool) {
+        self.upstream.is_probing.store(is_probing, Ordering::SeqCst);
+    }
+
+    /// The revisions that changed the run's keys since the last call.
+    pub async fn take_revisions(&self) -> Option<OwnRevisions> {
+        let segment = self.revisions.lock().ok()?.as_ref()?.segment.clone();
+        let upstream = &self.upstream;
+        upstream
+            .cluster
+            .guard
+            .charge_put(&upstream.namespace.marker_key());
+        Some(segment.take(upstream).await)
     }
 
     /// Finishes recording the revisions at which the run's keys changed, and removes the run's alarms, keys and leases.

@@ -28,7 +28,29 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct RevisionWatch {
     /// The revision at which the watch ends.
     last_revision: watch::Sender<Option<i64>>,
+    pub(super) segment: SegmentRevisions,
     task: JoinHandle<()>,
+}
+
+/// The revisions that changed the run's keys since the last segment boundary.
+#[derive(Clone, Default)]
+pub(super) struct SegmentRevisions(watch::Sender<OwnRevisions>);
+
+impl SegmentRevisions {
+    /// Waits until the watch has delivered every change so far, and takes the list. On failure, it is incomplete.
+    pub(super) async fn take(&self, upstream: &Upstream) -> OwnRevisions {
+        let mut complete = false;
+        if let Ok(last) = upstream.put_marker().await {
+            let mut seen = self.0.subscribe();
+            let reached = seen.wait_for(|seen| seen.until >= last);
+            complete = tokio::time::timeout(RETRY_LIMIT, reached).await.is_ok();
+        }
+        OwnRevisions {
+            prefix: String::from_utf8_lossy(upstream.namespace.prefix()).into_owned(),
+            complete,
+            ..self.0.send_replace(OwnRevisions::default())
+        }
+    }
 }
 
 impl RevisionWatch {
@@ -48,6 +70,7 @@ impl RevisionWatch {
             upstream,
             recorder,
             unrecorded: Vec::new(),
+            segment: SegmentRevisions::default(),
             until: first,
             recorded_at: Instant::now(),
         };
@@ -55,6 +78,7 @@ impl RevisionWatch {
         let (last_revision, last) = watch::channel(None);
         Ok(Self {
             last_revision,
+            segment: log.segment.clone(),
             task: tokio::spawn(log.follow(last)),
         })
     }
@@ -82,6 +106,7 @@ struct RevisionLog {
     upstream: Arc<Upstream>,
     recorder: Recorder,
     unrecorded: Vec<i64>,
+    segment: SegmentRevisions,
     /// The revision of the last event.
     until: i64,
     recorded_at: Instant,
@@ -145,12 +170,17 @@ impl RevisionLog {
                 self.upstream.log_in(member).await?;
                 return Err(Status::cancelled(message.cancel_reason));
             }
+            let known = self.unrecorded.len();
             for kv in message.events.iter().filter_map(|event| event.kv.as_ref()) {
                 self.until = self.until.max(kv.mod_revision);
                 if kv.key.starts_with(self.upstream.namespace.prefix()) {
                     self.unrecorded.push(kv.mod_revision);
                 }
             }
+            self.segment.0.send_modify(|segment| {
+                segment.revisions.extend(&self.unrecorded[known..]);
+                segment.until = self.until;
+            });
             if self.recorded_at.elapsed() > RECORD_INTERVAL {
                 self.record(false).await;
             }

@@ -176,6 +176,11 @@ impl Cluster {
         self.inner.environment.gateway.is_some()
     }
 
+    /// The gateway to a cluster that was already running.
+    pub(crate) fn gateway(&self) -> Option<&Arc<Gateway>> {
+        self.inner.environment.gateway.as_ref()
+    }
+
     /// Whether the harness may request the members' Status.
     pub(crate) fn permits_status(&self) -> bool {
         let cluster = self.inner.environment.running_cluster();

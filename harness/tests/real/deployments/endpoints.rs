@@ -98,13 +98,19 @@ fn runs_hold_beside_another_writer_and_leave_nothing_behind() {
             "steady",
             "random-kills",
             "--runs=2",
-            "--time=300ms",
+            "--time=1500ms",
             "--endpoints",
             &url,
         ];
         let weight = "--set=traffic.profile.weights.lease_revoke_any=3";
-        let runs =
-            std::panic::catch_unwind(|| results(gauntlet.command(&args).args(["--json", weight])));
+        let runs = std::panic::catch_unwind(|| {
+            results(
+                gauntlet
+                    .command(&args)
+                    .args(["--json", weight])
+                    .env("GAUNTLET_SEGMENT_SIZE", "50KiB"),
+            )
+        });
         is_over.store(true, Ordering::Relaxed);
         runs
     });

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use checker::history::{Boundary, ObservationRecord, Phase, Purpose, Request};
+use checker::history::{Boundary, ObservationRecord, OwnRevisions, Phase, Purpose, Request};
 use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::Mutex;
@@ -100,7 +100,10 @@ impl Sealer {
         // Clients wait here if checking is slower than they are.
         self.wait_until_passed(state.sealed).await?;
         let began = Instant::now();
+        let gateway = admin.cluster().gateway();
+        gateway.inspect(|gateway| gateway.set_probing(true));
         let boundary = wind_down::read_boundary(admin, plan, healed).await?;
+        gateway.inspect(|gateway| gateway.set_probing(false));
         let revision = boundary.revision;
         let is_sealed = healed || revision.is_some();
         if is_sealed {
@@ -143,10 +146,17 @@ impl Sealer {
             .with_context(|| format!("cannot create {}", sealed.display()))?;
         write_whole(&sealed.join("plan.toml"), plan.to_toml().as_bytes())?;
         files::share(START_COMPRESSED, &self.dir, &sealed)?;
-        let at = recorder.clock().now();
-        let boundary = ObservationRecord::Boundary(Boundary { at, ..boundary });
-        recorder.seal(boundary, sealed).await?;
-        Ok(files::remove_if_present(&self.dir.join(START_COMPRESSED))?)
+        let rotated = recorder.rotate(sealed).await?;
+        files::remove_if_present(&self.dir.join(START_COMPRESSED))?;
+        let (at, mut last) = (rotated.end(), Vec::new());
+        // Only now can the list cover every response in the rotated files.
+        if let Some(gateway) = self.admin.cluster().gateway()
+            && let Some(own) = gateway.take_revisions().await
+        {
+            last.push(ObservationRecord::OwnRevisions(OwnRevisions { at, ..own }));
+        }
+        last.push(ObservationRecord::Boundary(Boundary { at, ..boundary }));
+        rotated.seal(&last)
     }
 
     /// Discards the store's history before the segment that was just sealed, unless the traffic has done so. The

@@ -8,7 +8,7 @@ use crate::system::usage::usage;
 const SIZE_VARIABLE: &str = "GAUNTLET_SEGMENT_SIZE";
 const BUDGET_VARIABLE: &str = "GAUNTLET_SEGMENT_BUDGET";
 
-const DEFAULT_SIZE: u64 = 24 << 20;
+const DEFAULT_SIZE: u64 = 32 << 20;
 const DEFAULT_BUDGET: u64 = 256 << 20;
 
 /// A segment is full at this age, so that a violation is noticed soon even if there is little traffic.
@@ -97,10 +97,10 @@ mod tests {
 
     #[test]
     fn full_segments_wait_for_a_calm_moment_but_not_forever() {
-        assert_eq!(due(None, 23, 59, None), [false; 3]);
-        assert_eq!(due(None, 24, 5, Some(0)), [true, false, false]);
+        assert_eq!(due(None, 31, 59, None), [false; 3]);
+        assert_eq!(due(None, 32, 5, Some(0)), [true, false, false]);
         assert_eq!(due(None, 0, 60, None), [true, false, false]);
-        assert_eq!(due(None, 36, 5, Some(0)), [true; 3]);
+        assert_eq!(due(None, 48, 5, Some(0)), [true; 3]);
         assert_eq!(due(None, 0, 90, None), [true; 3]);
     }
 

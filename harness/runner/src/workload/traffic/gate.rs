@@ -4,16 +4,26 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
+use super::BudgetPace;
+
 /// Blocks or admits client requests. Watches are not affected.
 #[derive(Clone, Default)]
 pub struct Gate {
     sending: Arc<RwLock<()>>,
     shut: Arc<Mutex<Option<OwnedRwLockWriteGuard<()>>>>,
+    pace: Option<BudgetPace>,
 }
 
 impl Gate {
+    pub(crate) fn with_pace(self, pace: Option<BudgetPace>) -> Self {
+        Self { pace, ..self }
+    }
+
     /// Waits until client requests are admitted. They cannot be blocked again until the returned guard is dropped.
     pub(super) async fn pass(&self) -> OwnedRwLockReadGuard<()> {
+        if let Some(pace) = &self.pace {
+            pace.wait().await;
+        }
         self.sending.clone().read_owned().await
     }
 

@@ -6,6 +6,7 @@
 //! client.
 
 mod cleanup;
+mod budget_pace;
 mod client;
 mod compaction;
 mod draw;
@@ -26,6 +27,7 @@ use checker::history::{Outcome, Request};
 use tokio::sync::watch;
 
 pub(crate) use self::cleanup::Cleanup;
+pub(crate) use self::budget_pace::BudgetPace;
 pub use self::client::{Client, ClientEnd};
 pub(crate) use self::draw::sorted_reads;
 pub use self::gate::Gate;
