@@ -2,37 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use checker::history::words;
+pub use checker::history::words::moment;
+pub(crate) use checker::history::words::moment_to;
 
 const MINUTE: u64 = 60_000_000_000;
 const HOUR: u64 = 60 * MINUTE;
-
-/// Formats a time since the run's start: `2.36 s`, `12:05 min`, `7:00:13 h`.
-pub fn moment(ns: u64) -> String {
-    moment_to(ns, u64::MAX)
-}
-
-/// Like [`moment`], with enough digits to distinguish times that are `apart` nanoseconds apart.
-pub(crate) fn moment_to(ns: u64, apart: u64) -> String {
-    if ns < HOUR {
-        return words::moment_to(ns, apart);
-    }
-    let (digits, unit) = match apart {
-        1_000_000_000.. => (0, 1_000_000_000),
-        1_000_000.. => (3, 1_000_000),
-        _ => (6, 1_000),
-    };
-    let ns = ns.saturating_add(unit / 2) / unit * unit;
-    let (seconds, width) = (
-        (ns % MINUTE) as f64 / 1e9,
-        2 + digits + usize::from(digits > 0),
-    );
-    format!(
-        "{}:{:02}:{seconds:0width$.digits$} h",
-        ns / HOUR,
-        ns % HOUR / MINUTE
-    )
-}
 
 /// Formats the length of a run: `4.2 s`, `8 h 0 min`.
 pub(crate) fn run_length(ns: u64) -> String {

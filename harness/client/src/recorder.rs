@@ -527,6 +527,11 @@ impl StreamFiles {
         if abandoned.load(Ordering::SeqCst) {
             return self.mark(clock.now());
         }
+        // A write whose sender was canceled may still take effect.
+        let abandoned = std::mem::take(&mut self.in_flight).into_values();
+        for asked in abandoned.filter(|asked| asked.request.writes()) {
+            self.observations.write(&ObservationRecord::Asked(asked))?;
+        }
         self.write_footers(clock)
     }
 

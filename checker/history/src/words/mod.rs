@@ -86,6 +86,9 @@ impl Detail {
 
 /// Escapes invisible characters: control characters and bidirectional formatting marks.
 pub fn printable(text: &str) -> String {
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return text.to_owned();
+    }
     let mut plain = String::with_capacity(text.len());
     for char in text.chars() {
         let hidden = char.is_control()

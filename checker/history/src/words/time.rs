@@ -1,6 +1,6 @@
 //! Formats times on a run's clock.
 
-/// Formats a time since the start of the run: `2.36 s`, or `12:05 min`.
+/// Formats a time since the start of the run: `2.36 s`, `12:05 min` or `7:00:13 h`.
 pub fn moment(ns: u64) -> String {
     moment_to(ns, u64::MAX)
 }
@@ -22,6 +22,12 @@ pub fn moment_to(ns: u64, apart: u64) -> String {
     };
     match seconds {
         ..120 => format!("{seconds}{rest} s"),
+        3_600.. => format!(
+            "{}:{:02}:{:02}{rest} h",
+            seconds / 3_600,
+            seconds / 60 % 60,
+            seconds % 60
+        ),
         _ => format!("{}:{:02}{rest} min", seconds / 60, seconds % 60),
     }
 }

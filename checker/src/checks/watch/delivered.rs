@@ -94,7 +94,9 @@ impl<'a> Deliveries<'a> {
         about: &About,
     ) -> Self {
         let mut position = earlier.position.clone();
-        position.start = position.start.or_else(|| reached.start_of(watch));
+        // A requested revision is read anew, since it may have been renumbered.
+        let implicit = position.start.filter(|_| watch.request.start_revision <= 0);
+        position.start = implicit.or_else(|| reached.start_of(watch));
         let fragment = earlier.fragment.iter();
         let mut delivered = Self {
             events: fragment

@@ -15,7 +15,7 @@ use crate::nemesis::{Nemesis, Schedule, Tally};
 use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;
-use crate::workload::traffic::{Cleanup, ClientPool, Gate, Seen, Shared};
+use crate::workload::traffic::{BudgetPace, Cleanup, ClientPool, Gate, Seen, Shared};
 use crate::workload::{hangs, setup, status_poller, wind_down};
 
 pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
@@ -43,7 +43,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     let mut schedule = Schedule::new(plan, admin.cluster(), Some(clients.clone()));
     let walked = tokio::select! {
         failed = sealer.wait_for_failure() => failed,
-        walked = traffic.inject_faults(&nemesis, &mut schedule, &sampler) => walked,
+        walked = traffic.inject_faults(&nemesis, &mut schedule, &sampler, &sealer) => walked,
     };
     traffic.stop.send_replace(true);
     progress.long_run().set_traffic_end(None);
@@ -51,8 +51,9 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     if sealer.has_failed().await? {
         drop((clients, schedule));
         admin.cluster().end_traffic();
-        nemesis.disarm_all().await?;
-        admin.cluster().heal_disks().await?;
+        // This only completes the members' files. An error must not hide the violation.
+        let _ = nemesis.disarm_all().await;
+        let _ = admin.cluster().heal_disks().await;
         return Ok(faults);
     }
     traffic.end(&clients).await?;
@@ -108,7 +109,7 @@ impl<'a> Traffic<'a> {
         let (stop, stopped) = watch::channel(false);
         let shared = Shared {
             stop: stopped,
-            gate,
+            gate: gate.with_pace(BudgetPace::start(admin.cluster(), plan)),
             counters: progress.counters(),
             leases: Arc::default(),
             revoked: watch::Sender::default(),
@@ -132,6 +133,7 @@ impl<'a> Traffic<'a> {
         nemesis: &Nemesis,
         schedule: &mut Schedule,
         sampler: &Sampler<'_>,
+        sealer: &Sealer,
     ) -> anyhow::Result<()> {
         let (plan, admin, long_run) = (self.plan, self.admin, self.progress.long_run());
         let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);
@@ -152,7 +154,7 @@ impl<'a> Traffic<'a> {
         tokio::select! {
             never = stop_at_shortage => never,
             walked = sampler.during(&self.shared.gate, steps) => walked?,
-            hung = hangs::wait_for_hang(admin, plan) => hung,
+            hung = sealer.between_boundaries(hangs::wait_for_hang(admin, plan)) => hung,
             never = status_poller::watch(admin), if !plan.has_survey() => match never {},
         }
     }

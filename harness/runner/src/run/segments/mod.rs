@@ -30,6 +30,9 @@ use crate::workload::wind_down;
 /// After a boundary has failed among faults, the next attempt waits this many times as long as that one took.
 const RETRY_FACTOR: u32 = 4;
 
+/// A compaction among the steps could spoil a scenario, so it waits this long for a healed boundary.
+const UNCOMPACTED_MAX: Duration = Duration::from_secs(300);
+
 /// Ends the segments of one run.
 pub(crate) struct Sealer {
     admin: Admin,
@@ -44,6 +47,7 @@ pub(crate) struct Sealer {
 struct State {
     sealed: u32,
     opened: Instant,
+    compacted: Instant,
     boundary_time: Option<Duration>,
     not_before: Instant,
     /// The revision of the previous boundary.
@@ -69,6 +73,7 @@ impl Sealer {
             state: Mutex::new(State {
                 sealed: 0,
                 opened: Instant::now(),
+                compacted: Instant::now(),
                 boundary_time: None,
                 not_before: Instant::now(),
                 revision: None,
@@ -118,7 +123,10 @@ impl Sealer {
             }
             wind_down::enter(admin, Phase::Traffic).await?;
             let previous = std::mem::replace(&mut state.revision, revision);
-            if let Some(previous) = previous.filter(|_| healed) {
+            if let Some(previous) =
+                previous.filter(|_| healed || state.compacted.elapsed() > UNCOMPACTED_MAX)
+            {
+                state.compacted = Instant::now();
                 self.compact(plan, previous).await?;
             }
             state.opened = Instant::now();
@@ -174,6 +182,13 @@ impl Sealer {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Waits for `event`, and then for the end of a boundary in progress, which must not be abandoned.
+    pub(crate) async fn between_boundaries<T>(&self, event: impl Future<Output = T>) -> T {
+        let output = event.await;
+        drop(self.state.lock().await);
+        output
     }
 
     /// Waits until a sealed segment ends the run. Fails if one cannot be checked.

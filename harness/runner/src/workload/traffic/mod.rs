@@ -5,8 +5,8 @@
 //! unknown outcome it only reads until a read succeeds, so an outage causes at most one indeterminate write per
 //! client.
 
-mod cleanup;
 mod budget_pace;
+mod cleanup;
 mod client;
 mod compaction;
 mod draw;
@@ -26,8 +26,8 @@ use std::sync::{Arc, Mutex};
 use checker::history::{Outcome, Request};
 use tokio::sync::watch;
 
-pub(crate) use self::cleanup::Cleanup;
 pub(crate) use self::budget_pace::BudgetPace;
+pub(crate) use self::cleanup::Cleanup;
 pub use self::client::{Client, ClientEnd};
 pub(crate) use self::draw::sorted_reads;
 pub use self::gate::Gate;
