@@ -14,6 +14,7 @@ use scenarios::plan::{Action, Condition, Event, Plan, Step};
 
 use super::member::{Life, Member};
 use super::{Cluster, MEMBERS_DIR, SERVICES_DIR};
+use crate::run::judging::TEST_SCENARIO;
 
 /// Members purge their files if the traffic is planned to last longer than this.
 const KEEP_ALL_MS_MAX: u64 = 120_000;
@@ -41,7 +42,8 @@ pub(super) struct Retention {
 }
 
 pub(super) fn purges_files(plan: &Plan) -> bool {
-    plan.traffic.time_ms > KEEP_ALL_MS_MAX
+    // The time of `gauntlet test` is only a timeout.
+    plan.traffic.time_ms > KEEP_ALL_MS_MAX && plan.scenario != TEST_SCENARIO
 }
 
 /// Replaces the defaults that keep all files. The plan's own flags come later, and so still take precedence.

@@ -7,6 +7,7 @@ use checker::history::{Folder, ObservationRecord, Reader, Record, StreamRecord a
 use checker::run::{Recorded, Run};
 use checker::segments::{Carryover, conclude, ends_run};
 use checker::verdict::Judgement;
+use dialect::Numbering;
 use measure::{Measurements, SegmentSummary, Totals};
 use scenarios::plan::Plan;
 use tracing::debug;
@@ -20,6 +21,8 @@ pub(super) struct Segment {
     pub plan: Plan,
     pub recorded: Recorded,
     pub start: Option<SegmentStart>,
+    /// How revisions were renumbered, up to the end of this segment.
+    numbering: Numbering,
     /// The minor version of the records' format.
     minor: Option<u32>,
 }
@@ -108,15 +111,18 @@ impl Segment {
         if let Some(start) = &mut start {
             recorded.expand_large_data(Some(&mut start.checker));
         }
-        dialect::normalise(&plan, &mut recorded);
-        if let Some(start) = &start {
+        let mut numbering = Numbering::default();
+        if let Some(start) = &mut start {
             start.measured.prepend_to(&mut recorded);
-            start.checker.prepend_to(&mut recorded);
+            numbering = std::mem::take(&mut start.numbering);
         }
+        let earlier = start.as_ref().map(|start| &start.checker);
+        dialect::normalise_segment(&plan, &mut recorded, earlier, &mut numbering);
         Ok(Self {
             plan,
             recorded,
             start,
+            numbering,
             minor: format_minor(folder),
         })
     }
@@ -152,25 +158,12 @@ impl Segment {
         self.recorded.judgeable()?;
         let mut run = self.pair();
         let own = judge_segment(self, &mut run, Evidence::new());
-        // TEMPORARY
-        let goes_on = std::env::var_os("GO_ON").is_some();
-        for check in own.checks.iter().filter(|_| goes_on) {
-            if matches!(check.verdict.name(), "violated" | "inconclusive") {
-                let number = run.carryover().map_or(0, |c| c.sealed) + 1;
-                crate::system::console::errln!(
-                    "segment {number} {} {}: {}",
-                    check.guarantee,
-                    check.verdict.name(),
-                    check.summary
-                );
-            }
-        }
-        let checker = Carryover::after(&run, &own).filter(|_| goes_on || !ends_run(&own));
+        let checker = Carryover::after(&run, &own).filter(|_| !ends_run(&own));
         Ok(CheckedSegment {
             summary: reports::summarize_segment(&self.plan, &run, &own),
             next: checker.map(|checker| SegmentStart {
                 checker,
-                // lead
+                numbering: self.numbering.clone(),
                 measured: self
                     .earlier_totals()
                     .after(&run, &limit_settings(&self.plan)),

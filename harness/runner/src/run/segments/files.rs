@@ -33,7 +33,8 @@ const SUMMARIES_BYTES_MAX: u64 = 256 << 20;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SegmentStart {
     pub checker: Carryover,
-    // lead
+    #[serde(default)]
+    pub numbering: dialect::Numbering,
     #[serde(default)]
     pub measured: measure::Totals,
 }
