@@ -576,9 +576,11 @@ impl StreamFiles {
         match line {
             QueueEntry::History(record) => {
                 self.history.write(&record)?;
-                if let Record::Invoke(invoke) = &record {
-                    self.history.bytes += value_bytes(&invoke.request);
-                }
+                self.history.bytes += match &record {
+                    Record::Invoke(invoke) => value_bytes(&invoke.request),
+                    Record::Watch(message) => event_bytes(&message.response),
+                    _ => 0,
+                };
             }
             QueueEntry::Fault(record) => self.faults.write(&record)?,
             QueueEntry::Observation(record) => {
@@ -643,6 +645,14 @@ fn value_bytes(request: &Request) -> u64 {
     request
         .puts()
         .map(|put| put.value.as_slice().len() as u64)
+        .sum()
+}
+
+/// Like [`value_bytes`], for a message's events. Most of them share their value with an earlier record.
+fn event_bytes(message: &WatchResponse) -> u64 {
+    let events = message.events.iter();
+    events
+        .map(|event| event.kv.value.as_slice().len() as u64 / 4)
         .sum()
 }
 

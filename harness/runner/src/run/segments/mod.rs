@@ -102,7 +102,8 @@ impl Sealer {
         let mut state = self.state.lock().await;
         let was_open = gate.is_open();
         gate.shut().await;
-        // Clients wait here if checking is slower than they are.
+        // Clients and watchers wait here if checking is slower than they are.
+        let _watchers = gate.hold_watchers().await;
         self.wait_until_passed(state.sealed).await?;
         let began = Instant::now();
         let gateway = admin.cluster().gateway();

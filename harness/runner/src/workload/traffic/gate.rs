@@ -12,6 +12,7 @@ pub struct Gate {
     sending: Arc<RwLock<()>>,
     shut: Arc<Mutex<Option<OwnedRwLockWriteGuard<()>>>>,
     pace: Option<BudgetPace>,
+    new_watches: Arc<RwLock<()>>,
 }
 
 impl Gate {
@@ -25,6 +26,15 @@ impl Gate {
             pace.wait().await;
         }
         self.sending.clone().read_owned().await
+    }
+
+    /// Keeps watchers from opening new watches until the returned guard is dropped.
+    pub(crate) async fn hold_watchers(&self) -> OwnedRwLockWriteGuard<()> {
+        self.new_watches.clone().write_owned().await
+    }
+
+    pub(super) async fn admit_watch(&self) {
+        drop(self.new_watches.read().await);
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -152,6 +152,7 @@ impl Watcher {
     async fn watch(mut self) -> ClientEnd {
         let millis = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
         while !self.client.shared.stopped() {
+            self.client.shared.gate.admit_watch().await;
             let (start, request) = self.draw();
             let is_cache = start == WatchStart::Listed;
             let request = match self.next.take() {
