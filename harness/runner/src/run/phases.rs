@@ -140,7 +140,8 @@ impl<'a> Traffic<'a> {
         long_run.set_traffic_end(Some(end));
         let steps = nemesis.walk_traffic(schedule, end, |step| {
             self.progress.now(step);
-            if about(step).is_some_and(|action| !action.quiet) {
+            if about(step).is_some_and(|action| !action.effect.is_empty() && action.after.is_none())
+            {
                 long_run.add_fault();
             }
         });
