@@ -16,8 +16,7 @@ pub(crate) struct BaseViolations {
     bugs: BTreeSet<String>,
     /// The IDs of its violations that no known bug explains.
     unexplained: BTreeSet<String>,
-    /// Each scenario with the IDs of its violations, and the guarantees of the unexplained ones. A bug that depends on
-    /// timing can have a different ID in each run.
+    /// Each scenario with the IDs of its violations.
     by_scenario: BTreeSet<(String, String)>,
 }
 
@@ -34,31 +33,24 @@ impl BaseViolations {
 
     pub(crate) fn record(&mut self, scenario: &str, run: &Observation) {
         for (id, signal) in &run.signals {
-            let Some(guarantee) = &signal.guarantee else {
+            if signal.guarantee.is_none() {
                 continue;
-            };
+            }
             self.by_scenario.insert((scenario.to_owned(), id.clone()));
             if let Some(bug) = &signal.known_bug {
                 self.bugs.insert(bug.clone());
             } else {
                 self.unexplained.insert(id.clone());
-                self.by_scenario
-                    .insert((scenario.to_owned(), guarantee.clone()));
             }
         }
     }
 
     /// Whether this is a violation that the base build never had, and that none of its known bugs explains.
     pub(crate) fn is_new(&self, scenario: &str, id: &str, signal: &Signal) -> bool {
-        let was_seen = |id: &str| {
-            self.by_scenario
+        signal.guarantee.is_some()
+            && !self
+                .by_scenario
                 .contains(&(scenario.to_owned(), id.to_owned()))
-        };
-        signal
-            .guarantee
-            .as_deref()
-            .is_some_and(|guarantee| !was_seen(guarantee))
-            && !was_seen(id)
             && !self.unexplained.contains(id)
             && signal
                 .known_bug

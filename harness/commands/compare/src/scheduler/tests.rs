@@ -387,6 +387,19 @@ fn only_a_known_bug_of_the_base_build_excuses_a_violation() {
     }
 }
 
+#[test]
+fn another_violation_of_the_same_guarantee_is_no_excuse() {
+    let mut once = Some(violation_if(true, "lost"));
+    let (_, unresolved) = Simulation::new("").conclude(|scenario, build| {
+        let mut run = violation_if(scenario == "scenario-1", "undeleted");
+        if (scenario, build) == ("scenario-1", NEW) {
+            run.signals.extend(once.take().unwrap_or_default().signals);
+        }
+        run
+    });
+    assert!(unresolved.violations.contains("violation:durable:lost"));
+}
+
 fn survey(facts: &[(&str, &str, u64)]) -> Observation {
     let mut run = Observation::default();
     for (context, id, value) in facts {
