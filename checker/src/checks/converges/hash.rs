@@ -58,7 +58,7 @@ pub(super) fn compare(
     );
     // An active fault can hold up a compaction for any time, so earlier rounds prove nothing.
     let is_healed = run.boundary().is_none_or(|boundary| boundary.healed);
-    let rounds = if is_healed { &hashes[..] } else { &[] };
+    let rounds = is_healed.then_some(&hashes[..]);
     same_revision(rounds, &last, contents, findings);
     if contents.pinned_at.is_some() {
         findings.not_judged(
@@ -136,7 +136,7 @@ fn compacted(quiet: &StatusRounds<'_>, last: &BTreeMap<&str, Hash<'_>>, findings
 }
 
 fn same_revision(
-    all: &[Hash<'_>],
+    all: Option<&[Hash<'_>]>,
     last: &BTreeMap<&str, Hash<'_>>,
     contents: &FinalReads<'_>,
     findings: &mut Findings,
@@ -169,7 +169,7 @@ fn same_revision(
 fn report_difference(
     (revision, compact): (i64, i64),
     groups: &DivergedGroup<'_, u32, Hash<'_>>,
-    all: &[Hash<'_>],
+    all: Option<&[Hash<'_>]>,
     contents: &FinalReads<'_>,
     findings: &mut Findings,
 ) {
@@ -207,10 +207,10 @@ fn report_difference(
         (Some(left), Some(right)) => left.has_same_ranges(right) && left.keys != right.keys,
         _ => false,
     };
-    if confirmed || compact <= 0 || difference_persisted(left, right, all) {
+    if confirmed || compact <= 0 || all.is_some_and(|all| difference_persisted(left, right, all)) {
         findings.add_violation(FindingKind::Hash, diverged);
-    } else if contents.pinned_at.is_some() {
-        let why = "a compaction may have been unfinished at the end of a segment";
+    } else if all.is_none() {
+        let why = "a fault may have held up a compaction at the end of a segment";
         findings.not_judged(1, "hash difference", why);
     } else {
         diverged.title = format!(

@@ -2,6 +2,7 @@
 
 mod examples;
 mod random;
+mod segments;
 
 use checker::history::Record;
 use checker::run::{About, Recorded, Records, Run};

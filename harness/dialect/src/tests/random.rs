@@ -12,7 +12,7 @@ use super::{BY_KEY, GAPS, plan_without, recorded};
 use crate::revisions::visit;
 
 /// Skips up to `length_max` revisions before a third of the revisions.
-fn add_gaps(recorded: &mut Recorded, seed: u64, length_max: u64) {
+pub(super) fn add_gaps(recorded: &mut Recorded, seed: u64, length_max: u64) {
     let mut rng = Rng(seed ^ 0x6a95);
     let mut numbers = vec![0, 1];
     visit(recorded, &mut |revision, _| {

@@ -75,7 +75,8 @@ impl Segment {
                 None => SegmentStart::read(folder).with_context(name)?,
                 start => start,
             };
-            let segment = Self::read(&dir, folder, start).with_context(name)?;
+            let segment = Self::read(&dir, folder, start)
+                .map_err(|error| usage(format!("{}: {error:#}", name())))?;
             derived = segment.check().with_context(name)?.next;
             if derived.is_none() {
                 return Ok(segment);
@@ -102,7 +103,7 @@ impl Segment {
             ensure!(
                 *needed == sealed,
                 usage(format!(
-                    "{} holds segment {} of a long run, but not its {START_COMPRESSED}; check the whole run directory",
+                    "{} holds segment {} of a long run, but not the {START_COMPRESSED} that belongs to it; check the whole run directory as it was written",
                     dir.display(),
                     needed.saturating_add(1)
                 ))

@@ -18,6 +18,7 @@ use measure::SegmentSummary;
 use serde::{Deserialize, Serialize};
 
 use crate::run::run_dir::write_whole;
+use crate::system::usage::usage;
 
 pub const SEGMENTS_DIR: &str = "segments";
 pub const SUMMARIES: &str = "segments.jsonl";
@@ -46,11 +47,15 @@ impl SegmentStart {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             file => file,
         };
+        let damaged = |why| {
+            usage(format!(
+                "cannot read {START_COMPRESSED}: {why}; check an undamaged copy"
+            ))
+        };
         let mut json = Vec::new();
         file.and_then(|file| file.take(START_BYTES_MAX).read_to_end(&mut json))
-            .with_context(|| format!("cannot read {START_COMPRESSED}"))?;
-        serde_json::from_slice(&json)
-            .with_context(|| format!("{START_COMPRESSED} is malformed; check an undamaged copy"))
+            .map_err(|error| damaged(error.to_string()))?;
+        serde_json::from_slice(&json).map_err(|error| damaged(error.to_string()))
     }
 
     pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
@@ -118,14 +123,14 @@ pub(super) fn append_summary(run: &Path, summary: &SegmentSummary) -> anyhow::Re
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Deletes the oldest segments until the rest fits into `budget`. The newest always stays.
-pub(super) fn prune(run: &Path, budget: u64) -> anyhow::Result<()> {
+/// Deletes the oldest segments until the rest fits into `budget`. The newest always stays, and so does `pinned`.
+pub(super) fn prune(run: &Path, budget: u64, pinned: Option<u32>) -> anyhow::Result<()> {
     let mut total = 0;
-    for (newer, (_, dir)) in kept(run).iter().rev().enumerate() {
+    for (newer, (number, dir)) in kept(run).iter().rev().enumerate() {
         for entry in fs::read_dir(dir)? {
             total += entry?.metadata()?.len();
         }
-        if newer > 0 && total > budget {
+        if newer > 0 && total > budget && pinned != Some(*number) {
             remove(dir)?;
         }
     }

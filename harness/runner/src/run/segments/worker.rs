@@ -6,6 +6,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use anyhow::{Context as _, bail};
 use checker::history::Folder;
+use checker::verdict::Verdict;
 use tokio::sync::watch;
 
 use super::files::{self, SegmentStart};
@@ -31,8 +32,9 @@ impl Worker {
         let (numbers, sealed) = sync_channel(1);
         let (report, status) = watch::channel(Status::Passed(0));
         let check_all = move || {
+            let mut first_unclean = None;
             for number in sealed {
-                let checked = check(&run, number, budget, &progress);
+                let checked = check(&run, number, budget, &mut first_unclean, &progress);
                 report
                     .send_replace(checked.unwrap_or_else(|why| Status::Error(format!("{why:#}"))));
             }
@@ -60,7 +62,14 @@ impl Worker {
     }
 }
 
-fn check(run: &Path, number: u32, budget: u64, progress: &LongRun) -> anyhow::Result<Status> {
+/// `first_unclean` is the first segment that was inconclusive or had a known bug. Its records explain the run's verdict.
+fn check(
+    run: &Path,
+    number: u32,
+    budget: u64,
+    first_unclean: &mut Option<u32>,
+    progress: &LongRun,
+) -> anyhow::Result<Status> {
     let dir = files::path(run, number);
     let checked = judging::judge_sealed(&dir, SegmentStart::read(Folder::Dir(&dir))?)?;
     let verdict = serde_json::to_vec_pretty(&checked.judgement)?;
@@ -71,6 +80,9 @@ fn check(run: &Path, number: u32, budget: u64, progress: &LongRun) -> anyhow::Re
         return Ok(Status::Failed);
     };
     next.write(run)?;
-    files::prune(run, budget)?;
+    if checked.summary.verdict != Verdict::Holds {
+        first_unclean.get_or_insert(number);
+    }
+    files::prune(run, budget, *first_unclean)?;
     Ok(Status::Passed(number))
 }
