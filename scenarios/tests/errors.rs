@@ -390,7 +390,10 @@ fn too_many_repeated_steps_are_rejected() {
 
 #[test]
 fn unknown_scenario_is_rejected_with_suggestions() {
-    let built_in = library().iter().chain(scenarios::client_scenarios());
+    let built_in = library()
+        .iter()
+        .chain(scenarios::large_scenarios())
+        .chain(scenarios::client_scenarios());
     let names: Vec<_> = built_in.map(|scenario| scenario.name.as_str()).collect();
     assert_eq!(
         find("defrag-crsh").unwrap_err().to_string(),

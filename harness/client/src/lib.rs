@@ -11,3 +11,4 @@ pub mod connect;
 pub mod recorder;
 pub mod rpc;
 pub mod secrets;
+pub mod stray_keys;

@@ -26,6 +26,7 @@ use tracing::{debug, trace};
 
 use crate::clock::RunClock;
 use crate::secrets::Secrets;
+use crate::stray_keys::StrayKeys;
 
 /// The files that a recorder writes.
 pub const RECORD_FILES: [&str; 3] = ["history.jsonl.gz", "faults.jsonl", "observations.jsonl"];
@@ -102,6 +103,7 @@ pub struct Recorder {
     secrets: Arc<OnceLock<Arc<Secrets>>>,
     observer: Arc<OnceLock<Arc<dyn HistoryObserver>>>,
     translator: Arc<OnceLock<Translator>>,
+    stray_keys: Arc<OnceLock<StrayKeys>>,
 }
 
 /// A handle on the writer thread. [`Writer::finish`] writes the footers that mark the files as complete.
@@ -148,6 +150,7 @@ impl Recorder {
             secrets: Arc::default(),
             observer: Arc::default(),
             translator: Arc::default(),
+            stray_keys: Arc::default(),
         };
         Ok((recorder, Writer { thread }))
     }
@@ -184,6 +187,15 @@ impl Recorder {
             translate(&mut outcome);
         }
         outcome
+    }
+
+    /// Tracks the keys that are written outside these prefixes from now on. Only the first call has an effect.
+    pub fn track_keys_outside(&self, prefixes: Vec<String>) {
+        let _ = self.stray_keys.set(StrayKeys::outside(prefixes));
+    }
+
+    pub fn stray_keys(&self) -> Option<&StrayKeys> {
+        self.stray_keys.get()
     }
 
     pub fn operations(&self) -> u64 {
@@ -228,6 +240,12 @@ impl Recorder {
         }
         if let (QueueEntry::History(record), Some(observer)) = (&mut line, self.observer.get()) {
             observer.observe(record);
+        }
+        if let Some(keys) = self.stray_keys()
+            && let QueueEntry::History(Record::Invoke(Invoke { request, .. }))
+            | QueueEntry::RequestStarted(Asked { request, .. }) = &line
+        {
+            keys.note(request);
         }
         line.log();
         let sent = self.queue.send((self.clock.now(), line)).await;

@@ -70,6 +70,26 @@ fn the_first_violation_ends_the_run() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn keys_outside_the_traffics_prefixes_are_carried_without_a_read_of_all_keys() {
+    let gauntlet = Gauntlet::new();
+    let args = [
+        "run",
+        "kubernetes",
+        "--without=all-keys",
+        "--time=6s",
+        "--set=traffic.profile.weights.kube_compact=10",
+    ];
+    let output = gauntlet
+        .command(&args)
+        .env("GAUNTLET_SEGMENT_SIZE", "100KiB")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(!kept(&gauntlet.out.path().join("runs/latest")).is_empty());
+}
+
+#[test]
 fn a_wrong_size_is_rejected_before_the_run() {
     let gauntlet = Gauntlet::new();
     let (mut command, dir) = long_run(&gauntlet, &["steady", "--set=traffic.time_ms=1"]);

@@ -16,10 +16,11 @@ use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;
 use crate::workload::traffic::{BudgetPace, Cleanup, ClientPool, Gate, Seen, Shared};
-use crate::workload::{hangs, setup, status_poller, wind_down};
+use crate::workload::{content, hangs, setup, status_poller, wind_down};
 
 pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
     let plan = &plan.rewound();
+    content::track_stray_keys(admin, plan);
     let gate = Gate::default();
     let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());
     let Some(mut faults) = set_up(plan, admin, progress, &nemesis).await? else {

@@ -122,6 +122,8 @@ pub fn set_exit_code(code: u8) {
 
 /// Exits as inconclusive because of this signal. Kills all children and removes temporary files.
 pub fn exit(signal: &'static str) -> ! {
+    // The main thread may see its children die, and exit first.
+    SIGNALS.send_replace(signal);
     // Standard error may be a pipe that nobody reads.
     let (sender, printed) = mpsc::channel();
     let _ = thread::Builder::new().spawn(move || {

@@ -16,6 +16,9 @@ use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 use crate::workload::setup::{FIRST_MEMBER, OnProgress, in_time};
 
+/// The prefix of the keys of preloaded leases.
+pub(super) const LEASED_PREFIX: &str = "leased/";
+
 /// The bytes that a preloaded key takes beyond its padding, in a message or in the database.
 pub(crate) const ENTRY_OVERHEAD: u32 = 75;
 
@@ -230,7 +233,7 @@ fn batch(layout: &Preload, numbers: Range<u32>, modelled: Modelled) -> Request {
 /// Writes one key for each lease.
 fn attach_keys(leases: &[i64]) -> Write {
     let put = |lease: &i64| PutRequest {
-        key: Bytes::from(format!("leased/{:06}", lease - FIRST_LEASE)),
+        key: Bytes::from(format!("{LEASED_PREFIX}{:06}", lease - FIRST_LEASE)),
         value: Bytes::from(format!("l{}", lease - FIRST_LEASE)),
         lease: *lease,
         ..PutRequest::default()

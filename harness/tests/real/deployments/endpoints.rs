@@ -141,7 +141,8 @@ fn a_run_stops_within_its_budget_and_at_an_alarm() {
         "run",
         "steady",
         "--runs=2",
-        "--time=10m",
+        // A longer run would slow down to fit its budget.
+        "--time=29s",
         "--set=traffic.value_bytes=30000",
         &endpoints,
     ];
