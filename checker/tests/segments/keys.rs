@@ -1,6 +1,6 @@
 //! The key-value checks across boundaries, on scripted runs.
 
-use checker::history::{ObservationRecord, Request, StartState};
+use checker::history::{ObservationRecord, Outcome, Request, Response, StartState};
 use checker::linearizable::{self, Options};
 use checker::run::About;
 use checker::verdict::Guarantee::{Converges, Durable, Linearizable, RefusedHasNoEffect};
@@ -187,5 +187,32 @@ fn memory_does_not_depend_on_the_start_revision() {
                 .verdict,
             Holds
         );
+    }
+}
+
+#[test]
+fn an_unconfirmed_hash_difference_is_excused_only_among_faults() {
+    for (healed, expected) in [(false, Holds), (true, Inconclusive)] {
+        let mut sim = Sim::new();
+        sim.put("m1", "k", "first");
+        sim.boundary();
+        let mut records = sim.records();
+        for record in &mut records.observations.list {
+            match record {
+                ObservationRecord::Boundary(boundary) => boundary.healed = healed,
+                ObservationRecord::Asked(asked) => {
+                    if let Outcome::Ok {
+                        response: Response::HashKv(hash),
+                    } = &mut asked.outcome
+                    {
+                        hash.compact_revision = 1;
+                        hash.hash ^= u32::from(asked.member == "m1");
+                    }
+                }
+                _ => {}
+            }
+        }
+        let judgements = judge_segments(&records, &About::default());
+        assert_eq!(report(&judgements[0], Converges).verdict, expected);
     }
 }
