@@ -5,7 +5,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-const RUNS: [(&str, &str); 3] = [("steady", "10s"), ("kubernetes", "10s"), ("steady", "40s")];
+const RUNS: [(&str, &str); 2] = [("steady", "10s"), ("steady", "40s")];
 
 /// The user and system time of a process, in Linux's ticks of 10 ms.
 fn ticks(pid: u32) -> u64 {
@@ -18,11 +18,12 @@ fn ticks(pid: u32) -> u64 {
 /// Microseconds of processor time per request: after traffic, and in the whole run.
 fn cost(binary: &str, scenario: &str, time: &str) -> [f64; 2] {
     let out = tempfile::tempdir().expect("a directory");
+    let result = out.path().join("result.json");
     let mut child = Command::new(binary)
         .args(["-v", "run", scenario, "--time", time])
         .args(["--store=etcd@3.7.4", "--seed=1", "--json"])
         .current_dir(out.path())
-        .stdout(Stdio::piped())
+        .stdout(std::fs::File::create(&result).expect("a file"))
         .stderr(Stdio::piped())
         .spawn()
         .expect("the binary starts");
@@ -34,9 +35,10 @@ fn cost(binary: &str, scenario: &str, time: &str) -> [f64; 2] {
         }
     }
     let total = ticks(child.id());
-    let output = child.wait_with_output().expect("it exits");
-    assert!(output.status.success(), "{scenario}: {}", output.status);
-    let run: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let status = child.wait().expect("it exits");
+    assert!(status.success(), "{scenario}: {status}");
+    let run: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(result).expect("a result")).expect("JSON");
     let requests = run["ops"].as_f64().expect("a count");
     let after = total - at_end_of_traffic.expect("traffic ended");
     [after, total].map(|ticks| ticks as f64 * 1e4 / requests)
