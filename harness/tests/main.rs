@@ -11,6 +11,7 @@ mod recorded;
 mod released;
 mod serve;
 mod server;
+mod size_limits;
 mod stranger;
 mod symbols;
 #[path = "../../reports/tests/synthetic/mod.rs"]

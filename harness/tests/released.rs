@@ -31,7 +31,7 @@ fn unpack(release: &str, into: &Path) {
     unpack_archive(&format!("{release}/run.tar.gz"), into);
 }
 
-fn unpack_archive(archive: &str, into: &Path) {
+pub(crate) fn unpack_archive(archive: &str, into: &Path) {
     let packed = File::open(released(archive)).unwrap();
     std::fs::create_dir_all(into).unwrap();
     tar::Archive::new(GzDecoder::new(packed))

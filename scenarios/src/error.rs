@@ -60,12 +60,29 @@ impl fmt::Display for Problem {
 
 impl Problem {
     pub(crate) fn at(text: &str, span: Place, message: impl Into<String>) -> Self {
-        let before = text.get(..span.start).unwrap_or(text);
-        Self {
-            line: before.matches('\n').count() + 1,
-            column: before.rsplit('\n').next().unwrap_or(before).chars().count() + 1,
-            message: message.into(),
-        }
+        Self::all_at(text, vec![(span.start, message.into())]).remove(0)
+    }
+
+    /// Locates messages by their byte offsets, in one pass over the text. The result is sorted, without duplicates.
+    pub(crate) fn all_at(text: &str, mut messages: Vec<(usize, String)>) -> Vec<Self> {
+        messages.sort();
+        messages.dedup();
+        let (mut passed, mut line, mut column) = (0, 1, 1);
+        let locate = |(offset, message)| {
+            let between = text.get(passed..offset).unwrap_or(&text[passed..]);
+            passed += between.len();
+            line += between.matches('\n').count();
+            column = match between.rsplit_once('\n') {
+                Some((_, start)) => start.chars().count() + 1,
+                None => column + between.chars().count(),
+            };
+            Self {
+                line,
+                column,
+                message,
+            }
+        };
+        messages.into_iter().map(locate).collect()
     }
 
     pub(crate) fn from_toml(text: &str, error: &toml::de::Error) -> Self {

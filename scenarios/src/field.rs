@@ -7,13 +7,14 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::draw::{Dist, Unit};
-use crate::error::{Place, Problem};
+use crate::error::Place;
 use crate::names::suggest;
 
 /// A file being parsed, and the problems found so far.
 pub(crate) struct Source<'t> {
     pub(crate) text: &'t str,
-    pub(crate) problems: RefCell<Vec<Problem>>,
+    /// Each problem's byte offset and message.
+    pub(crate) problems: RefCell<Vec<(usize, String)>>,
 }
 
 impl Source<'_> {
@@ -22,8 +23,9 @@ impl Source<'_> {
     }
 
     pub(crate) fn problem(&self, place: Place, message: impl Into<String>) {
-        let problem = Problem::at(self.text, place, message);
-        self.problems.borrow_mut().push(problem);
+        self.problems
+            .borrow_mut()
+            .push((place.start, message.into()));
     }
 }
 

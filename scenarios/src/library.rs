@@ -164,8 +164,9 @@ pub fn large_scenarios() -> &'static [Scenario] {
 /// Fails with [`Error::UnknownScenario`], [`Error::Read`] or [`Error::File`].
 pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
     if name_or_path.contains('/') || name_or_path.ends_with(".toml") {
-        let text =
-            checker::history::read_text(Path::new(name_or_path)).map_err(|source| Error::Read {
+        let text = checker::history::limits::TOML
+            .read_text(Path::new(name_or_path))
+            .map_err(|source| Error::Read {
                 path: name_or_path.into(),
                 source,
             })?;

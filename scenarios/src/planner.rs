@@ -175,13 +175,9 @@ pub(crate) fn read_edited<T>(
     edits: &[(String, String)],
     with: impl FnOnce(&Table<'_>) -> T,
 ) -> Result<T, Error> {
-    let refuse = |mut problems: Vec<Problem>| {
-        problems.sort();
-        problems.dedup();
-        Error::File {
-            file: file.into(),
-            problems,
-        }
+    let refuse = |problems| Error::File {
+        file: file.into(),
+        problems,
     };
     let mut content =
         DeTable::parse(text).map_err(|error| refuse(vec![Problem::from_toml(text, &error)]))?;
@@ -201,7 +197,7 @@ pub(crate) fn read_edited<T>(
     });
     match source.problems.take() {
         problems if problems.is_empty() => Ok(done),
-        problems => Err(refuse(problems)),
+        problems => Err(refuse(Problem::all_at(text, problems))),
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::fmt::Write;
 
+use checker::history::limits;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::AuthPlan;
 use crate::error::{Error, Problem};
-use crate::plan::{ClusterPlan, ConfiguredBy, PLAN_MAJOR, Plan, Profile, TrafficPlan};
+use crate::plan::{ClusterPlan, ConfiguredBy, PLAN_MAJOR, Plan, Profile, Step, TrafficPlan};
 use crate::stores::pin::{StoreKind, StorePin};
 
 impl Plan {
@@ -238,8 +239,43 @@ impl Plan {
     /// Parses a plan. `file` is its name in error messages. Unknown fields are ignored, since a newer minor version may
     /// have added them.
     /// Fails with [`Error::File`] if the text is not a plan or has a newer major version, and with [`Error::Plan`] if
-    /// the plan cannot be run.
+    /// the plan cannot be run. Fails with [`Error::Read`] if it exceeds its size limit.
     pub fn from_toml(file: &str, text: &str) -> Result<Self, Error> {
+        check_size(file, text, limits::PLAN)?;
+        let plan = match split_steps(text).filter(|_| text.len() as u64 > limits::TOML.bytes) {
+            Some((head, steps, tail)) => Self::parse_by_line(file, head, steps, tail)?,
+            None => Self::parse(file, text)?,
+        };
+        plan.check()?;
+        Ok(plan)
+    }
+
+    /// Parses a long plan in little memory.
+    fn parse_by_line(file: &str, head: &str, steps: &str, tail: &str) -> Result<Self, Error> {
+        #[derive(Deserialize)]
+        struct Line {
+            steps: Vec<Step>,
+        }
+        // Blank lines keep the line numbers in errors.
+        let blank = "\n".repeat(steps.lines().count());
+        let mut plan = Self::parse(file, &[head, &blank, tail].concat())?;
+        for (line, number) in steps.lines().zip(head.lines().count() + 1..) {
+            check_size(&format!("line {number} of {file}"), line, limits::TOML)?;
+            let text = format!("steps = [\n{line}\n]");
+            let parsed: Line = toml::from_str(&text).map_err(|error| Error::File {
+                file: file.into(),
+                problems: vec![Problem {
+                    line: number,
+                    ..Problem::from_toml(&text, &error)
+                }],
+            })?;
+            plan.steps.extend(parsed.steps);
+        }
+        Ok(plan)
+    }
+
+    fn parse(file: &str, text: &str) -> Result<Self, Error> {
+        check_size(file, text, limits::TOML)?;
         let refuse = |problem| Error::File {
             file: file.into(),
             problems: vec![problem],
@@ -254,9 +290,7 @@ impl Plan {
             );
             return Err(refuse(Problem::at(text, format.major.span(), message)));
         }
-        let plan: Self = toml::from_str(text).map_err(broken)?;
-        plan.check()?;
-        Ok(plan)
+        toml::from_str(text).map_err(broken)
     }
 
     /// Converts a TOML value to a plan. It goes through text, so that the large deserializer is compiled only once.
@@ -264,6 +298,23 @@ impl Plan {
         let text = toml::to_string(value).expect("every value of a plan can be written as TOML");
         toml::from_str(&text)
     }
+}
+
+fn check_size(name: &str, text: &str, limit: limits::Limit) -> Result<(), Error> {
+    limit
+        .check(text.len() as u64)
+        .map_err(|source| Error::Read {
+            path: name.into(),
+            source,
+        })
+}
+
+/// Splits a plan, as [`Plan::to_toml`] writes it, before and after the lines of its steps.
+fn split_steps(text: &str) -> Option<(&str, &str, &str)> {
+    const START: &str = "\nsteps = [\n";
+    let (head, rest) = text.split_at(text.find(START)? + START.len());
+    let (steps, tail) = rest.split_at(rest.find("\n]\n")? + 1);
+    Some((head, steps, tail))
 }
 
 /// The version fields, which determine whether the rest of a plan can be read.

@@ -176,3 +176,24 @@ fn the_source_of_rounds_is_validated_and_cannot_hide_steps() {
         assert!(error.contains(why), "{error}");
     }
 }
+
+/// Earlier releases listed every round of a run of any length.
+#[test]
+fn a_plan_may_exceed_the_limit_for_toml_by_its_steps() {
+    let long = for_seconds("random-kills", 10);
+    let padding = " ".repeat(checker::history::limits::TOML.bytes as usize / 4);
+    let text = long
+        .to_toml()
+        .replacen("  { after_us", &format!("{padding}{{ after_us"), 4);
+    assert_eq!(Plan::from_toml("plan.toml", &text).unwrap(), long);
+
+    for (right, wrong) in [
+        ("background = false", "background = 0"),
+        ("time_ms = ", "time_ms = x"),
+    ] {
+        let (before, after) = text.rsplit_once(right).unwrap();
+        let error = Plan::from_toml("plan.toml", &[before, wrong, after].concat()).unwrap_err();
+        let place = format!("plan.toml:{}:", before.matches('\n').count() + 1);
+        assert!(error.to_string().starts_with(&place), "{place} {error}");
+    }
+}

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use super::limits;
 use super::plain::plain;
-use super::reader::LINE_BYTES_MAX;
 
 /// Opens a regular file. Fails like [`File::open`], and with [`InvalidInput`](ErrorKind::InvalidInput) for anything
 /// else: a pipe can block forever, and a device can be endless.
@@ -32,16 +32,27 @@ pub enum Folder<'a> {
 }
 
 impl Folder<'_> {
-    /// Opens a compressed or uncompressed file as [`plain`] text.
+    /// Opens a compressed or uncompressed file as [`plain`] text, within the [limit](limits::of) for its name.
     pub fn open(&self, name: &str) -> io::Result<Box<dyn BufRead + '_>> {
-        match self {
-            Self::Dir(dir) => open_lines(&in_either_form(dir, name)),
-            Self::Files(files) => {
+        match (self, limits::of(name)) {
+            (Self::Dir(dir), Some(limit)) => limit.open(&in_either_form(dir, name)),
+            (Self::Dir(dir), None) => open_lines(&in_either_form(dir, name)),
+            (Self::Files(files), limit) => {
                 let packed = files.get(&format!("{name}.gz"));
                 let bytes = packed.or_else(|| files.get(name));
-                plain(&**bytes.ok_or(ErrorKind::NotFound)?)
+                let text = plain(&**bytes.ok_or(ErrorKind::NotFound)?)?;
+                Ok(match limit {
+                    Some(limit) => limit.bound(text),
+                    None => text,
+                })
             }
         }
+    }
+
+    /// Reads all of a file. Fails like [`read_text`].
+    pub fn read_text(&self, name: &str) -> io::Result<String> {
+        let limit = limits::of(name).unwrap_or(limits::OTHER);
+        limit.read_from(|| self.open(name))
     }
 }
 
@@ -56,25 +67,16 @@ pub fn in_either_form(dir: &Path, name: &str) -> PathBuf {
     }
 }
 
-/// Reads a file as [`plain`] text. Fails like [`open_lines`], or if the text is not UTF-8 or exceeds the size limit for
-/// one line of a stream.
+/// Reads a file as [`plain`] text. Fails like [`open_lines`], or if the text is not UTF-8 or exceeds the
+/// [limit](limits::of) for its name. Other names have a limit of 64 MiB.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    text_of(open_lines(path)?)
+    let limit = limits::of(&path.to_string_lossy());
+    limit.unwrap_or(limits::OTHER).read_text(path)
 }
 
-/// Reads all of `input`. Fails if it cannot be read, is not UTF-8, or exceeds the limit of [`read_text`].
+/// Reads all of `input`. Fails if it cannot be read, is not UTF-8, or exceeds 64 MiB.
 pub fn text_of(input: impl Read) -> io::Result<String> {
-    let refuse = |what: String| Err(io::Error::new(ErrorKind::InvalidData, what));
-    let mut bytes = Vec::new();
-    let mut limited = input.take(LINE_BYTES_MAX as u64 + 1);
-    if limited.read_to_end(&mut bytes)? > LINE_BYTES_MAX {
-        return refuse(format!("it is longer than {LINE_BYTES_MAX} bytes"));
-    }
-    String::from_utf8(bytes).or_else(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        refuse(format!("line {line} is not UTF-8: save the file as UTF-8"))
-    })
+    limits::OTHER.read_once(input)
 }
 
 #[cfg(test)]

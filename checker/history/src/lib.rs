@@ -19,6 +19,7 @@ mod ended;
 mod fault_action;
 mod file;
 mod large;
+pub mod limits;
 mod locks;
 mod machine;
 mod observed;

@@ -4,11 +4,8 @@ use std::io::{BufRead, ErrorKind, Read as _};
 
 use thiserror::Error;
 
+use super::limits::RECORDS;
 use super::{FaultRecord, Footer, Header, ObservationRecord, Record, SCHEMA_MAJOR, Stream};
-
-/// The maximum line length in bytes. etcd's request limit is 1.5 MiB, but a range over all keys can be larger, and JSON
-/// adds overhead.
-pub(crate) const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Why a stream could not be read to its footer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -219,14 +216,14 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
 
     fn fill(&mut self) -> Result<bool, ReadError> {
         self.buffer.clear();
-        let mut limited = self.input.by_ref().take(LINE_BYTES_MAX as u64 + 1);
+        let mut limited = self.input.by_ref().take(RECORDS.line_bytes + 1);
         let read = limited
             .read_until(b'\n', &mut self.buffer)
             .map_err(|error| ReadError::io(T::NAME, &error))?;
         self.line += 1;
-        if read > LINE_BYTES_MAX {
-            let message = format!("a line longer than {LINE_BYTES_MAX} bytes");
-            return Err(self.malformed(LINE_BYTES_MAX, message));
+        if read as u64 > RECORDS.line_bytes {
+            let error = RECORDS.line_error(&format!("line {}", self.line));
+            return Err(ReadError::io(T::NAME, &error));
         }
         Ok(read > 0)
     }

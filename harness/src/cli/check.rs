@@ -2,14 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
+use checker::history::Folder;
 use checker::history::words::printable;
-use checker::history::{Folder, text_of};
 use checker::verdict::{Exit, Judgement, Verdict};
 use clap::Args;
 use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
 use reports::quoted;
 use runner::run::archive::{Archive, TruncatedArchive};
 use runner::run::judging;
+use runner::run::run_dir::if_readable;
 use runner::run::{measurements, segments};
 use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::usage::usage;
@@ -109,11 +111,10 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         Some(archive) => Folder::Files(&archive.files),
         None => Folder::Dir(&dir),
     };
-    let before = folder
-        .open("verdict.json")
-        .and_then(text_of)
-        .ok()
-        .and_then(|text| Judgement::read(text.as_bytes()).ok());
+    let stored = folder
+        .read_text("verdict.json")
+        .with_context(|| format!("cannot read {}/verdict.json", dir.display()));
+    let before = if_readable(stored)?.and_then(|text| Judgement::read(text.as_bytes()).ok());
     let judgement = if args.json {
         let (judgement, measured) = if args.write {
             (
@@ -157,6 +158,7 @@ fn in_archives() -> Vec<&'static str> {
     let of_a_run = [
         "plan.toml",
         "verdict.json",
+        judging::EVIDENCE,
         judging::TEST_RECORD,
         segments::START,
         segments::SUMMARIES,
@@ -207,9 +209,9 @@ fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {
 
 pub(super) fn report(args: &ReportArgs) -> anyhow::Result<Conclusion> {
     let dir = run_directory(&args.dir)?;
-    let judgement = match judging::read_verdict(&dir) {
-        Ok(stored) => {
-            if let Ok(current) = judging::judgement(&dir)
+    let judgement = match if_readable(judging::read_verdict(&dir))? {
+        Some(stored) => {
+            if let Some(current) = if_readable(judging::judgement(&dir))?
                 && current.verdict != stored.verdict
             {
                 errln!(
@@ -220,7 +222,7 @@ pub(super) fn report(args: &ReportArgs) -> anyhow::Result<Conclusion> {
             }
             stored
         }
-        Err(_) => judging::judge(&dir)?.0,
+        None => judging::judge(&dir)?.0,
     };
     judging::write_report(&dir, &judgement)?;
     outln!("{}", dir.join("report.html").display());

@@ -1,7 +1,6 @@
 //! Reads the sealed segments of a long run, and renders their reports on demand.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
@@ -12,9 +11,6 @@ use runner::run::judging;
 use runner::run::segments::{START, SUMMARIES, kept, run_of, summaries};
 
 use super::RunIndex;
-
-/// Larger files are treated as missing.
-const FILE_BYTES_MAX: u64 = 128 << 20;
 
 /// Held while a segment is in memory.
 static RENDERING: Mutex<()> = Mutex::new(());
@@ -48,11 +44,6 @@ impl RunIndex {
     }
 
     fn load(&self, dir: &Path, name: &str) -> Option<(String, Vec<u8>)> {
-        let (file, mut content) = (self.open(dir.join(name).to_str()?)?, Vec::new());
-        let length = file
-            .take(FILE_BYTES_MAX + 1)
-            .read_to_end(&mut content)
-            .ok()?;
-        (length as u64 <= FILE_BYTES_MAX).then(|| (name.to_owned(), content))
+        Some((name.to_owned(), self.read(dir.join(name).to_str()?)?))
     }
 }

@@ -11,6 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use checker::history::limits::{self, DIRS_MAX, RUNS_MAX};
 use checker::history::{FaultRecord, ObservationRecord, StreamRecord};
 use checker::verdict::Judgement;
 use hunter::find::HuntFinding;
@@ -24,15 +25,10 @@ use runner::run::run_dir;
 use runner::run::segments::{SEGMENTS_DIR, SUMMARIES};
 use scenarios::plan::Plan;
 
-/// Maximum number of runs listed. The newest are kept.
-const RUNS_MAX: usize = 20_000;
-const DIRS_MAX: usize = 200_000;
 const FINDS_MAX: usize = 200;
 const DEPTH_MAX: usize = 32;
 /// A directory with a plan and one of these files is a run directory, whatever its name.
 const RUN_FILES: [&str; 4] = [SEGMENTS_DIR, "faults.jsonl", "verdict.json", "story.json"];
-/// Maximum size of a file that is read into memory, in bytes.
-const FILE_MAX: u64 = 16 << 20;
 /// How many bytes are read from the end of a `.jsonl` file that a run is still writing.
 const TAIL: u64 = 1 << 19;
 const TEXT_MAX: usize = 300;
@@ -186,8 +182,8 @@ impl RunIndex {
         (file.metadata().ok()?.is_file() && real.starts_with(&self.root)).then_some(file)
     }
 
-    fn read(&self, path: &str) -> Option<Vec<u8>> {
-        read_bounded(&self.open(path)?)
+    pub(super) fn read(&self, path: &str) -> Option<Vec<u8>> {
+        read_bounded(&self.open(path)?, path)
     }
 
     fn plan(&self, dir: &str) -> Option<Plan> {
@@ -360,7 +356,9 @@ impl RunIndex {
     fn describe(&self, place: &RunLocation, story: Option<&File>) -> Entry {
         let judgement = || self.judgement(&place.dir);
         let story = match story {
-            Some(file) => read_bounded(file).and_then(|text| serde_json::from_slice(&text).ok()),
+            Some(file) => {
+                read_bounded(file, "story.json").and_then(|text| serde_json::from_slice(&text).ok())
+            }
             None => (self.plan(&place.dir).zip(judgement()))
                 .map(|(plan, judgement)| Story::by_verdict(&plan, &judgement)),
         };
@@ -434,7 +432,7 @@ impl RunIndex {
         if let Some(known) = known.filter(|known| known.modified == modified) {
             return Some(known);
         }
-        let suite = read_bounded(&file).and_then(|text| serde_json::from_slice(&text).ok());
+        let suite = read_bounded(&file, path).and_then(|text| serde_json::from_slice(&text).ok());
         let runs = suite.map_or(Vec::new(), |suite| of_suite(place, &suite));
         Some(CachedRuns { modified, runs })
     }
@@ -517,12 +515,7 @@ fn modified(file: &File) -> Option<SystemTime> {
     file.metadata().and_then(|about| about.modified()).ok()
 }
 
-/// Reads a whole file, unless it is larger than any that gauntlet writes.
-fn read_bounded(mut file: &File) -> Option<Vec<u8>> {
-    let mut text = Vec::new();
-    file.by_ref()
-        .take(FILE_MAX + 1)
-        .read_to_end(&mut text)
-        .ok()?;
-    (text.len() as u64 <= FILE_MAX).then_some(text)
+/// Reads a whole file, unless it exceeds the limit for its name.
+fn read_bounded(file: &File, name: &str) -> Option<Vec<u8>> {
+    limits::of(name)?.read_stored(file).ok()
 }

@@ -184,9 +184,13 @@ fn plots(segments: &[SegmentSummary]) -> Markup {
 /// Divides the run into periods of equal length, and returns the segments that overlap each.
 fn slots(segments: &[SegmentSummary], until: u64) -> Vec<&[SegmentSummary]> {
     let width = until / BUCKETS_MAX;
+    let mut rest = segments;
     let slot = |index| {
-        let later = &segments[segments.partition_point(|segment| segment.until <= index * width)..];
-        &later[..later.partition_point(|segment| segment.from < (index + 1) * width)]
+        let later = &rest[rest.partition_point(|segment| segment.until <= index * width)..];
+        let count = later.partition_point(|segment| segment.from < (index + 1) * width);
+        // Only the last can reach into the next period, unless the file is damaged.
+        rest = &later[count.saturating_sub(1)..];
+        &later[..count]
     };
     (0..BUCKETS_MAX).map(slot).collect()
 }
@@ -285,4 +289,21 @@ fn member_lines(slots: &[&[SegmentSummary]], bytes: fn(&MemberUsage) -> Option<u
     lines
         .map(|(class, name)| line(class, name, Some(name), u64::max))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_segments_are_not_repeated_in_every_slot() {
+        let segment = SegmentSummary {
+            until: 1_000_000,
+            ..SegmentSummary::default()
+        };
+        let segments = vec![segment; 1000];
+        let slots = slots(&segments, 1_000_000);
+        assert_eq!(slots[0].len(), 1000);
+        assert!(slots[1..].iter().all(|slot| slot.len() == 1));
+    }
 }

@@ -296,24 +296,27 @@ pub fn load(
     let mut bugs = built_in();
     let mut warnings = Vec::new();
     if let Some(file) = file {
-        let text = checker::history::read_text(Path::new(file)).map_err(|source| Error::Read {
-            path: file.into(),
-            source,
-        })?;
+        let text = checker::history::limits::TOML
+            .read_text(Path::new(file))
+            .map_err(|source| Error::Read {
+                path: file.into(),
+                source,
+            })?;
         let mut reserved = bugs.clone();
         reserved.retain(|bug| !bug.replaceable);
+        let (mut users, mut messages) = (Vec::new(), Vec::new());
         for bug in read::parse_beside(&reserved, file, &text)? {
-            let messages = lint::unknown_values(bug.get_ref(), methods).into_iter();
-            warnings.extend(
-                messages
-                    .map(|message| format!("{file}:{}", Problem::at(&text, bug.span(), message))),
-            );
+            let unknown = lint::unknown_values(bug.get_ref(), methods).into_iter();
+            messages.extend(unknown.map(|message| (bug.span().start, message)));
             bugs.retain(|built_in| built_in.id != bug.get_ref().id);
-            bugs.push(Bug {
+            users.push(Bug {
                 is_users: true,
                 ..bug.into_inner()
             });
         }
+        bugs.append(&mut users);
+        let problems = Problem::all_at(&text, messages).into_iter();
+        warnings.extend(problems.map(|problem| format!("{file}:{problem}")));
     }
     for id in forgotten {
         if !bugs.iter().any(|bug| bug.has_id(id)) {

@@ -1,5 +1,6 @@
 //! Parses files of known bugs.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use checker::known::{PRECONDITIONS, Signature};
@@ -44,26 +45,27 @@ pub(super) fn parse_beside(
     let File { bug: bugs, .. } =
         toml::from_str(text).map_err(|error| reject(vec![Problem::from_toml(text, &error)]))?;
     let mut problems = Vec::new();
-    for (index, bug) in bugs.iter().enumerate() {
-        let before = bugs[..index].iter().map(Spanned::get_ref);
-        if let Some(message) = validate(bug.get_ref(), others.iter().chain(before)) {
-            problems.push(Problem::at(text, bug.span(), message));
+    let mut ids = BTreeSet::from_iter(others.iter().map(|other| &other.id));
+    for bug in &bugs {
+        let is_listed = !ids.insert(&bug.get_ref().id);
+        if let Some(message) = validate(bug.get_ref(), is_listed) {
+            problems.push((bug.span().start, message));
         }
     }
     if problems.is_empty() {
         Ok(bugs)
     } else {
-        Err(reject(problems))
+        Err(reject(Problem::all_at(text, problems)))
     }
 }
 
 /// Checks the rules that deserialization does not enforce.
-fn validate<'b>(bug: &Bug, mut others: impl Iterator<Item = &'b Bug>) -> Option<String> {
+fn validate(bug: &Bug, is_listed: bool) -> Option<String> {
     let id = &bug.id;
     if id.is_empty() || bug.title.is_empty() || bug.costs.is_empty() {
         return Some("a bug needs a non-empty id, title and costs".into());
     }
-    if others.any(|other| other.id == *id) {
+    if is_listed {
         return Some(format!(
             "bug {id:?} is already listed, see `gauntlet list --bugs`; choose another id"
         ));

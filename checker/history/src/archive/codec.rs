@@ -8,12 +8,9 @@ use lzma_rust2::XzReader;
 
 use super::meter::Meter;
 use super::zstd::ZstdReader;
-use super::{damaged, truncated, unsupported};
+use super::{damaged, truncated};
+use crate::limits::check_ratio;
 
-/// The usual size up to which decompressed data is accepted at any compression ratio.
-pub const FREE_BYTES: u64 = 256 << 20;
-/// The maximum compression ratio of larger data. Real records have a ratio of about 50.
-const RATIO_MAX: u64 = 400;
 /// The memory limit of the xz decoder, in KiB. The zstd decoder has its own, of 128 MiB.
 const XZ_MEMORY_KIB: u32 = 256 << 10;
 
@@ -72,12 +69,7 @@ impl Decoder<'_> {
                 _ => damaged(error),
             })?;
         self.bytes += read as u64;
-        if self.bytes > self.free_bytes && self.bytes / RATIO_MAX > self.packed.bytes.get() {
-            return Err(unsupported(&format!(
-                "it unpacks to more than {} MiB and {RATIO_MAX} times its size",
-                self.free_bytes >> 20
-            )));
-        }
+        check_ratio(self.bytes, self.packed.bytes.get(), self.free_bytes)?;
         Ok(read)
     }
 }

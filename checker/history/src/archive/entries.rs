@@ -14,16 +14,12 @@ use zip::result::ZipError;
 
 use super::meter::Meter;
 use super::{damaged, truncated, unsupported};
+use crate::limits::{ENTRIES_MAX, NAME_BYTES_MAX, NAME_DEPTH_MAX, TAR_HEADERS_MAX, ZIP_INDEX_MAX};
 
-/// The maximum size of all headers of one tar entry.
-const TAR_HEADERS_MAX: u64 = 4 << 20;
 /// The maximum number of bytes that are read after a tar archive's last entry.
 const TAR_PADDING_MAX: u64 = 1 << 30;
-const ZIP_INDEX_MAX: u64 = 32 << 20;
 /// The maximum size of a zip archive's last record, with its comment.
 const ZIP_END_MAX: u64 = 22 + 0xffff;
-const NAME_BYTES_MAX: usize = 4096;
-const NAME_DEPTH_MAX: usize = 128;
 
 /// One entry of an archive.
 pub struct Entry<'a> {
@@ -53,7 +49,8 @@ pub fn read_tar(input: &mut dyn Read, visit: Visitor<'_>) -> io::Result<()> {
     let (meter, input) = Meter::attach(input);
     let mut archive = tar::Archive::new(input);
     meter.limit.set(Some(TAR_HEADERS_MAX));
-    let result = archive.entries()?.try_for_each(|entry| {
+    let result = archive.entries()?.zip(1..).try_for_each(|(entry, count)| {
+        check_count(count)?;
         let entry = entry.map_err(|error| tar_error(error, &meter))?;
         visit_tar_entry(entry, &meter, visit)
     });
@@ -136,6 +133,7 @@ pub fn read_zip(file: &File, visit: Visitor<'_>) -> io::Result<()> {
         Err(error) => return Err(zip_error(error)),
     };
     meter.limit.set(None);
+    check_count(archive.len())?;
     let is_only = archive.len() == 1;
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index).map_err(zip_error)?;
@@ -177,6 +175,15 @@ fn zip_error(error: ZipError) -> io::Error {
         ZipError::InvalidArchive(_) | ZipError::Io(_) => damaged(error),
         _ => unsupported(&format!("gauntlet cannot read this zip archive ({error})")),
     }
+}
+
+fn check_count(entries: usize) -> io::Result<()> {
+    if entries > ENTRIES_MAX {
+        return Err(unsupported(&format!(
+            "it has more than {ENTRIES_MAX} entries"
+        )));
+    }
+    Ok(())
 }
 
 fn checked_name(name: &Path) -> io::Result<PathBuf> {

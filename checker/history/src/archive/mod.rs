@@ -17,8 +17,9 @@ mod zstd;
 
 use std::io::{self, Chain, Cursor, ErrorKind, Read};
 
-pub use self::codec::{Codec, FREE_BYTES};
+pub use self::codec::Codec;
 pub use self::entries::{Entry, EntryKind, read_tar, read_zip};
+pub use crate::limits::FREE_BYTES;
 
 /// The number of bytes that identify any format. This is the size of a tar header.
 pub const HEAD_BYTES: u64 = 512;
@@ -90,8 +91,5 @@ fn damaged(detail: impl std::fmt::Display) -> io::Error {
 }
 
 fn unsupported(reason: &str) -> io::Error {
-    io::Error::new(
-        ErrorKind::Unsupported,
-        format!("{reason}; if you trust it, unpack it first"),
-    )
+    crate::limits::exceeded(format!("{reason}; if you trust it, unpack it first"))
 }

@@ -44,7 +44,8 @@ struct Entry {
 
 impl AcceptedDifferences {
     pub fn read(file: &str) -> anyhow::Result<Self> {
-        let text = checker::history::read_text(Path::new(file))
+        let text = checker::history::limits::TOML
+            .read_text(Path::new(file))
             .map_err(|error| usage(format!("cannot read {file}: {error}")))?;
         Self::parse(file, &text).map_err(usage)
     }

@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
+use checker::history::limits::LOG_START_BYTES;
 use serde_json::Value;
 
-/// The maximum number of bytes read from one log. The next constants limit the number and length of distinct messages.
-const LOG_BYTES_MAX: u64 = 64 << 20;
+/// Limits on the number and length of distinct messages.
 const MESSAGES_MAX: usize = 200;
 const MESSAGE_CHARS_MAX: usize = 120;
 
@@ -19,7 +19,7 @@ pub(crate) fn errors(run: &Path) -> BTreeMap<String, (u32, String)> {
     let members = std::fs::read_dir(run.join("members")).into_iter().flatten();
     let logs = members.filter_map(|member| File::open(member.ok()?.path().join("log")).ok());
     for log in logs {
-        let lines = BufReader::new(log.take(LOG_BYTES_MAX)).split(b'\n');
+        let lines = BufReader::new(log.take(LOG_START_BYTES)).split(b'\n');
         for line in lines.map_while(Result::ok) {
             let Some((message, example)) = parse_error(&String::from_utf8_lossy(&line)) else {
                 continue;

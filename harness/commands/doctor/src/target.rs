@@ -75,7 +75,7 @@ impl Target {
         let mut settings = toml::Table::new();
         let mut set = |key: &str, value: String| settings.insert(key.to_owned(), value.into());
         if let Some(path) = &source {
-            settings = checker::history::read_text(path)?.parse()?;
+            settings = checker::history::limits::TOML.read_text(path)?.parse()?;
         } else if let Some(command) = spec.strip_prefix("cmd:") {
             set("command", command.to_owned());
             if let Some(version) = module_version(binary) {

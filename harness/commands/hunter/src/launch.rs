@@ -50,7 +50,8 @@ impl Launch {
         let Some(path) = spec.strip_prefix("cmd-file:").map(Path::new) else {
             return Some(Self::Etcd);
         };
-        let file: StoreFile = toml::from_str(&checker::history::read_text(path).ok()?).ok()?;
+        let file: StoreFile =
+            toml::from_str(&checker::history::limits::TOML.read_text(path).ok()?).ok()?;
         if file.name.as_deref() == Some("etcd") {
             return Some(Self::Etcd);
         }

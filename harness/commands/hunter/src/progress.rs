@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
+use runner::run::run_dir::if_readable;
 use runner::system::output;
 use runner::system::output::OutputKind;
 use serde::{Deserialize, Serialize};
@@ -71,7 +73,8 @@ impl Progress {
         drawn: u64,
     ) -> anyhow::Result<Self> {
         let path = out.join(FILE);
-        let stopped = Self::read(out).ok().flatten();
+        let stopped =
+            if_readable(Self::read(out).with_context(|| path.display().to_string()))?.flatten();
         let same = |saved: &Self| {
             !saved.finished
                 && saved.stores == stores

@@ -7,6 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
+use checker::history::read_text;
 use checker::known::Symptom;
 use client::calls::GrpcService;
 use runner::campaign;
@@ -14,6 +16,7 @@ use runner::campaign::shard::Shard;
 use runner::campaign::upload::Uploader;
 use runner::campaign::{Jobs, random_seed};
 use runner::run::Interrupted;
+use runner::run::run_dir::if_readable;
 use runner::system::console::{causes, errln};
 use runner::system::output;
 use runner::system::output::OutputKind;
@@ -234,8 +237,8 @@ impl<'a> Hunt<'a> {
         };
         hunt.replays = earlier.flat_map(on_each).collect();
         if hunt.progress.places_all > 0
-            && let Ok(Ok(places)) =
-                std::fs::read(out.join(PLACES)).map(|text| serde_json::from_slice(&text))
+            && let Some(text) = if_readable(read_text(&out.join(PLACES)).context(PLACES))?
+            && let Ok(places) = serde_json::from_str(&text)
         {
             hunt.sweep_of(places);
         }

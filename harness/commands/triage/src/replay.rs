@@ -19,7 +19,8 @@ pub fn is_sequence(name: &str) -> bool {
 
 pub fn read(file: &Path) -> anyhow::Result<Sequence> {
     let name = file.display().to_string();
-    let text = checker::history::read_text(file)
+    let text = checker::history::limits::REQUESTS
+        .read_text(file)
         .map_err(|error| usage(format!("cannot read {name}: {error}")))?;
     Sequence::parse(&name, &text).map_err(|error| usage(format!("{error:#}")))
 }

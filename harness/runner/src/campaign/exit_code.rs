@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use checker::history::ReadError;
+use checker::history::{ReadError, limits};
 use checker::verdict::Exit;
 use failpoints::ports::PortError;
 use install::InstallError;
@@ -16,6 +16,7 @@ use crate::system::usage::Usage;
 pub fn exit_of(error: &anyhow::Error) -> Exit {
     let user = error.chain().any(|cause| {
         cause.is::<Usage>()
+            || limits::is_exceeded(cause)
             || cause.is::<BadDestination>()
             || cause.is::<scenarios::Error>()
             || cause.is::<failpoints::symbol::SymbolError>()
@@ -28,7 +29,9 @@ pub fn exit_of(error: &anyhow::Error) -> Exit {
                 Some(PortError::InUse { .. } | PortError::Ephemeral { .. })
             )
             || match cause.downcast_ref::<ReadError>() {
-                Some(ReadError::Io { kind, .. }) => *kind == ErrorKind::InvalidInput,
+                Some(ReadError::Io { kind, .. }) => {
+                    matches!(kind, ErrorKind::InvalidInput | ErrorKind::InvalidData)
+                }
                 other => other.is_some(),
             }
     });

@@ -1,10 +1,11 @@
 //! Journals the outcome of each run, so that an interrupted campaign can resume.
 
 use std::fs::{File, OpenOptions};
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, Write as _};
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use checker::history::limits;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
@@ -32,7 +33,7 @@ impl Journal {
             .open(&path);
         let mut file = open.with_context(|| format!("cannot open {}", path.display()))?;
         let mut whole = true;
-        for line in BufReader::new(&file).split(b'\n') {
+        for line in limits::JOURNAL.bound(&file).split(b'\n') {
             let line = line.with_context(|| format!("cannot read {}", path.display()))?;
             let read = serde_json::from_slice::<Line>(&line);
             whole = read.is_ok();

@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use checker::history::archive::{
     Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
 };
+use checker::history::limits::{self, RUNS_MAX, UNPACKED_MAX};
 use checker::history::words::printable;
 use checker::history::{is_tar, open, open_lines};
 use failpoints::process::Temporary;
@@ -17,8 +18,6 @@ use tempfile::TempDir;
 use crate::run::segments;
 use crate::system::usage::usage;
 
-/// Maximum bytes extracted from an archive.
-const EXTRACTED_MAX: u64 = 1 << 30;
 /// The disk space that a file or directory takes besides its content. Counting it limits their number.
 const BLOCK_BYTES: u64 = 4096;
 
@@ -38,7 +37,48 @@ impl std::error::Error for TruncatedArchive {}
 pub struct Archive {
     dir: Option<String>,
     pub files: BTreeMap<String, Vec<u8>>,
+    taken: Taken,
+}
+
+/// The entries that were chosen from an archive so far.
+#[derive(Debug, Default)]
+struct Taken {
+    /// The size of the archive.
+    packed: u64,
     bytes: u64,
+    runs: usize,
+}
+
+impl Taken {
+    fn none_of(archive: &Path) -> io::Result<Self> {
+        Ok(Self {
+            packed: fs::metadata(archive)?.len(),
+            ..Self::default()
+        })
+    }
+
+    /// Adds an entry by its stated size. Fails if it exceeds its own limit, or the entries together exceed theirs.
+    fn add(&mut self, entry: &Entry<'_>) -> io::Result<()> {
+        let name = entry.name.to_string_lossy();
+        if let Some(limit) = limits::of(&name) {
+            let named = |error| limits::exceeded(printable(&format!("{name}: {error}")));
+            limit.check(entry.size).map_err(named)?;
+        }
+        self.bytes = self.bytes.saturating_add(entry.size);
+        if self.bytes > UNPACKED_MAX {
+            return Err(too_large(&name));
+        }
+        let with_name = |error| limits::exceeded(printable(&format!("with {name}, {error}")));
+        limits::check_ratio(self.bytes, self.packed, FREE_BYTES).map_err(with_name)?;
+        let is_segment = entry.name.parent().and_then(segments::run_of).is_some();
+        self.runs += usize::from(is_named(entry, &["plan.toml"]) && !is_segment);
+        if self.runs > RUNS_MAX {
+            return Err(limits::exceeded(format!(
+                "it has more than {RUNS_MAX} runs: unpack it and pass the directory"
+            )));
+        }
+        Ok(())
+    }
 }
 
 impl Archive {
@@ -46,7 +86,10 @@ impl Archive {
     /// be compressed with gzip, xz or zstd. Returns `None` if the file is not an archive. Fails with [`TruncatedArchive`]
     /// if its end is missing. A long run's sealed segments are ignored, unless the archive has nothing else.
     pub fn read(path: &Path, names: &[&str]) -> anyhow::Result<Option<Self>> {
-        let mut found = Self::default();
+        let mut found = Self {
+            taken: Taken::none_of(path)?,
+            ..Self::default()
+        };
         let mut has_segments = false;
         let is_archive = visit_entries(path, &mut |entry| {
             if entry.name.parent().and_then(segments::run_of).is_some() {
@@ -67,8 +110,8 @@ impl Archive {
         let reject = |reason: &str| Err(io::Error::other(reason));
         let name = entry.name.to_string_lossy();
         let (dir, file) = name.rsplit_once('/').unwrap_or(("", &name));
-        let is_named = names.is_empty() || is_among(file, names);
-        if !(is_named || entry.is_only) || entry.kind == EntryKind::Directory {
+        let is_wanted = names.is_empty() || is_named(&entry, names) || entry.is_only;
+        if !is_wanted || entry.kind == EntryKind::Directory {
             return Ok(());
         }
         if self.dir.get_or_insert_with(|| dir.to_owned()) != dir {
@@ -81,11 +124,8 @@ impl Archive {
                 "{file} is a link: unpack it and pass the directory"
             ));
         }
-        if entry.size > EXTRACTED_MAX - self.bytes {
-            return Err(too_large());
-        }
+        self.taken.add(&entry)?;
         let mut bytes = Vec::with_capacity(entry.size as usize);
-        self.bytes += entry.size;
         copy_content(entry.content, entry.size, &name, &mut bytes)?;
         self.files.insert(file.to_owned(), bytes);
         Ok(())
@@ -93,23 +133,30 @@ impl Archive {
 }
 
 /// Extracts the regular files with these names, at any depth, into a temporary directory. Returns `None` if the file
-/// is not an archive.
+/// is not an archive. All limits are checked before the first file is written.
 pub fn extract(path: &Path, names: &[&str]) -> anyhow::Result<Option<Temporary<TempDir>>> {
+    let describe =
+        |error: anyhow::Error| usage(printable(&format!("{}: {error:#}", path.display())));
+    let visit_files = |visit: &mut dyn FnMut(Entry<'_>) -> io::Result<()>| {
+        let result = visit_entries(path, &mut |entry| {
+            if entry.kind == EntryKind::File && is_named(&entry, names) {
+                visit(entry)?;
+            }
+            Ok(())
+        });
+        result.map_err(describe)
+    };
+    let mut taken = Taken::none_of(path).map_err(|error| describe(error.into()))?;
+    if !visit_files(&mut |entry| taken.add(&entry))? {
+        return Ok(None);
+    }
     let dir = Temporary::create(|| {
         let private = fs::Permissions::from_mode(0o700);
         tempfile::Builder::new().permissions(private).tempdir()
     })?;
-    let mut room = EXTRACTED_MAX;
-    let result = visit_entries(path, &mut |entry| {
-        let file = entry.name.file_name().unwrap_or_default().to_string_lossy();
-        if entry.kind == EntryKind::File && is_among(&file, names) {
-            extract_file(entry, dir.path(), &mut room)?;
-        }
-        Ok(())
-    });
-    let is_archive =
-        result.map_err(|error| usage(printable(&format!("{}: {error:#}", path.display()))))?;
-    Ok(is_archive.then_some(dir))
+    let mut room = UNPACKED_MAX;
+    visit_files(&mut |entry| extract_file(entry, dir.path(), &mut room))?;
+    Ok(Some(dir))
 }
 
 /// Writes an entry below `root`, whatever its name, and subtracts the space that it takes from `room`.
@@ -120,20 +167,21 @@ fn extract_file(entry: Entry<'_>, root: &Path, room: &mut u64) -> io::Result<()>
     ));
     let created = path.ancestors().take_while(|path| !path.exists()).count() as u64;
     let bytes = entry.size.saturating_add(created * BLOCK_BYTES);
-    *room = room.checked_sub(bytes).ok_or_else(too_large)?;
-    fs::create_dir_all(path.parent().unwrap_or(root))?;
     let name = entry.name.to_string_lossy();
+    *room = room.checked_sub(bytes).ok_or_else(|| too_large(&name))?;
+    fs::create_dir_all(path.parent().unwrap_or(root))?;
     copy_content(entry.content, entry.size, &name, &mut File::create(path)?)
 }
 
-fn is_among(file: &str, names: &[&str]) -> bool {
-    names.contains(&file.strip_suffix(".gz").unwrap_or(file))
+fn is_named(entry: &Entry<'_>, names: &[&str]) -> bool {
+    let file = entry.name.file_name().unwrap_or_default().to_string_lossy();
+    names.contains(&file.strip_suffix(".gz").unwrap_or(&file))
 }
 
-fn too_large() -> io::Error {
-    let limit = EXTRACTED_MAX >> 20;
-    io::Error::other(format!(
-        "its records exceed {limit} MiB: unpack it and pass the directory"
+fn too_large(last: &str) -> io::Error {
+    let (last, limit) = (printable(last), limits::size(UNPACKED_MAX));
+    limits::exceeded(format!(
+        "with {last}, its records exceed {limit}: unpack it and pass the directory"
     ))
 }
 
@@ -231,7 +279,7 @@ mod tests {
                 let mut damaged = whole.clone();
                 damaged[byte] ^= 1 << (byte % 8);
                 if let Ok(Some(found)) = read(&damaged) {
-                    assert!(found.bytes <= whole.len() as u64, "{byte}");
+                    assert!(found.taken.bytes <= whole.len() as u64, "{byte}");
                 }
             }
         }

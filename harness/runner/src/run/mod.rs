@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use checker::history::FaultPhase;
+use checker::history::{FaultPhase, limits};
 use checker::verdict::{Judgement, Verdict};
 use client::clock::RunClock;
 use client::recorder::Recorder;
@@ -34,6 +34,7 @@ use crate::cluster::{self, Cluster, Program, SERVICES_DIR};
 use crate::nemesis::Tally;
 use crate::run::progress::Progress;
 use crate::system::signals;
+use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 
 /// The settings of a run that are not part of its plan.
@@ -181,9 +182,16 @@ pub async fn record<T>(
         .seed
         .parse()
         .context("the plan's seed is not a number")?;
+    let text = plan.rewound().to_toml();
+    if text.len() as u64 > limits::PLAN.bytes {
+        return Err(usage(format!(
+            "the plan is longer than the limit of {}: use fewer steps, or a shorter --time",
+            limits::size(limits::PLAN.bytes)
+        )));
+    }
     let dir = run_dir::create(&options.out, &plan.scenario, seed, options.private)?;
     let _claim = run_dir::claim(&dir)?;
-    run_dir::write_whole(&dir.join("plan.toml"), plan.rewound().to_toml().as_bytes())?;
+    run_dir::write_whole(&dir.join("plan.toml"), text.as_bytes())?;
     run_dir::point(&options.out, "latest", &dir);
 
     debug!(dir = %dir.display(), store = plan.store.spec, seed, "starting a run");

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
+use checker::history::{limits, read_text};
 use serde::Serialize;
 
 use crate::cluster::environment::COMMANDS_LOG;
@@ -110,7 +111,7 @@ pub fn is_copied_link(dir: &Path) -> bool {
     if !(dir.ends_with("latest") || dir.ends_with("latest-violated")) {
         return false;
     }
-    let plan_of = |run: &Path| checker::history::read_text(&run.join("plan.toml")).ok();
+    let plan_of = |run: &Path| read_text(&run.join("plan.toml")).ok();
     let plan = plan_of(dir);
     let scenarios = dir.parent().into_iter().flat_map(entries);
     let mut runs = scenarios.flat_map(|scenario| entries(&scenario));
@@ -198,6 +199,15 @@ pub fn write_whole(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     output::write_own(path, content)
 }
 
+/// The content of a file that a command can do without, or `None` if it cannot be read. Fails if the file exceeds its
+/// size limit.
+pub fn if_readable<T>(read: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    match read {
+        Err(error) if limits::is_exceeded(error.as_ref()) => Err(error),
+        read => Ok(read.ok()),
+    }
+}
+
 /// Locks a run directory to show that a harness is writing to it, until the returned file is dropped.
 pub fn claim(dir: &Path) -> std::io::Result<File> {
     let claim = File::open(dir)?;
@@ -213,7 +223,8 @@ pub fn summarize(out: &Path, began: SystemTime, runs: &[impl Serialize]) -> anyh
     let path = out.join(SUMMARY);
     let written = std::fs::metadata(&path).and_then(|summary| summary.modified());
     let mut all: Vec<serde_json::Value> = if written.is_ok_and(|written| written > began) {
-        serde_json::from_slice(&std::fs::read(&path)?)?
+        let text = read_text(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        serde_json::from_str(&text)?
     } else {
         Vec::new()
     };

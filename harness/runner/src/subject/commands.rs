@@ -55,8 +55,9 @@ pub(super) fn resolve_file(
     lacks: &mut Without,
 ) -> Result<(StorePin, Program), SubjectError> {
     let wrong = |what: String| SubjectError::Named(format!("{path}: {what}"));
-    let text =
-        checker::history::read_text(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
+    let text = checker::history::limits::TOML
+        .read_text(Path::new(path))
+        .map_err(|error| wrong(error.to_string()))?;
     let file =
         StoreFile::parse(path, &text).map_err(|error| SubjectError::Named(error.to_string()))?;
     check_wordings(&file.errors).map_err(wrong)?;

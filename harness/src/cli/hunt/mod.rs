@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -276,8 +277,7 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
         .map_err(|error| usage(format!("--out: {}", causes(&error))))?;
     let finds = by_cause(finds.all());
     outln!("Findings in {}, by cause: {}", out.display(), finds.len());
-    let last_stores = Progress::read(out)
-        .ok()
+    let last_stores = run_dir::if_readable(Progress::read(out).context(hunter::progress::FILE))?
         .flatten()
         .map_or(0, |progress| progress.stores().len());
     let stores = BTreeSet::from_iter(finds.iter().map(|finding| &finding.store));

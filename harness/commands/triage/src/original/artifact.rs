@@ -1,9 +1,10 @@
 //! Finds the failed runs in the output of one or more jobs, and chooses one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use checker::history::limits::DIRS_MAX;
 use checker::history::read_text;
 use checker::history::words::printable;
 use checker::known::Failure;
@@ -13,16 +14,16 @@ use reports::suite::comparison::{Comparison, Difference};
 use reports::suite::{self, Suite};
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
+use runner::run::run_dir::if_readable;
 use runner::run::{judging, run_dir};
 use runner::system::usage::usage;
-use serde::Deserialize as _;
-use serde_json::Value;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::{Selector, is_run};
 use crate::rerun::{is_failure, verdict_with_guarantees};
 
 pub(super) const RESULTS: &str = "results.json";
-const DIRS_MAX: usize = 200_000;
 /// The maximum number of other runs that a message lists.
 const LISTED_MAX: usize = 8;
 
@@ -74,11 +75,10 @@ pub(super) struct Choice<'a> {
 
 impl Candidate {
     /// Reads a run's verdict. If the run is in a job's directory, only the job's results can make it the default.
-    fn read(root: &Path, dir: PathBuf, is_in_job: bool) -> Self {
+    fn read(root: &Path, dir: PathBuf, is_in_job: bool) -> anyhow::Result<Self> {
         let path = root.join(&dir);
-        let stored = judging::read_plan(&path)
-            .ok()
-            .zip(judging::read_verdict(&path).ok());
+        let stored =
+            if_readable(judging::read_plan(&path))?.zip(if_readable(judging::read_verdict(&path))?);
         let outcome = stored.map(|(plan, judgement)| Outcome::of_judgement(&plan, &judgement));
         let priority = match &outcome {
             Some(outcome) if outcome.verdict == Some(Verdict::Holds) => Priority::Never,
@@ -88,13 +88,13 @@ impl Candidate {
             },
             _ => Priority::OnRequest,
         };
-        Self {
+        Ok(Self {
             dir,
             hits: None,
             base_failures: Vec::new(),
             outcome,
             priority,
-        }
+        })
     }
 
     fn is_named(&self, name: &str) -> bool {
@@ -123,14 +123,14 @@ impl<'a> Artifact<'a> {
             )));
         }
         let runs = run_dirs.into_iter().map(|dir| {
-            let is_in_job = job_dirs.iter().any(|job| dir.starts_with(job));
-            (dir.clone(), Candidate::read(root, dir, is_in_job))
+            let is_in_job = dir.ancestors().any(|above| job_dirs.contains(above));
+            Ok((dir.clone(), Candidate::read(root, dir, is_in_job)?))
         });
         let mut artifact = Self {
             root,
             name,
             is_extracted,
-            runs: runs.collect(),
+            runs: runs.collect::<anyhow::Result<_>>()?,
             has_comparison: false,
             difference: None,
         };
@@ -147,15 +147,24 @@ impl<'a> Artifact<'a> {
     }
 
     fn add_results(&mut self, job: &Path, file: &Path) -> anyhow::Result<()> {
-        let results: Value = serde_json::from_str(&read_text(file)?)?;
-        if results.get("cells").is_none() {
+        #[derive(Deserialize)]
+        struct Parts<C> {
+            cells: Option<IgnoredAny>,
+            comparison: Option<C>,
+        }
+        let text = read_text(file)?;
+        if !text.trim_start().starts_with('{')
+            || serde_json::from_str::<Parts<IgnoredAny>>(&text)?
+                .cells
+                .is_none()
+        {
             // Another tool's file.
             return Ok(());
         }
-        let suite = Suite::deserialize(&results)?;
+        let suite: Suite = serde_json::from_str(&text)?;
         anyhow::ensure!(suite.major <= suite::MAJOR, "a newer gauntlet wrote it");
-        match results.get("comparison") {
-            Some(comparison) => self.add_comparison(job, &Comparison::deserialize(comparison)?),
+        match serde_json::from_str::<Parts<Comparison>>(&text)?.comparison {
+            Some(comparison) => self.add_comparison(job, &comparison),
             None => self.add_suite(job, &suite),
         }
         Ok(())
@@ -174,12 +183,15 @@ impl<'a> Artifact<'a> {
                 .iter()
                 .filter(|run| matches!(run.outcome, New | Absent | Known | Passed));
             let runs = judged.count() as u64;
+            let mut alike = BTreeMap::new();
+            for run in failed() {
+                *alike.entry(run.broken.first()).or_insert(0) += 1;
+            }
             for run in failed() {
                 let Some(candidate) = self.run_mut(job, run.dir.as_deref()) else {
                     continue;
                 };
-                let alike = failed().filter(|other| other.broken.first() == run.broken.first());
-                let shown = alike.count() as u64;
+                let shown = alike[&run.broken.first()];
                 candidate.hits = Some(HitCount { shown, runs });
                 candidate.priority = Priority::New;
             }
@@ -312,8 +324,8 @@ fn list_alternatives(runs: &[&Candidate]) -> Vec<String> {
 }
 
 /// Finds the run directories, and the directories with a job's results, relative to `root`. Links are not followed.
-fn find_dirs(root: &Path) -> anyhow::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
-    let (mut runs, mut jobs) = (Vec::new(), Vec::new());
+fn find_dirs(root: &Path) -> anyhow::Result<(Vec<PathBuf>, BTreeSet<PathBuf>)> {
+    let (mut runs, mut jobs) = (Vec::new(), BTreeSet::new());
     let (mut pending, mut found) = (vec![PathBuf::new()], 0);
     while let Some(dir) = pending.pop() {
         let path = root.join(&dir);
@@ -333,10 +345,9 @@ fn find_dirs(root: &Path) -> anyhow::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
             }
         }
         if path.join(RESULTS).is_file() {
-            jobs.push(dir);
+            jobs.insert(dir);
         }
     }
     runs.retain(|dir| !run_dir::is_copied_link(&root.join(dir)));
-    jobs.sort();
     Ok((runs, jobs))
 }

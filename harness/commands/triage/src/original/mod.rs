@@ -4,12 +4,13 @@ mod artifact;
 
 use std::path::Path;
 
-use checker::history::read_text;
+use checker::history::limits;
 use checker::history::words::printable;
 use checker::verdict::{Judgement, Verdict};
 use hunter::sequence::Sequence;
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
+use runner::run::run_dir::if_readable;
 use runner::run::{archive, judging};
 use runner::system::console::{causes, errln};
 use runner::system::usage::usage;
@@ -137,8 +138,14 @@ impl Original {
 
     /// Reads a `plan.toml`, or a report that embeds one.
     fn from_file(path: &Path, name: String) -> anyhow::Result<Self> {
-        let text =
-            read_text(path).map_err(|error| usage(format!("cannot read {name}: {error}")))?;
+        let limit = if name.ends_with(".toml") {
+            limits::PLAN
+        } else {
+            limits::REPORT
+        };
+        let text = limit
+            .read_text(path)
+            .map_err(|error| usage(format!("cannot read {name}: {error}")))?;
         let plan = reports::plan_in(&text);
         if plan.is_none() && (text.trim_start().starts_with(['<', '{']) || !text.contains('=')) {
             return Err(usage(format!(
@@ -163,10 +170,10 @@ fn is_run(dir: &Path) -> bool {
 /// A run's stored verdict, updated with the current known-bug list.
 fn current_judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let today = || judging::judge(dir).map(|(judgement, _)| judgement);
-    let stored = judging::read_verdict(dir).or_else(|_| today())?;
+    let stored = if_readable(judging::read_verdict(dir))?.map_or_else(today, Ok)?;
     // A violation that was new at the time may be a known bug now, and a rerun would report it as known.
     if stored.new > 0
-        && let Ok(today) = today()
+        && let Some(today) = if_readable(today())?
         && today.verdict == stored.verdict
         && today.broken().next().is_some()
     {

@@ -12,7 +12,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{Folder, read_text, text_of};
+use checker::history::{Folder, read_text};
 use checker::linearizable;
 use checker::run::{About, ApiArea, Recorded, Run};
 use checker::verdict::{Finding, Guarantee, Judgement};
@@ -124,7 +124,7 @@ fn judge_with_story(
     } else {
         story::read(dir, &report, test.as_ref()).0
     };
-    story.add_segments(&report, &story::sealed_segments(folder));
+    story.add_segments(&report, &story::sealed_segments(folder)?);
     if let Some(test) = test {
         story.lead_with(test);
     }
@@ -141,12 +141,9 @@ pub type Evidence = Vec<(Guarantee, Finding)>;
 pub const EVIDENCE: &str = "evidence.json";
 
 fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
-    match folder.open(EVIDENCE) {
+    match folder.read_text(EVIDENCE) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        file => {
-            let text = file.and_then(text_of).context(EVIDENCE)?;
-            serde_json::from_str(&text).context(EVIDENCE)
-        }
+        text => serde_json::from_str(&text.context(EVIDENCE)?).context(EVIDENCE),
     }
 }
 
@@ -205,8 +202,7 @@ pub fn read_plan(dir: &Path) -> anyhow::Result<Plan> {
 fn plan_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Plan> {
     let path = dir.join("plan.toml");
     let text = folder
-        .open("plan.toml")
-        .and_then(text_of)
+        .read_text("plan.toml")
         .with_context(|| format!("cannot read {}", path.display()))?;
     Ok(Plan::from_toml(&path.display().to_string(), &text)?)
 }
@@ -307,10 +303,12 @@ fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
 pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
     let path = dir.join("verdict.json");
     let text = read_text(&path).with_context(|| {
-        format!(
-            "cannot read {}: run gauntlet check --write on the run directory first",
-            path.display()
-        )
+        let advice = if path.exists() {
+            ""
+        } else {
+            ": run gauntlet check --write on the run directory first"
+        };
+        format!("cannot read {}{advice}", path.display())
     })?;
     Judgement::read(text.as_bytes()).with_context(|| format!("{} is malformed", path.display()))
 }
@@ -345,7 +343,7 @@ pub fn render_report(
             judgement,
             dir: &dir.display().to_string(),
         };
-        let (mut story, sealed) = (Story::of(&report), story::sealed_segments(folder));
+        let (mut story, sealed) = (Story::of(&report), story::sealed_segments(folder)?);
         story.add_segments(&report, &sealed);
         let files = reports::MemberFiles::default();
         Ok(reports::html_with_segments(
@@ -379,8 +377,8 @@ fn write_pages(
         judgement,
         dir: &dir.display().to_string(),
     };
+    let sealed = story::sealed_segments(Folder::Dir(dir))?;
     let (mut story, files) = story::read(dir, &report, test.as_ref());
-    let sealed = story::sealed_segments(Folder::Dir(dir));
     story.add_segments(&report, &sealed);
     if typed {
         story.command = Some(reports::typed(plan));

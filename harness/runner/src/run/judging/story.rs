@@ -9,7 +9,7 @@ use reports::test_result::TestResult;
 use reports::{MemberFiles, Report, SealedSegments, Story};
 
 use super::member_files;
-use crate::run::segments::{kept, run_of, summaries};
+use crate::run::segments::{kept, read_summaries, run_of};
 
 /// Builds the summary of the run in `dir`, and reads the parts of the members' files that its report shows.
 pub(super) fn read(
@@ -45,15 +45,15 @@ pub(super) fn read(
 }
 
 /// The sealed segments of the run in `folder`, or of the run that it is a segment of.
-pub(super) fn sealed_segments(folder: Folder<'_>) -> SealedSegments {
+pub(super) fn sealed_segments(folder: Folder<'_>) -> anyhow::Result<SealedSegments> {
     let (folder, kept) = match folder {
         Folder::Dir(dir) => (Folder::Dir(run_of(dir).unwrap_or(dir)), kept(dir)),
         Folder::Files(_) => (folder, Vec::new()),
     };
-    SealedSegments {
-        summaries: summaries(folder),
+    Ok(SealedSegments {
+        summaries: read_summaries(folder)?,
         kept: kept.into_iter().map(|(number, _)| number).collect(),
-    }
+    })
 }
 
 /// An inspection replays the WAL in memory, so a report includes one only up to this size of a database.

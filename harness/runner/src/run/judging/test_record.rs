@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{FaultPhase, FaultRecord, Folder, ObservationRecord, text_of};
+use checker::history::{FaultPhase, FaultRecord, Folder, ObservationRecord};
 use checker::run::{About, Recorded, Run};
 use checker::verdict::Judgement;
 use reports::Report;
@@ -26,12 +26,9 @@ pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> 
 }
 
 pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>> {
-    match folder.open(TEST_RECORD) {
+    match folder.read_text(TEST_RECORD) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        file => {
-            let text = file.and_then(text_of).context(TEST_RECORD)?;
-            serde_json::from_str(&text).context(TEST_RECORD)
-        }
+        text => serde_json::from_str(&text.context(TEST_RECORD)?).context(TEST_RECORD),
     }
 }
 

@@ -4,7 +4,7 @@
 //! run directory.
 
 use std::fs;
-use std::io::{BufRead as _, BufWriter, ErrorKind, Read as _, Write as _};
+use std::io::{BufRead as _, BufWriter, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -17,7 +17,7 @@ use flate2::write::GzEncoder;
 use measure::SegmentSummary;
 use serde::{Deserialize, Serialize};
 
-use crate::run::run_dir::write_whole;
+use crate::run::run_dir::{if_readable, write_whole};
 use crate::system::usage::usage;
 
 pub const SEGMENTS_DIR: &str = "segments";
@@ -26,9 +26,6 @@ pub const SUMMARIES: &str = "segments.jsonl";
 /// The name of the file with a [`SegmentStart`], which is stored compressed.
 pub const START: &str = "start.json";
 pub(crate) const START_COMPRESSED: &str = "start.json.gz";
-
-const START_BYTES_MAX: u64 = 1 << 30;
-const SUMMARIES_BYTES_MAX: u64 = 256 << 20;
 
 /// What a segment inherits from the earlier ones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,19 +40,17 @@ pub(crate) struct SegmentStart {
 impl SegmentStart {
     /// `None` for the first segment, and for one whose predecessor was not checked.
     pub(crate) fn read(folder: Folder<'_>) -> anyhow::Result<Option<Self>> {
-        let file = match folder.open(START) {
+        let json = match folder.read_text(START) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            file => file,
+            json => {
+                json.map_err(|error| usage(format!("cannot read {START_COMPRESSED}: {error}")))?
+            }
         };
-        let damaged = |why| {
+        serde_json::from_str(&json).map_err(|error| {
             usage(format!(
-                "cannot read {START_COMPRESSED}: {why}; check an undamaged copy"
+                "cannot read {START_COMPRESSED}: {error}; check an undamaged copy"
             ))
-        };
-        let mut json = Vec::new();
-        file.and_then(|file| file.take(START_BYTES_MAX).read_to_end(&mut json))
-            .map_err(|error| damaged(error.to_string()))?;
-        serde_json::from_slice(&json).map_err(|error| damaged(error.to_string()))
+        })
     }
 
     pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
@@ -94,10 +89,27 @@ pub fn kept(run: &Path) -> Vec<(u32, PathBuf)> {
 }
 
 /// The summaries of all sealed segments that were checked. A line that a crash truncated is ignored.
+/// Fails if the file exceeds its size limit.
+pub(crate) fn read_summaries(folder: Folder<'_>) -> anyhow::Result<Vec<SegmentSummary>> {
+    let mut all = Vec::new();
+    let read = folder.open(SUMMARIES).and_then(|file| {
+        let mut lines = file.lines();
+        for line in lines.by_ref() {
+            let Ok(summary) = serde_json::from_str(&line?) else {
+                break;
+            };
+            all.push(summary);
+        }
+        // The error for a long line follows that line.
+        lines.next().transpose()
+    });
+    if_readable(read.with_context(|| format!("cannot read {SUMMARIES}")))?;
+    Ok(all)
+}
+
+/// The summaries of all sealed segments that were checked, or none if their file exceeds its size limit.
 pub fn summaries(folder: Folder<'_>) -> Vec<SegmentSummary> {
-    let file = folder.open(SUMMARIES).into_iter();
-    let lines = file.flat_map(|file| file.take(SUMMARIES_BYTES_MAX).lines());
-    Vec::from_iter(lines.map_while(|line| serde_json::from_str(&line.ok()?).ok()))
+    read_summaries(folder).unwrap_or_default()
 }
 
 /// A clause on the verdicts of an interrupted run's sealed segments. Empty if it has none.

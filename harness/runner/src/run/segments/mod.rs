@@ -16,7 +16,9 @@ use tokio::sync::Mutex;
 use tracing::debug;
 
 pub use self::files::{SEGMENTS_DIR, START, SUMMARIES, kept, run_of, summaries};
-pub(crate) use self::files::{START_COMPRESSED, SegmentStart, describe_sealed, promote_failed};
+pub(crate) use self::files::{
+    START_COMPRESSED, SegmentStart, describe_sealed, promote_failed, read_summaries,
+};
 use self::policy::OpenSegment;
 pub(crate) use self::policy::{Moment, Policy};
 use self::worker::Worker;

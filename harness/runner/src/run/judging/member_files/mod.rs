@@ -8,6 +8,7 @@ mod stacks;
 use std::io::{BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
+use checker::history::limits::LOG;
 use checker::history::{Folder, Response};
 use checker::run::Run;
 use reports::inspection::Inspection;
@@ -21,7 +22,6 @@ use crate::cluster::open_log;
 
 /// The limit on the log entries of all members together.
 const LOG_BYTES_MAX: usize = 4_000_000;
-const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// Reads the logs and goroutine dumps in the run directory `dir`. Files that cannot be read are skipped.
 /// Long logs are reduced to the entries around `finding_times`.
@@ -68,18 +68,21 @@ fn member_dirs(dir: &Path) -> Vec<(String, PathBuf)> {
     dirs
 }
 
-/// The lines of a regular file. The directory may be untrusted, and reading a pipe or a device might never finish.
+/// The last lines of a regular file. The directory may be untrusted, and reading a pipe or a device might never finish.
 fn file_lines(path: &Path) -> impl Iterator<Item = String> + use<> {
     let regular = path.symlink_metadata().ok().filter(|file| file.is_file());
-    let file = regular.and_then(|file| Some(open_log(path, 0).ok()?.take(file.len())));
+    let file = regular.and_then(|file| {
+        let from = file.len().saturating_sub(LOG.bytes);
+        Some(open_log(path, from).ok()?.take(file.len() - from))
+    });
     file.map(BufReader::new).into_iter().flat_map(lines)
 }
 
-/// Splits text into lines, each truncated to [`LINE_BYTES_MAX`].
+/// Splits text into lines, each truncated to the limit of [`LOG`].
 fn lines(mut reader: impl BufRead) -> impl Iterator<Item = String> {
     std::iter::from_fn(move || {
         let mut line = Vec::new();
-        let mut start = reader.by_ref().take(LINE_BYTES_MAX);
+        let mut start = reader.by_ref().take(LOG.line_bytes);
         start.read_until(b'\n', &mut line).ok()?;
         if *line.last()? != b'\n' {
             reader.skip_until(b'\n').ok()?;
@@ -111,7 +114,7 @@ mod tests {
         std::fs::write(&log, "x".repeat(100_000) + "\n\nlast").unwrap();
         std::os::unix::fs::symlink(&log, &link).unwrap();
         let lengths = Vec::from_iter(file_lines(&log).map(|line| line.len() as u64));
-        assert_eq!(lengths, [LINE_BYTES_MAX, 0, 4]);
+        assert_eq!(lengths, [LOG.line_bytes, 0, 4]);
         assert_eq!(file_lines(&link).count(), 0);
     }
 }

@@ -3,10 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use checker::history::limits::LOG_START_BYTES;
 use reports::{StackFrame, StackGroup};
 
-/// The limit on the text that is read from a dump.
-const DUMP_BYTES_MAX: usize = 64 << 20;
 const GROUPS_MAX: usize = 50;
 const FRAMES_MAX: usize = 24;
 
@@ -16,7 +15,7 @@ pub(super) fn group(member: &str, dump: impl Iterator<Item = String>) -> Vec<Sta
     let mut bytes = 0;
     let mut lines = dump.take_while(|line| {
         bytes += line.len() + 1;
-        bytes <= DUMP_BYTES_MAX
+        bytes as u64 <= LOG_START_BYTES
     });
     let mut counts = BTreeMap::new();
     while let Some(state) = lines.find_map(|line| parse_state(&line)) {
