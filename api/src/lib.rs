@@ -6,8 +6,9 @@
 //! - [`errors`] lists the errors that prove, or only claim, that a request had no effect.
 //! - [`revisions`] defines what the revision in a response header means, and for which responses it
 //!   orders the request relative to writes.
+//! - [`flags`] and [`release`] parse a member's flags and version.
 //!
-//! The last two are plain tables that cite etcd's source. With `default-features = false` the crate has
+//! The last four are plain data that cite etcd's source. With `default-features = false` the crate has
 //! only these and no dependencies, so a checker can use them without building a gRPC stack.
 
 #![forbid(unsafe_code)]
@@ -15,6 +16,8 @@
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod errors;
+pub mod flags;
 #[cfg(feature = "grpc")]
 pub mod pb;
+pub mod release;
 pub mod revisions;

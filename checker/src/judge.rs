@@ -19,7 +19,7 @@ use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug};
 use crate::linearizable::{self, LeftOut, OrderStep};
-use crate::run::{OperationId, Run};
+use crate::run::{OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{
     CheckReport, Exit, Finding, Guarantee, Judgement, Verdict, truncate_findings,
@@ -54,8 +54,8 @@ pub struct Options<'a> {
 /// If a stream is truncated, no check holds, because the missing part may contain a violation.
 pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     let bounds = linearizable::Options {
-        foreign_compactions: run.about.foreign_compactions,
-        partial: run.about.partial,
+        foreign_compactions: !run.applies(OptionalRule::CompactedErrors),
+        partial: !run.applies(OptionalRule::KeyValueFields),
         differences: run.about.differences,
         ..options.linearizable
     };
@@ -79,6 +79,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     checks.sort_by_key(|check| check.guarantee);
 
     for check in &mut checks {
+        check.coverage.rules_off = run.rules_off(check.guarantee);
         if check.verdict == Verdict::NotRun
             && options.tests.contains(&check.guarantee)
             && !run.is_tested_elsewhere(check.guarantee)

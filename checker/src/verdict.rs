@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::coverage::{Cases, Coverage};
+pub use self::coverage::{Cases, Coverage, RuleOff};
 pub use self::finding_kind::FindingKind;
 pub use self::guarantee::Guarantee;
 use crate::history::{EventKind, OperationId, is_default};

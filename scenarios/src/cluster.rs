@@ -184,6 +184,14 @@ pub(crate) fn members(members: u32) -> Result<(), String> {
 /// The variables of etcd that do not correspond to a flag.
 pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD_UNSUPPORTED_ARCH"];
 
+impl ClusterPlan {
+    /// Whether a variable stands for a flag of etcd. Only plans of old releases of gauntlet have such variables.
+    pub fn has_flag_variables(&self) -> bool {
+        let mut names = self.env.iter().filter_map(|entry| entry.split('=').next());
+        names.any(|name| name.starts_with("ETCD_") && !ETCD_VARIABLES.contains(&name))
+    }
+}
+
 /// The values of `ETCD_VERIFY` that enable etcd's assertions.
 const VERIFY_VALUES: [&str; 4] = ["all", "assert", "lock", "storage_wal"];
 

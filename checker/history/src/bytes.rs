@@ -37,6 +37,32 @@ impl Bytes {
         self.0.is_none()
     }
 
+    /// Stands for a value that must not be recorded. It has the value's `hash` and length: `#00c0ffee00c0ffee:512`.
+    pub fn redacted(&self, hash: u64) -> Self {
+        Self::from(format!("#{hash:016x}:{}", self.as_slice().len()))
+    }
+
+    /// An upper bound on the length of the value that was sent, which may have been [redacted](Self::redacted). Before
+    /// format 1.10, a redacted value has no length, and counts as larger than any request.
+    pub fn len_max(&self) -> usize {
+        const UNKNOWN: usize = 1 << 31;
+        let bytes = self.as_slice();
+        let length = match bytes.split_at_checked(17) {
+            Some(([b'#', hash @ ..], rest)) if hash.iter().all(u8::is_ascii_hexdigit) => match rest
+            {
+                [] => Some(UNKNOWN),
+                [b':', digits @ ..] => str::from_utf8(digits)
+                    .ok()
+                    .and_then(|text| text.parse().ok()),
+                _ => None,
+            },
+            _ => None,
+        };
+        length
+            .map_or(0, |length: usize| length.min(UNKNOWN))
+            .max(bytes.len())
+    }
+
     /// The range end for all keys with this prefix, as etcd clients compute it: the last byte below 0xff is
     /// incremented. If there is no such byte, the result is `\0` (unbounded).
     pub fn prefix_end(&self) -> Self {
@@ -246,6 +272,17 @@ pub(crate) mod id_string {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_redacted_value_keeps_its_length() {
+        let value = Bytes::from("v".repeat(5_000));
+        assert_eq!(
+            (value.len_max(), value.redacted(7).len_max()),
+            (5_000, 5_000)
+        );
+        assert_eq!(Bytes::from("#not-a-hash-at-all:9000").len_max(), 23);
+        assert!(Bytes::from("#00c0ffee00c0ffee").len_max() > 1 << 30);
+    }
 
     #[test]
     fn utf8_is_serialized_as_text_and_other_bytes_as_base64() {

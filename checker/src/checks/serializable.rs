@@ -11,11 +11,11 @@ use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, timestamp};
 use crate::history::{Request, Response};
 use crate::model::is_serializable;
-use crate::run::{Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    if run.shares_cluster() {
+    if !run.applies(OptionalRule::LocalReads) {
         return CheckResult::NotRun("members of a running cluster may restart unobserved");
     }
     let mut changes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();

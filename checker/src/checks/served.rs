@@ -49,6 +49,14 @@ impl ServedSeconds {
         Self(seconds)
     }
 
+    /// The time by which `count` whole seconds after `from` have a successful response.
+    pub(super) fn after(&self, from: u64, count: u64) -> Option<u64> {
+        let first = self
+            .0
+            .partition_point(|second| *second < from.div_ceil(SECOND));
+        Some((self.0.get(first + count as usize - 1)? + 1) * SECOND)
+    }
+
     /// The number of whole seconds between two times that have a successful response.
     pub(super) fn between(&self, from: u64, until: u64) -> u64 {
         let before = |end: u64| self.0.partition_point(|second| *second < end) as u64;

@@ -41,7 +41,7 @@ pub struct Conformance {
     /// The version with which members first start; empty if the store is not etcd.
     /// [`About::releases`](super::About::releases) has later ones.
     pub release: String,
-    /// Every flag that the plan passes to any member at any time, besides gauntlet's own.
+    /// The flags that the plan passes to every member, besides gauntlet's own.
     pub flags: Vec<String>,
     /// Whether a user's command or environment may configure the members beyond [`Self::flags`].
     pub has_own_command: bool,
@@ -57,14 +57,6 @@ impl Conformance {
             areas: ApiArea::ALL.to_vec(),
             ..Self::default()
         }
-    }
-
-    /// Whether a member may run with a flag that contains one of these words. Always true if its settings are unknown.
-    pub(crate) fn may_have_flag(&self, words: &[&str]) -> bool {
-        let is_passed = |word: &&str| self.flags.iter().any(|flag| flag.contains(word));
-        self.has_own_command
-            || self.release.is_empty()
-            || words.iter().chain(&["config-file"]).any(is_passed)
     }
 
     pub fn covers(&self, area: ApiArea) -> bool {

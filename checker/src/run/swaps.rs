@@ -6,16 +6,6 @@ use super::Run;
 use crate::history::{FaultAction, FaultPhase, FaultRecord, ProcessEventKind};
 
 impl Run<'_> {
-    /// Whether any member ever ran an etcd release that starts with `prefix`, such as `3.4.`.
-    pub(crate) fn has_release(&self, prefix: &str) -> bool {
-        self.conformance.release.starts_with(prefix)
-            || self
-                .about
-                .releases
-                .iter()
-                .any(|process| process.release.starts_with(prefix))
-    }
-
     /// For each `swap` step that changed members' binary, whether the new binary ever ran: on one of those members, or
     /// on a member that joined later.
     pub fn swaps(&self) -> BTreeMap<usize, bool> {

@@ -6,7 +6,7 @@ use std::fmt;
 use super::epochs::Epoch;
 use super::{Change, Register, Window};
 use crate::history::{MaintenanceRequest, Request, Response};
-use crate::run::{ApiArea, Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::segments::{REMEMBERED, Selection};
 
 /// A quarter of etcd's default quota. A database that Status never reports above this size was never full.
@@ -125,9 +125,10 @@ impl Alarms {
                 }
             }
         }
+        let is_exact = run.applies(OptionalRule::AlarmDetails);
         for (alarm, mut changes) in changes {
             changes.push(Change::initial(false));
-            if !run.conformance.covers(ApiArea::Alarms) {
+            if !is_exact {
                 // Such a store may clear all alarms at once.
                 changes.extend_from_slice(&clears);
             }
@@ -139,8 +140,7 @@ impl Alarms {
     /// A member raises NOSPACE at its quota (`quotaAlarmer.check` in v3rpc/quota.go), and CORRUPT only if a flag
     /// enables hash checks (`triggerCorruptAlarm` in etcdserver/corrupt.go).
     fn without_requests(run: &Run<'_>, epoch: &Epoch) -> Self {
-        let may_have_flag = |words: &[&str]| run.conformance.may_have_flag(words);
-        let is_unknown = run.about.differences.initial_data || epoch.start() > 0;
+        let is_restored = epoch.start() > 0;
         let (mut largest, mut last_status) = (0, 0);
         for op in run.all_ops().filter(|op| op.client.is_none()) {
             if let Some(Response::Status(status)) = op.response() {
@@ -149,9 +149,8 @@ impl Alarms {
             }
         }
         let may_fill =
-            is_unknown || largest > FAR_FROM_FULL || may_have_flag(&["quota-backend-bytes"]);
-        let has_checks =
-            is_unknown || may_have_flag(&["corrupt-check", "hash-check", "HashCheck", "AllAlpha"]);
+            is_restored || largest > FAR_FROM_FULL || !run.applies(OptionalRule::CauselessNoSpace);
+        let has_checks = is_restored || !run.applies(OptionalRule::CauselessCorrupt);
         Self {
             is_active: BTreeMap::new(),
             may_fill_from: if may_fill {

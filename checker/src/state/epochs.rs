@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::history::{FaultAction, FaultPhase, FaultRecord, Phase, Record, Request};
-use crate::run::{Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 
 /// The first minor version of the run directory in which hunts and `gauntlet test` record Cluster and Alarm calls.
 const RECORDED_SINCE: u32 = 9;
@@ -67,7 +67,7 @@ impl Epoch {
 
 /// The time from which Cluster and Alarm calls may be missing from the records.
 fn recorded_until(run: &Run<'_>) -> u64 {
-    if run.shares_cluster() {
+    if !run.applies(OptionalRule::MemberChanges) {
         return 0;
     }
     let traffic = run.phase_at(Phase::Traffic).unwrap_or(0);

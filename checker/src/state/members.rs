@@ -12,7 +12,7 @@ use super::epochs::Epoch;
 use super::leaders::Leaders;
 use super::{Change, Register, Window};
 use crate::history::{ClusterRequest, Member, MemberInfo, Request, Response};
-use crate::run::{ApiArea, Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Presence {
@@ -291,7 +291,7 @@ impl<'a> Builder<'a> {
             self.drafts
                 .insert(founder.id, Draft::founder(founder.learner));
         }
-        if !run.conformance.covers(ApiArea::Members) {
+        if !run.applies(OptionalRule::MemberDetails) {
             // Such a store may have members that the harness did not start.
             for member in ops.iter().find_map(|op| listed(op)).unwrap_or_default() {
                 self.drafts

@@ -13,6 +13,24 @@ pub struct Coverage {
     pub judged: Vec<Cases>,
     #[serde(skip_serializing_if = "is_default")]
     pub not_judged: Vec<Cases>,
+    /// Empty in verdicts of format 1.9 and older.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rules_off: Vec<RuleOff>,
+}
+
+/// A rule that the store or its configuration turned off.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RuleOff {
+    pub rule: String,
+    pub why: String,
+}
+
+impl RuleOff {
+    pub fn new(rule: &str, why: &str) -> Self {
+        let (rule, why) = (rule.to_owned(), why.to_owned());
+        Self { rule, why }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +57,11 @@ impl Coverage {
         /// Reasons may name members or steps, of which a long run has any number.
         const REASONS_MAX: usize = 50;
         let own = std::mem::replace(self, earlier.clone());
+        for off in own.rules_off {
+            if self.rules_off.iter().all(|known| known.rule != off.rule) {
+                self.rules_off.push(off);
+            }
+        }
         for Cases { count, what, .. } in &own.judged {
             self.add_judged(*count as usize, what);
         }

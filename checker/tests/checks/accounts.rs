@@ -431,3 +431,76 @@ fn a_bare_hash_may_stand_for_an_equivalent_password() {
         assert_eq!(kinds(|sim| send(sim, "alice", login, End::Ok)), expected);
     }
 }
+
+#[test]
+fn a_compaction_needs_the_root_role_on_every_release_with_the_fix() {
+    for (releases, expected) in [
+        (["3.4.42", "3.5.28", "3.8.0-alpha.0", "9.0.0"], "not-root"),
+        (["3.4.41", "3.5.27", "3.6.8", ""], ""),
+    ] {
+        for release in releases {
+            let mut sim = cluster();
+            sim.client(
+                "m2",
+                Some("alice"),
+                testkit::cluster::put("a", "v"),
+                &[],
+                End::Ok,
+            );
+            let (request, header) = (
+                Request::Compact {
+                    revision: 1,
+                    physical: false,
+                },
+                sim.header("m2"),
+            );
+            respond(&mut sim, "alice", request, Response::Compact { header });
+            let (records, mut conformance) = (sim.records(), Conformance::full());
+            conformance.release = release.into();
+            assert_eq!(
+                kinds_in(&records, conformance.clone()),
+                expected,
+                "{release}"
+            );
+
+            let mut run = Run::of(&records, About::default());
+            run.conformance = conformance;
+            let checks = checker::judge::judge(&mut run, &Default::default()).checks;
+            let mut off = checks.iter().flat_map(|check| &check.coverage.rules_off);
+            assert_eq!(
+                off.any(|off| off.rule.contains("need the root role")),
+                expected.is_empty()
+            );
+        }
+    }
+}
+
+#[test]
+fn an_anonymous_lease_query_may_be_overtaken_by_enabling_auth() {
+    let outdated = End::Error((3, "etcdserver: revision of auth store is old"));
+    for (is_synced, omit_keys, expected) in [
+        (false, false, ""),
+        (true, false, "auth-rejected"),
+        (false, true, "auth-rejected"),
+    ] {
+        let found = kinds(|sim| {
+            if is_synced {
+                sim.client(
+                    "m2",
+                    Some("alice"),
+                    testkit::cluster::put("a", "v"),
+                    &[],
+                    End::Ok,
+                );
+            }
+            sim.client(
+                "m2",
+                None,
+                Request::LeaseTimeToLive { id: 7, omit_keys },
+                &[],
+                outdated,
+            );
+        });
+        assert_eq!(found, expected);
+    }
+}

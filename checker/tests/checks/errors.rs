@@ -272,3 +272,13 @@ fn kinds_of_request_that_never_succeeded_are_counted() {
     let counts = Run::of(&records, About::default()).never_succeeded();
     assert_eq!(Vec::from_iter(counts), [("range", 2)]);
 }
+
+#[test]
+fn a_redacted_value_is_as_large_as_the_original() {
+    for (length, is_valid) in [(1_700_000, true), (1_000, false)] {
+        let value = checker::history::Bytes::from("v".repeat(length)).redacted(7);
+        let put = json!({"op": "put", "key": "k", "value": value});
+        let too_large = End::Error((3, "etcdserver: request is too large"));
+        assert_eq!(holds(|sim| send(sim, &put, too_large)), is_valid);
+    }
+}

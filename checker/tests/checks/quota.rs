@@ -163,6 +163,21 @@ fn member_over_its_quota_must_reject_puts_even_without_an_alarm() {
     assert_eq!(judged(filled(99, 120), Some(100)).verdict, NotRun);
     assert_eq!(judged(filled(100, 50), Some(100)).verdict, NotRun);
 
+    let mut sim = Sim::new();
+    size(&mut sim, 100);
+    let (name, lease) = ("n".into(), 1);
+    let lock = Request::Lock(LockRequest::Lock { name, lease });
+    answered(&mut sim, lock, Response::Lock(Box::default()));
+    size(&mut sim, 100);
+    let (records, mut about) = (sim.finish(), About::default());
+    about.quota = Some(100);
+    let mut run = Run::of(&records, about);
+    run.conformance = Conformance::full();
+    says(
+        &checker::checks::one(&run, Quota).unwrap(),
+        &["accepted a lock", "over the quota"],
+    );
+
     // A defragmentation freed space, which was then used up again.
     let mut sim = Sim::new();
     size(&mut sim, 100);

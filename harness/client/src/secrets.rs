@@ -1,4 +1,5 @@
-//! Redacts values and passwords by replacing them with hashes, which preserves equality.
+//! Redacts values and passwords by replacing them with hashes, which preserves equality. A value keeps its length, on
+//! which etcd's limits and the checker's deadlines depend.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -30,19 +31,18 @@ impl Secrets {
         }
     }
 
-    fn hash(&self, secret: &[u8]) -> String {
+    fn hash(&self, secret: &[u8]) -> u64 {
         let hash = Sha256::new()
             .chain_update(self.salt.to_be_bytes())
             .chain_update(secret)
             .finalize();
-        let prefix = u64::from_be_bytes(std::array::from_fn(|index| hash[index]));
-        format!("#{prefix:016x}")
+        u64::from_be_bytes(std::array::from_fn(|index| hash[index]))
     }
 
     /// Labels a password. bcrypt reads 72 bytes and repeats shorter passwords with NUL as the separator, so different
     /// passwords can be equivalent. These get a bare hash, which the checker does not compare.
     fn password(&self, password: &str) -> String {
-        let hash = self.hash(password.as_bytes());
+        let hash = format!("#{:016x}", self.hash(password.as_bytes()));
         if password.len() > DISTINCT_PASSWORD_BYTES_MAX || password.contains('\0') {
             hash
         } else {
@@ -52,7 +52,7 @@ impl Secrets {
 
     fn value(&self, value: &mut Bytes) {
         if !self.keep_values && !value.is_empty() {
-            *value = Bytes::from(self.hash(value.as_slice()));
+            *value = value.redacted(self.hash(value.as_slice()));
         }
     }
 

@@ -10,7 +10,7 @@ use crate::checks::at_rest::{FinalRead, FinalReads, StatusRounds, UNREAD_AT_BOUN
 use crate::checks::findings::Findings;
 use crate::history::words::{and, timestamp, verb};
 use crate::history::{Asked, MaintenanceRequest, Outcome, Purpose, Request, Response};
-use crate::run::{Roster, Run, error_text};
+use crate::run::{OptionalRule, Roster, Run, error_text};
 
 /// If two members have equal key-values, a difference in their hashes is a violation only if it was seen twice, at
 /// least this long apart. A compaction that is still deleting revisions changes hashes temporarily.
@@ -44,7 +44,7 @@ pub(super) fn compare(
     {
         last.insert(hash.member, *hash);
     }
-    if run.about.foreign_compactions {
+    if !run.applies(OptionalRule::FinalCompactions) {
         // An automatic compaction can be applied between the Status rounds and two members' hashes.
         let why = "auto-compaction is enabled";
         findings.not_judged(last.len(), "compact revision", why);

@@ -16,7 +16,7 @@ use super::at_rest::{FinalReads, SettledMember, StatusRounds, UNREAD_AT_BOUNDARY
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{and, count, ms, timestamp, verb};
 use crate::history::{Phase, Purpose, Response};
-use crate::run::Run;
+use crate::run::{OptionalRule, Run};
 use crate::verdict::{Finding, FindingKind};
 
 /// The sentence that is added to a finding if members disagree and no group of them is the largest.
@@ -52,14 +52,14 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             contents.serializable.len() > 1 && contents.serializable.contains_key(member)
         });
         findings.not_judged(members.len() - compared.len(), "member", UNREAD_AT_BOUNDARY);
-    } else if run.shares_cluster() {
+    } else if !run.applies(OptionalRule::FinalRevisions) {
         let why = "the cluster may have other writers";
         findings.not_judged(members.len(), "final revision", why);
     } else {
         revisions(&quiet, &mut findings);
     }
     downgrades(&quiet, &mut findings);
-    if run.about.no_hashes {
+    if !run.applies(OptionalRule::FinalHashes) {
         findings.not_judged(members.len(), "hash value", "the store has no HashKV");
     } else {
         hash::compare(run, &roster, &quiet, &contents, &mut findings);

@@ -16,14 +16,14 @@ use self::validation::Limits;
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{self, Detail, count, timestamp};
 use crate::history::{Request, Service};
-use crate::run::{ApiArea, Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 use crate::verdict::{Finding, FindingKind, Kind};
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    if !run.conformance.covers(ApiArea::Errors) {
+    if !run.applies(OptionalRule::InvalidRequests) {
         return CheckResult::NotRun("the store is not declared to reject requests as etcd does");
     }
-    let limits = Limits::of(&run.conformance);
+    let limits = Limits::of(run);
     let mut violations = Violations::default();
     let (mut responses, mut errors, mut plausible) = (0, 0, Vec::new());
     for op in run.unjudged_ops().filter(|op| is_single_request(op)) {

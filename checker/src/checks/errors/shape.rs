@@ -3,7 +3,7 @@
 
 use super::Violations;
 use crate::history::{MaintenanceRequest, Request, Response};
-use crate::run::{ApiArea, Run};
+use crate::run::{OptionalRule, Run};
 
 pub(super) fn defect(
     run: &Run<'_>,
@@ -14,7 +14,7 @@ pub(super) fn defect(
         // `leaseTimeToLive` in `etcdserver/v3_server.go`.
         (Request::LeaseTimeToLive { omit_keys, .. }, Response::LeaseTimeToLive { keys, .. }) => {
             let is_wrong =
-                *omit_keys && !keys.is_empty() && run.conformance.covers(ApiArea::Leases);
+                *omit_keys && !keys.is_empty() && run.applies(OptionalRule::UnrequestedKeys);
             return is_wrong.then_some("keys that it did not ask for");
         }
         (Request::LeaseTimeToLive { .. }, _) => false,

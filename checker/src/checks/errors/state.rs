@@ -8,7 +8,7 @@ use crate::checks::converges::diverged_members;
 use crate::checks::single_history::has_single_history;
 use crate::history::{FaultAction, Request};
 use crate::model::is_serializable;
-use crate::run::{Op, Run, StoreDifferences, deletes};
+use crate::run::{Op, OptionalRule, Run, deletes};
 use crate::state::Window;
 use crate::state::keys::{Compactions, KeyPresence};
 
@@ -61,8 +61,7 @@ fn is_state_known(run: &Run<'_>) -> bool {
         )
     });
     !is_replaced
-        && !run.shares_cluster()
-        && run.about.differences == StoreDifferences::default()
+        && run.applies(OptionalRule::KeyErrors)
         && has_single_history(run, &diverged_members(run))
 }
 

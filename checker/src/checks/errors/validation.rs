@@ -5,7 +5,7 @@ use std::ops::{RangeBounds as _, RangeInclusive};
 
 use crate::history::{Bytes, DeleteRequest, PutRequest, Request, TxnOp, TxnRequest};
 use crate::model::bounds;
-use crate::run::{Conformance, Op};
+use crate::run::{Op, OptionalRule, Run};
 
 /// etcd's default `--max-txn-ops`.
 const DEFAULT_TXN_OPS: usize = 128;
@@ -22,29 +22,23 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    pub(super) fn of(conformance: &Conformance) -> Self {
-        let limit = |name: &str, default: usize| {
-            if conformance.has_own_command {
-                return UNKNOWN_LIMIT;
-            }
-            flag_values(&conformance.flags, name).unwrap_or(default..=default)
+    pub(super) fn of(run: &Run<'_>) -> Self {
+        let (flags, is_known) = (run.flags(), run.applies(OptionalRule::RequestLimits));
+        let limit = |name, default| {
+            let limit = if flags.has(name) {
+                flags.number(name)
+            } else {
+                Some(default)
+            };
+            limit
+                .filter(|_| is_known)
+                .map_or(UNKNOWN_LIMIT, |limit| limit..=limit)
         };
         Self {
             txn_ops: limit("max-txn-ops", DEFAULT_TXN_OPS),
             min_request_bytes: *limit("max-request-bytes", DEFAULT_REQUEST_BYTES).start(),
         }
     }
-}
-
-/// The span of a flag's values. It is unbounded if a value is not a plain number, or may be in a configuration file.
-fn flag_values(flags: &[String], name: &str) -> Option<RangeInclusive<usize>> {
-    let spans = flags.iter().filter_map(|flag| {
-        let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
-        let key = key.trim_start_matches('-');
-        (key == name || key == "config-file")
-            .then(|| value.parse().map_or(UNKNOWN_LIMIT, |value| value..=value))
-    });
-    spans.reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -223,7 +217,7 @@ fn max_bytes(op: &Op<'_>) -> Option<usize> {
 }
 
 fn message_bytes(first: &Bytes, second: &Bytes) -> usize {
-    MESSAGE_BYTES + first.as_slice().len() + second.as_slice().len()
+    MESSAGE_BYTES + first.as_slice().len() + second.len_max()
 }
 
 /// A comparison's operand is recorded only if it fits the target, so a transaction with comparisons has no bound.

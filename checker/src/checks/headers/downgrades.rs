@@ -4,8 +4,9 @@
 //! `version.Manager`. From 3.6, a cancellation reports success even if it failed.
 
 use api::errors::{is_downgrade_in_progress, is_no_downgrade};
+use api::release::Release;
 
-use super::status::{MinorVersion, minor_version, releases};
+use super::status::releases;
 use super::violations::{Rule, Violations};
 use super::{DataState, failed_with, follows_recorded_changes};
 use crate::history::MaintenanceRequest::{DowngradeCancel, DowngradeEnable, DowngradeValidate};
@@ -33,7 +34,7 @@ const VERSION: Rule = Rule::new(
 
 pub(super) fn check(run: &Run<'_>, data: DataState, violations: &mut Violations) {
     let (targets, is_recorded) = (targets(run, data), follows_recorded_changes(run));
-    let newest = releases(run).into_iter().filter_map(minor_version).max();
+    let newest = releases(run).pop_last().map(Release::branch);
     for op in run
         .ops
         .iter()
@@ -64,6 +65,10 @@ pub(super) fn check(run: &Run<'_>, data: DataState, violations: &mut Violations)
     }
 }
 
+fn minor_version(version: &str) -> Option<Release> {
+    Release::parse(version).map(Release::branch)
+}
+
 fn target<'a>(op: &Op<'a>) -> Option<&'a str> {
     match op.request {
         Request::Maintenance(DowngradeValidate { version } | DowngradeEnable { version }) => {
@@ -74,7 +79,7 @@ fn target<'a>(op: &Op<'a>) -> Option<&'a str> {
 }
 
 /// The target of the downgrade in progress, if any.
-fn targets(run: &Run<'_>, data: DataState) -> Register<Option<MinorVersion>> {
+fn targets(run: &Run<'_>, data: DataState) -> Register<Option<Release>> {
     let may_end = |from| Change::possible(None, from, u64::MAX);
     let ops = run.all_ops().filter(|op| op.class != Class::Definite);
     let requested = ops.filter_map(|op| match op.request {
@@ -102,18 +107,13 @@ fn targets(run: &Run<'_>, data: DataState) -> Register<Option<MinorVersion>> {
         .collect()
 }
 
-fn check_progress(
-    op: &Op<'_>,
-    targets: &Register<Option<MinorVersion>>,
-    violations: &mut Violations,
-) {
+fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, violations: &mut Violations) {
     let window = Window::linearizable(op);
     let at = window.until;
     if let Some(Response::Status(status)) = op.response() {
         let reported = &status.downgrade_to;
-        let is_reported = |target: &Option<_>| {
-            target.is_some_and(|(major, minor)| *reported == format!("{major}.{minor}.0"))
-        };
+        let is_reported =
+            |target: &Option<Release>| target.is_some_and(|target| *reported == target.to_string());
         if !reported.is_empty() && !targets.may(Window::between(0, at), is_reported) {
             violations.wrong(
                 TARGET,

@@ -11,7 +11,7 @@ use api::errors::{is_compacted, is_future_revision};
 use super::violations::{Rule, Violations};
 use super::{DataState, failed_with, follows_recorded_changes, revisions};
 use crate::history::{HashKvResponse, MaintenanceRequest, Request, Response};
-use crate::run::{Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::segments::REMEMBERED;
 use crate::state::counters::{Epoch, HighWater, Process, Reading};
 use crate::verdict::FindingKind::Maintenance;
@@ -48,8 +48,8 @@ pub(super) fn check(
 ) {
     let requests = Vec::from_iter(run.ops.iter().filter_map(|op| Some((op, requested(op)?))));
     let (compactions, is_recorded) = (Compactions::of(run), follows_recorded_changes(run));
-    let known_compactions =
-        |op: &Op<'_>| (is_recorded(op) && !run.about.foreign_compactions).then_some(&compactions);
+    let applies = run.applies(OptionalRule::HashCompactions);
+    let known_compactions = |op: &Op<'_>| (applies && is_recorded(op)).then_some(&compactions);
     for &(op, wanted) in &requests {
         let (at, compactions) = (op.ret.unwrap_or(u64::MAX), known_compactions(op));
         if let Some(Response::HashKv(hash)) = op.response() {

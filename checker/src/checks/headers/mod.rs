@@ -18,7 +18,7 @@ use self::violations::Violations;
 use super::findings::{CheckResult, Findings};
 use crate::history::words::count;
 use crate::history::{ClientEventKind, ErrorOrigin, Outcome, Phase, UnmodelledEffect};
-use crate::run::{ApiArea, Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 use crate::state::counters::Epoch;
 use crate::verdict::{CheckReport, Guarantee, Verdict};
 
@@ -65,15 +65,14 @@ pub(crate) fn discount_wrong_data(run: &Run<'_>, reports: &mut [CheckReport], se
 }
 
 fn judge_given(run: &Run<'_>, data: DataState) -> CheckResult {
-    if run.shares_cluster() {
-        return CheckResult::NotRun("members of a running cluster may restart unobserved");
-    }
-    let has_headers = run.conformance.covers(ApiArea::Headers);
-    let has_status = run.conformance.covers(ApiArea::Status);
+    let has_headers = run.applies(OptionalRule::HeaderFields);
+    let has_status = run.applies(OptionalRule::StatusFields);
     if !has_headers && !has_status {
-        return CheckResult::NotRun(
-            "the store is not declared to fill in headers and Status as etcd does",
-        );
+        return CheckResult::NotRun(if run.shares_cluster() {
+            "members of a running cluster may restart unobserved"
+        } else {
+            "the store is not declared to fill in headers and Status as etcd does"
+        });
     }
     let (mut findings, mut violations) = (Findings::default(), Violations::new(run));
     let (epochs, skipped) = Epoch::all(run);
@@ -128,7 +127,7 @@ fn judge_given(run: &Run<'_>, data: DataState) -> CheckResult {
 /// Counts the revisions that cannot be fully judged, and returns whether any can.
 fn count_revisions(run: &Run<'_>, data: DataState, number: usize, findings: &mut Findings) -> bool {
     let (why, can_judge) = match data {
-        _ if run.about.differences.allows_skips() => ("the store may skip revisions", false),
+        _ if !run.applies(OptionalRule::HeaderRevisions) => ("the store may skip revisions", false),
         DataState::Wrong => ("another check found wrong data", false),
         DataState::Unconfirmed => ("compared only within each member", true),
         DataState::Converged => return true,
@@ -139,7 +138,7 @@ fn count_revisions(run: &Run<'_>, data: DataState, number: usize, findings: &mut
 
 /// Whether the store is etcd itself, whose counters and file sizes have a more exact meaning than the API documents.
 fn is_etcd(run: &Run<'_>) -> bool {
-    !run.conformance.release.is_empty()
+    run.applies(OptionalRule::EtcdCounters)
 }
 
 /// Returns a test of whether every change before a request is in the history. A hunt, which has no healing phase,

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use api::release::Release;
+
 use super::identity::listed_members;
 use super::is_etcd;
 use super::violations::{Rule, Violations};
@@ -20,7 +22,7 @@ const DEFAULT_QUOTA: i64 = 2 << 30;
 const SECTOR_BYTES: u64 = 512;
 const CHECKSUM_BYTES: u64 = 32;
 /// `UnsafeDetectSchemaVersion` in `schema/schema.go` assumes 3.5 until a member has stored its version.
-const OLDEST_STORAGE: MinorVersion = (3, 5);
+const OLDEST_STORAGE: Release = Release::new(3, 5, 0);
 
 const COMMITTED: Rule = Rule::new(
     Status,
@@ -73,33 +75,23 @@ const SNAPSHOT: Rule = Rule::new(
     "A snapshot consists of whole sectors of 512 bytes, followed by a checksum of 32 bytes.",
 );
 
-pub(super) type MinorVersion = (u64, u64);
-
-pub(super) fn minor_version(version: &str) -> Option<MinorVersion> {
-    let mut numbers = version.split('.').map(|number| number.parse().ok());
-    numbers.next()?.zip(numbers.next()?)
-}
-
 /// The releases that members ran; empty if the store is not etcd or a release is unknown.
-pub(super) fn releases<'r>(run: &'r Run<'_>) -> BTreeSet<&'r str> {
-    let later = run.about.releases.iter().map(|process| &process.release);
-    let listed = listed_members(run).map(|member| &member.version);
-    let all = later.chain(listed).chain([&run.conformance.release]);
-    let numbers = all.map(|release| minor_version(release).map(|_| without_suffix(release)));
-    numbers.collect::<Option<_>>().unwrap_or_default()
-}
-
-fn without_suffix(version: &str) -> &str {
-    version.split(['-', '+', ' ']).next().unwrap_or(version)
+pub(super) fn releases(run: &Run<'_>) -> BTreeSet<Release> {
+    let listed = listed_members(run).map(|member| Release::parse(&member.version));
+    let all = run.releases().zip(listed.collect::<Option<Vec<_>>>());
+    all.into_iter()
+        .flat_map(|(run, listed)| [run, listed])
+        .flatten()
+        .collect()
 }
 
 pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
-    let releases = releases(run);
+    let (releases, quota) = (releases(run), run.flags().number("quota-backend-bytes"));
     for reading in &epoch.readings {
         match reading.op.response() {
             Some(Response::Status(status)) => {
                 check_versions(&releases, reading, status, violations);
-                check_sizes(run, reading, status, violations);
+                check_sizes(run, quota, reading, status, violations);
             }
             // Source: `maintenanceServer.Snapshot`. A restore recognises the checksum by this remainder.
             Some(Response::Snapshot { bytes, .. })
@@ -121,16 +113,16 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
 }
 
 fn check_versions(
-    releases: &BTreeSet<&str>,
+    releases: &BTreeSet<Release>,
     reading: &Reading<'_>,
     status: &StatusResponse,
     violations: &mut Violations,
 ) {
-    let Some(newest) = releases.iter().copied().filter_map(minor_version).max() else {
+    let Some(&newest) = releases.last() else {
         return;
     };
     let Reading { op, at, .. } = *reading;
-    if !releases.contains(without_suffix(&status.version)) {
+    if !Release::parse(&status.version).is_some_and(|version| releases.contains(&version)) {
         violations.wrong(
             VERSION,
             op,
@@ -139,7 +131,7 @@ fn check_versions(
         );
     }
     let storage = &status.storage_version;
-    let is_possible = minor_version(storage)
+    let is_possible = Release::parse(storage)
         .is_some_and(|version| (OLDEST_STORAGE..=newest).contains(&version))
         && storage.splitn(3, '.').nth(2) == Some("0");
     if !storage.is_empty() && !is_possible {
@@ -155,6 +147,7 @@ fn check_versions(
 /// Source: `backend.begin` in `backend/backend.go`. Releases before 3.6 report no quota.
 fn check_sizes(
     run: &Run<'_>,
+    planned_quota: Option<i64>,
     reading: &Reading<'_>,
     status: &StatusResponse,
     violations: &mut Violations,
@@ -178,15 +171,10 @@ fn check_sizes(
             format_args!("an impossible size in use of {size} bytes"),
         );
     }
-    let flags = run.conformance.flags.iter();
-    let mut quotas = flags
-        .filter_map(|flag| flag.strip_prefix("--quota-backend-bytes="))
-        .peekable();
     if let Some(quota) = status
         .db_size_quota
         .filter(|quota| ![0, DEFAULT_QUOTA].contains(quota))
-        && quotas.peek().is_some()
-        && quotas.all(|text| text.parse().is_ok_and(|planned: i64| planned != quota))
+        && planned_quota.is_some_and(|planned| planned != quota)
     {
         violations.wrong(
             QUOTA,

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 use super::by_key::LeasedKeys;
+use super::checkpoints::{self, Checkpoints};
 use super::claims::was_rolled_back;
 use super::expiry::{Deadlines, ExpiryClock};
 use super::judge_expiry;
@@ -20,6 +21,8 @@ pub(crate) struct CarriedLeases {
     pub(super) expiries: ExpiryCounts,
     pub(super) by_key: LeasedKeys,
     pub(super) was_rolled_back: bool,
+    #[serde(default)]
+    pub(super) checkpoints: Checkpoints,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -46,6 +49,13 @@ impl CarriedLeases {
         Self {
             kept: KeptLeases::after(run, &leases, start),
             expiries: judge_expiry(run, &deadlines, &leases, &mut Findings::default()),
+            checkpoints: checkpoints::judge(
+                run,
+                &Self::before(run).checkpoints,
+                &leases,
+                &deadlines,
+                &mut Vec::new(),
+            ),
             clock: deadlines.into_recent(),
             by_key: if is_by_key {
                 LeasedKeys::after(run, start)

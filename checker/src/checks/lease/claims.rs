@@ -4,6 +4,7 @@
 //! `lease/lessor.go`, `checkLease` in `etcdserver/txn`). A list is the member's local state (`EtcdServer.LeaseLeases`).
 //! For renewals and TimeToLive requests, see [`leader`](super::leader).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use api::errors::is_lease_exists;
@@ -15,7 +16,7 @@ use super::{CarriedLeases, WrongResponse, renews, response_time};
 use crate::checks::converges::diverged_members;
 use crate::checks::single_history::has_single_history;
 use crate::history::{Bytes, FaultAction, FaultRecord, Outcome, Request, Response};
-use crate::run::{ApiArea, Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::lease_keys::{Write, attachments, visit_writes};
 use crate::state::leases::{
     CertainLife, KeptLeases, Lease, Leases, PossibleLife, SECOND, Sighting, granted_seconds,
@@ -30,12 +31,12 @@ pub(super) fn judge<'a>(
     run: &'a Run<'a>,
     leases: &'a Leases<'a>,
     deadlines: &'a Deadlines,
-) -> Result<(Vec<WrongResponse<'a>>, usize), &'static str> {
-    if !run.conformance.covers(ApiArea::Leases) {
-        return Err("the store is not declared to conform in leases");
+) -> Result<(Vec<WrongResponse<'a>>, usize), Cow<'static, str>> {
+    if let Some(why) = run.why_off(OptionalRule::LeaseStates) {
+        return Err(why);
     }
-    if run.shares_cluster() || was_rolled_back(run) {
-        return Err("leases may have changed without a recorded request");
+    if was_rolled_back(run) {
+        return Err("leases may have changed without a recorded request".into());
     }
     let mut claims = Claims::of(run, leases, deadlines);
     let ops = || {
@@ -50,7 +51,7 @@ pub(super) fn judge<'a>(
     if claims.wrong.is_empty() || has_single_history(run, &diverged_members(run)) {
         Ok((claims.wrong, claims.too_old))
     } else {
-        Err("another guarantee is violated, so the store's state is unknown")
+        Err("another guarantee is violated, so the store's state is unknown".into())
     }
 }
 
@@ -138,6 +139,8 @@ struct Claims<'a> {
     lives: HashMap<i64, Life<'a>>,
     possible: HashMap<i64, PossibleLife<'a>>,
     attachments: BTreeMap<&'a Bytes, Register<i64>>,
+    /// The puts with `ignore_lease`, by key. Like any put, they may detach the key for a moment.
+    keeping_puts: HashMap<&'a Bytes, Vec<&'a Op<'a>>>,
     /// From this time on, there may be leases whose IDs the history does not have.
     unknown_ids_since: u64,
     too_old: usize,
@@ -152,8 +155,15 @@ impl<'a> Claims<'a> {
             .into_iter()
             .flat_map(|lease| lease.granted.iter().copied().chain(lease.doubtful(grants)));
         let initial = run.about.differences.initial_data.then_some(0);
+        let mut keeping_puts: HashMap<_, Vec<_>> = HashMap::new();
+        for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
+            for put in op.request.puts().filter(|put| put.ignore_lease) {
+                keeping_puts.entry(&put.key).or_default().push(op);
+            }
+        }
         Self {
             run,
+            keeping_puts,
             leader: LeaderWindows::of(run, deadlines),
             lives: leases
                 .iter()
@@ -468,12 +478,16 @@ impl<'a> Claims<'a> {
             change.value == id && last_grant < change.earliest && change.latest < window.from
         };
         let is_complete = self.proof(id, window).is_some();
+        let is_rewritten = |key: &Bytes| {
+            let mut puts = self.keeping_puts.get(key).into_iter().flatten();
+            puts.any(|put| put.call <= window.until && window.from <= put.latest())
+        };
         let listed: HashSet<_> = keys.iter().collect();
         let unlisted = self.lives[&id]
             .lease
             .keys
             .iter()
-            .filter(|key| is_complete && !listed.contains(**key));
+            .filter(|key| is_complete && !listed.contains(**key) && !is_rewritten(key));
         let what = if let Some(key) = keys.iter().find(|key| !changes(key).any(may_attach)) {
             format!("listed the key {key} for lease {id:x}, to which it was not attached")
         } else if let Some(key) = unlisted.filter(|key| changes(key).all(has_attached)).min() {

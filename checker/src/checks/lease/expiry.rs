@@ -23,6 +23,9 @@ use crate::verdict::Finding;
 /// looks for expired leases twice a second, and retries a failed revocation after three seconds.
 const LATE_MAX: u64 = 5;
 
+/// Twice etcd's `ConnReadTimeout`.
+const PEER_TIMEOUT_NS: u64 = 10 * SECOND;
+
 /// How many Raft terms, and how many restarts, are passed on to the next segment.
 const KEPT_PERIODS: usize = 16;
 
@@ -39,9 +42,9 @@ pub(super) enum Expiry {
 }
 
 /// A time span with one leader and no event that restarts TTLs.
-struct StablePeriod {
-    start: u64,
-    end: u64,
+pub(super) struct StablePeriod {
+    pub(super) start: u64,
+    pub(super) end: u64,
 }
 
 /// The events that restart or pause the expiry of leases.
@@ -50,6 +53,9 @@ pub(super) struct ExpiryClock {
     terms: BTreeMap<u64, Term>,
     /// See [`ExpiryClock::add_restarts`].
     restarts: Vec<(u64, u64)>,
+    /// The membership changes with an unknown outcome that may still reach the leader: their member and start.
+    #[serde(default)]
+    late_changes: Vec<(String, u64)>,
     served: ServedSeconds,
     /// The highest number of leases in a segment.
     leases: usize,
@@ -72,13 +78,13 @@ impl Deadlines {
     pub(super) fn of(run: &Run<'_>, leases: usize) -> Self {
         let mut clock = CarriedLeases::before(run).clock.clone();
         clock.add_terms(run);
-        clock.add_restarts(run);
+        let open = clock.add_restarts(run);
         clock.served =
             clock
                 .served
                 .with(run, None, run.ops.iter().filter(|op| op.request.writes()));
         clock.leases = clock.leases.max(leases);
-        let periods = clock.stable_periods();
+        let periods = clock.stable_periods(open);
         clock.longest_period = periods
             .iter()
             .map(|period| period.end - period.start)
@@ -110,6 +116,18 @@ impl Deadlines {
             .extend(forgotten.map(|(_, until)| (0, until)).max());
         clock.served = clock.served.recent();
         clock
+    }
+
+    pub(super) fn periods(&self) -> &[StablePeriod] {
+        &self.periods
+    }
+
+    /// A time before `end` by which the store had applied what its leader was due to propose at `due`.
+    pub(super) fn committed_by(&self, due: u64, end: u64) -> Option<u64> {
+        self.clock
+            .served
+            .after(due, LATE_MAX)
+            .filter(|at| *at <= end)
     }
 
     /// Whether one leader kept its deadlines from `from` to `until`.
@@ -310,8 +328,8 @@ impl ExpiryClock {
         self.terms.keys().any(|term| *term > 0)
     }
 
-    /// The periods of a run in which nothing can have restarted leases' TTLs, in order and without overlap.
-    fn stable_periods(&self) -> Vec<StablePeriod> {
+    /// The periods before `open` in which nothing can have restarted leases' TTLs, in order and without overlap.
+    fn stable_periods(&self, open: u64) -> Vec<StablePeriod> {
         let mut periods: Vec<StablePeriod> = Vec::new();
         for term in self.terms.values() {
             let Some(start) = term.start() else { continue };
@@ -329,11 +347,16 @@ impl ExpiryClock {
                 periods.push(StablePeriod { start, end });
             }
         }
+        periods.retain_mut(|period| {
+            period.end = period.end.min(open);
+            period.start < period.end
+        });
         periods
     }
 
     /// Adds the time spans in which something other than a new Raft term can have reset the leases' TTLs, in order.
-    fn add_restarts(&mut self, run: &Run<'_>) {
+    /// Returns the start of a span that has not ended, or `u64::MAX`.
+    fn add_restarts(&mut self, run: &Run<'_>) -> u64 {
         let has_terms = self.has_terms();
         let mut spans = self.restarts.clone();
         // In another store, any process may keep the deadlines in memory. They restart by the time the store responds.
@@ -360,8 +383,12 @@ impl ExpiryClock {
                 && !matches!(request, ClusterRequest::List { .. })
             {
                 spans.push((op.call, op.ret.unwrap_or(op.call)));
+                if op.class == Class::Unknown && op.call >= run.segment_start() {
+                    self.late_changes.push((op.member.to_owned(), op.call));
+                }
             }
         }
+        let open = self.add_late_changes(run, &mut spans);
         // Without terms, elections are invisible, and every fault may cause one.
         for record in run.recorded.faults.list.iter().filter(|_| !has_terms) {
             if let FaultRecord::Fault { at, .. } = record {
@@ -371,5 +398,30 @@ impl ExpiryClock {
         spans.sort_unstable();
         spans.dedup();
         self.restarts = spans;
+        open
+    }
+
+    /// Raft drops a membership change only while another is pending, so it takes two changes that timed out to reset
+    /// the TTLs at an unknown time. A member forwards proposals in order, and gives up a connection after
+    /// [`PEER_TIMEOUT_NS`]. A write that it acknowledges after that shows that its change can no longer arrive.
+    fn add_late_changes(&mut self, run: &Run<'_>, spans: &mut Vec<(u64, u64)>) -> u64 {
+        self.late_changes.sort_by_key(|(_, call)| *call);
+        let (mut open, mut pending_until) = (u64::MAX, 0);
+        self.late_changes.retain(|(member, call)| {
+            let later = run.ops.iter().filter(|op| {
+                op.call > call.saturating_add(PEER_TIMEOUT_NS)
+                    && op.member == member
+                    && op.request.writes()
+            });
+            let until = later.map(Op::latest).min().unwrap_or(u64::MAX);
+            match until.min(pending_until) {
+                u64::MAX => open = open.min(*call),
+                both_until => spans.extend((*call < both_until).then_some((*call, both_until))),
+            }
+            pending_until = pending_until.max(until);
+            until == u64::MAX
+        });
+        keep_last(&mut self.late_changes, KEPT_PERIODS);
+        open
     }
 }

@@ -9,13 +9,13 @@ use hashbrown::HashSet;
 
 use super::WrongResponse;
 use crate::history::{Request, Response};
-use crate::run::{ApiArea, Op, Run, rule_of};
+use crate::run::{Op, OptionalRule, Run, rule_of};
 
 /// etcd's `MaxLeaseTTL`, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
 pub(super) fn judge<'a>(run: &'a Run<'a>) -> Vec<WrongResponse<'a>> {
-    if !run.conformance.covers(ApiArea::Leases) {
+    if !run.applies(OptionalRule::LeaseFields) {
         return Vec::new();
     }
     let raised_max = highest_minimum_ttl(run);
@@ -31,14 +31,6 @@ pub(super) fn judge<'a>(run: &'a Run<'a>) -> Vec<WrongResponse<'a>> {
 /// An upper bound on the TTL to which the store raises shorter ones: 1.5 election timeouts, and no more than any TTL
 /// that it granted.
 fn highest_minimum_ttl(run: &Run<'_>) -> i64 {
-    if run
-        .conformance
-        .flags
-        .iter()
-        .any(|flag| flag.contains("election-timeout"))
-    {
-        return TTL_MAX;
-    }
     let granted = run
         .ops
         .iter()
@@ -48,10 +40,7 @@ fn highest_minimum_ttl(run: &Run<'_>) -> i64 {
             }
             _ => None,
         });
-    // Other stores and running clusters need not use the plan's election timeout.
-    let is_configured = !run.conformance.release.is_empty()
-        && !run.shares_cluster()
-        && !run.conformance.has_own_command;
+    let is_configured = run.applies(OptionalRule::MinimumTtl);
     let configured = is_configured.then(|| (3 * run.about.election_seconds).div_ceil(2) as i64);
     granted.chain(configured).min().unwrap_or(TTL_MAX)
 }

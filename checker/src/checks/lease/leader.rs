@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use super::expiry::Deadlines;
 use super::response_time;
 use crate::history::{ProcessEventKind, Response};
-use crate::run::{Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 use crate::state::Window;
 
 /// With larger values, committed entries may exceed the 1 MB that Raft hands over at a time. A follower can then apply
@@ -37,7 +37,7 @@ impl<'a> LeaderWindows<'a> {
             largest = op
                 .request
                 .puts()
-                .map(|put| put.value.as_slice().len())
+                .map(|put| put.value.len_max())
                 .sum::<usize>()
                 .max(largest);
         }
@@ -48,15 +48,12 @@ impl<'a> LeaderWindows<'a> {
         for event in known {
             terms.entry(event.member.as_str()).or_default();
         }
-        let later = run.about.releases.iter().map(|process| &process.release);
-        let is_old = later
-            .chain([&run.conformance.release])
-            .any(|release| release.starts_with("3.4.") || release.starts_with("3.5."));
         Self {
             run,
             deadlines,
             terms,
-            waits_for_apply: !is_old && largest <= SMALL_VALUE_MAX,
+            waits_for_apply: run.applies(OptionalRule::CurrentTimeToLive)
+                && largest <= SMALL_VALUE_MAX,
         }
     }
 

@@ -8,10 +8,12 @@
 //!   was revoked or found gone must find it gone, unless a grant of the same ID can have taken effect in between.
 //! * A lease does not expire before the granted TTL has passed since its last renewal was sent.
 //! * It expires soon after that: see [`expiry`].
-//! * Every other response and error fits a state that the lease may have had: see [`claims`] and [`fields`].
+//! * Every other response and error fits a state that the lease may have had: see [`claims`], [`fields`] and
+//!   [`checkpoints`].
 
 mod by_key;
 mod carried;
+mod checkpoints;
 mod claims;
 mod expiry;
 mod fields;
@@ -27,7 +29,7 @@ use self::expiry::{Deadlines, Expiry, POSTPONED};
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms, timestamp};
 use crate::history::{Request, Response};
-use crate::run::{Class, Op, OperationId, Run};
+use crate::run::{Class, Op, OperationId, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::leases::{
     Deadline, KeptLeases, Lease, Leases, SECOND, granted_seconds, grants, is_not_found, leases,
@@ -38,7 +40,7 @@ use crate::verdict::{Finding, FindingKind};
 const NO_LEASE: &str = "no lease was requested in this run";
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    if run.about.differences.expiry_by_key {
+    if !run.applies(OptionalRule::LeaseLives) {
         return by_key::judge(run);
     }
     let carried = CarriedLeases::before(run);
@@ -135,6 +137,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let claims = claims::judge(run, &leases, &deadlines);
     let judged = claims.map(|(claims, too_old)| {
         wrong.extend(claims);
+        checkpoints::judge(run, &carried.checkpoints, &leases, &deadlines, &mut wrong);
         findings.not_judged(
             too_old,
             "lease state",
@@ -151,7 +154,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let lists = run.traffic().iter().filter(is_list).count();
     let queries = leases.values().map(|lease| lease.asked.len()).sum();
     for (count, what) in [(lists, "lease list"), (queries, "remaining TTL")] {
-        match judged {
+        match &judged {
             Ok(()) => findings.judged(count, what),
             Err(why) => findings.not_judged(count, what, why),
         }

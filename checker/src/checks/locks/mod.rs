@@ -15,7 +15,7 @@ pub(crate) use self::carried::CarriedLocks;
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{Detail, answer, count, request, timestamp};
 use crate::history::{Bytes, LockResponse, Request, Response};
-use crate::run::{Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::locks::Locks;
 use crate::verdict::{Finding, FindingKind};
 
@@ -45,7 +45,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let (mut findings, mut violations) = (Findings::default(), Violations::default());
     let holders = holders::check(run, &locks, &by_name, &calls, &mut violations);
     responses::check(&calls, &mut violations);
-    if run.about.partial {
+    if !run.applies(OptionalRule::LockKeys) {
         findings.not_judged(
             locks.keys.len(),
             "lock key",

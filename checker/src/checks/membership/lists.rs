@@ -3,7 +3,7 @@
 use super::{Mismatch, Model, role};
 use crate::history::words::printable;
 use crate::history::{ClusterRequest, Member, Purpose, Request, Response};
-use crate::run::{Class, Op};
+use crate::run::{Class, Op, OptionalRule};
 use crate::state::Window;
 use crate::state::members::{MemberState, Presence, canonical, fits};
 use crate::verdict::FindingKind;
@@ -20,7 +20,7 @@ impl Model<'_> {
             _ if op.purpose == Some(Purpose::MemberLists) => Some(window),
             _ if !self.is_exact() => None,
             Request::Cluster(ClusterRequest::List { linearizable: true })
-                if self.has_linearizable_lists() =>
+                if self.run.applies(OptionalRule::LinearizableLists) =>
             {
                 Some(window)
             }
@@ -34,11 +34,6 @@ impl Model<'_> {
                 ..window
             }),
         }
-    }
-
-    /// Another store may follow any release.
-    fn has_linearizable_lists(&self) -> bool {
-        !self.run.conformance.release.is_empty() && !self.run.has_release("3.4.")
     }
 
     pub(super) fn judge_list(&self, op: &Op<'_>, list: &[Member], window: Window) -> Vec<Mismatch> {
@@ -182,7 +177,7 @@ impl Model<'_> {
             }
             _ => {}
         }
-        let may_move = || self.run.conformance.may_have_flag(&["client-urls"]);
+        let may_move = || !self.run.applies(OptionalRule::ClientUrls);
         match member.client_urls.as_deref()? {
             [] => (!may_be_blank).then(|| {
                 (

@@ -11,7 +11,7 @@ mod outcomes;
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, verb};
 use crate::history::{MaintenanceRequest, Purpose, Request};
-use crate::run::{ApiArea, Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::epochs::Epoch;
 use crate::state::leaders::Leaders;
@@ -141,7 +141,7 @@ impl Model<'_> {
 
     /// Whether the store claims to follow etcd in every detail of membership.
     fn is_exact(&self) -> bool {
-        self.run.conformance.covers(ApiArea::Members)
+        self.run.applies(OptionalRule::MemberDetails)
     }
 
     /// The window of a decision from a member's local state; `None` if that state may be from an earlier epoch.

@@ -12,7 +12,7 @@ use crate::history::ClusterRequest::{Add, Promote, Remove, Update};
 use crate::history::MaintenanceRequest::MoveLeader;
 use crate::history::Request::{Cluster, Maintenance};
 use crate::history::words::{Detail, request};
-use crate::run::{Class, Op, error_text};
+use crate::run::{Class, Op, OptionalRule, error_text};
 use crate::state::Window;
 use crate::state::members::{MemberState, PeerUrls, canonical, fits};
 use crate::verdict::FindingKind;
@@ -232,7 +232,7 @@ impl<'a> Model<'a> {
 
     /// The possible limits on learners: 1, unless `--max-learners` may have changed it.
     fn max_learners(&self) -> RangeInclusive<usize> {
-        let may_differ = self.run.conformance.may_have_flag(&["max-learners"]);
+        let may_differ = !self.run.applies(OptionalRule::LearnerLimit);
         if may_differ { 0..=usize::MAX } else { 1..=1 }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::needs::{self, AccessPath, AttachedKeys, NO_RANGE_END, RequiredPermission};
-use super::{Context, FORGOTTEN, GUARDS_EVERY_CALL, is_auth_call, is_key_request};
+use super::{Context, FORGOTTEN, is_auth_call, is_key_request};
 use crate::checks::findings::Findings;
 use crate::history::words::{Detail, range, timestamp};
 use crate::history::{Access, LockRequest, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
@@ -206,7 +206,7 @@ fn why_unjudged(state: AccountsView<'_>) -> &'static str {
 /// them.
 fn is_subject(context: &Context<'_>, op: &Op<'_>) -> bool {
     let is_guarded =
-        || op.user.is_some() || is_key_request(op.request) || context.is_since(GUARDS_EVERY_CALL);
+        || op.user.is_some() || is_key_request(op.request) || context.guards_every_call;
     match op.purpose {
         _ if is_auth_call(op.request) || op.is_implied() || !context.is_defined(op) => false,
         None => true,

@@ -4,15 +4,12 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Context, Contradiction, Release};
+use super::{Context, Contradiction};
 use crate::history::words::{Detail, request};
 use crate::history::{Access, AccountsRequest, Bytes, Request, Response};
-use crate::run::Op;
+use crate::run::{Op, OptionalRule};
 use crate::state::accounts::{AccountsView, ROOT, Truth};
 use crate::verdict::FindingKind;
-
-/// From this release on at the latest, the root role is listed with access to all keys, whatever it was granted.
-const LISTS_ROOT_ACCESS: Release = [3, 6, 0];
 
 /// A possible element of a list.
 struct Entry<'a> {
@@ -98,7 +95,7 @@ fn permission_difference(
     if role == ROOT {
         let everything = Access::ReadWrite.list_entry(&Bytes::EMPTY, &Bytes::from([0]));
         let difference = difference(listed, [unique((&everything, Truth::Yes))])?;
-        if context.is_since(LISTS_ROOT_ACCESS) {
+        if context.run.applies(OptionalRule::RootAccessListed) {
             return Some(difference);
         }
     }

@@ -18,16 +18,10 @@ use super::findings::{CheckResult, Findings};
 use crate::history::words::{self, Detail, count, timestamp};
 use crate::history::{Purpose, Request, Service};
 use crate::model::is_serializable;
-use crate::run::{ApiArea, Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::accounts::{Accounts, AccountsView, AuthError};
 use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
-
-/// Major, minor and patch version.
-type Release = [u32; 3];
-
-/// From this release on, every call checks its caller (CVE-2026-33413).
-const GUARDS_EVERY_CALL: Release = [3, 6, 9];
 
 const FORGOTTEN: &str = "it depends on the accounts of a much earlier segment";
 
@@ -36,8 +30,7 @@ struct Context<'a> {
     accounts: Accounts<'a>,
     /// Whether to apply the rules about etcd's details, in addition to those about unauthorized access.
     is_strict: bool,
-    /// `None` unless all members run known releases of etcd.
-    oldest_release: Option<Release>,
+    guards_every_call: bool,
     has_external_clients: bool,
     has_certificate_users: bool,
     /// The first change that succeeded although it had to fail. Its effect on the accounts is undefined.
@@ -54,7 +47,7 @@ struct Contradiction {
 }
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    judge_with(run, run.conformance.covers(ApiArea::Accounts))
+    judge_with(run, run.applies(OptionalRule::AuthDetails))
 }
 
 /// Keeps only unauthorized access if members have diverged or lost writes, since wrong errors and lists follow from
@@ -85,7 +78,9 @@ pub(crate) fn discount_diverged_accounts(
 fn judge_with(run: &Run<'_>, is_strict: bool) -> CheckResult {
     let auth_was_on = run.auth_was_on();
     let applies = auth_was_on
-        || (is_strict && starts_without_accounts(run) && run.unjudged_ops().any(concerns_accounts));
+        || (is_strict
+            && run.applies(OptionalRule::AuthCalls)
+            && run.unjudged_ops().any(concerns_accounts));
     if !applies {
         return CheckResult::NotRun("auth was off in this run");
     }
@@ -116,7 +111,7 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
             .filter(|op| !op.is_implied() && context.is_defined(op))
     };
     let responses = ops().filter(|op| concerns_accounts(op)).count();
-    if !starts_without_accounts(run) {
+    if !run.applies(OptionalRule::AuthCalls) {
         findings.not_judged(
             responses,
             "auth response",
@@ -164,10 +159,6 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
     responses - forgotten
 }
 
-fn starts_without_accounts(run: &Run<'_>) -> bool {
-    !run.about.differences.initial_data && !run.shares_cluster()
-}
-
 fn concerns_accounts(op: &Op<'_>) -> bool {
     (is_auth_call(op.request) && op.response().is_some()) || AuthError::of(op).is_some()
 }
@@ -201,26 +192,15 @@ fn is_key_request(request: &Request) -> bool {
     }
 }
 
-fn parse_release(version: &str) -> Option<Release> {
-    let mut numbers = version.split('.').map(|number| number.parse().ok());
-    Some([numbers.next()??, numbers.next()??, numbers.next()??])
-}
-
 impl<'a> Context<'a> {
     fn new(run: &'a Run<'a>, is_strict: bool) -> Self {
-        let later = run.about.releases.iter().map(|process| &process.release);
-        let releases = later.chain([&run.conformance.release]);
-        let mut flags = run.conformance.flags.iter();
         let mut context = Self {
             run,
             accounts: Accounts::of(run),
             is_strict,
-            oldest_release: releases
-                .map(|version| parse_release(version))
-                .min()
-                .flatten(),
+            guards_every_call: run.applies(OptionalRule::EveryCallGuarded),
             has_external_clients: run.has_external_clients(),
-            has_certificate_users: flags.any(|flag| flag.starts_with("--client-cert-auth")),
+            has_certificate_users: !run.applies(OptionalRule::Anonymous),
             invalid_change: None,
             leased_keys: OnceCell::new(),
         };
@@ -229,7 +209,7 @@ impl<'a> Context<'a> {
             .filter(|op| successes::is_invalid_change(&context, op));
         context.invalid_change = invalid
             .min_by_key(|op| op.call)
-            .filter(|_| starts_without_accounts(run));
+            .filter(|_| run.applies(OptionalRule::AuthCalls));
         context
     }
 
@@ -237,10 +217,6 @@ impl<'a> Context<'a> {
     fn is_defined(&self, op: &Op<'_>) -> bool {
         self.invalid_change
             .is_none_or(|change| change.id == op.id || op.ret < Some(change.call))
-    }
-
-    fn is_since(&self, release: Release) -> bool {
-        self.oldest_release >= Some(release)
     }
 
     /// The states against which the request may have been checked.

@@ -1,14 +1,11 @@
 //! The conditions under which a call of the Auth service fails, whoever sends it. Source: the method of `authStore`
 //! with the call's name, and `CheckPassword`, in etcd's `auth/store.go`.
 
-use super::{Context, Release};
+use super::Context;
 use crate::history::{AccountsRequest, AuthRequest, Request};
-use crate::run::Op;
+use crate::run::{Op, OptionalRule};
 use crate::state::accounts::Truth::{self, Maybe, No};
 use crate::state::accounts::{AccountsView, AuthError as E, ROOT, is_valid_range};
-
-/// From this release on, `RoleGrantPermission` rejects an invalid range.
-const VALIDATES_RANGES: Release = [3, 5, 8];
 
 /// Each error that the call can return, and whether its cause was present.
 pub(super) fn failures(context: &Context<'_>, op: &Op<'_>) -> Vec<(E, Truth)> {
@@ -75,7 +72,7 @@ fn change_failures(
             range_end,
             ..
         } => {
-            let validates = Maybe | context.is_since(VALIDATES_RANGES);
+            let validates = Maybe | context.run.applies(OptionalRule::PermissionRanges);
             vec![
                 (
                     E::InvalidManagement,

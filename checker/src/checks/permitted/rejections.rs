@@ -6,16 +6,13 @@ use api::errors::{code, messages};
 
 use super::needs::{self, NO_RANGE_END};
 use super::successes::needs_root;
-use super::{Context, Contradiction, Release, is_key_request, preconditions, quote_request};
+use super::{Context, Contradiction, is_key_request, preconditions, quote_request};
 use crate::history::{
     Access, Bytes, ClusterRequest, ErrorOrigin, LockRequest, Outcome, Request, Response,
 };
-use crate::run::{Class, Op, Run, Watch, error_text};
+use crate::run::{Class, Op, OptionalRule, Run, Watch, error_text};
 use crate::state::accounts::{AuthError, ROOT};
 use crate::verdict::FindingKind;
-
-/// From this release on at the latest, a watch with a bad token is not reported as "permission denied".
-const NAMES_WATCH_ERRORS: Release = [3, 6, 0];
 
 /// The keys that may ever have been attached to each lease.
 pub(super) type LeasedKeys<'a> = HashMap<i64, BTreeSet<&'a Bytes>>;
@@ -72,14 +69,16 @@ pub(super) fn denied_watch<'a>(
         ..watch.op
     };
     let is_denied = messages::is_permission_denied(&first.response.cancel_reason);
-    (is_denied && context.is_since(NAMES_WATCH_ERRORS) && context.is_defined(&op)).then(|| {
-        let outcome = Outcome::Error {
-            code: code::PERMISSION_DENIED,
-            message: "etcdserver: permission denied".to_owned(),
-            origin: ErrorOrigin::Server,
-        };
-        (op, outcome)
-    })
+    (is_denied && context.run.applies(OptionalRule::WatchDenials) && context.is_defined(&op)).then(
+        || {
+            let outcome = Outcome::Error {
+                code: code::PERMISSION_DENIED,
+                message: "etcdserver: permission denied".to_owned(),
+                origin: ErrorOrigin::Server,
+            };
+            (op, outcome)
+        },
+    )
 }
 
 /// Whether the caller's identity can explain the error. Source: `AuthInfoFromCtx`, `isOpPermitted` and
@@ -92,7 +91,17 @@ fn may_reject_caller(context: &Context<'_>, op: &Op<'_>, error: AuthError) -> bo
         // Tokens expire, and 3.4 validates them even if auth is disabled.
         AuthError::InvalidToken => may_have_token,
         _ if matches!(op.request, Request::Authenticate { .. }) => false,
-        AuthError::OldRevision => may_have_token && state.since_start().is_enabled().is_possible(),
+        AuthError::OldRevision => {
+            // `LeaseTimeToLive` in `v3_server.go` withholds the keys from any caller if auth was enabled meanwhile.
+            let may_precede_auth = matches!(
+                op.request,
+                Request::LeaseTimeToLive {
+                    omit_keys: false,
+                    ..
+                }
+            ) && !local.is_enabled().is_certain();
+            (may_have_token || may_precede_auth) && state.since_start().is_enabled().is_possible()
+        }
         // A member that has not yet enabled auth proposes the request without its user.
         AuthError::UserEmpty => {
             let is_anonymous = is_unknown || op.user.is_none() || may_drop_token(op.request);

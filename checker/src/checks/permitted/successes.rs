@@ -1,9 +1,7 @@
 //! A request must not succeed if a cause of failure was certain.
 
 use super::needs::{self, AccessPath};
-use super::{
-    Context, Contradiction, GUARDS_EVERY_CALL, is_auth_call, preconditions, quote_request,
-};
+use super::{Context, Contradiction, is_auth_call, preconditions, quote_request};
 use crate::history::{AccountsRequest, ClusterRequest, MaintenanceRequest, Purpose, Request};
 use crate::run::Op;
 use crate::state::accounts::Truth::{self, Maybe, No, Yes};
@@ -101,9 +99,7 @@ pub(super) fn needs_root(context: &Context<'_>, op: &Op<'_>) -> Truth {
         | Request::Accounts(_)
         | Request::Cluster(_)
         | Request::Maintenance(M::Defragment | M::Hash | M::HashKv { .. } | M::Snapshot) => Yes,
-        Request::Maintenance(_) | Request::Compact { .. } => {
-            Maybe | context.is_since(GUARDS_EVERY_CALL)
-        }
+        Request::Maintenance(_) | Request::Compact { .. } => Maybe | context.guards_every_call,
         _ => No,
     }
 }

@@ -16,7 +16,7 @@ use crate::history::words::{count, timestamp};
 use crate::history::{
     LockRequest, Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
-use crate::run::{ApiArea, Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::alarms::{AlarmKind, Alarms};
 use crate::state::epochs::Epoch;
@@ -25,10 +25,8 @@ use crate::verdict::{Finding, FindingKind};
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut check = QuotaCheck {
         run,
-        is_exact: run.conformance.covers(ApiArea::Alarms),
-        has_one_applier: run.conformance.release.is_empty()
-            || run.has_release("3.4.")
-            || run.has_release("3.5."),
+        is_exact: run.applies(OptionalRule::AlarmDetails),
+        has_one_applier: !run.applies(OptionalRule::BothAlarms),
         sizes: Sizes::of(run),
         findings: Findings::default(),
         breaches: Vec::new(),
@@ -102,15 +100,14 @@ impl<'a> QuotaCheck<'a> {
             self.breaches
                 .extend(self.prove_full(alarms, op).map(|proof| (kind, proof, op)));
         }
-        // These calls bypass `quotaKVServer`, so the database size proves nothing.
+        // These calls put their key through `quotaKVServer` too (`v3client.New`).
         if self.is_exact
             && op
                 .lock_request()
                 .is_some_and(|call| call.acquires() || matches!(call, LockRequest::Proclaim { .. }))
-            && let Some(proof) = self.prove_enforced(alarms, op, AlarmKind::NoSpace)
+            && let Some(proof) = self.prove_full(alarms, op)
         {
-            self.breaches
-                .push((FindingKind::Added, OutOfSpaceProof::Alarm(proof), op));
+            self.breaches.push((FindingKind::Added, proof, op));
         }
         if self.is_exact
             && changes_data(op.request)

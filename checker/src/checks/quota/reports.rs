@@ -4,7 +4,7 @@ use api::errors::messages::is_no_leader;
 
 use crate::history::words::quote;
 use crate::history::{Response, StatusResponse};
-use crate::run::{Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::alarms::{Alarm, Alarms};
 
@@ -56,7 +56,7 @@ fn judge_status(
     status: &StatusResponse,
 ) -> Option<String> {
     let errors = || status.errors.iter();
-    if !run.conformance.release.is_empty() {
+    if run.applies(OptionalRule::StatusErrors) {
         if errors().filter(|text| is_no_leader(text)).count() != usize::from(status.leader == 0) {
             return Some(format!(
                 "reports leader {:x} together with the errors {:?}",

@@ -20,7 +20,9 @@ use crate::history::{
     TxnResponse,
 };
 use crate::model::is_serializable;
-use crate::run::{Class, LeftOut, Op, OperationId, Run, Watch, deletes, misreported_writes};
+use crate::run::{
+    Class, LeftOut, Op, OperationId, OptionalRule, Run, Watch, deletes, misreported_writes,
+};
 use crate::segments::keep_last;
 use crate::state::leases::SECOND;
 
@@ -97,7 +99,7 @@ impl<'a> Fact<'a> {
         Self {
             kind: EventKind::Put,
             value: Some(&kv.value),
-            size: kv.value.as_slice().len(),
+            size: kv.value.len_max(),
             lease: (whole || kv.lease != 0).then_some(kv.lease),
             create: known(kv.create_revision),
             version: known(kv.version),
@@ -244,7 +246,7 @@ impl<'a> EventIndex<'a> {
             possible: may_skip.then(|| PossibleChanges::of(run, diverged)),
             left_out: run.left_out.clone(),
             disputed: run.left_out.disputed.clone(),
-            foreign_compactions: run.about.foreign_compactions,
+            foreign_compactions: !run.applies(OptionalRule::WatchCompactions),
             rewrites: run.ops.iter().any(
                 |op| matches!(op.request, Request::Txn(txn) if rewrites(&txn.success) || rewrites(&txn.failure)),
             ),
@@ -361,7 +363,7 @@ impl<'a> EventIndex<'a> {
         let fact = Fact {
             kind: EventKind::Put,
             value: (!put.ignore_value).then_some(&put.value),
-            size: put.value.as_slice().len(),
+            size: put.value.len_max(),
             lease: (!put.ignore_lease).then_some(put.lease),
             create,
             version: version.map(|version| version + 1),

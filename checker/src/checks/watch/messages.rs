@@ -14,7 +14,7 @@ use crate::history::words::{quote, timestamp};
 use crate::history::{
     AuthRequest, Event, EventKind, Request, WatchDelivery, WatchRequest, WatchResponse,
 };
-use crate::run::{ApiArea, Class, Op, Run, Watch};
+use crate::run::{Class, Op, OptionalRule, Run, Watch};
 use crate::state::lease_keys::{Write, visit_writes};
 use crate::verdict::Finding;
 
@@ -35,8 +35,8 @@ impl MessageRules {
         };
         let has_past = run.shares_cluster() || run.about.differences.initial_data;
         Self {
-            is_recorded: run.conformance.records_watch_protocol,
-            conforms: run.conformance.covers(ApiArea::Watches),
+            is_recorded: run.applies(OptionalRule::WatchCreation),
+            conforms: run.applies(OptionalRule::WatchMessages),
             may_have_auth: has_past
                 || CarriedWatches::before(run).may_have_auth
                 || run.ops.iter().any(enables_auth),

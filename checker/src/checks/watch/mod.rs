@@ -44,7 +44,7 @@ use super::served::was_held;
 use super::single_history::has_single_history;
 use crate::history::words::{count, timestamp};
 use crate::history::{Bytes, EventKind, Request, Response};
-use crate::run::{ApiArea, Class, Run, Watch};
+use crate::run::{Class, OptionalRule, Run, Watch};
 use crate::verdict::Finding;
 
 const NO_WATCH: &str = "no client watched anything in this run";
@@ -67,8 +67,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let (mut events, mut bookmarks, mut active) = (0, 0, 0);
     let rules = MessageRules::of(run);
     let is_consistent = known_events.disputed.is_empty() && has_single_history(run, &diverged);
-    let is_exact =
-        is_consistent && run.conformance.covers(ApiArea::Watches) && !run.shares_cluster();
+    let is_exact = is_consistent && run.applies(OptionalRule::WatchHeaders);
+    let fills_batches = run.applies(OptionalRule::WatchBatches);
     // Diverged members come last, so that their events are not evidence against other members.
     let groups: (Vec<_>, Vec<_>) = watches
         .iter()
@@ -105,14 +105,13 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             }
             if is_exact && delivered.breaches.is_empty() {
                 rules.judge_order(watch, &known_events, &mut delivered.breaches);
-                let is_etcd = !run.conformance.release.is_empty();
                 headers::judge(
                     watch,
                     earlier,
                     &mut delivered,
                     &known_events,
                     &reached,
-                    is_etcd,
+                    fills_batches,
                 );
             }
             if watch.op.ret.is_some() || boundary.is_some() {

@@ -16,7 +16,7 @@ use super::known_events::{EventIndex, Origin};
 use super::{CarriedWatches, first_past};
 use crate::checks::in_range;
 use crate::history::{Bytes, EventKind, KeyValue, RangeRequest, Request, Response};
-use crate::run::{ApiArea, Class, Op, Run, Watch};
+use crate::run::{Class, Op, OptionalRule, Run, Watch};
 use crate::verdict::Finding;
 
 /// A put after which the key may have been deleted without a known event.
@@ -89,7 +89,7 @@ impl<'a> VanishedKeys<'a> {
     pub(super) fn of(run: &Run<'a>, known_events: &EventIndex<'a>) -> Self {
         let mut puts = open_puts(known_events);
         apply_absences(run, &mut puts);
-        if run.conformance.covers(ApiArea::Leases) && !run.about.differences.expiry_by_key {
+        if run.applies(OptionalRule::RevokedKeys) {
             apply_revocations(run, &mut puts);
         }
         // The nearest revision in each direction that may have unknown events. Many keys can share a long search.

@@ -205,3 +205,112 @@ fn an_error_needs_a_cause_and_a_success_needs_none() {
         finds(after(&[(GRANT, End::Ok), (request, end)]), expected);
     }
 }
+
+#[test]
+fn a_put_that_keeps_its_lease_may_detach_the_key_only_while_it_is_applied() {
+    for (is_complete, expected) in [(false, &[][..]), (true, &["lease-response keys"])] {
+        let mut sim = after(&[(GRANT, End::Ok), (put_lease("k", "v", 7), End::Ok)]);
+        let Request::Put(put) = put_lease("k", "w", 0) else {
+            unreachable!()
+        };
+        let keep = Request::Put(checker::history::PutRequest {
+            ignore_lease: true,
+            ..put
+        });
+        sim.client(
+            "m1",
+            None,
+            keep,
+            ALL,
+            if is_complete { End::Ok } else { End::Timeout },
+        );
+        sync(&mut sim);
+        sync(&mut sim);
+        left(&mut sim, 59, &[]);
+        finds(sim, expected);
+    }
+}
+
+#[test]
+fn only_two_membership_changes_that_timed_out_reset_the_ttl_later() {
+    let remove = Request::Cluster(checker::history::ClusterRequest::Remove { id: 9 });
+    let wrong = &["lease-response ttl"][..];
+    for (changes, seconds_before_grant, expected) in
+        [(2, 0, &[][..]), (1, 0, wrong), (2, 11, wrong)]
+    {
+        let mut sim = after(&vec![(remove.clone(), End::Timeout); changes]);
+        sim.now += seconds_before_grant * SECOND;
+        sync(&mut sim);
+        sim.client("m1", None, GRANT, ALL, End::Ok);
+        sync(&mut sim);
+        sim.now += 5 * SECOND;
+        sync(&mut sim);
+        left(&mut sim, 60, &[]);
+        finds(sim, expected);
+    }
+}
+
+#[test]
+fn a_new_leader_continues_from_the_last_checkpoint() {
+    const ON: &str = "--experimental-enable-lease-checkpoint";
+    let wrong_fields =
+        |release: &str, flag: &str, seconds, event: Option<(u64, Request, End)>, ttl| {
+            let mut sim = after(&[(Request::LeaseGrant { id: 7, ttl: 1000 }, End::Ok)]);
+            for second in 0..seconds {
+                if let Some((_, request, end)) = event.clone().filter(|(at, ..)| *at == second) {
+                    sim.client("m1", None, request, ALL, end);
+                }
+                sync(&mut sim);
+                sim.now = sim.now.next_multiple_of(SECOND);
+            }
+            sim.term += 1;
+            sync(&mut sim);
+            let (header, keys) = (sim.header("m2"), Vec::new());
+            let response = Response::LeaseTimeToLive {
+                header,
+                id: 7,
+                ttl,
+                granted_ttl: 1000,
+                keys,
+            };
+            respond(
+                &mut sim,
+                Request::LeaseTimeToLive {
+                    id: 7,
+                    omit_keys: false,
+                },
+                response,
+            );
+            let records = sim.records();
+            let mut run = Run::of(&records, About::default());
+            run.conformance = checker::run::Conformance::full();
+            (run.conformance.release, run.conformance.flags) = (release.into(), vec![flag.into()]);
+            let findings = checker::checks::one(&run, Lease)
+                .unwrap()
+                .findings
+                .into_iter();
+            let fields = findings.filter_map(|finding| Some(finding.kind?.field));
+            fields
+                .filter(|field| field.ends_with("checkpoint"))
+                .collect::<String>()
+        };
+    assert_eq!(wrong_fields("3.6.17", ON, 320, None, 999), "checkpoint");
+    assert_eq!(
+        wrong_fields("3.5.16", ON, 320, None, 999),
+        "unpersisted_checkpoint"
+    );
+    assert_eq!(wrong_fields("3.6.17", ON, 320, None, 700), "");
+    assert_eq!(wrong_fields("3.6.17", ON, 620, None, 700), "checkpoint");
+    assert_eq!(wrong_fields("3.6.17", ON, 303, None, 999), "");
+    assert_eq!(
+        wrong_fields("3.6.17", &format!("{ON}=false"), 320, None, 999),
+        ""
+    );
+    for event in [
+        (310, RENEW, End::Ok),
+        (5, RENEW, End::Timeout),
+        (300, put_lease("k", "v", 0), End::Timeout),
+    ] {
+        assert_eq!(wrong_fields("3.6.17", ON, 320, Some(event), 999), "");
+    }
+}

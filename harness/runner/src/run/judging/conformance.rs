@@ -9,12 +9,8 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     if plan.store.kind == StoreKind::Etcd {
         conformance.release.clone_from(&plan.store.version);
     }
-    let has_variables = plan
-        .cluster
-        .env
-        .iter()
-        .any(|entry| entry.starts_with("ETCD_"));
-    conformance.has_own_command = !plan.store.is_started_directly() || has_variables;
+    conformance.has_own_command =
+        !plan.store.is_started_directly() || plan.cluster.has_flag_variables();
     conformance.flags = passed_flags(plan);
     conformance
 }
@@ -60,6 +56,15 @@ mod tests {
         let stored = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
         assert_eq!(stored.store, plan.store);
         assert_eq!(of(&stored).areas, [ApiArea::Leases]);
+    }
+
+    #[test]
+    fn only_a_variable_that_stands_for_a_flag_hides_the_settings() {
+        let mut plan = plan_on("./bin/etcd", StoreKind::Etcd);
+        plan.enable_assertions();
+        assert!(!of(&plan).has_own_command);
+        plan.cluster.env.push("ETCD_MAX_TXN_OPS=2".into());
+        assert!(of(&plan).has_own_command);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
+use api::flags::Flags;
 use checker::history::{Folder, read_text};
 use checker::linearizable;
 use checker::run::{About, ApiArea, Recorded, Run};
@@ -229,8 +230,7 @@ fn about(plan: &Plan, recorded: &Recorded) -> About {
 
 /// Whether the plan enables auto-compaction, which the history does not record.
 fn compacts_by_itself(plan: &Plan) -> bool {
-    let flags = &plan.cluster.flags;
-    flags.iter().any(|flag| flag.contains("auto-compaction"))
+    Flags::parse(&plan.cluster.flags).compacts_automatically()
 }
 
 /// The indexes of the steps whose breakpoints only skip or count calls, and so cannot delay a member.

@@ -1,0 +1,117 @@
+//! The settings that etcd's command-line flags give a member. Source: `embed/config.go` and `features/etcd_gate.go` in
+//! etcd's `server` directory.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+/// A parsed list of flags. Names have no dashes in front and no `experimental-` prefix, and the last value counts.
+#[derive(Clone, Debug, Default)]
+pub struct Flags<'a> {
+    values: BTreeMap<&'a str, &'a str>,
+    gates: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> Flags<'a> {
+    /// Parses flags of the form `--name=value` or `--name`.
+    pub fn parse<S: AsRef<str> + ?Sized + 'a>(flags: impl IntoIterator<Item = &'a S>) -> Self {
+        let mut parsed = Self::default();
+        for flag in flags.into_iter().map(S::as_ref) {
+            let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
+            let name = name.trim_start_matches('-');
+            let name = name.strip_prefix("experimental-").unwrap_or(name);
+            parsed.values.insert(name, value);
+            if name == "feature-gates" {
+                let gates = value.split(',').filter_map(|gate| gate.split_once('='));
+                parsed
+                    .gates
+                    .extend(gates.map(|(gate, value)| (gate.trim(), value.trim())));
+            }
+        }
+        parsed
+    }
+
+    pub fn get(&self, name: &str) -> Option<&'a str> {
+        self.values.get(name).copied()
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.values.contains_key(name)
+    }
+
+    /// The flag's value, if it is passed and can be parsed.
+    pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.get(name)?.parse().ok()
+    }
+
+    /// Whether a boolean flag is passed as true.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_some_and(is_true)
+    }
+
+    /// Whether an alpha feature is enabled: by its gate since 3.6, or by its flag before.
+    fn has_feature(&self, gate: &str, flag: &str) -> bool {
+        let value = self.gates.get(gate).or(self.gates.get("AllAlpha"));
+        value.is_some_and(|value| is_true(value)) || self.is_on(flag)
+    }
+
+    /// Whether a flag has a duration or number other than 0.
+    fn is_nonzero(&self, name: &str) -> bool {
+        let is_nonzero = |value: &str| value.contains(|digit| matches!(digit, '1'..='9'));
+        self.get(name).is_some_and(is_nonzero)
+    }
+
+    pub fn compacts_automatically(&self) -> bool {
+        self.is_nonzero("auto-compaction-retention")
+    }
+
+    /// Whether a member takes the name in a client's certificate for a user.
+    pub fn has_certificate_users(&self) -> bool {
+        self.is_on("client-cert-auth")
+    }
+
+    /// Whether members compare their hashes, and so may raise a CORRUPT alarm.
+    pub fn checks_corruption(&self) -> bool {
+        self.is_nonzero("corrupt-check-time")
+            || self.has_feature("InitialCorruptCheck", "initial-corrupt-check")
+            || self.has_feature("CompactHashCheck", "compact-hash-check-enabled")
+    }
+
+    pub fn checkpoints_leases(&self) -> bool {
+        self.has_feature("LeaseCheckpoint", "enable-lease-checkpoint")
+    }
+
+    /// Whether a release before 3.6 writes lease checkpoints to its database. Later releases always do.
+    pub fn persists_checkpoints(&self) -> bool {
+        self.has_feature("LeaseCheckpointPersist", "enable-lease-checkpoint-persist")
+    }
+}
+
+/// Go's `strconv.ParseBool`.
+fn is_true(value: &str) -> bool {
+    matches!(value, "1" | "t" | "T" | "true" | "True" | "TRUE")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_value_counts_in_any_spelling() {
+        let flags = |flags: &[&'static str]| Flags::parse(flags.iter().copied());
+        assert!(flags(&["--client-cert-auth"]).has_certificate_users());
+        assert!(!flags(&["--client-cert-auth", "-client-cert-auth=false"]).has_certificate_users());
+        assert!(!flags(&["--peer-client-cert-auth"]).has_certificate_users());
+        assert!(!flags(&["--auto-compaction-retention=0s"]).compacts_automatically());
+        assert!(flags(&["--auto-compaction-retention=0.5s"]).compacts_automatically());
+        for enabled in [
+            "--experimental-enable-lease-checkpoint=1",
+            "--feature-gates=PriorityRequest=false, LeaseCheckpoint=true",
+            "--feature-gates=AllAlpha=true",
+        ] {
+            assert!(flags(&[enabled]).checkpoints_leases(), "{enabled}");
+        }
+        let excepted = "--feature-gates=LeaseCheckpoint=false,AllAlpha=true";
+        assert!(!flags(&[excepted]).checkpoints_leases());
+        assert_eq!(flags(&["--a=1", "--a=2"]).number("a"), Some(2));
+    }
+}
