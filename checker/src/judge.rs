@@ -1,9 +1,8 @@
 //! Runs every check on a run and combines the verdicts.
 
-mod machine;
+mod consequences;
 pub(crate) mod planned;
 pub(crate) mod summary;
-mod unmodelled;
 
 // Earlier names of the items in `crate::known`.
 pub use crate::known::{
@@ -11,19 +10,15 @@ pub use crate::known::{
     Signature as Mark, fingerprint,
 };
 
-pub use machine::machine_problem;
-
 use std::collections::BTreeMap;
 
 use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug};
-use crate::linearizable::{self, LeftOut, OrderStep};
+use crate::linearizable::{self, Details};
 use crate::run::{OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
-use crate::verdict::{
-    CheckReport, Exit, Finding, Guarantee, Judgement, Verdict, truncate_findings,
-};
+use crate::verdict::{CheckReport, Exit, FINDINGS_MAX, Finding, Guarantee, Judgement, Verdict};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options<'a> {
@@ -45,6 +40,26 @@ pub struct Options<'a> {
     pub linearizable: linearizable::Options<'a>,
 }
 
+/// How many findings of a check are compared with the known bugs. New ones are then listed first.
+const ATTRIBUTED_MAX: usize = 6 * FINDINGS_MAX;
+
+/// The key in [`Judgement::options`] under which a problem of the test machine is recorded.
+const MACHINE_PROBLEM: &str = "machine_problem";
+
+/// The problem of the test machine, such as a full disk, that made a member of the judged run fail.
+pub fn machine_problem(judgement: &Judgement) -> Option<&str> {
+    let mut options = judgement.options.iter();
+    options.find_map(|(name, value)| (name == MACHINE_PROBLEM).then_some(value.as_str()))
+}
+
+/// What [`judge`] leaves in a run for the next segment, besides the state at its end.
+#[derive(Debug)]
+pub(crate) struct Left {
+    /// The writes that can still take effect.
+    pub(crate) open_writes: Vec<OperationId>,
+    pub(crate) checks: checks::Carried,
+}
+
 /// Runs every check and combines the results.
 ///
 /// The run's verdict is violated if a guarantee other than [`Guarantee::Live`] is violated. If only liveness is
@@ -59,30 +74,26 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         differences: run.about.differences,
         ..options.linearizable
     };
-    let (report, left_out, order) = match unmodelled::Limit::of(run, Guarantee::Linearizable) {
-        Some(limit) => limit.check_before(run, |prefix| linearizable(prefix, &bounds)),
-        None => linearizable(run, &bounds),
+    let mut details = Details::default();
+    let mut check_order = |run: &Run<'_>| {
+        let report;
+        (report, details) = linearizable(run, &bounds);
+        report
     };
-    run.left_out = left_out;
-    if run.boundary().is_some() {
-        run.order = order;
-    }
+    let report = run.check_before_unmodelled(Guarantee::Linearizable, &mut check_order);
+    let mut checks = vec![report.unwrap_or_else(|| check_order(run))];
+    run.left_out = details.rest.map(|rest| rest.left_out).unwrap_or_default();
     let harness_fault = options.harness_fault.clone();
-    let mut checks = vec![report];
-    checks.extend(checks::all(run));
-    let seen = Vec::from_iter(options.seen.iter().map(|(guarantee, _)| *guarantee));
-    checks::discount_wrong_data(run, &mut checks, &seen);
-    checks::discount_diverged_accounts(run, &mut checks, &seen);
-    unmodelled::limit_reports(run, &mut checks);
-    linearizable::discount_dropped_writes(run, &mut checks);
+    checks.extend(run_checks(run, &details.order));
     checks.extend(options.limits.clone());
     checks.sort_by_key(|check| check.guarantee);
 
     for check in &mut checks {
+        check.truncate(ATTRIBUTED_MAX);
         check.coverage.rules_off = run.rules_off(check.guarantee);
         if check.verdict == Verdict::NotRun
             && options.tests.contains(&check.guarantee)
-            && !run.is_tested_elsewhere(check.guarantee)
+            && !is_tested_elsewhere(run, check.guarantee)
         {
             check.verdict = Verdict::Inconclusive;
             check.summary = format!(
@@ -105,16 +116,19 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
             .into_iter()
             .for_each(|check| add_violation(check, finding));
     }
-    if let Some(exhaustion) = &exhaustion {
-        machine::excuse_liveness(&mut checks, exhaustion);
-    }
     known::note_roles(run, &mut checks);
     let mut attribution = known::attribute(run, &mut checks, &options.bugs);
-    if attribution.new > 0 && planned::discount_bit_flips(&mut checks, run) {
+    let bugs = (&options.bugs[..], attribution.new == 0);
+    let set_aside = consequences::set_aside(run, &mut checks, bugs, details.needs_dropped_write);
+    if !set_aside.is_empty() {
         attribution = known::attribute(run, &mut checks, &options.bugs);
+        attribution.expect_inconclusive(&options.bugs, set_aside);
     }
+    checks
+        .iter_mut()
+        .for_each(|check| check.truncate(FINDINGS_MAX));
     date_violations(run, &mut checks);
-    if run.carryover().is_some() {
+    if run.earlier.end.is_some() {
         remove_absent_citations(run, &mut checks);
     }
     let (verdict, guarantee, mut exit) = combine(&checks, complete, harness_fault.is_some());
@@ -149,7 +163,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     );
     given.extend(harness_fault.map(|fault| ("harness_fault", fault)));
     given.extend(
-        exhaustion.map(|exhaustion| (machine::OPTION, Finding::of_exhaustion(&exhaustion).title)),
+        exhaustion.map(|exhaustion| (MACHINE_PROBLEM, Finding::of_exhaustion(&exhaustion).title)),
     );
     let mut judgement = Judgement {
         major: SCHEMA_MAJOR,
@@ -173,6 +187,29 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     };
     judgement.summary = summary::sentence(&judgement, &attribution.tainted);
     judgement
+}
+
+/// Runs the checks that follow the linearizability check, and leaves their state in `run`.
+pub(crate) fn run_checks(run: &mut Run<'_>, order: &[linearizable::OrderStep]) -> Vec<CheckReport> {
+    let (end, open_writes) = linearizable::end_of_segment(run, order).unzip();
+    run.end = end;
+    let ((reports, checks), open_writes) = (checks::run_all(run), open_writes.unwrap_or_default());
+    run.left = Some(Box::new(Left {
+        open_writes,
+        checks,
+    }));
+    reports
+}
+
+/// Whether an earlier segment has tested this guarantee, or a later one still can.
+fn is_tested_elsewhere(run: &Run<'_>, guarantee: Guarantee) -> bool {
+    let mut earlier = run
+        .earlier
+        .totals
+        .into_iter()
+        .flat_map(|totals| &totals.checks);
+    run.boundary().is_some()
+        || earlier.any(|check| check.guarantee == guarantee && check.verdict != Verdict::NotRun)
 }
 
 /// Lets no check hold if the records are truncated, or end at a boundary from which the run cannot go on.
@@ -236,24 +273,21 @@ fn operations(run: &Run<'_>) -> Vec<(String, u64)> {
 
 /// Runs the linearizability engine; for a truncated run, on the time span that both streams cover. If it finds no
 /// order, also looks for anomalies in list-append transactions.
-fn linearizable(
-    run: &Run<'_>,
-    options: &linearizable::Options<'_>,
-) -> (CheckReport, LeftOut, Vec<OrderStep>) {
+fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckReport, Details) {
     let cut = run.recorded.whole_part();
     let recorded = cut.as_ref().unwrap_or(run.recorded);
     let (history, observations) = (&recorded.history.list, &recorded.observations.list);
-    let (mut report, rest, order) = linearizable::report_with_order(history, observations, options);
+    let (mut report, details) = linearizable::report_with_details(history, observations, options);
     for (kind, count) in run.unimplemented() {
         let what = format!("{kind} request");
         report
             .coverage
             .add_not_judged(count, &what, "not implemented by the store");
     }
-    add_coverage(&mut report, rest.as_ref());
+    add_coverage(&mut report, details.rest.as_ref());
     // The list-append check assumes that only the run's requests create and delete keys.
     let is_closed = !options.differences.expiry_by_key
-        && run.carryover().is_none()
+        && run.earlier.end.is_none()
         && run.initial_data().keys.is_empty();
     if is_closed && matches!(report.verdict, Verdict::Violated | Verdict::Inconclusive) {
         let options = transactions::Options::default();
@@ -261,11 +295,7 @@ fn linearizable(
         report.figures.extend(opinion.named_figures());
         merge_second_opinion(&mut report, &opinion);
     }
-    (
-        report,
-        rest.map_or_else(LeftOut::default, |rest| rest.left_out),
-        order,
-    )
+    (report, details)
 }
 
 /// Adds to the linearizability report how many operations were judged. As in the other checks, the guarantee cannot
@@ -310,7 +340,7 @@ fn merge_second_opinion(report: &mut CheckReport, opinion: &SecondOpinion) {
     } else {
         report.findings.extend(violations);
     }
-    report.findings_omitted += truncate_findings(&mut report.findings);
+    report.truncate(FINDINGS_MAX);
 }
 
 fn add_violation(check: &mut CheckReport, finding: &Finding) {
@@ -384,7 +414,6 @@ pub fn combine(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::FINDINGS_MAX;
 
     fn report(verdict: Verdict) -> CheckReport {
         CheckReport {

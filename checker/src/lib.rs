@@ -1,7 +1,31 @@
 //! Turns a recorded history into a verdict. The crate uses no async code, network or clock.
 //!
-//! Start reading at [`judge::judge`], which applies every check to a [`run::Run`]. Each module of [`checks`] checks one
-//! guarantee. An engine can also be called directly:
+//! Start reading at [`judge::judge`], which applies every check to a [`run::Run`]. Each module uses only those before it:
+//!
+//! | layer | module | its job |
+//! | --- | --- | --- |
+//! | words | [`verdict`] | verdicts, findings, and the assumptions on which a finding rests |
+//! | records | [`run`] | requests paired with their responses; the rules that the store turns off |
+//! | engines | [`zones`], [`transactions`], [`linearizable`] | the order of key-value operations |
+//! | models | `state` | the accounts, members, alarms, leases and locks that were possible at any time |
+//! | rules | [`checks`] | one module for each other guarantee |
+//! | causes | [`known`] | the known bug to which a violation is attributed |
+//! | verdict | [`judge`] | all checks; sets aside consequences, and derives the exit code |
+//! | long runs | [`segments`] | what one segment leaves for the next |
+//!
+//! A wrong "holds" needs a mistake in a check's own rule, or in one of these files:
+//!
+//! | file | what it guarantees |
+//! | --- | --- |
+//! | `run/class.rs` | Only a listed error means that a request had no effect. |
+//! | `linearizable/verify.rs`, with [`model`] | An order counts only after a replay has confirmed every response. |
+//! | `state/register.rs` | A response fits a value that the recorded changes allow. |
+//! | `checks/findings.rs` | A check that judged nothing does not hold. |
+//! | `run/optional.rs` | A rule that is off is listed. |
+//! | `judge/consequences.rs` | A check whose finding was set aside does not hold. |
+//! | `judge.rs`, `judge/planned.rs` | Nothing holds if records are missing, or the plan was not carried out. |
+//!
+//! An engine can also be called directly:
 //!
 //! ```no_run
 //! use checker::linearizable::{self, Options, Outcome};
@@ -29,7 +53,7 @@
 //! self-contained proof. Anything else is `Inconclusive` and states how far the search got. Options limit the search's
 //! steps and memory, and take a stop flag.
 //!
-//! [`history`] defines a run's files, [`run`] pairs requests with responses, and [`model`] is the sequential store.
+//! [`history`] defines a run's files, and [`model`] is the sequential store.
 //! Background: M. Herlihy and J. Wing, *Linearizability*, TOPLAS 1990. Each engine's module names its own sources.
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,6 @@
 //! Verdicts and findings of single checks, and the judgement of a whole run.
 
+mod assumption;
 mod coverage;
 mod finding_kind;
 mod guarantee;
@@ -8,6 +9,7 @@ use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::assumption::Assumption;
 pub use self::coverage::{Cases, Coverage, RuleOff};
 pub use self::finding_kind::FindingKind;
 pub use self::guarantee::Guarantee;
@@ -86,25 +88,24 @@ pub struct CheckReport {
 
 pub const FINDINGS_MAX: usize = 50;
 
-/// Keeps [`FINDINGS_MAX`] findings, and returns how many were dropped. The first finding of each kind is kept in
-/// preference to repetitions, so that a frequent known bug hides no new one.
-pub(crate) fn truncate_findings(findings: &mut Vec<Finding>) -> u64 {
-    let excess = findings.len().saturating_sub(FINDINGS_MAX);
-    let mut kinds = HashSet::new();
-    let is_first = findings
-        .iter()
-        .map(|finding| finding.kind.as_ref().is_some_and(|kind| kinds.insert(kind)));
-    let is_first: Vec<bool> = is_first.collect();
-    let mut room = FINDINGS_MAX.saturating_sub(kinds.len());
-    let mut is_first = is_first.into_iter();
-    findings.retain(|_| {
-        let is_first = is_first.next() == Some(true);
-        let keep = is_first || room > 0;
-        room -= usize::from(keep && !is_first);
-        keep
-    });
-    findings.truncate(FINDINGS_MAX);
-    excess as u64
+impl CheckReport {
+    /// Keeps `max` findings, and counts the others. The first finding of each kind is kept in preference to
+    /// repetitions, so that a frequent known bug hides no new one.
+    pub(crate) fn truncate(&mut self, max: usize) {
+        self.findings_omitted += self.findings.len().saturating_sub(max) as u64;
+        let mut kinds = HashSet::new();
+        let is_first =
+            |finding: &Finding| finding.kind.clone().is_some_and(|kind| kinds.insert(kind));
+        let mut is_first = Vec::from_iter(self.findings.iter().map(is_first)).into_iter();
+        let mut room = max.saturating_sub(kinds.len());
+        self.findings.retain(|_| {
+            let is_first = is_first.next() == Some(true);
+            let keep = is_first || room > 0;
+            room -= usize::from(keep && !is_first);
+            keep
+        });
+        self.findings.truncate(max);
+    }
 }
 
 /// Moves harmless findings to the end and, unless the store is `like_etcd`, stale lists to the front. A client never
@@ -198,6 +199,9 @@ pub struct Facts {
     /// The general kind, if the finding's kind is a special case of it. Signatures for either kind match.
     #[serde(skip_serializing_if = "is_default")]
     pub general_kind: Option<Kind>,
+    /// What the violated rule assumes, besides the assumptions of its whole guarantee.
+    #[serde(skip_serializing_if = "is_default")]
+    pub assumes: Option<Assumption>,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.
@@ -216,6 +220,10 @@ pub struct Kind {
     #[serde(skip_serializing_if = "is_default")]
     pub field: String,
 }
+
+/// A value in [`Kind::options`] of a `branch` finding. It says that the transaction wrongly took the failure branch,
+/// which does far less harm than a write whose comparison is false.
+pub(crate) const FAILURE_BRANCH: &str = "failure_branch";
 
 impl Kind {
     pub fn new(kind: FindingKind) -> Self {
@@ -255,6 +263,15 @@ impl Finding {
             title: title.into(),
             explanation,
             ..Self::default()
+        }
+    }
+
+    /// The title of the first of these findings, and the number of the others.
+    pub(crate) fn summarize(findings: &[Self]) -> String {
+        match findings {
+            [] => String::new(),
+            [only] => only.title.clone(),
+            [first, more @ ..] => format!("{} (and {} more)", first.title, more.len()),
         }
     }
 

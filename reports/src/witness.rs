@@ -204,6 +204,14 @@ fn each_check(text: &mut Text<'_>, judgement: &Judgement, recorded: Option<&Reco
     for check in &judgement.checks {
         let (verdict, name) = (check.verdict.name(), check.guarantee.name());
         text.paragraph(&format!("  {verdict:<13} {name:<22} "), &check.summary);
+        for off in check
+            .coverage
+            .rules_off
+            .iter()
+            .filter(|_| check.verdict != Verdict::NotRun)
+        {
+            text.paragraph(&" ".repeat(16), &format!("off: {} ({})", off.rule, off.why));
+        }
         let explains = matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive);
         if let (true, Some(finding)) = (explains, check.findings.first()) {
             if finding.title != check.summary {

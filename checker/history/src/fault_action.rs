@@ -63,6 +63,11 @@ impl FaultAction {
             .find(|action| action.name() == name)
     }
 
+    /// Whether the action starts a new Raft log, whose state may lack acknowledged changes.
+    pub fn replaces_cluster(self) -> bool {
+        matches!(self, Self::Restore | Self::ForceNewCluster)
+    }
+
     pub fn changes_membership(self) -> bool {
         matches!(
             self,

@@ -26,6 +26,6 @@ mod txn;
 
 pub use answer::{Answer, RangeAnswer};
 pub use difference::{Difference, DifferenceKind, Side, describe};
-pub use range::bounds;
+pub use range::{bounds, in_range};
 pub use store::{Checkpoint, Refusal, Store};
 pub use txn::is_serializable;

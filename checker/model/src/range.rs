@@ -149,3 +149,12 @@ impl Store {
         }
     }
 }
+
+/// Whether a key is in a range. An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.
+#[inline]
+pub fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
+    if end.is_empty() {
+        return key == start;
+    }
+    key >= start && (end.as_slice() == [0] || key < end)
+}

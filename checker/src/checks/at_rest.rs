@@ -7,6 +7,7 @@ use crate::history::{
     Asked, Bytes, KeyValue, Outcome, ProcessEventKind, Purpose, RangeRequest, RangeResponse,
     Request, Response, StatusResponse,
 };
+use crate::model::in_range;
 use crate::run::{Roster, Run, error_text};
 
 /// A member's final status, which was the same in the last two rounds of Status requests.
@@ -314,14 +315,6 @@ impl<'a> FinalRead<'a> {
     pub(super) fn revisions(&self) -> impl Iterator<Item = i64> {
         self.parts.iter().map(|(.., revision)| *revision)
     }
-}
-
-/// Whether a key is in a range. An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.
-pub(crate) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
-    if end.is_empty() {
-        return key == start;
-    }
-    key >= start && (end.as_slice() == [0] || key < end)
 }
 
 /// Why a member is not judged at the end of a segment.

@@ -23,35 +23,33 @@ use api::errors::{
 };
 
 use super::at_rest::{CatchUp, catch_up, last_start};
-use super::findings::{CheckResult, Findings};
+use super::findings::Findings;
 use crate::history::words::{Detail, and, answer, count, request, timestamp, verb};
 use crate::history::{Asked, AuthRequest, Bytes, Outcome, Phase, Purpose, Request, Response};
 use crate::run::{Class, Roster, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
     let probes = last_responses(run, &roster);
-    let mut findings = Findings::default();
     for (probe, responses) in &probes {
-        compare(run, &roster, probe, responses, &mut findings);
+        compare(run, &roster, probe, responses, findings);
     }
-    lists(run, &roster, &mut findings);
-    let refused = check_rejected_liveness(run, &roster, &mut findings);
+    lists(run, &roster, findings);
+    let refused = check_rejected_liveness(run, &roster, findings);
     if probes.is_empty() && !findings.has_violation() {
         if refused == 0 && !run.auth_was_on() {
-            return CheckResult::NotRun("auth was off in this run: no user logged in");
+            return findings.not_run("auth was off in this run: no user logged in");
         }
         if run.ends_unhealed() {
-            return CheckResult::NotRun("faults were active at the end of this segment");
+            return findings.not_run("faults were active at the end of this segment");
         }
         if run.has_external_clients() {
-            return CheckResult::NotRun("the command manages its own users, so none was probed");
+            return findings.not_run("the command manages its own users, so none was probed");
         }
         if refused == 0 && is_switched_off(run) {
-            return CheckResult::NotRun(
-                "the plan switched auth off: logins could not be tested at the end",
-            );
+            return findings
+                .not_run("the plan switched auth off: logins could not be tested at the end");
         }
         findings.inconclusive(Finding::new(
             "auth was on, but the run ended before any voter was probed with logins and permission checks",

@@ -1,62 +1,208 @@
 //! Collects the findings and the coverage of a check, and derives its verdict.
 
+use crate::history::Request;
+use crate::run::{Judged, Op, Run};
 use crate::verdict::{
-    CheckReport, Coverage, Finding, FindingKind, Guarantee, Kind, Verdict, sort_by_harm,
-    truncate_findings,
+    Assumption, CheckReport, Coverage, Finding, FindingKind, Guarantee, Kind, Verdict, sort_by_harm,
 };
 
-#[derive(Default)]
-pub(super) struct Findings {
-    broken: Vec<Finding>,
-    inconclusive: Vec<Finding>,
-    remarks: Vec<Finding>,
-    coverage: Coverage,
+/// A rule of a check. Repeated violations of one rule are one finding.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Rule {
+    pub(super) kind: FindingKind,
+    /// The field of the response that the rule is about, if its kind has several.
+    field: &'static str,
+    /// The general statement; empty if each finding states its own.
+    text: &'static str,
+    assumes: Option<Assumption>,
+    request: &'static str,
+    case: &'static str,
 }
 
-impl Findings {
-    pub(super) fn add_violation(&mut self, kind: FindingKind, finding: Finding) {
-        self.add_field_violation(kind, "", finding);
-    }
-
-    /// Adds a violation that concerns one field of a response.
-    pub(super) fn add_field_violation(&mut self, kind: FindingKind, field: &str, finding: Finding) {
-        let kind = Kind {
-            field: field.to_owned(),
-            ..Kind::new(kind)
-        };
-        self.add_classified(kind, finding);
-    }
-
-    /// Adds a violation whose kind may also name a request and its options.
-    pub(super) fn add_classified(&mut self, kind: Kind, mut finding: Finding) {
-        finding.kind = Some(kind);
-        self.broken.push(finding);
-    }
-
-    pub(super) fn violations(&self) -> &[Finding] {
-        &self.broken
-    }
-
-    /// Adds a violation, or counts it as a repetition of an earlier one with the same kind and field.
-    pub(super) fn add_or_count(
-        &mut self,
-        kind: FindingKind,
-        field: &str,
-        describe: impl FnOnce() -> Finding,
-    ) {
-        let is_same = |other: &Kind| other.what == kind.name() && other.field == field;
-        match self
-            .broken
-            .iter_mut()
-            .find(|finding| finding.kind.as_ref().is_some_and(is_same))
-        {
-            Some(first) => first.more += 1,
-            None => self.add_field_violation(kind, field, describe()),
+impl Rule {
+    pub(super) const fn new(kind: FindingKind, field: &'static str, text: &'static str) -> Self {
+        Self {
+            kind,
+            field,
+            text,
+            assumes: None,
+            request: "",
+            case: "",
         }
     }
 
+    /// Declares that a finding may be only a consequence if this assumption is proven false.
+    pub(super) const fn assuming(mut self, assumption: Assumption) -> Self {
+        self.assumes = Some(assumption);
+        self
+    }
+
+    /// The rule for one kind of request, which its findings name.
+    pub(super) fn for_request(self, op: &Op<'_>) -> Self {
+        Self {
+            request: op.request.kind(),
+            ..self
+        }
+    }
+
+    /// The rule for one case, whose violations are a finding of their own.
+    pub(super) fn in_case(self, case: &'static str) -> Self {
+        Self { case, ..self }
+    }
+
+    fn classify(self, mut finding: Finding) -> Finding {
+        finding.kind = Some(Kind {
+            request: self.request.to_owned(),
+            field: self.field.to_owned(),
+            ..Kind::new(self.kind)
+        });
+        finding.facts.assumes = self.assumes;
+        match (self.text, finding.facts.rule) {
+            ("", _) => finding,
+            (text, None) => finding.by_rule(text),
+            (text, Some(_)) => finding.because(text),
+        }
+    }
+}
+
+/// Defines rules. A row is a statement and, for each rule that has it, a name, a kind, a field and an assumption.
+macro_rules! rules {
+    ($($text:literal $($(#[$doc:meta])* $name:ident $kind:ident $($field:literal)? $(if $assumed:ident)?),+;)+) => {$($(
+        $(#[$doc])*
+        pub(super) const $name: $crate::checks::findings::Rule =
+            $crate::checks::findings::Rule::new($crate::verdict::FindingKind::$kind, concat!($($field)?), $text)
+                $(.assuming($crate::verdict::Assumption::$assumed))?;
+    )+)+};
+}
+pub(super) use rules;
+
+impl From<FindingKind> for Rule {
+    fn from(kind: FindingKind) -> Self {
+        Self::new(kind, "", "")
+    }
+}
+
+/// Orders the violations of one rule, of which the least is reported: whether it is a poor example, and its time.
+pub(super) type Rank = (bool, u64);
+
+struct Violation {
+    rule: Rule,
+    /// `None` if no other violation counts as its repetition.
+    rank: Option<Rank>,
+    finding: Finding,
+}
+
+#[derive(Default)]
+pub(super) struct Findings {
+    judged_earlier: Judged,
+    violations: Vec<Violation>,
+    inconclusive: Vec<Finding>,
+    remarks: Vec<Finding>,
+    coverage: Coverage,
+    /// The summary if the guarantee holds.
+    holds: String,
+    figures: Vec<(String, u64)>,
+    /// Why the check does not apply to the run.
+    not_run: Option<&'static str>,
+}
+
+impl Findings {
+    pub(super) fn new(run: &Run<'_>) -> Self {
+        Self {
+            judged_earlier: run.earlier.judged.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds a violation as a finding of its own.
+    pub(super) fn add_violation(&mut self, rule: impl Into<Rule>, finding: Finding) {
+        let rule = rule.into();
+        self.violations.push(Violation {
+            rule,
+            rank: None,
+            finding: rule.classify(finding),
+        });
+    }
+
+    /// Adds a wrong response, unless an earlier segment has judged it. The first for each rule is reported.
+    pub(super) fn add_response(
+        &mut self,
+        rule: impl Into<Rule>,
+        op: &Op<'_>,
+        describe: impl FnOnce() -> Finding,
+    ) {
+        // A watch can get messages after its end.
+        if !self.judged_earlier.contains(op) || matches!(op.request, Request::Watch(_)) {
+            self.add_ranked(rule.into(), (false, op.ret.unwrap_or(u64::MAX)), describe);
+        }
+    }
+
+    /// Adds a violation. Of each rule, the one with the lowest rank is reported, and the others are counted.
+    pub(super) fn add_ranked(
+        &mut self,
+        rule: Rule,
+        rank: Rank,
+        describe: impl FnOnce() -> Finding,
+    ) {
+        let mut ranked = self
+            .violations
+            .iter_mut()
+            .filter(|other| other.rank.is_some());
+        let Some(best) = ranked.find(|other| other.rule == rule) else {
+            let finding = rule.classify(describe());
+            return self.violations.push(Violation {
+                rule,
+                rank: Some(rank),
+                finding,
+            });
+        };
+        let (more, mut times) = (
+            best.finding.more + 1,
+            [best.finding.since, best.finding.at, None],
+        );
+        if Some(rank) < best.rank {
+            (best.rank, best.finding) = (Some(rank), rule.classify(describe()));
+        } else {
+            times[2] = Some(rank.1);
+        }
+        best.finding.more = more;
+        best.finding.since = times
+            .into_iter()
+            .flatten()
+            .min()
+            .filter(|since| Some(*since) < best.finding.at);
+    }
+
+    /// Adds the violations of one part of the run in the order of their rules, each as a finding of its own.
+    pub(super) fn add_all(
+        &mut self,
+        mut part: Self,
+        complete: impl Fn(FindingKind, Finding) -> Finding,
+    ) {
+        part.violations
+            .sort_by_key(|violation| (violation.rule.kind, violation.rule.field, violation.rank));
+        self.violations.extend(part.violations.into_iter().map(
+            |Violation { rule, finding, .. }| Violation {
+                rule,
+                rank: None,
+                finding: complete(rule.kind, finding),
+            },
+        ));
+    }
+
+    pub(super) fn sort_by_time(&mut self) {
+        self.violations
+            .sort_by_key(|violation| violation.finding.at);
+    }
+
+    pub(super) fn violations(&self) -> impl Iterator<Item = (FindingKind, &Finding)> {
+        self.violations
+            .iter()
+            .map(|violation| (violation.rule.kind, &violation.finding))
+    }
+
     pub(super) fn has_violation(&self) -> bool {
-        !self.broken.is_empty()
+        !self.violations.is_empty()
     }
 
     /// Adds a reason why the guarantee, or a part of it, could not be judged.
@@ -80,83 +226,55 @@ impl Findings {
         self.coverage.add_not_judged(count, what, why);
     }
 
-    /// Returns the verdict and the summary. `holds` is the summary if the guarantee holds.
-    fn verdict(&self, holds: String) -> (Verdict, String) {
-        let (verdict, decisive) = match (self.broken.as_slice(), self.inconclusive.as_slice()) {
-            ([], []) => return self.coverage.verdict(holds),
-            ([], inconclusive) => (Verdict::Inconclusive, inconclusive),
-            (broken, _) => (Verdict::Violated, broken),
-        };
-        let first = &decisive[0].title;
-        let summary = match decisive.len() - 1 {
-            0 => first.clone(),
-            more => format!("{first} (and {more} more)"),
-        };
-        (verdict, summary)
+    /// States why the check does not apply to the run. A violation still counts.
+    pub(super) fn not_run(&mut self, why: &'static str) {
+        self.not_run = Some(why);
     }
 
-    pub(super) fn finish(self, holds: String, figures: &[(&str, u64)]) -> CheckResult {
-        let figures = figures.iter();
-        CheckResult::Judged {
-            findings: self,
-            holds,
-            figures: figures
-                .map(|(name, figure)| ((*name).to_owned(), *figure))
-                .collect(),
+    /// Sets the summary for the case that the guarantee holds, and the check's statistics.
+    pub(super) fn finish(&mut self, holds: String, figures: &[(&str, u64)]) {
+        self.holds = holds;
+        self.figures = figures
+            .iter()
+            .map(|(name, figure)| ((*name).to_owned(), *figure))
+            .collect();
+    }
+
+    pub(super) fn report(mut self, guarantee: Guarantee, engine: &str) -> CheckReport {
+        let not_run = self.not_run.filter(|_| self.violations.is_empty());
+        if not_run.is_some() {
+            self = Self::default();
         }
-    }
-}
-
-pub(super) enum CheckResult {
-    /// The check does not apply to the run, for this reason.
-    NotRun(&'static str),
-    Judged {
-        findings: Findings,
-        holds: String,
-        figures: Vec<(String, u64)>,
-    },
-}
-
-impl CheckResult {
-    pub(super) fn report(self, guarantee: Guarantee, engine: &str) -> CheckReport {
-        let mut report = CheckReport {
+        let mut findings = Vec::from_iter(
+            self.violations
+                .into_iter()
+                .map(|violation| violation.finding),
+        );
+        sort_by_harm(&mut findings, false);
+        let rest = if self.inconclusive.is_empty() {
+            Verdict::Holds
+        } else {
+            Verdict::Inconclusive
+        };
+        let (verdict, summary) = match (not_run, &findings[..], &self.inconclusive[..]) {
+            (Some(why), ..) => (Verdict::NotRun, why.to_owned()),
+            (_, [], []) => self.coverage.verdict(self.holds),
+            (_, [], reasons) => (Verdict::Inconclusive, Finding::summarize(reasons)),
+            (_, violations, _) => (Verdict::Violated, Finding::summarize(violations)),
+        };
+        findings.extend((verdict == Verdict::NotRun).then(|| Finding::new(&summary, vec![])));
+        findings.extend(self.inconclusive.into_iter().chain(self.remarks));
+        CheckReport {
             guarantee,
-            verdict: Verdict::NotRun,
+            verdict,
             engine: engine.to_owned(),
-            summary: String::new(),
-            rest: None,
-            findings: Vec::new(),
+            summary,
+            rest: (verdict == Verdict::Violated).then_some(rest),
+            findings,
             findings_omitted: 0,
-            coverage: Coverage::default(),
-            figures: Vec::new(),
-        };
-        match self {
-            Self::NotRun(why) => report.summary = why.to_owned(),
-            Self::Judged {
-                mut findings,
-                holds,
-                figures,
-            } => {
-                sort_by_harm(&mut findings.broken, false);
-                (report.verdict, report.summary) = findings.verdict(holds);
-                let rest = if findings.inconclusive.is_empty() {
-                    Verdict::Holds
-                } else {
-                    Verdict::Inconclusive
-                };
-                report.rest = (report.verdict == Verdict::Violated).then_some(rest);
-                report.findings =
-                    [findings.broken, findings.inconclusive, findings.remarks].concat();
-                report.figures = figures;
-                report.coverage = findings.coverage;
-            }
+            coverage: self.coverage,
+            figures: self.figures,
         }
-        if report.verdict == Verdict::NotRun {
-            let reason = Finding::new(&report.summary, vec![]);
-            report.findings.insert(0, reason);
-        }
-        report.findings_omitted = truncate_findings(&mut report.findings);
-        report
     }
 }
 
@@ -173,8 +291,8 @@ mod tests {
             findings.not_judged(1, "read", "no response");
             findings.not_judged(2, "read", "no response");
             findings.not_judged(0, "write", "no response");
-            let found = findings.finish("reads are correct".to_owned(), &[]);
-            found.report(Guarantee::Serializable, "test")
+            findings.finish("reads are correct".to_owned(), &[]);
+            findings.report(Guarantee::Serializable, "test")
         };
         let holds = report(4);
         assert_eq!(holds.verdict, Verdict::Holds);
@@ -194,9 +312,8 @@ mod tests {
             findings.remark(Finding::new("remark", vec![]));
         }
         findings.add_violation(FindingKind::Late, Finding::new("proof", vec![]));
-        let report = findings
-            .finish(String::new(), &[])
-            .report(Guarantee::Live, "test");
+        let mut report = findings.report(Guarantee::Live, "test");
+        report.truncate(FINDINGS_MAX);
         assert_eq!(report.verdict, Verdict::Violated);
         assert_eq!(report.findings[0].title, "proof");
         assert_eq!(report.findings.len(), FINDINGS_MAX);

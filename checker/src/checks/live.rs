@@ -13,7 +13,7 @@
 use api::errors::{is_corrupt, is_no_space};
 
 use super::at_rest::{CatchUp, catch_up};
-use super::findings::{CheckResult, Findings};
+use super::findings::Findings;
 use crate::history::words::{and, count, moment, ms};
 use crate::history::{
     Asked, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind,
@@ -28,15 +28,14 @@ const LIMIT_NS: u64 = 30_000_000_000;
 /// another attempt would have ended too late.
 const SLACK_NS: u64 = 2_000_000_000;
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    let mut findings = Findings::default();
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
-    add_hangs(run, &mut findings);
+    add_hangs(run, findings);
     if run.ends_unhealed() {
         return if findings.has_violation() {
             findings.finish(String::new(), &[])
         } else {
-            CheckResult::NotRun("faults were active at the end of this segment")
+            findings.not_run("faults were active at the end of this segment")
         };
     }
     let Some(began) = run.phase_at(Phase::Liveness) else {
@@ -65,7 +64,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                 .filter(|asked| asked.member == *voter && !is_serializable(asked))
                 .filter(|asked| asked.until >= run.segment_start())
                 .collect();
-            if let Some(served) = serves(run, voter, what, began, deadline, &asks, &mut findings) {
+            if let Some(served) = serves(run, voter, what, began, deadline, &asks, findings) {
                 slowest = slowest.max(served.saturating_sub(began));
             }
         }
@@ -78,7 +77,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         .into_iter()
         .filter(|member| !is_known_gone(member))
     {
-        catches_up(run, member, began, deadline, &mut findings);
+        catches_up(run, member, began, deadline, findings);
     }
     findings.judged(roster.members().len(), "member");
     let figures = [

@@ -1,7 +1,9 @@
 //! The checks of a store's guarantees: one module per guarantee, each a pure function of the run.
 //!
-//! Every check reports all of its findings, independently of the others. An inconclusive check states the reason; a
-//! check that does not apply reports [`NotRun`](crate::verdict::Verdict).
+//! Every check has one shape, `fn check(&Run, earlier: &State, &mut Findings) -> State`. It adds to one collector, and returns the state with which it
+//! continues in the next [segment](crate::segments). It reports every violation of its rules, whatever the other checks
+//! find; [`judge`](crate::judge) then sets aside those that may be only consequences. An inconclusive check states the
+//! reason; a check that does not apply reports [`NotRun`](crate::verdict::Verdict).
 
 mod auth_consistent;
 mod converges;
@@ -22,85 +24,123 @@ mod watch;
 mod at_rest;
 mod findings;
 mod served;
-mod single_history;
 
-pub(crate) use self::at_rest::in_range;
-use self::findings::CheckResult;
-pub(crate) use self::headers::{discount_wrong_data, select_counters};
+use self::findings::Findings;
 pub(crate) use self::lease::CarriedLeases;
 pub(crate) use self::locks::CarriedLocks;
-pub(crate) use self::permitted::{discount_diverged_accounts, may_forbid_only_reads};
-pub(crate) use self::refused_has_no_effect::unseen_rejected_writes;
+pub(crate) use self::permitted::may_forbid_only_reads;
 pub(crate) use self::watch::CarriedWatches;
-use crate::run::Run;
-use crate::verdict::CheckReport;
+use crate::run::{Requests, Run, State};
 pub use crate::verdict::Guarantee;
+use crate::verdict::{CheckReport, FINDINGS_MAX, Verdict};
 
-/// The checks, in the order of [`Guarantee::ALL`]. [`crate::judge`] checks linearizability, which needs several engines.
-#[rustfmt::skip]
-const CHECKS: &[Check] = &[
-    Check { guarantee: Guarantee::Durable, engine: "last-writer-by-value 1", judge: durable::judge },
-    Check { guarantee: Guarantee::Converges, engine: "equal-at-rest 1", judge: converges::judge },
-    Check { guarantee: Guarantee::Watch, engine: "events-by-revision 1", judge: watch::judge },
-    Check { guarantee: Guarantee::Serializable, engine: "revisions-by-process 1", judge: serializable::judge },
-    Check { guarantee: Guarantee::Lease, engine: "leases-in-real-time 1", judge: lease::judge },
-    Check { guarantee: Guarantee::Permitted, engine: "needs-by-role 2", judge: permitted::judge },
-    Check { guarantee: Guarantee::RefusedHasNoEffect, engine: "traced-by-value 1", judge: refused_has_no_effect::judge },
-    Check { guarantee: Guarantee::AuthConsistent, engine: "auth-probes 1", judge: auth_consistent::judge },
-    Check { guarantee: Guarantee::Membership, engine: "members-in-real-time 1", judge: membership::judge },
-    Check { guarantee: Guarantee::Quota, engine: "alarms-by-log 2", judge: quota::judge },
-    Check { guarantee: Guarantee::ProcessStaysUp, engine: "process-exits 1", judge: process_stays_up::judge },
-    Check { guarantee: Guarantee::Live, engine: "serves-within-30s 1", judge: live::judge },
-    Check { guarantee: Guarantee::Errors, engine: "causes-by-request 1", judge: errors::judge },
-    Check { guarantee: Guarantee::Headers, engine: "counters-by-process 1", judge: headers::judge },
-    Check { guarantee: Guarantee::Locks, engine: "holders-by-name 1", judge: locks::judge },
-];
+/// Defines [`CHECKS`]. A row is a guarantee, the name of its algorithm, its module and, if it has any, its carried state.
+macro_rules! checks {
+    ($($guarantee:ident $engine:literal $module:ident $(-> $state:ident)?;)+) => {
+        /// In the order of [`Guarantee::ALL`]. [`crate::judge`] checks linearizability, which needs several engines.
+        const CHECKS: &[Check] = &[$(Check {
+            guarantee: Guarantee::$guarantee,
+            engine: $engine,
+            run: |run, findings, _next| $(_next.$state =)? resume(run, findings, $module::check),
+        }),+];
+    };
+}
+
+checks! {
+    Durable "last-writer-by-value 1" durable;
+    Converges "equal-at-rest 1" converges;
+    Watch "events-by-revision 1" watch -> watches;
+    Serializable "revisions-by-process 1" serializable;
+    Lease "leases-in-real-time 1" lease -> leases;
+    Permitted "needs-by-role 2" permitted;
+    RefusedHasNoEffect "traced-by-value 1" refused_has_no_effect -> rejected;
+    AuthConsistent "auth-probes 1" auth_consistent;
+    Membership "members-in-real-time 1" membership;
+    Quota "alarms-by-log 2" quota;
+    ProcessStaysUp "process-exits 1" process_stays_up;
+    Live "serves-within-30s 1" live;
+    Errors "causes-by-request 1" errors;
+    Headers "counters-by-process 1" headers;
+    Locks "holders-by-name 1" locks -> locks;
+}
+
+/// The states that the checks of a sealed segment return.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Carried {
+    pub(crate) watches: CarriedWatches,
+    pub(crate) leases: CarriedLeases,
+    pub(crate) rejected: Requests,
+    pub(crate) locks: CarriedLocks,
+}
+
+/// Runs a check with the state that it returned for the previous segment.
+fn resume<C: State + Default>(
+    run: &Run<'_>,
+    findings: &mut Findings,
+    check: fn(&Run<'_>, &C, &mut Findings) -> C,
+) -> C {
+    check(run, run.carried().unwrap_or(&C::default()), findings)
+}
 
 struct Check {
     guarantee: Guarantee,
     /// The name of the algorithm, as reports show it.
     engine: &'static str,
-    judge: fn(&Run<'_>) -> CheckResult,
+    run: fn(&Run<'_>, &mut Findings, &mut Carried),
 }
 
 impl Check {
-    fn report(&self, run: &Run<'_>) -> CheckReport {
-        (self.judge)(run).report(self.guarantee, self.engine)
+    fn report(&self, run: &Run<'_>, next: &mut Carried) -> CheckReport {
+        let report = |run: &Run<'_>, next: &mut Carried| {
+            let mut findings = Findings::new(run);
+            (self.run)(run, &mut findings, next);
+            findings.report(self.guarantee, self.engine)
+        };
+        let whole = report(run, next);
+        // If the cluster served in the end, no request has prevented that.
+        if whole.verdict == Verdict::NotRun
+            || (self.guarantee, whole.verdict) == (Guarantee::Live, Verdict::Holds)
+        {
+            return whole;
+        }
+        let before = |prefix: &Run<'_>| report(prefix, &mut Carried::default());
+        run.check_before_unmodelled(self.guarantee, before)
+            .unwrap_or(whole)
     }
 
     /// Whether a request missing from a truncated stream could cause a false violation. For example, a lease whose
     /// revocation was not recorded seems to expire early. The other checks use the final state of the run and detect
     /// missing data themselves.
     fn needs_both_streams(&self) -> bool {
-        use Guarantee as G;
-        matches!(
-            self.guarantee,
-            G::Watch
-                | G::Serializable
-                | G::Lease
-                | G::Locks
-                | G::Permitted
-                | G::Membership
-                | G::Quota
-                | G::Errors
-                | G::Headers
-        )
+        !self.guarantee.is_of_state() || self.guarantee == Guarantee::Membership
     }
+}
+
+/// The reports of all checks with all of their findings, and the checks' states.
+pub(crate) fn run_all(run: &Run<'_>) -> (Vec<CheckReport>, Carried) {
+    let recorded = run.recorded.whole_part();
+    let whole_part = recorded.as_ref().map(|recorded| run.part(recorded));
+    let mut next = Carried::default();
+    let report = |check: &Check| match &whole_part {
+        Some(part) if check.needs_both_streams() => check.report(part, &mut next),
+        _ => check.report(run, &mut next),
+    };
+    (CHECKS.iter().map(report).collect(), next)
 }
 
 /// Runs all checks except those of linearizability and limits, in the order of [`Guarantee::ALL`].
 pub fn all(run: &Run<'_>) -> Vec<CheckReport> {
-    let recorded = run.recorded.whole_part();
-    let whole_part = recorded.as_ref().map(|recorded| run.part(recorded));
-    let report = |check: &Check| match &whole_part {
-        Some(part) if check.needs_both_streams() => check.report(part),
-        _ => check.report(run),
-    };
-    CHECKS.iter().map(report).collect()
+    let (mut reports, _) = run_all(run);
+    reports
+        .iter_mut()
+        .for_each(|report| report.truncate(FINDINGS_MAX));
+    reports
 }
 
 /// Runs the check of one guarantee. Returns `None` for [`Guarantee::Linearizable`] and [`Guarantee::Limits`].
 pub fn one(run: &Run<'_>, guarantee: Guarantee) -> Option<CheckReport> {
     let check = CHECKS.iter().find(|check| check.guarantee == guarantee)?;
-    Some(check.report(run))
+    let mut report = check.report(run, &mut Carried::default());
+    report.truncate(FINDINGS_MAX);
+    Some(report)
 }

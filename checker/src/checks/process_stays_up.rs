@@ -9,7 +9,7 @@
 //! Recordings from older gauntlet versions do not say which faults acted on a process. In those, a fatal line is
 //! planned if the member was terminated shortly before or after logging it.
 
-use super::findings::{CheckResult, Findings};
+use super::findings::{Findings, Rule};
 use crate::history::words::{count, moment, quote};
 use crate::history::{
     Cause, ExitObstacle, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
@@ -27,7 +27,7 @@ const CLOCKS_NS: u64 = 100_000_000;
 const LINES_MAX: usize = 10;
 const SIGKILL: i32 = 9;
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
     let events: Vec<_> = run.all_processes().collect();
     let lines: Vec<_> = run
@@ -36,10 +36,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         .collect();
     let stopped = run.phase_at(Phase::Stop).is_some() || run.boundary().is_some();
     if stopped && events.is_empty() && lines.is_empty() {
-        return CheckResult::NotRun("no process was observed in this run");
+        return findings.not_run("no process was observed in this run");
     }
 
-    let mut findings = Findings::default();
     let exhaustion = run.exhaustion();
     let is_exhausted = |pid| exhaustion.iter().any(|exhaustion| exhaustion.pid == pid);
     if let Some(first) = exhaustion.first() {
@@ -95,7 +94,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             findings.add_violation(FindingKind::FatalLine, logged(line));
         }
     }
-    let excused = judge_removals(run, &mut findings);
+    let excused = judge_removals(run, findings);
     if !stopped {
         findings.inconclusive(Finding::new(
             "the run's records end before its members were stopped, so an exit may have gone unrecorded",
@@ -103,7 +102,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         ));
     }
     findings.judged(run.new_processes().count(), "process event");
-    if run.carryover().is_some() {
+    if run.earlier.end.is_some() {
         // A process that runs throughout a segment has no event in it.
         let is_inherited = |event: &&ProcessEvent| {
             event.event == ProcessEventKind::Started && event.at < run.segment_start()
@@ -139,7 +138,7 @@ fn judge_removals(run: &Run<'_>, findings: &mut Findings) -> Vec<String> {
             Some(ExitObstacle::Machine) => "the machine was too slow",
             Some(ExitObstacle::SlowFsync) => {
                 let finding = did_not_exit(no_exit).because("The plan delayed its fsync calls.");
-                findings.add_field_violation(FindingKind::NoExit, "slow-fsync", finding);
+                findings.add_violation(Rule::new(FindingKind::NoExit, "slow-fsync", ""), finding);
                 continue;
             }
             None => {

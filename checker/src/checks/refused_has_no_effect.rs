@@ -9,13 +9,18 @@
 
 use std::collections::HashMap;
 
-use super::findings::{CheckResult, Findings};
+use super::findings::Findings;
 use crate::history::words::{and, count, quote, timestamp};
 use crate::history::{Bytes, KeyValue, Response, TxnOpResponse, TxnResponse};
-use crate::run::{Class, Op, OperationId, Run, error_text, rule_of};
+use crate::linearizable::payload;
+use crate::run::{Class, Op, OperationId, Requests, Run, error_text, rule_of};
 use crate::verdict::{Finding, FindingKind};
 
 const SHOWN_MAX: usize = 5;
+
+/// The maximum number of rejected writes whose values later segments look for, and the maximum size of those values.
+const CARRIED_MAX: usize = 512;
+const CARRIED_BYTES_MAX: usize = 1 << 20;
 
 /// The first response or event in which a member returned a value.
 struct Sighting<'a> {
@@ -32,26 +37,27 @@ struct RejectedWrite<'a> {
     seen: Vec<Sighting<'a>>,
 }
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, carried: &Requests, findings: &mut Findings) -> Requests {
     let refused: Vec<_> = run
         .ops
         .iter()
         .filter(|op| op.class == Class::Refused && op.request.writes())
         .collect();
-    let earlier = earlier_writes(run);
+    let earlier = carried.ops();
     if refused.is_empty() && earlier.is_empty() {
-        return CheckResult::NotRun(if run.recorded.history.is_whole() {
+        findings.not_run(if run.recorded.history.is_whole() {
             "no write was rejected in this run"
         } else {
             "no write was rejected in the recorded part of this run"
         });
+        return Requests::default();
     }
     let mut traced = traced(run, &earlier);
     find_sightings(run, &mut traced);
+    let next = run.boundary().map(|_| recent_unseen(run, carried, &traced));
 
     let mut values: Vec<_> = traced.into_iter().collect();
     values.sort_by_key(|(value, traced)| (traced.op.call, traced.op.id, *value));
-    let mut findings = Findings::default();
     let ids = values.iter().map(|(_, traced)| traced.op.id);
     let mut own = Vec::from_iter(ids.filter(|id| run.op(*id).is_some()));
     let traceable = own.len();
@@ -78,29 +84,34 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         count(traced_writes, "write"),
         count(traceable, "value"),
     );
-    findings.finish(holds, &figures)
+    findings.finish(holds, &figures);
+    next.unwrap_or_default()
 }
 
-/// The rejected writes that earlier segments passed on.
-fn earlier_writes<'a>(run: &Run<'a>) -> Vec<Op<'a>> {
-    run.carryover()
-        .map_or_else(Vec::new, |earlier| earlier.rejected.ops())
-}
-
-/// The rejected writes whose unique values have not appeared so far, oldest first.
-pub(crate) fn unseen_rejected_writes<'a>(run: &Run<'a>) -> Vec<Op<'a>> {
-    let earlier = earlier_writes(run);
-    if earlier.is_empty() && run.ops.iter().all(|op| op.class != Class::Refused) {
-        return Vec::new();
-    }
-    let mut traced = traced(run, &earlier);
-    find_sightings(run, &mut traced);
+/// The newest rejected writes whose unique values have not appeared so far.
+fn recent_unseen(
+    run: &Run<'_>,
+    earlier: &Requests,
+    traced: &HashMap<&Bytes, RejectedWrite<'_>>,
+) -> Requests {
     let mut writes = Vec::from_iter(traced.values().map(|write| write.op));
     writes.sort_by_key(|op| (op.call, op.id));
     writes.dedup_by_key(|op| op.id);
     let is_unseen = |value| traced.get(value).is_some_and(|write| write.seen.is_empty());
     writes.retain(|op| op.request.puts().all(|put| is_unseen(&put.value)));
-    writes
+    let mut bytes = 0;
+    let kept = writes.iter().rev().take(CARRIED_MAX).take_while(|op| {
+        bytes += payload(op.request);
+        bytes <= CARRIED_BYTES_MAX
+    });
+    let (ids, mut next) = (kept.map(|op| op.id).collect(), Requests::default());
+    next.copy(&earlier.history, &earlier.observations, &ids);
+    next.copy(
+        &run.recorded.history.list,
+        &run.recorded.observations.list,
+        &ids,
+    );
+    next
 }
 
 /// Indexes the rejected writes by their values. Includes only values that no other request wrote.
@@ -133,13 +144,18 @@ fn traced<'a>(run: &Run<'a>, earlier: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedW
 fn find_sightings<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, RejectedWrite<'a>>) {
     let start = run.start_state();
     let mut see = |seen: Sighting<'a>| {
-        if let Some(traced) = traced.get_mut(&seen.kv.value)
-// A request of an earlier segment may have written the same value.
-&& (!start.is_inherited() || seen.kv.mod_revision > start.revision || traced.op.call < start.at)
-            && !traced
+        let Some(traced) = traced.get_mut(&seen.kv.value) else {
+            return;
+        };
+        // A request of an earlier segment may have written the same value.
+        let is_own = !start.is_inherited()
+            || seen.kv.mod_revision > start.revision
+            || traced.op.call < start.at;
+        if is_own
+            && traced
                 .seen
                 .iter()
-                .any(|earlier| earlier.member == seen.member)
+                .all(|earlier| earlier.member != seen.member)
         {
             traced.seen.push(seen);
         }

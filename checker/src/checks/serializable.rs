@@ -7,16 +7,16 @@
 
 use std::collections::BTreeMap;
 
-use super::findings::{CheckResult, Findings};
+use super::findings::Findings;
 use crate::history::words::{count, timestamp};
 use crate::history::{Request, Response};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, OptionalRule, Run};
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     if !run.applies(OptionalRule::LocalReads) {
-        return CheckResult::NotRun("members of a running cluster may restart unobserved");
+        return findings.not_run("members of a running cluster may restart unobserved");
     }
     let mut changes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for event in run.all_processes() {
@@ -24,7 +24,6 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     }
     // The responses of each process of each member.
     let mut by_process: BTreeMap<(&str, usize), Vec<TimedResponse<'_>>> = BTreeMap::new();
-    let mut findings = Findings::default();
     let mut has_local_reads = false;
     let is_subject = |op: &Op<'_>| is_local(op) && !run.was_judged(op);
     for op in run.all_ops() {
@@ -36,7 +35,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         }
         has_local_reads |= is_subject(op);
         let local = usize::from(is_subject(op));
-        if run.left_out.contains(op.id) {
+        if run.left_out.doubts(op.id) {
             findings.not_judged(local, "local read", "already reported by `linearizable`");
             continue;
         }
@@ -53,7 +52,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         }
     }
     if !has_local_reads {
-        return CheckResult::NotRun("no serializable read was sent in this run");
+        return findings.not_run("no serializable read was sent in this run");
     }
 
     let mut reads = 0;
@@ -63,7 +62,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         local.sort_by_key(|response| response.op.call);
         let mut before = responses.iter().peekable();
         let mut newest: Option<&TimedResponse<'_>> = None;
-        let mut back = Vec::new();
+        let mut of_process = Findings::default();
         for read in local {
             while let Some(response) = before.next_if(|response| response.ret < read.op.call) {
                 if newest.is_none_or(|newest| response.revision > newest.revision) {
@@ -79,18 +78,11 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                     "it was the member's first response since it started",
                 );
             }
-            back.extend(
-                newest
-                    .filter(|newest| newest.revision > read.revision)
-                    .map(|n| (n, read)),
-            );
+            if let Some(newest) = newest.filter(|newest| newest.revision > read.revision) {
+                of_process.add_response(FindingKind::WentBack, read.op, || went_back(newest, read));
+            }
         }
-        if let Some((newest, read)) = back.first() {
-            findings.add_violation(
-                FindingKind::WentBack,
-                went_back(newest, read, back.len() - 1),
-            );
-        }
+        findings.add_all(of_process, |_, finding| finding);
     }
     findings.judged(reads, "local read");
     let holds = format!("{} never went back on a member", count(reads, "local read"));
@@ -119,7 +111,7 @@ fn is_local(op: &Op<'_>) -> bool {
     }
 }
 
-fn went_back(newest: &TimedResponse<'_>, read: &TimedResponse<'_>, more: usize) -> Finding {
+fn went_back(newest: &TimedResponse<'_>, read: &TimedResponse<'_>) -> Finding {
     let member = read.op.member;
     let (before, after) = (newest.revision, read.revision);
     let title =
@@ -139,5 +131,4 @@ fn went_back(newest: &TimedResponse<'_>, read: &TimedResponse<'_>, more: usize) 
         .accusing(&[member])
         .of_revisions(&[before, after])
         .seen(read.ret)
-        .again(more)
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{FaultAction, FaultRecord};
+use crate::run::keep_last;
 use crate::run::{Class, Op, Run};
-use crate::segments::keep_last;
 
 const SECOND: u64 = 1_000_000_000;
 

@@ -1,17 +1,13 @@
 //! Detects runs that did not complete their plan. A guarantee that was not tested cannot be said to hold.
-//!
-//! Also discounts violations that follow planned bit flips. A store without value checksums, such as etcd, cannot
-//! detect them, so its later responses prove nothing against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::words::and;
 use crate::history::{FaultAction, FaultPhase, FaultRecord, How, ProcessEventKind, Request};
 use crate::run::{Class, Run};
-use crate::verdict::{CheckReport, Finding, Guarantee, Verdict};
+use crate::verdict::Finding;
 
 /// The number of failed steps whose messages are carried into later segments.
 const CARRIED_FAILURES_MAX: usize = 20;
@@ -47,7 +43,7 @@ struct StepResults {
 impl StepResults {
     fn of(run: &Run<'_>) -> Self {
         let mut results = Self::default();
-        let carried = run.carryover().map(|earlier| earlier.faults.len());
+        let carried = run.earlier.end.map(|_| run.earlier.open_faults);
         // The first round always starts.
         let mut started = BTreeSet::from_iter(carried.is_none().then_some(0));
         for (index, record) in run.recorded.faults.list.iter().enumerate() {
@@ -100,8 +96,7 @@ fn is_within_round(run: &Run<'_>) -> bool {
 
 impl PlanProgress {
     fn of(run: &Run<'_>, results: &StepResults) -> Self {
-        let earlier = run.carryover().map(|earlier| earlier.plan.clone());
-        let mut progress = earlier.unwrap_or_default();
+        let mut progress = run.carried::<Self>().cloned().unwrap_or_default();
         for round in &results.rounds {
             let failed = Vec::from_iter(
                 results
@@ -195,54 +190,13 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     missing
 }
 
-/// Withdraws violations that injected bit flips may explain, and returns whether there were any.
-///
-/// These are the violations seen after any member first read flipped bits. Crashes of members that read none, and
-/// violations attributed to a known bug, still count.
-pub(super) fn discount_bit_flips(checks: &mut [CheckReport], run: &Run<'_>) -> bool {
-    let damaged = damaged(run);
-    let Some(since) = damaged.values().min().copied() else {
-        return false;
-    };
-    let names: Vec<_> = damaged.keys().collect();
-    let why = format!("as the plan flipped bits in data that {} read", and(&names));
-    let mut any = false;
-    // A scenario's limits state how the store must react to the damage.
-    for check in checks
-        .iter_mut()
-        .filter(|check| check.guarantee != Guarantee::Limits)
-    {
-        let ends = check.guarantee == Guarantee::ProcessStaysUp;
-        let mut doubted = false;
-        for finding in &mut check.findings {
-            let others = ends && !finding.odd.iter().any(|odd| damaged.contains_key(&**odd));
-            let is_new = finding.kind.is_some() && finding.issue.is_none();
-            if is_new && !others && seen_after(run, finding, since) {
-                finding.kind = None;
-                doubted = true;
-            }
-        }
-        any |= doubted;
-        let is_proof = |finding: &Finding| finding.kind.is_some();
-        check.findings.sort_by_key(|finding| !is_proof(finding));
-        if doubted && !check.findings.iter().any(is_proof) {
-            check.verdict = Verdict::Inconclusive;
-            check.rest = None;
-            let title = format!("{why}, this is not a violation: {}", check.summary);
-            check.findings.insert(0, Finding::new(&title, vec![]));
-            check.summary = title;
-        }
-    }
-    any
-}
-
 /// The members that read data with injected bit flips, each with the time of the first such read. That time is recorded
 /// with the process's exit. Without such a record, as in an interrupted run, the time of the step is used.
-fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
+pub(super) fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
     let earlier = run
-        .carryover()
+        .carried::<PlanProgress>()
         .into_iter()
-        .flat_map(|earlier| &earlier.plan.damaged);
+        .flat_map(|earlier| &earlier.damaged);
     let mut damaged = BTreeMap::from_iter(earlier.map(|(member, at)| (member.as_str(), *at)));
     for record in &run.recorded.faults.list {
         let FaultRecord::Fault {
@@ -277,13 +231,6 @@ fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
         }
     }
     damaged
-}
-
-/// Whether any evidence for a finding was seen at or after `since`.
-fn seen_after(run: &Run<'_>, finding: &Finding, since: u64) -> bool {
-    let answered = |id| run.op(id).and_then(|op| op.ret);
-    finding.at.is_none_or(|at| at >= since)
-        || finding.cited().filter_map(answered).any(|at| at >= since)
 }
 
 #[cfg(test)]

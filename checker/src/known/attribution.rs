@@ -45,13 +45,36 @@ pub enum Frequency {
 }
 
 impl KnownBug {
+    /// Whether the bug can leave a member in a wrong state. Other bugs only make responses wrong.
+    pub(crate) fn damages_state(&self) -> bool {
+        self.breaks.iter().any(|guarantee| guarantee.is_of_state())
+    }
+
+    /// The signatures that identify the bug.
+    fn signatures(&self) -> impl Iterator<Item = &Signature> {
+        self.shows
+            .iter()
+            .filter(|signature| !signature.is_consequence)
+    }
+
     /// Whether a violation of this guarantee can be attributed to the bug even if it matches no signature.
     fn can_break(&self, guarantee: Guarantee) -> bool {
         self.breaks.contains(&guarantee)
             && !self
-                .shows
-                .iter()
+                .signatures()
                 .any(|signature| signature.is_required_for(guarantee))
+    }
+
+    /// Whether the bug can cause a finding in a scenario that reproduces it. Wrong state can cause any kind of finding. A bug that
+    /// only makes responses wrong causes only the findings that it declares, if it declares any.
+    fn can_cause(&self, run: &Run<'_>, guarantee: Guarantee, finding: &Finding) -> bool {
+        let is_declared = || {
+            self.shows
+                .iter()
+                .any(|signature| signature.match_finding(run, guarantee, finding).is_some())
+        };
+        self.can_break(guarantee)
+            && (self.damages_state() || self.shows.is_empty() || is_declared())
     }
 
     /// Describes this bug for the verdict, with the release in which it occurred. `None` if no process in `scope` ran
@@ -102,10 +125,10 @@ impl KnownBug {
     fn has_typical_finding(&self, kinds: &BTreeSet<FindingKind>) -> bool {
         let is_listed = |kind: &FindingKind| {
             matches!(kind, FindingKind::Revision | FindingKind::Content)
-                || self.shows.iter().any(|signature| signature.admits(*kind))
+                || self.signatures().any(|signature| signature.admits(*kind))
         };
         !self.breaks.contains(&Guarantee::Converges)
-            || !self.shows.iter().any(Signature::is_circumstantial)
+            || !self.signatures().any(Signature::is_circumstantial)
             || kinds.iter().any(is_listed)
     }
 }
@@ -126,6 +149,18 @@ impl Attribution {
     /// Whether there are violations and known bugs explain all of them.
     pub(crate) fn explains_all(&self) -> bool {
         self.new == 0 && !self.known.is_empty()
+    }
+
+    /// Expects the checks of these guarantees to be inconclusive, if one of the bugs that occurred damages state.
+    pub(crate) fn expect_inconclusive(
+        &mut self,
+        bugs: &[KnownBug],
+        guarantees: BTreeSet<Guarantee>,
+    ) {
+        let occurred = |bug: &&KnownBug| self.known.iter().any(|known| known.issue == bug.name);
+        if bugs.iter().filter(occurred).any(KnownBug::damages_state) {
+            self.tainted.extend(guarantees);
+        }
     }
 
     fn assign(&mut self, finding: &mut Finding, bug: Known) {
@@ -151,15 +186,43 @@ struct MatchedBug<'b> {
 }
 
 impl MatchedBug<'_> {
-    /// Whether the finding can be a consequence of the matched bug. It must occur after the bug took effect, and on
-    /// members that the bug damaged, or on any member if at least half of the voters were damaged. A crash is never
-    /// counted as a consequence; it must match a signature itself.
-    fn explains(&self, guarantee: Guarantee, finding: &Finding, voters: usize) -> bool {
-        guarantee != Guarantee::ProcessStaysUp
-            && self.bug.can_break(guarantee)
+    /// Whether the finding can be a consequence of the matched bug. It must occur after the bug took effect, and involve a
+    /// member that the bug affected. A bug that damaged at least half of the voters affects all. A crash is never counted
+    /// as a consequence; it must match a signature itself.
+    fn explains(
+        &self,
+        run: &Run<'_>,
+        guarantee: Guarantee,
+        finding: &Finding,
+        voters: usize,
+    ) -> bool {
+        let is_affected = |member: &str| self.members.contains(member);
+        let cited = finding.cited().filter_map(|id| Some(run.op(id)?.member));
+        let mut involved = finding
+            .members
+            .iter()
+            .map(String::as_str)
+            .chain(cited)
+            .peekable();
+        let is_near = match &finding.odd[..] {
+            [] => involved.peek().is_none() || involved.any(is_affected),
+            odd => odd.iter().all(|odd| is_affected(odd)),
+        };
+        let mut declared = self
+            .bug
+            .shows
+            .iter()
+            .filter(|signature| signature.is_consequence);
+        let is_possible = if self.bug.damages_state() {
+            self.bug.can_break(guarantee) && (is_near || 2 * self.members.len() >= voters)
+        } else {
+            is_near
+                && declared
+                    .any(|signature| signature.match_finding(run, guarantee, finding).is_some())
+        };
+        is_possible
+            && guarantee != Guarantee::ProcessStaysUp
             && finding.at.is_none_or(|at| at >= self.since)
-            && (2 * self.members.len() >= voters
-                || finding.odd.iter().all(|odd| self.members.contains(odd)))
     }
 }
 
@@ -180,7 +243,7 @@ pub(crate) fn attribute(
             .iter()
             .map(|process| process.release.clone())
             .collect();
-        finding.facts.releases = releases.into_iter().collect();
+        (finding.facts.releases, finding.issue) = (releases.into_iter().collect(), None);
         let Some(found) = best_match(run, guarantee, finding, bugs) else {
             continue;
         };
@@ -198,7 +261,7 @@ pub(crate) fn attribute(
     for (guarantee, finding) in violations(checks).filter(|(_, finding)| finding.issue.is_none()) {
         match matched
             .iter()
-            .find(|cause| cause.explains(guarantee, finding, voters))
+            .find(|cause| cause.explains(run, guarantee, finding, voters))
         {
             Some(cause) => attribution.assign(finding, cause.known.clone()),
             None => unmatched.push(Unmatched {
@@ -228,10 +291,10 @@ pub(crate) fn attribute(
     attribution
 }
 
-/// The bugs that occurred in earlier segments of a long run.
+/// The bugs that damaged state in earlier segments of a long run.
 fn matched_earlier<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<MatchedBug<'b>> {
     let matched = |bug: &'b KnownBug| {
-        let totals = run.totals()?;
+        let totals = run.earlier.totals?;
         let known = totals.known.iter().find(|known| known.issue == bug.name)?;
         let findings = totals.checks.iter().flat_map(|check| &check.findings);
         let own = findings.filter(|finding| finding.issue.as_ref() == Some(&bug.name));
@@ -242,7 +305,10 @@ fn matched_earlier<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<MatchedBug<'b
             members: own.flat_map(|finding| finding.members.clone()).collect(),
         })
     };
-    bugs.iter().filter_map(matched).collect()
+    bugs.iter()
+        .filter(|bug| bug.damages_state())
+        .filter_map(matched)
+        .collect()
 }
 
 /// Filters the known bugs, keeping those that can lose as many consecutive writes as this run lost.
@@ -284,14 +350,14 @@ fn best_match<'b>(
     // A scenario written for a bug reproduces that bug, and not another with the same circumstantial signature.
     let scenario_decides = bugs.iter().any(|bug| {
         bug.here == Frequency::Always
-            && bug.can_break(guarantee)
+            && bug.can_cause(run, guarantee, finding)
             && bug
                 .in_release(run, finding, Scope::ProducersSince(0))
                 .is_some()
     });
     let (_, best) = bugs
         .iter()
-        .flat_map(|bug| bug.shows.iter().map(move |signature| (bug, signature)))
+        .flat_map(|bug| bug.signatures().map(move |signature| (bug, signature)))
         .filter(|(bug, signature)| {
             (!signature.what.is_empty() || bug.breaks.contains(&guarantee))
                 && !(scenario_decides && signature.is_circumstantial())
@@ -334,7 +400,8 @@ impl Unmatched<'_> {
     fn as_bug(&self, bug: &KnownBug) -> Option<Known> {
         bug.in_release(self.run, self.finding, Scope::ProducersSince(0))
             .filter(|_| {
-                bug.can_break(self.guarantee) || bug.explains_unprobed(self.run, self.finding)
+                bug.can_cause(self.run, self.guarantee, self.finding)
+                    || bug.explains_unprobed(self.run, self.finding)
             })
     }
 
@@ -424,429 +491,5 @@ fn attribute_by_scenario<'b>(
             by: format!("the scenario, in {runs} of which it breaks {}", and(broken)),
             ..known
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::judge::summary::{exit, first_broken, sentence};
-    use crate::known::MemberRelease;
-    use crate::run::{About, Recorded, Records};
-    use crate::verdict::{Exit, Judgement};
-    use Guarantee::{Converges, Durable, Linearizable, Watch};
-    use Verdict::{Holds, Inconclusive};
-    use serde_json::json;
-
-    fn proof(what: &str, options: &[&str], more: u64) -> Finding {
-        let mut finding = Finding::new(what, Vec::new());
-        finding.more = more;
-        finding.kind = Some(Kind {
-            what: what.into(),
-            request: "range".into(),
-            options: options.iter().map(ToString::to_string).collect(),
-            field: "lease".into(),
-        });
-        finding
-    }
-
-    fn known() -> Finding {
-        proof("content", &["limit", "keys_only"], 11)
-    }
-
-    fn other() -> Finding {
-        proof("content", &["limit"], 0)
-    }
-
-    fn check(guarantee: Guarantee, rest: Verdict, findings: Vec<Finding>) -> CheckReport {
-        CheckReport {
-            guarantee,
-            verdict: Verdict::Violated,
-            engine: String::new(),
-            summary: String::new(),
-            rest: Some(rest),
-            findings,
-            findings_omitted: 0,
-            coverage: Default::default(),
-            figures: Vec::new(),
-        }
-    }
-
-    fn bug(name: &str, here: Frequency, breaks: &[Guarantee]) -> KnownBug {
-        KnownBug {
-            name: name.into(),
-            title: "no lease".into(),
-            state: "open".into(),
-            breaks: breaks.to_vec(),
-            shows: Vec::new(),
-            here,
-            marks: Vec::new(),
-            loses_max: None,
-        }
-    }
-
-    fn by_kind() -> KnownBug {
-        KnownBug {
-            shows: vec![Signature {
-                what: vec!["content".into()],
-                request: "range".into(),
-                options: vec!["keys_only".into()],
-                field: "lease".into(),
-                ..Signature::default()
-            }],
-            ..bug("etcd #1", Frequency::Always, &[Linearizable, Durable])
-        }
-    }
-
-    /// Returns the summary, the exit code if known bugs explain everything, and the checks.
-    fn describe(
-        mut checks: Vec<CheckReport>,
-        bugs: &[KnownBug],
-    ) -> (String, Option<Exit>, Vec<CheckReport>) {
-        let recorded = Recorded::default();
-        let attribution = attribute(&Run::of(&recorded, About::default()), &mut checks, bugs);
-        let exit = attribution
-            .explains_all()
-            .then(|| exit(&checks, &attribution.tainted, true, false));
-        let judgement = Judgement {
-            major: 1,
-            minor: 0,
-            build: String::new(),
-            options: Vec::new(),
-            planted: Vec::new(),
-            complete: true,
-            verdict: Verdict::Violated,
-            exit: 1,
-            summary: String::new(),
-            known: attribution.known,
-            new: attribution.new,
-            possible: attribution.possible,
-            guarantee: first_broken(&checks),
-            checks,
-            operations: Vec::new(),
-        };
-        (
-            sentence(&judgement, &attribution.tainted),
-            exit,
-            judgement.checks,
-        )
-    }
-
-    #[test]
-    fn a_known_bug_is_named_and_hides_nothing() {
-        let bugs = [by_kind()];
-        let (text, exit, _) = describe(vec![check(Linearizable, Holds, vec![known()])], &bugs);
-        assert_eq!(
-            text,
-            "violated by 1 known bug: no lease (etcd #1, open). All else holds."
-        );
-        assert_eq!(exit, Some(Exit::Known));
-        let (text, exit, _) = describe(
-            vec![check(Linearizable, Inconclusive, vec![known()])],
-            &bugs,
-        );
-        assert!(
-            text.ends_with("(etcd #1, open). Inconclusive: linearizable."),
-            "{text}"
-        );
-        assert_eq!(exit, Some(Exit::Inconclusive));
-
-        // A new violation is listed first and named.
-        let new = check(Durable, Holds, vec![known(), other()]);
-        let both = vec![check(Linearizable, Holds, vec![known()]), new];
-        let (text, exit, checks) = describe(both, &bugs);
-        assert!(text.ends_with("; new violations of: durable."), "{text}");
-        assert_eq!(exit, None);
-        assert_eq!(checks[1].findings[0], other());
-        assert_eq!(first_broken(&checks), Some(Durable));
-    }
-
-    fn kill_of_m1(at: u64) -> Recorded {
-        let step = json!([{"type": "fault", "step": 0, "at": at, "action": "kill", "targets": ["m1"], "phase": "begin"}]);
-        Recorded {
-            faults: Records::whole(serde_json::from_value(step).unwrap()),
-            ..Recorded::default()
-        }
-    }
-
-    /// The test bug to which a finding that follows a kill is attributed. Bug #1 matches by the finding's kind; bug #2
-    /// matches by the kill and one of the kinds in `what`.
-    fn issue_after_a_kill(what: &[&str], finding: Finding) -> Option<String> {
-        let trace = KnownBug {
-            shows: vec![Signature {
-                what: what.iter().map(ToString::to_string).collect(),
-                after: vec!["kill".into()],
-                ..Signature::default()
-            }],
-            ..bug("etcd #2", Frequency::Unknown, &[Linearizable])
-        };
-        let exact = KnownBug {
-            here: Frequency::Unknown,
-            ..by_kind()
-        };
-        let mut checks = vec![check(Linearizable, Holds, vec![finding])];
-        attribute(
-            &Run::of(&kill_of_m1(5), About::default()),
-            &mut checks,
-            &[trace, exact],
-        );
-        checks[0].findings[0].issue.clone()
-    }
-
-    #[test]
-    fn a_signature_with_a_field_beats_one_with_a_precondition() {
-        let issue = issue_after_a_kill(&["content"], known());
-        assert_eq!(issue.as_deref(), Some("etcd #1"));
-    }
-
-    #[test]
-    fn a_signature_for_any_kind_ranks_last() {
-        for (finding, issue) in [(known(), "etcd #1"), (other(), "etcd #2")] {
-            assert_eq!(issue_after_a_kill(&[], finding).as_deref(), Some(issue));
-        }
-    }
-
-    #[test]
-    fn known_bug_of_the_scenario_explains_only_the_guarantees_that_it_violates() {
-        let diverged = || {
-            vec![
-                check(Linearizable, Inconclusive, vec![other()]),
-                check(Converges, Holds, vec![other()]),
-            ]
-        };
-        let always = bug("etcd #2", Frequency::Always, &[Linearizable, Converges]);
-        let (text, exit, checks) = describe(diverged(), std::slice::from_ref(&always));
-        assert_eq!(
-            text,
-            "violated, as etcd #2 does: no lease (open). All else holds."
-        );
-        assert_eq!(exit, Some(Exit::Known));
-        assert_eq!(checks[0].findings[0].issue, None, "it is not claimed");
-
-        // If one more guarantee is violated, all violations are new.
-        let more = || [diverged(), vec![check(Watch, Holds, vec![other()])]].concat();
-        let (text, exit, _) = describe(more(), std::slice::from_ref(&always));
-        assert!(text.starts_with("violated (linearizable: "), "{text}");
-        assert_eq!(exit, None);
-        let rare = bug("etcd #3", Frequency::Sometimes, &[Watch]);
-        let (text, exit, _) = describe(more(), &[always, rare]);
-        assert!(
-            text.starts_with("violated, as etcd #2 and etcd #3 do: "),
-            "{text}"
-        );
-        assert_eq!(exit, Some(Exit::Known));
-    }
-
-    #[test]
-    fn bugs_of_one_scenario_are_told_apart_by_signature_or_listed_as_alternatives() {
-        let bug = |name, marks: &[&str]| KnownBug {
-            marks: marks.iter().map(ToString::to_string).collect(),
-            ..bug(name, Frequency::Always, &[Watch])
-        };
-        let watch = || vec![check(Watch, Holds, vec![proof("filtered", &[], 0)])];
-        let marked = [bug("etcd #4", &["filtered"]), bug("etcd #5", &["ordered"])];
-        let (text, ..) = describe(watch(), &marked);
-        assert!(text.starts_with("violated, as etcd #4 does: "), "{text}");
-        let alike = [bug("etcd #4", &[]), bug("etcd #5", &[])];
-        let (text, ..) = describe(watch(), &alike);
-        assert!(
-            text.starts_with("violated, as etcd #4 or etcd #5 does: "),
-            "{text}"
-        );
-        let (text, ..) = describe(watch(), &marked[1..]);
-        assert!(text.starts_with("violated (watch: "), "{text}");
-    }
-
-    #[test]
-    fn rarely_reproducing_bug_is_a_hint_and_does_not_make_a_violation_known() {
-        let rare = bug("etcd #3", Frequency::Sometimes, &[Durable]);
-        let lost = vec![check(Durable, Holds, vec![other()])];
-        let (text, exit, _) = describe(lost, &[rare]);
-        assert!(text.ends_with("); etcd #3 can cause this"), "{text}");
-        assert_eq!(exit, None);
-    }
-
-    #[test]
-    fn consequences_of_a_known_crash_are_known_but_another_crash_is_new() {
-        use Guarantee::{Live, ProcessStaysUp};
-        let members = ["m1", "m2", "m3"]
-            .map(|name| json!({"name": name, "id": "1", "learner": false, "version": ""}));
-        let list = json!([{"type": "membership", "at": 0, "members": members}]);
-        let recorded = Recorded {
-            observations: Records::whole(serde_json::from_value(list).unwrap()),
-            ..Recorded::default()
-        };
-        let found = |what: &str, member: &str, says: &str, at| {
-            let mut found = proof(what, &[], 0);
-            found.members = vec![member.into()];
-            found.odd.clone_from(&found.members);
-            (found.says, found.at) = (says.into(), Some(at));
-            found
-        };
-        let crashes = KnownBug {
-            shows: vec![Signature {
-                what: vec!["exit".into()],
-                says: "out of range".into(),
-                ..Signature::default()
-            }],
-            ..bug(
-                "etcd #6",
-                Frequency::Unknown,
-                &[ProcessStaysUp, Live, Durable],
-            )
-        };
-        let ended = found("exit", "m1", "9 is out of range", 50);
-        let later = found("exit", "m1", "nil pointer", 70);
-        let mut checks = vec![
-            check(ProcessStaysUp, Holds, vec![ended, later]),
-            check(Live, Holds, vec![found("unserved", "m1", "", 90)]),
-            check(
-                Durable,
-                Holds,
-                vec![found("lost", "m2", "", 90), found("lost", "m1", "", 20)],
-            ),
-        ];
-        let run = Run::of(&recorded, About::default());
-        let attribution = attribute(&run, &mut checks, &[crashes]);
-        assert_eq!(attribution.new, 3, "{checks:#?}");
-        assert_eq!(
-            checks[0].findings[0].says, "nil pointer",
-            "what is new comes first"
-        );
-        assert_eq!(checks[1].findings[0].issue.as_deref(), Some("etcd #6"));
-        assert_eq!(attribution.known[0].by, "a crash with \"out of range\"");
-        assert_eq!(attribution.known[0].answers, 2);
-    }
-
-    /// Describes a run whose processes are given as (member, start time, release). Only release "old" has the bugs.
-    fn upgrade(processes: &[(&str, u64, &str)]) -> About {
-        let process = |(member, since, release): &(&str, u64, &str)| MemberRelease {
-            member: (*member).into(),
-            since: *since,
-            release: (*release).into(),
-            bugs: ["etcd #1", "etcd #2"]
-                .into_iter()
-                .filter(|_| *release == "old")
-                .map(|name| (name.into(), "fixed in new".into()))
-                .collect(),
-        };
-        About {
-            releases: processes.iter().map(process).collect(),
-            ..About::default()
-        }
-    }
-
-    fn on_member(member: &str, at: u64, finding: Finding) -> Vec<CheckReport> {
-        vec![check(
-            Linearizable,
-            Holds,
-            vec![finding.accusing(&[member]).seen(at)],
-        )]
-    }
-
-    #[test]
-    fn a_wrong_response_is_matched_against_the_release_of_its_member_at_that_time() {
-        let recorded = Recorded::default();
-        let about = upgrade(&[
-            ("m1", 0, "old"),
-            ("m2", 0, "new"),
-            ("m1", 100, "new"),
-            ("m2", 200, "old"),
-        ]);
-        let run = Run::of(&recorded, about);
-        for (member, at, release) in [
-            ("m1", 50, "old"),
-            ("m1", 150, "new"),
-            ("m2", 50, "new"),
-            ("m2", 250, "old"),
-        ] {
-            let mut checks = on_member(member, at, known());
-            let attribution = attribute(&run, &mut checks, &[by_kind()]);
-            assert_eq!(checks[0].findings[0].facts.releases, [release]);
-            assert_eq!(
-                attribution.explains_all(),
-                release == "old",
-                "{member} at {at}"
-            );
-            for known in attribution.known {
-                assert_eq!((&*known.release, &*known.state), ("old", "fixed in new"));
-            }
-        }
-    }
-
-    #[test]
-    fn a_wrong_read_is_not_matched_against_the_release_that_served_the_write() {
-        let invoke = |id: u64, member, request| json!({"type": "invoke", "id": id, "at": 10 + id, "client": id, "member": member, "request": request});
-        for (writer, reader, is_known) in [("m1", "m2", false), ("m2", "m1", true)] {
-            let history = json!([
-                invoke(0, writer, json!({"op": "put", "key": "a", "value": "v"})),
-                invoke(
-                    1,
-                    reader,
-                    json!({"op": "range", "key": "a", "keys_only": true})
-                ),
-            ]);
-            let recorded = Recorded {
-                history: Records::whole(serde_json::from_value(history).unwrap()),
-                ..Recorded::default()
-            };
-            let run = Run::of(&recorded, upgrade(&[("m1", 0, "old"), ("m2", 0, "new")]));
-            let mut finding = known().about(&["m1", "m2"]).seen(20);
-            finding.operations = vec![0, 1];
-            let mut checks = vec![check(Linearizable, Holds, vec![finding])];
-            assert_eq!(
-                attribute(&run, &mut checks, &[by_kind()]).explains_all(),
-                is_known
-            );
-        }
-    }
-
-    fn diverges_after_kill(here: Frequency) -> KnownBug {
-        KnownBug {
-            shows: vec![Signature {
-                what: vec!["inversion".into()],
-                after: vec!["kill".into()],
-                ..Signature::default()
-            }],
-            ..bug("etcd #2", here, &[Linearizable, Converges])
-        }
-    }
-
-    #[test]
-    fn damage_survives_an_upgrade_but_a_later_trigger_is_new() {
-        for (killed_at, is_known) in [(90, true), (110, false)] {
-            let recorded = kill_of_m1(killed_at);
-            let run = Run::of(
-                &recorded,
-                upgrade(&[("m1", 0, "old"), ("m2", 0, "old"), ("m1", 100, "new")]),
-            );
-            let mut checks = on_member("m1", 150, proof("inversion", &[], 0));
-            let attribution = attribute(
-                &run,
-                &mut checks,
-                &[diverges_after_kill(Frequency::Unknown)],
-            );
-            assert_eq!(
-                attribution.explains_all(),
-                is_known,
-                "killed at {killed_at}"
-            );
-        }
-    }
-
-    #[test]
-    fn attribution_by_scenario_needs_a_typical_finding_on_an_affected_release() {
-        let recorded = Recorded::default();
-        let run = Run::of(&recorded, upgrade(&[("m1", 0, "old"), ("m2", 0, "new")]));
-        for (member, what, is_known) in [
-            ("m1", "inversion", true),
-            ("m1", "order", false),
-            ("m2", "inversion", false),
-        ] {
-            let mut checks = on_member(member, 50, proof(what, &[], 0));
-            let attribution =
-                attribute(&run, &mut checks, &[diverges_after_kill(Frequency::Always)]);
-            assert_eq!(attribution.explains_all(), is_known, "{what} on {member}");
-        }
     }
 }

@@ -26,6 +26,5 @@ pub use failure::Failure;
 pub(crate) use failure::note_roles;
 pub(crate) use preconditions::select_preconditions;
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
-pub(crate) use signature::FAILURE_BRANCH;
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};
 pub use symptom::{DiskSymptom, Symptom};

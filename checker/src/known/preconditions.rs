@@ -16,11 +16,10 @@ use crate::checks::CarriedWatches;
 use crate::checks::may_forbid_only_reads;
 use crate::history::words::{and, moment};
 use crate::history::{
-    Event, FaultAction, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response,
-    TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    Event, FaultAction, FaultPhase, FaultRecord, ProcessEventKind, Request, TxnOp,
 };
 use crate::model::bounds;
-use crate::run::{Class, Op, OperationId, Run, Watch, rule_of};
+use crate::run::{self, Class, Op, OperationId, Run, Watch, Write, rule_of};
 use crate::state::accounts::Accounts;
 use crate::verdict::{Finding, FindingKind};
 
@@ -32,9 +31,6 @@ pub(super) struct Trigger {
 }
 
 const SECOND_NS: u64 = 1_000_000_000;
-
-/// The gRPC status code.
-const PERMISSION_DENIED: i32 = 7;
 
 /// Defines [`Precondition`]. A row is a variant, its name in files, its meaning, and the function that finds it.
 macro_rules! preconditions {
@@ -243,10 +239,7 @@ fn first_rejection(
     is: fn(i32, &str) -> bool,
     why: &str,
 ) -> Option<Trigger> {
-    let rejected = |op: &&Op<'_>| {
-        op.call >= since
-            && matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is(*code, message))
-    };
+    let rejected = |op: &&Op<'_>| op.call >= since && op.failed_with(is);
     run.all_ops().find(rejected).map(|op| Trigger {
         at: op.call,
         text: format!("{why} ({})", op.id),
@@ -339,45 +332,25 @@ fn corrupt_cluster(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
 }
 
 /// The keys that a transaction deleted and then put again.
-fn rewritten(txn: &TxnRequest, response: &TxnResponse) -> BTreeSet<String> {
-    fn executed<'a>(
-        txn: &'a TxnRequest,
-        response: &TxnResponse,
-        visit: &mut impl FnMut(&'a TxnOp),
-    ) {
-        for step in txn.taken(response).iter().zip(&response.responses) {
-            match step {
-                (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => {
-                    executed(inner, response, visit)
-                }
-                (_, TxnOpResponse::Delete(response)) if response.deleted == 0 => {}
-                (op, _) => visit(op),
-            }
-        }
-    }
+fn rewritten(op: &Op<'_>) -> BTreeSet<String> {
     let (mut deleted, mut keys) = (Vec::new(), BTreeSet::new());
-    executed(txn, response, &mut |op| match op {
-        TxnOp::Delete(delete) => deleted.extend(bounds(&delete.key, &delete.range_end)),
-        TxnOp::Put(put) if deleted.iter().any(|span| span.contains(&put.key)) => {
-            keys.insert(put.key.to_string());
+    op.visit_writes(&mut |write, execution| match write {
+        _ if !execution.is_taken || execution.is_empty => {}
+        Write::Delete(delete) => deleted.extend(bounds(&delete.key, &delete.range_end)),
+        Write::Put(put) if deleted.iter().any(|span| span.contains(&put.key)) => {
+            _ = keys.insert(put.key.to_string())
         }
-        TxnOp::Put(_) | TxnOp::Range(_) | TxnOp::Txn(_) => {}
+        Write::Put(_) => {}
     });
     keys
 }
 
 fn compacted_rewrite(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let rewrites = run
-        .all_ops()
-        .filter_map(|op| match (op.request, op.response()) {
-            (Request::Txn(txn), Some(Response::Txn(response))) => {
-                let keys = rewritten(txn, response);
-                let concerns =
-                    finding.keys.is_empty() || finding.keys.iter().any(|key| keys.contains(key));
-                (!keys.is_empty() && concerns).then_some((response.header.revision, op.id))
-            }
-            _ => None,
-        });
+    let rewrites = run.all_ops().filter_map(|op| {
+        let keys = rewritten(op);
+        let concerns = finding.keys.is_empty() || finding.keys.iter().any(|key| keys.contains(key));
+        (!keys.is_empty() && concerns).then_some((op.revision()?, op.id))
+    });
     let rewrites: Vec<_> = rewrites.collect();
     run.all_ops().filter(|op| op.call >= since).find_map(|op| {
         let Request::Compact { revision, .. } = op.request else {
@@ -413,7 +386,7 @@ pub fn writes_with_rejectable_read(request: &Request, checks_permissions: bool) 
 /// Whether a transaction with writes was rejected at apply, and one of its reads may be the cause.
 fn has_rejected_read(accounts: &Accounts<'_>, op: &Op<'_>) -> bool {
     let rule = || rule_of(op.request, op.outcome?);
-    let is_denied = op.failed_with(|code, _| code == PERMISSION_DENIED);
+    let is_denied = op.failed_with(|code, _| code == errors::code::PERMISSION_DENIED);
     op.class == Class::Refused
         && rule().is_some_and(|rule| rule.stage != Stage::BeforeProposal)
         && writes_with_rejectable_read(op.request, is_denied)
@@ -622,11 +595,7 @@ fn negative_lease(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
 }
 
 fn deletes(request: &Request) -> bool {
-    let Request::Txn(txn) = request else {
-        return matches!(request, Request::Delete(_) | Request::LeaseRevoke { .. });
-    };
-    let mut ops = TxnOp::all_of(&txn.success).chain(TxnOp::all_of(&txn.failure));
-    ops.any(|op| matches!(op, TxnOp::Delete(_)))
+    matches!(request, Request::LeaseRevoke { .. }) || run::deletes(request).next().is_some()
 }
 
 fn compacted_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {

@@ -5,17 +5,14 @@ use serde::{Deserialize, Deserializer};
 use super::preconditions::{self, Precondition};
 use super::releases::Scope;
 use super::symptom::innermost_function;
+use crate::history::EventKind;
 use crate::history::words::quote;
 use crate::run::Run;
-use crate::verdict::{Finding, FindingKind, Guarantee, Kind};
+use crate::verdict::{FAILURE_BRANCH, Finding, FindingKind, Guarantee, Kind};
 
 /// A value in [`Kind::options`] of a finding from `gauntlet hunt`. It says that a membership change was sent earlier in
 /// the same session.
 pub const AFTER_MEMBERSHIP_CHANGE: &str = "after_membership_change";
-
-/// A value in [`Kind::options`] of a `branch` finding. It says that the transaction wrongly took the failure branch,
-/// which does far less harm than a write whose comparison is false.
-pub(crate) const FAILURE_BRANCH: &str = "failure_branch";
 
 /// A description of the findings that one bug produces, and of the events that precede them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -37,6 +34,11 @@ pub struct Signature {
     /// or of a plan action, such as `kill`.
     #[serde(deserialize_with = "one_or_more")]
     pub after: Vec<String>,
+    /// The kinds of event, one of which a watch must have skipped.
+    pub missing: Vec<EventKind>,
+    /// Whether this describes a finding that the bug can cause, but that does not identify it.
+    #[serde(skip)]
+    pub is_consequence: bool,
 }
 
 pub(super) struct SignatureMatch {
@@ -113,6 +115,11 @@ impl Signature {
     pub fn describes(&self, finding: &Finding) -> bool {
         let site = finding.facts.site.as_str();
         finding.kinds().any(|kind| self.matches_kind(kind))
+            && (self.missing.is_empty()
+                || finding
+                    .facts
+                    .missing
+                    .is_some_and(|kind| self.missing.contains(&kind)))
             && finding.says.contains(&self.says)
             && (site.contains(&self.site) || fingerprint(site) == self.site)
     }

@@ -9,17 +9,11 @@ use super::facts::Facts;
 use super::operation::{Operations, Role};
 use super::revisions::Revisions;
 use super::search::{Mismatch, Reason, SearchOutcome};
-use crate::history::{
-    Bytes, DroppedWrites, Event, EventKind, KeyValue, Request, TxnOp, UnmodelledEffect,
-};
+use crate::history::{Bytes, DroppedWrites, Event, EventKind, KeyValue, Request, TxnOp};
 use crate::model::{DifferenceKind, Refusal};
 use crate::run::{Run, deletes};
-use crate::verdict::{CheckReport, Finding, Guarantee, Verdict};
 
-/// The figure that holds the revision of a contradiction that a dropped write can explain.
-pub(super) const FIGURE: &str = "dropped_write_revision";
-
-const WHY: &str =
+pub(crate) const WHY: &str =
     "a write that timed out long ago, and is no longer tracked, may have taken effect";
 
 /// The size of the Bloom filter: 64 KiB.
@@ -209,32 +203,11 @@ pub(super) fn touches(request: &Request, key: &Bytes) -> bool {
             .any(|compare| covers(&compare.key, &compare.range_end, key))
 }
 
-/// If the records show that a dropped write may have taken effect, makes the violations of the other checks that need
-/// to know every write inconclusive.
-pub(crate) fn discount_dropped_writes(run: &Run<'_>, checks: &mut [CheckReport]) {
-    let is_affected = |check: &CheckReport| {
-        check.verdict == Verdict::Violated
-            && check.guarantee != Guarantee::Linearizable
-            && check.guarantee.is_limited_by(UnmodelledEffect::Keys)
-    };
-    if run.start_state().dropped.count == 0 || !checks.iter().any(is_affected) {
-        return;
+/// Whether a watch delivered an event that only a dropped write can have caused.
+pub(crate) fn has_stray_event(run: &Run<'_>) -> bool {
+    if run.start_state().dropped.count == 0 {
+        return false;
     }
-    let mut figures = checks.iter().flat_map(|check| &check.figures);
-    if !figures.any(|(name, _)| name == FIGURE) && !has_stray_event(run) {
-        return;
-    }
-    for check in checks.iter_mut().filter(|check| is_affected(check)) {
-        check
-            .findings
-            .iter_mut()
-            .for_each(|finding| finding.kind = None);
-        check.findings.insert(0, Finding::new(WHY, Vec::new()));
-        (check.verdict, check.rest, check.summary) = (Verdict::Inconclusive, None, WHY.to_owned());
-    }
-}
-
-fn has_stray_event(run: &Run<'_>) -> bool {
     let calls = Calls::of(&run.recorded.history.list, &run.recorded.observations.list);
     let operations = Operations::read(&calls);
     let revisions = Revisions::of(&operations);

@@ -21,7 +21,7 @@ const PHANTOMS_MAX: usize = 2;
 impl LeftOut {
     /// A count that grows with every excluded response, used to tell whether a pass of the check excluded anything new.
     pub(super) fn size(&self) -> usize {
-        let whole = |part: &&ExcludedPart| **part == ExcludedPart::Whole;
+        let whole = |part: &&ExcludedPart| **part != ExcludedPart::ReturnedData;
         self.answers.len() + self.answers.values().filter(whole).count() + self.beyond.len()
     }
 
@@ -102,7 +102,7 @@ impl LeftOut {
     ) -> (Vec<Record>, Vec<ObservationRecord>) {
         let partly = |id| self.answers.get(&id) == Some(&ExcludedPart::ReturnedData);
         let wholly = |id, returned| {
-            self.answers.get(&id) == Some(&ExcludedPart::Whole)
+            self.answers.get(&id) > Some(&ExcludedPart::ReturnedData)
                 || self.beyond.contains(&id)
                 || self.is_unchecked(returned)
         };

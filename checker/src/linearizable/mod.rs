@@ -26,6 +26,7 @@ mod calls;
 mod candidates;
 mod carry;
 mod content;
+mod contradictions;
 mod dense;
 mod dropped;
 mod explain;
@@ -44,16 +45,16 @@ mod revisions;
 mod rounds;
 mod search;
 mod start;
-mod statics;
+
 mod tolerance;
 mod unnamed;
 mod verify;
 mod wrong_writes;
 
 pub use crate::run::LeftOut;
-pub(crate) use carry::{BoundaryState, carry, payload};
+pub(crate) use carry::{end_of_segment, payload};
 pub use dense::{Dense, Ordered};
-pub(crate) use dropped::{add as add_dropped_write, discount_dropped_writes};
+pub(crate) use dropped::{WHY as DROPPED_WRITE, add as add_dropped_write, has_stray_event};
 pub use operation::OperationId;
 pub use verify::verify;
 
@@ -62,7 +63,7 @@ use std::sync::atomic::AtomicBool;
 use crate::history::words::count;
 use crate::history::{ObservationRecord, Record};
 use crate::run::{ExcludedPart, InitialData, Paired, StoreDifferences, misreported_writes};
-use crate::verdict::{CheckReport, Finding, Guarantee, Verdict, sort_by_harm, truncate_findings};
+use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Guarantee, Verdict, sort_by_harm};
 use calls::NEVER;
 
 pub const ENGINE: &str = "revision-order 2";
@@ -244,16 +245,24 @@ pub fn report(
     observations: &[ObservationRecord],
     options: &Options,
 ) -> (CheckReport, Option<Rest>) {
-    let (report, rest, _) = report_with_order(history, observations, options);
-    (report, rest)
+    let (report, details) = report_with_details(history, observations, options);
+    (report, details.rest)
 }
 
-/// Like [`report`], and also returns the linearization, which is empty unless the guarantee holds.
-pub(crate) fn report_with_order(
+#[derive(Default)]
+pub(crate) struct Details {
+    pub(crate) rest: Option<Rest>,
+    /// The linearization; empty unless the guarantee holds.
+    pub(crate) order: Vec<OrderStep>,
+    /// Whether the search met a contradiction that a write dropped from an earlier segment can explain.
+    pub(crate) needs_dropped_write: bool,
+}
+
+pub(crate) fn report_with_details(
     history: &[Record],
     observations: &[ObservationRecord],
     options: &Options,
-) -> (CheckReport, Option<Rest>, Vec<OrderStep>) {
+) -> (CheckReport, Details) {
     let mut progress = Progress::default();
     let outcome = judge(history, observations, options, &mut progress);
     let Progress {
@@ -265,7 +274,7 @@ pub(crate) fn report_with_order(
         dropped_write_at,
     } = progress;
     let (mut left, mut linearization) = (None, Vec::new());
-    let (verdict, summary, mut findings) = match outcome {
+    let (verdict, summary, findings) = match outcome {
         Outcome::Holds { order } => {
             linearization = order;
             let origin = if options.differences.allows_skips() {
@@ -298,7 +307,6 @@ pub(crate) fn report_with_order(
             (Verdict::Inconclusive, finding.title.clone(), vec![finding])
         }
     };
-    let findings_omitted = truncate_findings(&mut findings);
     let mut report = CheckReport {
         guarantee: Guarantee::Linearizable,
         verdict,
@@ -306,7 +314,7 @@ pub(crate) fn report_with_order(
         summary,
         rest: left.as_ref().map(Rest::verdict),
         findings,
-        findings_omitted,
+        findings_omitted: 0,
         coverage: Default::default(),
         figures: vec![
             ("operations".to_owned(), operations),
@@ -315,12 +323,15 @@ pub(crate) fn report_with_order(
             ("steps".to_owned(), steps),
         ],
     };
+    report.truncate(FINDINGS_MAX);
     let why = "it is at a revision of an earlier segment";
     report
         .coverage
         .add_not_judged(unknown_past_reads, "range result", why);
-    report.figures.extend(
-        dropped_write_at.map(|revision| (dropped::FIGURE.to_owned(), revision.unsigned_abs())),
-    );
-    (report, left, linearization)
+    let details = Details {
+        rest: left,
+        order: linearization,
+        needs_dropped_write: dropped_write_at.is_some(),
+    };
+    (report, details)
 }

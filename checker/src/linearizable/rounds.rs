@@ -18,7 +18,7 @@ use super::search::{
 };
 use super::tolerance::{Declared, SKIPPED_MAX, Tolerance, required_versions};
 use super::wrong_writes::WrongWrite;
-use super::{Options, OrderStep, Outcome, Progress, Rest, start, statics, verify};
+use super::{Options, OrderStep, Outcome, Progress, Rest, contradictions, start, verify};
 use crate::history::{ObservationRecord, Record, Request, StartState};
 use crate::model::DifferenceKind;
 use crate::run::{ExcludedPart, LeftOut};
@@ -317,7 +317,7 @@ fn by_search<'a>(
     };
 
     let tolerance = Tolerance::of(declared, operations, &revisions, &facts);
-    let witness = statics::contradictions(&explainer, &tolerance, &domains, out);
+    let witness = contradictions::contradictions(&explainer, &tolerance, &domains, out);
     if !witness.is_empty() {
         return Round::Violated(witness);
     }
@@ -513,6 +513,7 @@ fn exclude_mismatch(mismatch: &Mismatch, operations: &Operations, out: &mut Left
         Role::Write(_) => out.writes(operations, &[op]),
         // An indeterminate write has no response to exclude.
         Role::MaybeWrite => out.end_at(operations, *revision),
+        _ if only_shown => out.answer(operations.all[op].id, ExcludedPart::ReadData),
         _ => out.answer(operations.all[op].id, ExcludedPart::Whole),
     }
 }

@@ -10,6 +10,8 @@ pub(crate) enum ExcludedPart {
     /// Only the data that a write returned is excluded: previous key-values, and the range results of its transaction.
     /// The write keeps its position in the order and its effect.
     ReturnedData,
+    /// A read is excluded for the keys that it returned. Its header and its success are still evidence.
+    ReadData,
     /// The whole response is excluded, as if it had never arrived.
     Whole,
 }
@@ -43,6 +45,13 @@ impl LeftOut {
     /// Whether an operation's response was wholly or partly excluded.
     pub fn contains(&self, id: OperationId) -> bool {
         self.answers.contains_key(&id)
+    }
+
+    /// Whether an operation's success or header revision may be what is wrong with its response.
+    pub(crate) fn doubts(&self, id: OperationId) -> bool {
+        self.answers
+            .get(&id)
+            .is_some_and(|part| *part != ExcludedPart::ReadData)
     }
 
     /// Whether the key-values that an operation returned were found wrong, or were left unchecked after a violation.

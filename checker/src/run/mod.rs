@@ -7,8 +7,10 @@
 mod class;
 mod conformance;
 mod differences;
+mod earlier;
 mod exhaustion;
 mod implied;
+mod kept;
 mod large;
 mod left_out;
 mod op;
@@ -16,9 +18,13 @@ mod optional;
 mod pairing;
 mod recorded;
 mod roster;
+mod selection;
 mod swaps;
+mod unmodelled;
 mod until;
 mod watch;
+mod window;
+mod writes;
 
 pub use crate::history::OperationId;
 pub use class::{Class, class_of, error_text, is_last_word};
@@ -28,6 +34,8 @@ pub use differences::StoreDifferences;
 pub(crate) use differences::{
     InitialData, LeasedPut, MisreportedWrite, leased_puts, misreported_writes,
 };
+pub(crate) use earlier::{Earlier, Judged, State};
+pub(crate) use kept::{KeptOp, Requests};
 pub(crate) use left_out::ExcludedPart;
 pub use left_out::LeftOut;
 pub use op::Op;
@@ -37,8 +45,11 @@ pub use pairing::Oddities;
 pub(crate) use pairing::Paired;
 pub use recorded::{Recorded, Records};
 pub use roster::Roster;
+pub(crate) use selection::{RECENT, REMEMBERED, Selection, first_and_last, keep_last};
 pub(crate) use until::time as time_of;
 pub use watch::Watch;
+pub(crate) use window::{LocalWindows, Window};
+pub(crate) use writes::Write;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -48,11 +59,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{
     Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent,
-    ProcessEventKind, Purpose, Request,
+    ProcessEventKind, Purpose, Request, StartState,
 };
-use crate::linearizable::OrderStep;
-use crate::segments::{Carryover, Earlier};
-use crate::state::LocalWindows;
 
 /// Properties of the store and the plan that the records do not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -114,16 +122,15 @@ pub struct Run<'a> {
     pub oddities: Oddities,
     /// Responses that the linearizability check excluded. The other checks do not use them as evidence.
     pub left_out: LeftOut,
-    /// The linearization of a sealed segment, once the check has found one.
-    pub(crate) order: Vec<OrderStep>,
     /// The number of client operations at the start of `ops`.
     traffic: usize,
     places: HashMap<OperationId, usize>,
-    /// Set by the watch check of a sealed segment, so that the next segment's start needs no second pass.
-    pub(crate) watches_at_boundary: OnceLock<crate::checks::CarriedWatches>,
     local_windows: OnceLock<LocalWindows>,
-    carryover: Option<&'a Carryover>,
     pub(crate) earlier: Earlier<'a>,
+    /// The keys and leases at the end of a sealed segment, once the linearizability check has derived them.
+    pub(crate) end: Option<StartState>,
+    /// The state that [`judge`](crate::judge::judge) left for the next segment.
+    pub(crate) left: Option<Box<dyn State>>,
 }
 
 impl<'a> Run<'a> {
@@ -132,20 +139,8 @@ impl<'a> Run<'a> {
         let mut part = Run::of(recorded, self.about.clone());
         part.left_out = self.left_out.clone();
         part.conformance = self.conformance.clone();
-        part.carryover = self.carryover;
         part.earlier = self.earlier.clone();
         part
-    }
-
-    /// Makes this a later segment of a long run. Its records must have been [extended](Carryover::prepend_to).
-    pub fn continue_from(&mut self, carryover: &'a Carryover) {
-        self.carryover = Some(carryover);
-        self.earlier = Earlier::of(self, carryover);
-    }
-
-    /// What earlier segments left for this one; `None` if there are none.
-    pub fn carryover(&self) -> Option<&'a Carryover> {
-        self.carryover
     }
 
     pub(crate) fn local_windows(&self) -> &LocalWindows {

@@ -52,17 +52,14 @@ impl<'a> Run<'a> {
         Self {
             recorded,
             about,
-            watches_at_boundary: std::sync::OnceLock::new(),
             local_windows: std::sync::OnceLock::new(),
-            carryover: None,
             earlier: Default::default(),
-
+            end: None,
+            left: None,
             conformance: super::Conformance::default(),
-
             watches: watches.collect(),
             oddities,
             left_out: LeftOut::default(),
-            order: Vec::new(),
             traffic,
             places,
             ops,

@@ -65,7 +65,7 @@ impl Recorded {
         recorded.faults = read(folder, started)?;
         recorded.observations = read(folder, started)?;
         recorded.add_implied_requests();
-        recorded.expand_large_data(None);
+        recorded.expand_after(None);
         Ok(recorded)
     }
 

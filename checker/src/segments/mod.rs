@@ -1,22 +1,31 @@
 //! Checks a long run in segments, with the same checks as a whole run.
 //!
-//! A segment is judged like a run that starts from a known state. [`Carryover`] holds that state: its size depends on
-//! what is alive at the boundary, not on the length of the run.
+//! A segment is judged like a run that starts from a known state. [`Carryover`] holds all that it inherits. Its size
+//! depends on what is alive at the boundary, not on the length of the run, and it has three kinds of content:
+//!
+//! | term | what it is | how the next segment uses it |
+//! | --- | --- | --- |
+//! | *open* record | a request in flight, a write with an unknown outcome, an open watch, an unfinished round | It is [prepended](Carryover::prepend_to) to the segment's own records, and judged with them. |
+//! | *precedent* | a completed request or event that still determines the accounts, members, alarms or counters | The models read it as evidence. No check judges it again, and no report shows it. |
+//! | *carried* state | the keys at the boundary, the verdicts so far, and what each check returned, such as the position of each watch | It is the check's starting point. |
+//!
+//! Two more words appear in names. A *kept* request owns its data, so that it can be stored as any of the three.
+//! *Earlier* is a segment's view of its carryover, in types that the lowest layers know.
 
-mod evidence;
-mod keys;
+mod open;
 mod precedents;
 mod totals;
 
+use std::any::Any;
+
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::evidence::{KeptOp, keep_last};
-pub(crate) use self::precedents::{Earlier, RECENT, REMEMBERED, Selection, first_and_last};
 pub use self::totals::{conclude, ends_run};
 use crate::checks::{CarriedLeases, CarriedLocks, CarriedWatches};
-use crate::history::{Boundary, FaultRecord, ObservationRecord, Record, StartState};
+use crate::history::{FaultRecord, ObservationRecord, Record, StartState};
 use crate::judge::planned::{self, PlanProgress};
-use crate::run::{Recorded, Run, time_of};
+use crate::judge::{Left, run_checks};
+use crate::run::{Recorded, Requests, Run};
 use crate::verdict::Judgement;
 
 /// Everything from earlier segments that the checks need.
@@ -32,7 +41,7 @@ pub struct Carryover {
     pub(crate) observations: Vec<ObservationRecord>,
     /// Recently rejected writes, whose values must never appear.
     #[serde(default)]
-    pub(crate) rejected: keys::Requests,
+    pub(crate) rejected: Requests,
     #[serde(default)]
     precedents: precedents::Precedents,
     /// The combined judgement of the sealed segments.
@@ -52,28 +61,31 @@ impl Carryover {
     /// What the next segment needs from `run`, given the result of [`judge`](crate::judge::judge) for it. `None` if it
     /// does not end at a boundary with a known state.
     pub fn after(run: &Run<'_>, judgement: &Judgement) -> Option<Self> {
-        let boundary = run.boundary().filter(|_| run.recorded.is_whole())?;
+        let Some(left) = run.left.as_deref() else {
+            let mut judged = run.part(run.recorded);
+            run_checks(&mut judged, &[]);
+            return Self::after(&judged, judgement);
+        };
+        let Left {
+            open_writes,
+            checks,
+        } = (left as &dyn Any).downcast_ref()?;
+        let (start, checks, (plan, faults)) =
+            (run.end.clone()?, checks.clone(), planned::carry(run));
         let mut next = Self {
             sealed: run.carryover().map_or(0, |earlier| earlier.sealed) + 1,
+            start,
+            faults,
+            rejected: checks.rejected,
+            precedents: precedents::Precedents::after(run, judgement),
+            totals: Some(totals::after(run, judgement)),
+            watches: checks.watches,
+            leases: checks.leases,
+            locks: checks.locks,
+            plan,
             ..Self::default()
         };
-        next.start.at = boundary.at;
-        next.start.revision = boundary.revision?;
-        next.carry_keys(run)?;
-
-        next.leases = CarriedLeases::after(run, &next.start);
-        CarriedLocks::carry(run, &mut next);
-        CarriedWatches::carry(run, &mut next);
-        next.history.sort_by_key(time_of);
-
-        next.observations.extend(precedents::open_observations(run));
-        next.precedents = precedents::Precedents::after(run, judgement);
-        next.totals = Some(totals::after(run, judgement));
-
-        (next.plan, next.faults) = planned::carry(run);
-
-        let preload = run.preload().cloned().map(ObservationRecord::Preload);
-        next.observations.extend(preload);
+        open::carry(run, open_writes, &mut next);
         Some(next)
     }
 
@@ -91,12 +103,23 @@ impl Carryover {
 }
 
 impl<'a> Run<'a> {
-    /// The end of this segment, if it is sealed.
-    pub fn boundary(&self) -> Option<&'a Boundary> {
-        let mut observations = self.recorded.observations.list.iter().rev();
-        observations.find_map(|record| match record {
-            ObservationRecord::Boundary(boundary) => Some(boundary),
-            _ => None,
-        })
+    /// Makes this a later segment of a long run. Its records must have been [extended](Carryover::prepend_to).
+    pub fn continue_from(&mut self, carryover: &'a Carryover) {
+        self.earlier = carryover.view(self);
+    }
+
+    /// What earlier segments left for this one; `None` if there are none.
+    pub fn carryover(&self) -> Option<&'a Carryover> {
+        self.carried()
+    }
+}
+
+impl Recorded {
+    /// Joins the pages of reads, and restores the preloaded keys that the checks need. [`Recorded::read`] does this,
+    /// except for a later segment of a long run, which needs its `carryover` and adds keys to it.
+    pub fn expand_large_data(&mut self, carryover: Option<&mut Carryover>) {
+        self.expand_after(
+            carryover.map(|earlier| (&mut earlier.observations[..], &mut earlier.start)),
+        );
     }
 }

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::words::{and, count};
 use crate::judge::{combine, summary};
 use crate::run::Run;
-use crate::verdict::{
-    CheckReport, Exit, Finding, Guarantee, Judgement, Verdict, truncate_findings,
-};
+use crate::verdict::{CheckReport, Exit, FINDINGS_MAX, Finding, Guarantee, Judgement, Verdict};
 
 /// Figures that describe a state. The run's value is the highest of any segment; other figures are summed.
 const GAUGES: [&str; 5] = ["keys", "members", "members_judged", "slowest_ms", "voters"];
@@ -28,7 +26,8 @@ pub fn conclude(run: &Run<'_>, own: Judgement) -> Judgement {
     let sealed = segment_number(run) - 1;
     let mut extent = format!("{} checked", count(sealed + 1, "segment"));
     let held = run
-        .totals()
+        .earlier
+        .totals
         .is_some_and(|earlier| earlier.verdict == Verdict::Holds);
     if held && total.verdict != Verdict::Holds {
         extent += &match sealed {
@@ -43,15 +42,10 @@ pub fn conclude(run: &Run<'_>, own: Judgement) -> Judgement {
 /// Whether a run must stop after a segment with this judgement. It goes on after violations only if known bugs explain
 /// all of them, and have left the members' data and processes intact.
 pub fn ends_run(own: &Judgement) -> bool {
-    use Guarantee as G;
-    let shows_damage = |check: &CheckReport| match check.guarantee {
-        _ if check.verdict != Verdict::Violated => false,
-        G::Linearizable => check.rest != Some(Verdict::Holds),
-        G::Durable | G::Converges | G::RefusedHasNoEffect | G::AuthConsistent | G::Membership => {
-            true
-        }
-        G::ProcessStaysUp | G::Live => true,
-        _ => false,
+    let shows_damage = |check: &CheckReport| {
+        let is_unordered =
+            check.guarantee == Guarantee::Linearizable && check.rest != Some(Verdict::Holds);
+        check.verdict == Verdict::Violated && (check.guarantee.is_of_state() || is_unordered)
     };
     Exit::of(own.exit) == Exit::Violated || own.checks.iter().any(shows_damage)
 }
@@ -80,26 +74,12 @@ pub(super) fn after(run: &Run<'_>, own: &Judgement) -> Judgement {
     total
 }
 
-impl<'a> Run<'a> {
-    /// The combined judgement of the earlier segments.
-    pub(crate) fn totals(&self) -> Option<&'a Judgement> {
-        self.carryover()?.totals.as_ref()
-    }
-
-    /// Whether an earlier segment has tested this guarantee, or a later one still can.
-    pub(crate) fn is_tested_elsewhere(&self, guarantee: Guarantee) -> bool {
-        let mut earlier = self.totals().into_iter().flat_map(|totals| &totals.checks);
-        self.boundary().is_some()
-            || earlier.any(|check| check.guarantee == guarantee && check.verdict != Verdict::NotRun)
-    }
-}
-
 fn segment_number(run: &Run<'_>) -> usize {
     run.carryover().map_or(0, |earlier| earlier.sealed as usize) + 1
 }
 
 fn add_earlier(run: &Run<'_>, mut total: Judgement) -> Judgement {
-    let Some(earlier) = run.totals() else {
+    let Some(earlier) = run.earlier.totals else {
         return total;
     };
     for before in &earlier.checks {
@@ -176,7 +156,8 @@ fn add_check(check: &mut CheckReport, earlier: &CheckReport, segments: usize) {
         check.rest = rests.max_by_key(|rest| severity(*rest));
         check.findings.sort_by_key(|finding| finding.kind.is_none());
     }
-    check.findings_omitted += earlier.findings_omitted + truncate_findings(&mut check.findings);
+    check.findings_omitted += earlier.findings_omitted;
+    check.truncate(FINDINGS_MAX);
     check.coverage.add_earlier(&earlier.coverage);
     for (name, value) in &earlier.figures {
         match check.figures.iter_mut().find(|(other, _)| other == name) {

@@ -7,7 +7,7 @@ use super::epochs::Epoch;
 use super::{Change, Register, Window};
 use crate::history::{MaintenanceRequest, Request, Response};
 use crate::run::{Class, Op, OptionalRule, Run};
-use crate::segments::{REMEMBERED, Selection};
+use crate::run::{REMEMBERED, Selection};
 
 /// A quarter of etcd's default quota. A database that Status never reports above this size was never full.
 const FAR_FROM_FULL: i64 = 512 << 20;

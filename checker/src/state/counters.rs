@@ -1,10 +1,12 @@
 //! The counters that members report, such as terms and revisions, grouped by the periods in which they cannot decrease.
 
+mod carry;
+
 use hashbrown::HashMap;
 
+pub(crate) use self::carry::select_counters;
 use crate::history::{
-    FaultAction, FaultPhase, FaultRecord, Request, Response, ResponseHeader, Service,
-    StatusResponse, WatchDelivery,
+    LockRequest, Request, Response, ResponseHeader, Service, StatusResponse, WatchDelivery,
 };
 use crate::run::{Op, Run};
 
@@ -22,6 +24,47 @@ impl<'a> Reading<'a> {
             Response::Status(status) => Some(status),
             _ => None,
         }
+    }
+
+    /// Whether a response has no header, and needs none. In `etcdserver/api/v3rpc/maintenance.go`, Defragment, MoveLeader and Snapshot
+    /// set none, nor does Alarm in 3.4. The Lock and Election services only pass on the headers of their own requests.
+    pub(crate) fn omits_header(&self) -> bool {
+        use Response::{Alarms, Defragment, MoveLeader, Snapshot};
+        *self.header == ResponseHeader::default()
+            && (matches!(self.op.request, Request::Txn(txn) if txn.by != Service::Kv)
+                || matches!(
+                    self.op.response(),
+                    Some(Defragment { .. } | MoveLeader { .. } | Snapshot { .. } | Alarms { .. })
+                ))
+    }
+
+    /// The member's revision during the request, if the header is meant to have it.
+    pub(crate) fn revision(&self) -> Option<i64> {
+        let revision = self.header.revision;
+        let has_revision = match self.op.request {
+            Request::Watch(_) | Request::Lock(LockRequest::Observe { .. }) => false,
+            Request::Txn(txn) => txn.by == Service::Kv,
+            Request::Cluster(_) => revision != 0,
+            _ => !self.omits_header(),
+        };
+        has_revision.then_some(revision)
+    }
+
+    pub(crate) fn is_of_keys(&self) -> bool {
+        matches!(
+            self.op.request,
+            Request::Range(_) | Request::Put(_) | Request::Delete(_) | Request::Txn(_)
+        )
+    }
+
+    pub(crate) fn term(&self) -> Option<u64> {
+        (!self.omits_header()).then_some(self.header.raft_term)
+    }
+
+    /// Status reads the term again after it has filled in the header.
+    pub(crate) fn last_term(&self) -> Option<u64> {
+        self.term()
+            .max(self.status().and_then(|status| status.raft_term))
     }
 
     /// Whether no earlier segment has judged this reading.
@@ -44,7 +87,7 @@ impl<'a> Reading<'a> {
 
 /// The readings of one Raft log. A restore or a forced new cluster starts another log.
 #[derive(Default)]
-pub(crate) struct Epoch<'a> {
+pub(crate) struct RaftLog<'a> {
     /// In order of arrival, as are all lists of readings.
     pub(crate) readings: Vec<Reading<'a>>,
     pub(crate) processes: Vec<Process<'a>>,
@@ -58,10 +101,10 @@ pub(crate) struct Process<'a> {
     pub(crate) writes: Vec<Reading<'a>>,
 }
 
-impl<'a> Epoch<'a> {
+impl<'a> RaftLog<'a> {
     /// Also returns the number of readings that belong to no epoch, because the cluster was being replaced.
     pub(crate) fn all(run: &'a Run<'a>) -> (Vec<Self>, usize) {
-        let bounds = replacements(run);
+        let bounds = run.replacements();
         let mut epochs = Vec::from_iter((0..=bounds.len() / 2).map(|_| Self::default()));
         let mut skipped = 0;
         for reading in readings(run) {
@@ -116,25 +159,6 @@ fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
         _ => None,
     });
     responses.chain(messages).chain(observed.flatten())
-}
-
-/// The start and the end of each step that replaces the cluster, alternating.
-pub(crate) fn replacements(run: &Run<'_>) -> Vec<u64> {
-    let mut bounds = run
-        .precedents()
-        .map_or_else(Vec::new, |earlier| earlier.replacement.clone());
-    for record in &run.recorded.faults.list {
-        if let FaultRecord::Fault { at, phase, .. } = record
-            && let Some(FaultAction::Restore | FaultAction::ForceNewCluster) = record.action()
-&& *at >= run.segment_start()
-            && (*phase == FaultPhase::Begin) == bounds.len().is_multiple_of(2)
-            // After a failed step, it is unknown which cluster a member belongs to.
-            && *phase != FaultPhase::Failed
-        {
-            bounds.push(*at);
-        }
-    }
-    bounds
 }
 
 fn by_process<'a>(

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::history::{FaultAction, FaultPhase, FaultRecord, Phase, Record, Request};
+use crate::history::{FaultPhase, FaultRecord, Phase, Record, Request};
 use crate::run::{Op, OptionalRule, Run};
 
 /// The first minor version of the run directory in which hunts and `gauntlet test` record Cluster and Alarm calls.
@@ -15,9 +15,7 @@ pub(crate) struct Epoch(pub(super) Range<u64>);
 impl Epoch {
     pub(crate) fn all(run: &Run<'_>) -> Vec<Self> {
         let mut horizon = recorded_until(run);
-        let mut start = run
-            .precedents()
-            .map_or(Some(0), |earlier| earlier.epoch_start);
+        let mut start = run.earlier.end.map_or(Some(0), |_| run.earlier.epoch_start);
         if start.is_none() {
             return Vec::new();
         }
@@ -27,7 +25,7 @@ impl Epoch {
             else {
                 continue;
             };
-            let replaces = matches!(action, FaultAction::Restore | FaultAction::ForceNewCluster);
+            let replaces = action.replaces_cluster();
             if *at < run.segment_start() || !replaces && !action.changes_membership() {
                 continue;
             }

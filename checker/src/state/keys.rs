@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Change, Register, Window};
-use crate::history::{Bytes, DeleteRequest, PutRequest, Request, Response, TxnOp};
+use crate::history::{Bytes, Request};
 use crate::model::bounds;
-use crate::run::{Class, Op, Run};
+use crate::run::{Class, Run, Write};
 
 /// For some keys, whether they certainly exist. A key with a lease never does, since it may expire.
 pub(crate) struct KeyPresence<'a>(BTreeMap<&'a Bytes, Register<bool>>);
@@ -14,26 +14,27 @@ impl<'a> KeyPresence<'a> {
     pub(crate) fn of(run: &Run<'_>, keys: impl Iterator<Item = &'a Bytes>) -> Self {
         let start = run.start_state();
         let is_permanent = |key| start.get(key).is_some_and(|kv| kv.lease == 0);
-        let mut changes = KeyChanges(
-            keys.map(|key| (key, vec![Change::initial(is_permanent(key))]))
-                .collect(),
-        );
+        let mut changes =
+            BTreeMap::from_iter(keys.map(|key| (key, vec![Change::initial(is_permanent(key))])));
         for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
-            match (op.request, op.response()) {
-                (Request::Put(put), _) => changes.put(op, put, true),
-                (Request::Delete(delete), _) => changes.delete(op, delete),
-                (Request::Txn(txn), Some(Response::Txn(response))) => {
-                    changes.branch(op, txn.taken(response), true)
+            op.visit_writes(&mut |write, execution| match write {
+                Write::Put(put) => {
+                    let is_permanent = put.lease == 0 && !put.ignore_lease;
+                    let counts = put.lease != 0 || is_permanent && execution.is_taken;
+                    if let Some(changes) = changes.get_mut(&put.key).filter(|_| counts) {
+                        changes.push(Change::by(op, is_permanent));
+                    }
                 }
-                (Request::Txn(txn), _) => {
-                    changes.branch(op, &txn.success, false);
-                    changes.branch(op, &txn.failure, false);
+                Write::Delete(delete) => {
+                    if let Some(span) = bounds(&delete.key, &delete.range_end) {
+                        changes
+                            .range_mut::<Bytes, _>(span)
+                            .for_each(|(_, changes)| changes.push(Change::by(op, false)));
+                    }
                 }
-                _ => {}
-            }
+            });
         }
         let registers = changes
-            .0
             .into_iter()
             .map(|(key, changes)| (key, Register::from_iter(changes)));
         Self(registers.collect())
@@ -43,41 +44,6 @@ impl<'a> KeyPresence<'a> {
         self.0
             .get(key)
             .is_none_or(|register| register.may(window, |exists| !exists))
-    }
-}
-
-struct KeyChanges<'a>(BTreeMap<&'a Bytes, Vec<Change<bool>>>);
-
-impl KeyChanges<'_> {
-    fn branch(&mut self, op: &Op<'_>, branch: &[TxnOp], is_taken: bool) {
-        for inner in branch {
-            match inner {
-                TxnOp::Put(put) => self.put(op, put, is_taken),
-                TxnOp::Delete(delete) => self.delete(op, delete),
-                TxnOp::Txn(txn) => {
-                    self.branch(op, &txn.success, false);
-                    self.branch(op, &txn.failure, false);
-                }
-                TxnOp::Range(_) => {}
-            }
-        }
-    }
-
-    fn put(&mut self, op: &Op<'_>, put: &PutRequest, is_taken: bool) {
-        let is_permanent = put.lease == 0 && !put.ignore_lease;
-        if (put.lease != 0 || is_permanent && is_taken)
-            && let Some(changes) = self.0.get_mut(&put.key)
-        {
-            changes.push(Change::by(op, is_permanent));
-        }
-    }
-
-    fn delete(&mut self, op: &Op<'_>, delete: &DeleteRequest) {
-        if let Some(span) = bounds(&delete.key, &delete.range_end) {
-            for (_, changes) in self.0.range_mut::<Bytes, _>(span) {
-                changes.push(Change::by(op, false));
-            }
-        }
     }
 }
 

@@ -5,12 +5,9 @@
 use std::collections::BTreeMap;
 
 use super::{Change, Register};
-use crate::checks::in_range;
-use crate::history::{
-    Bytes, DeleteRequest, PutRequest, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
-    TxnResponse,
-};
-use crate::run::{Class, Op, Run, deletes};
+use crate::history::Bytes;
+use crate::model::in_range;
+use crate::run::{Class, Run, Write};
 
 /// For each of `keys`, the lease that writes have attached it to, or 0. Revocations and expiries are not included.
 pub(crate) fn attachments<'a>(
@@ -21,7 +18,7 @@ pub(crate) fn attachments<'a>(
     if changes.is_empty() {
         return BTreeMap::new();
     }
-    if let Some(start) = run.carryover().map(|earlier| &earlier.start) {
+    if let Some(start) = run.earlier.end {
         for kv in &start.keys {
             if let Some(changes) = changes.get_mut(&kv.key) {
                 changes[0] = Change::possible(kv.lease, start.at, start.at);
@@ -29,7 +26,7 @@ pub(crate) fn attachments<'a>(
         }
     }
     for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
-        visit_writes(op, &mut |write| match write {
+        op.visit_writes(&mut |write, _| match write {
             Write::Put(put) => {
                 if let Some(changes) = changes.get_mut(&put.key).filter(|_| !put.ignore_lease) {
                     changes.push(Change::by(op, put.lease));
@@ -45,38 +42,4 @@ pub(crate) fn attachments<'a>(
         .into_iter()
         .map(|(key, changes)| (key, Register::from_iter(changes)))
         .collect()
-}
-
-pub(crate) enum Write<'a> {
-    Put(&'a PutRequest),
-    Delete(&'a DeleteRequest),
-}
-
-/// Visits the writes that a request executed, in order. Without a response, visits those of all branches.
-pub(crate) fn visit_writes<'a>(op: &Op<'a>, visit: &mut impl FnMut(Write<'a>)) {
-    if let (Request::Txn(txn), Some(Response::Txn(response))) = (op.request, op.response()) {
-        return visit_branch(txn, response, visit);
-    }
-    op.request
-        .puts()
-        .map(Write::Put)
-        .chain(deletes(op.request).map(Write::Delete))
-        .for_each(visit);
-}
-
-fn visit_branch<'a>(
-    txn: &'a TxnRequest,
-    response: &TxnResponse,
-    visit: &mut impl FnMut(Write<'a>),
-) {
-    for step in txn.taken(response).iter().zip(&response.responses) {
-        match step {
-            (TxnOp::Put(put), _) => visit(Write::Put(put)),
-            (TxnOp::Delete(delete), _) => visit(Write::Delete(delete)),
-            (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => {
-                visit_branch(inner, response, visit)
-            }
-            _ => {}
-        }
-    }
 }

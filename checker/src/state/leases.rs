@@ -254,7 +254,7 @@ pub(crate) fn leases<'a>(run: &'a Run<'a>, earlier: &'a [Op<'a>]) -> Leases<'a> 
         lease.gone.retain(|op| {
             let deadline = life
                 .deadline(Window::linearizable(op))
-                .filter(|_| !run.returned_earlier(op));
+                .filter(|_| !run.was_judged(op));
             lease
                 .missed
                 .extend(deadline.map(|deadline| (deadline, *op)));
@@ -270,11 +270,7 @@ fn add_boundaries<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
     if !kept.is_complete() {
         leases.retain(|_, lease| !lease.granted.is_empty() || lease.doubtful(grants).count() > 0);
     }
-    for kv in run
-        .carryover()
-        .into_iter()
-        .flat_map(|earlier| &earlier.start.keys)
-    {
+    for kv in run.earlier.end.into_iter().flat_map(|end| &end.keys) {
         if let Some(lease) = leases.get_mut(&kv.lease).filter(|_| kv.lease != 0) {
             lease.keys.insert(&kv.key);
         }

@@ -13,7 +13,7 @@ use crate::history::{
     Response,
 };
 use crate::model::bounds;
-use crate::run::{Class, Op, Run, deletes};
+use crate::run::{Class, KeptOp, Op, Run, deletes};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -152,8 +152,9 @@ pub(crate) struct Locks<'a> {
 }
 
 impl<'a> Locks<'a> {
-    /// `earlier` are the calls and lease requests that earlier segments have passed on.
-    pub(crate) fn of(run: &'a Run<'a>, earlier: &'a [Op<'a>]) -> Self {
+    /// `earlier` are the calls and lease requests that earlier segments have passed on. `creators` are the calls among
+    /// them that alone can have created their key.
+    pub(crate) fn of(run: &'a Run<'a>, earlier: &'a [Op<'a>], creators: &[KeptOp]) -> Self {
         let ops = earlier.iter().chain(&run.ops);
         let names = ops.clone().filter_map(|op| op.lock_request()?.name());
         let mut locks = Self {
@@ -163,7 +164,7 @@ impl<'a> Locks<'a> {
             knows_all_writes: !run.about.differences.initial_data
                 && !run.shares_cluster()
                 && KeptLeases::before(run).is_complete(),
-            start_revision: run.carryover().map(|earlier| earlier.start.revision),
+            start_revision: run.earlier.end.map(|end| end.revision),
         };
         let ops = ops.filter(|op| op.class != Class::Definite && !op.is_implied());
         ops.clone().for_each(|op| locks.add_acquisition(op));
@@ -174,11 +175,8 @@ impl<'a> Locks<'a> {
                 locks.add_response(op);
             }
         }
-        let creators = run
-            .carryover()
-            .into_iter()
-            .flat_map(|earlier| &earlier.locks.creators);
         let created: HashSet<_> = creators
+            .iter()
             .filter_map(|call| call.op().lock_request()?.key())
             .collect();
         for (name, kv) in run.initial_data().keys {

@@ -14,7 +14,6 @@ pub(crate) mod leases;
 pub(crate) mod locks;
 pub(crate) mod members;
 mod register;
-mod window;
 
+pub(crate) use crate::run::Window;
 pub(crate) use register::{Change, Register};
-pub(crate) use window::{LocalWindows, Window};

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::Window;
+use crate::run::REMEMBERED;
 use crate::run::{Op, OperationId};
-use crate::segments::REMEMBERED;
 
 /// An assignment to a [`Register`], which took effect at some time in `earliest..=latest`.
 #[derive(Clone, Debug, Serialize, Deserialize)]

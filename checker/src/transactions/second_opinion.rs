@@ -3,7 +3,7 @@
 use super::projection::{Projection, project};
 use super::{Anomaly, Figures, Names, Options, Outcome, Status, check};
 use crate::history::{ObservationRecord, Record};
-use crate::linearizable::OperationId;
+use crate::run::OperationId;
 use crate::verdict::{Finding, Kind};
 
 pub const ENGINE: &str = "list-append 1";

@@ -5,7 +5,7 @@ use super::{
 };
 use super::{Kind, Operation};
 use crate::history::{Bytes, ObservationRecord, Record};
-use crate::linearizable::OperationId;
+use crate::run::OperationId;
 use crate::verdict::Finding;
 
 pub const ENGINE: &str = "zones 1";

@@ -1,8 +1,10 @@
 //! Tests of each guarantee's check on synthetic runs, both correct and faulty.
 
 mod accounts;
+mod attribution;
 mod auth_consistent;
 mod boundaries;
+mod consequences;
 mod converges;
 mod damaged;
 mod durable;

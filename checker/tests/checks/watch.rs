@@ -322,12 +322,8 @@ fn events_must_match_acknowledged_writes() {
     events[1].kv.key = "k/9".into();
     script.watch(since(2), vec![message(&events)]);
     let report = script.broken(&["reliable"]);
-    assert!(
-        report.findings[0]
-            .explanation
-            .iter()
-            .any(|line| line.contains("1 more"))
-    );
+    let missing = report.findings.iter().map(|found| found.facts.missing);
+    assert_eq!(Vec::from_iter(missing), [None, Some(EventKind::Put)]);
 }
 
 #[test]

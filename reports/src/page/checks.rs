@@ -69,6 +69,7 @@ fn line(recorded: &Recorded<'_>, check: &CheckReport) -> Markup {
                 @if check.verdict != Verdict::NotRun {
                     @for found in check.findings.iter().take(FINDINGS_MAX) { (finding(recorded, found)) }
                 }
+                @for off in &check.coverage.rules_off { p.small { "Off: " (clip(&off.rule)) " (" (clip(&off.why)) ")." } }
                 @if left > 0 { p.small { (clock::grouped(left)) " more: see " code { "verdict.json" } "." } }
             }
         }

@@ -232,6 +232,12 @@ fn restrictions(plan: &Plan, judgement: &Judgement) -> String {
         .planted
         .as_ref()
         .map(|bug| scenarios::bugs::named(&bug.issue));
+    let ran = judgement
+        .checks
+        .iter()
+        .filter(|check| check.verdict != Verdict::NotRun);
+    let rules_off: usize = ran.map(|check| check.coverage.rules_off.len()).sum();
+    let rules_off = (rules_off > 0).then(|| format!("{rules_off}, which the report lists"));
     let lists = [
         (
             "Planted, but not reproduced",
@@ -243,6 +249,10 @@ fn restrictions(plan: &Plan, judgement: &Judgement) -> String {
         ),
         ("Avoided because of known bugs", plan.avoided()),
         ("Flags omitted", plan.omitted_flags()),
+        (
+            "Rules off for this store and its flags",
+            Vec::from_iter(rules_off.as_deref()),
+        ),
         ("Left out", plan.left_out()),
     ];
     let lists = lists.iter().filter(|(_, items)| !items.is_empty());

@@ -17,6 +17,7 @@ pub(super) fn unknown_values(bug: &Bug, methods: &[&str]) -> Vec<String> {
     let signatures = bug
         .shows
         .iter()
+        .chain(&bug.causes)
         .flat_map(|signature| in_signature(signature, methods));
     marks
         .chain(signatures)

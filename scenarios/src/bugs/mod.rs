@@ -80,6 +80,9 @@ pub struct Bug {
     /// The bug's signatures. A finding that matches one is attributed to the bug, in any scenario.
     #[serde(default, deserialize_with = "read::signatures")]
     pub shows: Vec<Signature>,
+    /// Further findings that a bug can cause if it only makes responses wrong. They do not identify it.
+    #[serde(default, deserialize_with = "read::signatures")]
+    pub causes: Vec<Signature>,
     /// For a minor bug: what triggers it. Scenarios avoid this trigger unless they are meant to reproduce the bug.
     pub avoid: Option<crate::Trigger>,
     /// The symptoms in members' files by which `inspect` identifies the bug.

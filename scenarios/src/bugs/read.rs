@@ -100,7 +100,10 @@ fn validate(bug: &Bug, is_listed: bool) -> Option<String> {
             "bug {id:?} names the unknown scenario {name:?}; did you mean {meant:?}?"
         ));
     }
-    bug.shows.iter().find_map(signature_error)
+    bug.shows
+        .iter()
+        .chain(&bug.causes)
+        .find_map(signature_error)
 }
 
 fn signature_error(signature: &Signature) -> Option<String> {
@@ -109,7 +112,7 @@ fn signature_error(signature: &Signature) -> Option<String> {
         && texts.iter().all(|text| text.is_empty())
         && signature.after.is_empty()
     {
-        return Some("\"shows\" needs \"what\", \"says\", \"site\" or \"after\"".into());
+        return Some("a signature needs \"what\", \"says\", \"site\" or \"after\"".into());
     }
     let known = || {
         let preconditions = PRECONDITIONS.iter().map(|(name, _)| *name);

@@ -13,7 +13,7 @@ mod hash;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::at_rest::{FinalReads, SettledMember, StatusRounds, UNREAD_AT_BOUNDARY};
-use super::findings::{CheckResult, Findings};
+use super::findings::{Findings, Rule};
 use crate::history::words::{and, count, ms, timestamp, verb};
 use crate::history::{Phase, Purpose, Response};
 use crate::run::{OptionalRule, Run};
@@ -23,10 +23,9 @@ use crate::verdict::{Finding, FindingKind};
 const TIE: &str =
     "No group of members is larger than the others, so this does not identify the faulty one.";
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
     let members = roster.members();
-    let mut findings = Findings::default();
     let asked = run.asked_for(Purpose::ConvergenceStatus).next().is_some()
         || run.asked_for(Purpose::ConvergenceContent).next().is_some()
         || run
@@ -40,9 +39,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         return findings.finish(String::new(), &[]);
     }
     if members.len() == 1 {
-        return CheckResult::NotRun(
-            "the final cluster has only one member, so there is nothing to compare",
-        );
+        return findings
+            .not_run("the final cluster has only one member, so there is nothing to compare");
     }
     let quiet = StatusRounds::of(run, &roster);
     let contents = FinalReads::of(run, &roster).or_linearizable(run);
@@ -56,16 +54,16 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         let why = "the cluster may have other writers";
         findings.not_judged(members.len(), "final revision", why);
     } else {
-        revisions(&quiet, &mut findings);
+        revisions(&quiet, findings);
     }
-    downgrades(&quiet, &mut findings);
+    downgrades(&quiet, findings);
     if !run.applies(OptionalRule::FinalHashes) {
         findings.not_judged(members.len(), "hash value", "the store has no HashKV");
     } else {
-        hash::compare(run, &roster, &quiet, &contents, &mut findings);
+        hash::compare(run, &roster, &quiet, &contents, findings);
     }
     findings.judged(contents.serializable.len().min(compared.len()), "member");
-    content::compare(&quiet, &contents, &mut findings);
+    content::compare(&quiet, &contents, findings);
 
     if findings.has_violation() {
         findings.remark(corruption_alarm_remark(run));
@@ -92,16 +90,15 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
 
 /// The members whose final revision or keys differ from those of the largest group of members.
 pub(super) fn diverged_members(run: &Run<'_>) -> BTreeSet<String> {
-    let CheckResult::Judged { findings, .. } = judge(run) else {
-        return BTreeSet::new();
-    };
-    let of_data = findings.violations().iter().filter(|finding| {
-        matches!(
-            finding.finding_kind(),
-            Some(FindingKind::Revision | FindingKind::Content)
-        )
-    });
-    of_data.flat_map(|finding| &finding.odd).cloned().collect()
+    let mut findings = Findings::default();
+    check(run, &(), &mut findings);
+    let of_data = findings
+        .violations()
+        .filter(|(kind, _)| matches!(kind, FindingKind::Revision | FindingKind::Content));
+    of_data
+        .flat_map(|(_, finding)| &finding.odd)
+        .cloned()
+        .collect()
 }
 
 /// A remark on whether the store's own corruption checks noticed the divergence. It does not affect the verdict.
@@ -151,9 +148,8 @@ fn revisions(quiet: &StatusRounds<'_>, findings: &mut Findings) {
             } else {
                 "ahead"
             };
-            findings.add_field_violation(
-                FindingKind::Revision,
-                side,
+            findings.add_violation(
+                Rule::new(FindingKind::Revision, side, ""),
                 diverged_revision(*applied, &diverged),
             );
         }

@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::checks::at_rest::in_range;
-use crate::history::{
-    Bytes, DeleteRequest, KeyValue, PutRequest, Request, Response, StartState, TxnOp, TxnOpResponse,
-};
-use crate::run::{Class, Op, Run};
+use crate::history::{Bytes, DeleteRequest, KeyValue, PutRequest, Request, Response, StartState};
+use crate::model::in_range;
+use crate::run::{self, Class, Op, Run};
 
 /// A put, alone or in a transaction, that may have taken effect.
 #[derive(Clone, Copy, Debug)]
@@ -107,19 +105,14 @@ impl<'a> KeyChanges<'a> {
     }
 
     fn add(&mut self, op: &Op<'a>) {
-        let certain = op.class == Class::Ok;
+        op.visit_writes(&mut |write, execution| {
+            let is_certain = op.class == Class::Ok && execution.is_taken;
+            match write {
+                run::Write::Put(put) => self.put(op, put, is_certain),
+                run::Write::Delete(delete) => self.delete(op, delete, is_certain),
+            }
+        });
         match op.request {
-            Request::Put(put) => self.put(op, put, certain),
-            Request::Delete(delete) => self.delete(op, delete, certain),
-            Request::Txn(txn) => match op.response() {
-                Some(Response::Txn(response)) => {
-                    self.branch(op, txn.taken(response), Some(&response.responses));
-                }
-                _ => {
-                    self.branch(op, &txn.success, None);
-                    self.branch(op, &txn.failure, None);
-                }
-            },
             Request::LeaseRevoke { id } => {
                 let latest = self.revoked.entry(*id).or_default();
                 *latest = (*latest).max(op.latest());
@@ -137,28 +130,6 @@ impl<'a> KeyChanges<'a> {
                 *expiry = (*expiry).min(earliest);
             }
             _ => {}
-        }
-    }
-
-    /// Indexes the writes in one branch of a transaction. `responses` is set if the branch was certainly executed, and
-    /// is `None` if it only may have been.
-    fn branch(&mut self, op: &Op<'a>, branch: &'a [TxnOp], responses: Option<&'a [TxnOpResponse]>) {
-        let certain = responses.is_some();
-        for (index, step) in branch.iter().enumerate() {
-            match step {
-                TxnOp::Put(put) => self.put(op, put, certain),
-                TxnOp::Delete(delete) => self.delete(op, delete, certain),
-                TxnOp::Txn(inner) => match responses.and_then(|responses| responses.get(index)) {
-                    Some(TxnOpResponse::Txn(response)) => {
-                        self.branch(op, inner.taken(response), Some(&response.responses));
-                    }
-                    _ => {
-                        self.branch(op, &inner.success, None);
-                        self.branch(op, &inner.failure, None);
-                    }
-                },
-                TxnOp::Range(_) => {}
-            }
         }
     }
 

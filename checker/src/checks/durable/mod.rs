@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::events::{KeyChanges, Removal, Write};
 use super::at_rest::{FinalRead, FinalReads, StatusRounds, UNREAD_AT_BOUNDARY, describe};
-use super::findings::{CheckResult, Findings};
+use super::findings::Findings;
 use crate::history::words::{and, count, quote, timestamp, verb};
 use crate::history::{Bytes, KeyValue};
 use crate::run::{Class, Op, OperationId, Run, error_text};
@@ -26,8 +26,7 @@ use crate::verdict::{Finding, FindingKind};
 
 const SAMPLES_MAX: usize = 5;
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    let mut findings = Findings::default();
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
     let contents = FinalReads::of(run, &roster);
     let events = KeyChanges::of(run);
@@ -106,7 +105,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         }
     }
     figures.push(("members_judged", judged as u64));
-    let covered = count_coverage(&events, &final_reads, &mut findings);
+    let covered = count_coverage(&events, &final_reads, findings);
     let holds = format!(
         "all {} are there or were overwritten or deleted since, on {}",
         count(covered, "acknowledged write"),

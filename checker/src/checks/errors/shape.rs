@@ -1,7 +1,7 @@
 //! Finds responses whose form does not fit their requests. The linearizability check does this for KV calls and for
 //! changes of leases.
 
-use super::Violations;
+use super::{Findings, malformed};
 use crate::history::{MaintenanceRequest, Request, Response};
 use crate::run::{OptionalRule, Run};
 
@@ -47,7 +47,7 @@ fn fits_maintenance(call: &MaintenanceRequest, response: &Response) -> bool {
 }
 
 /// A watch gets the ID that its client chose: `watchStream.Watch` in `storage/mvcc/watcher.go`.
-pub(super) fn check_watch_ids(run: &Run<'_>, violations: &mut Violations) {
+pub(super) fn check_watch_ids(run: &Run<'_>, findings: &mut Findings) {
     for watch in run
         .watches
         .iter()
@@ -58,7 +58,7 @@ pub(super) fn check_watch_ids(run: &Run<'_>, violations: &mut Violations) {
             && !first.canceled
             && first.watch_id != watch.request.watch_id
         {
-            violations.malformed(&watch.op, "a different watch ID than it chose");
+            malformed(findings, &watch.op, "a different watch ID than it chose");
         }
     }
 }

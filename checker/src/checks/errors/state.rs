@@ -2,22 +2,17 @@
 
 use std::cell::LazyCell;
 
-use super::Violations;
 use super::calls::{Claim, Rejection, highest_revision, needs_key};
-use crate::checks::converges::diverged_members;
-use crate::checks::single_history::has_single_history;
-use crate::history::{FaultAction, Request};
+use super::{CAUSE, Findings, rejected};
+use crate::history::Request;
 use crate::model::is_serializable;
 use crate::run::{Op, OptionalRule, Run, deletes};
 use crate::state::Window;
 use crate::state::keys::{Compactions, KeyPresence};
+use crate::verdict::Assumption;
 
-/// Returns the number of errors that contradict the recorded changes, but may follow from lost or replaced data.
-pub(super) fn check(
-    run: &Run<'_>,
-    rejections: &[Rejection<'_>],
-    violations: &mut Violations,
-) -> usize {
+/// Returns the number of errors that contradict the recorded changes, but may follow from changes that are not recorded.
+pub(super) fn check(run: &Run<'_>, rejections: &[Rejection<'_>], findings: &mut Findings) -> usize {
     let of_keys = rejections
         .iter()
         .filter(|rejection| rejection.claim == Claim::KeyNotFound);
@@ -45,7 +40,12 @@ pub(super) fn check(
         let is_stale =
             rejection.claim == Claim::Compacted && window(run, op).from < run.segment_start();
         if !is_stale && *is_known {
-            violations.rejected(rejection, objection);
+            rejected(
+                findings,
+                CAUSE.assuming(Assumption::IntactData),
+                rejection,
+                objection,
+            );
         } else {
             unjudged += 1;
         }
@@ -54,15 +54,8 @@ pub(super) fn check(
 }
 
 fn is_state_known(run: &Run<'_>) -> bool {
-    let is_replaced = run.recorded.faults.list.iter().any(|record| {
-        matches!(
-            record.action(),
-            Some(FaultAction::Restore | FaultAction::ForceNewCluster)
-        )
-    });
-    !is_replaced
-        && run.applies(OptionalRule::KeyErrors)
-        && has_single_history(run, &diverged_members(run))
+    let is_replaced = run.replacements().last() >= Some(&run.segment_start());
+    !is_replaced && run.applies(OptionalRule::KeyErrors)
 }
 
 /// A transaction may itself delete the key that it then needs.

@@ -7,33 +7,25 @@ use api::errors::{is_downgrade_in_progress, is_no_downgrade};
 use api::release::Release;
 
 use super::status::releases;
-use super::violations::{Rule, Violations};
-use super::{DataState, failed_with, follows_recorded_changes};
+use super::{Findings, rules};
+use super::{failed_with, follows_recorded_changes};
 use crate::history::MaintenanceRequest::{DowngradeCancel, DowngradeEnable, DowngradeValidate};
 use crate::history::words::quote;
 use crate::history::{ProcessEventKind, Request, Response};
 use crate::run::{Class, Op, Run};
 use crate::state::{Change, Register, Window};
-use crate::verdict::FindingKind::{Maintenance, Status};
 
-const TARGET: Rule = Rule::new(
-    Status,
-    "downgrade_to",
-    "Status reports the target of a downgrade that was enabled.",
-);
-const IN_PROGRESS: Rule = Rule::new(
-    Maintenance,
-    "downgrade",
-    "A downgrade is in progress from when it is enabled until it is canceled or complete. No other is valid meanwhile.",
-);
-const VERSION: Rule = Rule::new(
-    Maintenance,
-    "version",
-    "The cluster version is at most the members' release, and the target of a downgrade is older.",
-);
+rules! {
+    "Status reports the target of a downgrade that was enabled."
+        TARGET Status "downgrade_to" if IntactData;
+    "A downgrade is in progress from when it is enabled until it is canceled or complete. No other is valid meanwhile."
+        IN_PROGRESS Maintenance "downgrade" if IntactData;
+    "The cluster version is at most the members' release, and the target of a downgrade is older."
+        VERSION Maintenance "version";
+}
 
-pub(super) fn check(run: &Run<'_>, data: DataState, violations: &mut Violations) {
-    let (targets, is_recorded) = (targets(run, data), follows_recorded_changes(run));
+pub(super) fn check(run: &Run<'_>, findings: &mut Findings) {
+    let (targets, is_recorded) = (targets(run), follows_recorded_changes(run));
     let newest = releases(run).pop_last().map(Release::branch);
     for op in run
         .ops
@@ -41,11 +33,11 @@ pub(super) fn check(run: &Run<'_>, data: DataState, violations: &mut Violations)
         .filter(|op| matches!(op.request, Request::Maintenance(_)))
     {
         if is_recorded(op) {
-            check_progress(op, &targets, violations);
+            check_progress(op, &targets, findings);
         }
         if let (Some(Response::Downgrade { version, .. }), Some(newest)) = (op.response(), newest) {
             if minor_version(version).is_none_or(|version| version > newest) {
-                violations.wrong(
+                findings.wrong(
                     VERSION,
                     op,
                     op.latest(),
@@ -54,7 +46,7 @@ pub(super) fn check(run: &Run<'_>, data: DataState, violations: &mut Violations)
             }
             if let Some(target) = target(op).filter(|target| minor_version(target) >= Some(newest))
             {
-                violations.wrong(
+                findings.wrong(
                     VERSION,
                     op,
                     op.latest(),
@@ -79,7 +71,7 @@ fn target<'a>(op: &Op<'a>) -> Option<&'a str> {
 }
 
 /// The target of the downgrade in progress, if any.
-fn targets(run: &Run<'_>, data: DataState) -> Register<Option<Release>> {
+fn targets(run: &Run<'_>) -> Register<Option<Release>> {
     let may_end = |from| Change::possible(None, from, u64::MAX);
     let ops = run.all_ops().filter(|op| op.class != Class::Definite);
     let requested = ops.filter_map(|op| match op.request {
@@ -96,18 +88,13 @@ fn targets(run: &Run<'_>, data: DataState) -> Register<Option<Release>> {
     let exit = run
         .all_processes()
         .find(|event| event.event != ProcessEventKind::Started);
-    let initial = if data == DataState::Converged {
-        Change::initial(None)
-    } else {
-        may_end(0)
-    };
     requested
         .chain(exit.map(|exit| may_end(exit.at)))
-        .chain([initial])
+        .chain([Change::initial(None)])
         .collect()
 }
 
-fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, violations: &mut Violations) {
+fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, findings: &mut Findings) {
     let window = Window::linearizable(op);
     let at = window.until;
     if let Some(Response::Status(status)) = op.response() {
@@ -115,7 +102,7 @@ fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, violations: 
         let is_reported =
             |target: &Option<Release>| target.is_some_and(|target| *reported == target.to_string());
         if !reported.is_empty() && !targets.may(Window::between(0, at), is_reported) {
-            violations.wrong(
+            findings.wrong(
                 TARGET,
                 op,
                 at,
@@ -126,7 +113,7 @@ fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, violations: 
             );
         }
     } else if failed_with(op, is_downgrade_in_progress) && !targets.may(window, Option::is_some) {
-        violations.wrong(
+        findings.wrong(
             IN_PROGRESS,
             op,
             at,
@@ -135,7 +122,7 @@ fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, violations: 
     } else if (failed_with(op, is_no_downgrade) || op.class == Class::Ok && target(op).is_some())
         && !targets.may(window, Option::is_none)
     {
-        violations.wrong(
+        findings.wrong(
             IN_PROGRESS,
             op,
             at,

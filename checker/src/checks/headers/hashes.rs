@@ -8,44 +8,28 @@ use std::collections::BTreeMap;
 
 use api::errors::{is_compacted, is_future_revision};
 
-use super::violations::{Rule, Violations};
-use super::{DataState, failed_with, follows_recorded_changes, revisions};
+use super::{Findings, rules};
+use super::{failed_with, follows_recorded_changes};
 use crate::history::{HashKvResponse, MaintenanceRequest, Request, Response};
+use crate::run::REMEMBERED;
 use crate::run::{Class, Op, OptionalRule, Run};
-use crate::segments::REMEMBERED;
-use crate::state::counters::{Epoch, HighWater, Process, Reading};
-use crate::verdict::FindingKind::Maintenance;
+use crate::state::counters::{HighWater, Process, RaftLog, Reading};
 
 /// The compact revision of a store that was never compacted.
 const UNCOMPACTED: i64 = -1;
 
-const HASHED: Rule = Rule::new(
-    Maintenance,
-    "hash_revision",
-    "HashKV hashes the requested revision, by default the current one. That revision must exist and must not be compacted.",
-);
-const COMPACTED: Rule = Rule::new(
-    Maintenance,
-    "compact_revision",
-    "The compact revision is that of the last compaction that the member has applied.",
-);
-const EQUAL: Rule = Rule::new(
-    Maintenance,
-    "hash",
-    "Until the first compaction, all hashes of one revision are equal.",
-);
-const REJECTED: Rule = Rule::new(
-    Maintenance,
-    "error",
-    "HashKV rejects a revision only if the member has compacted it or has not reached it.",
-);
+rules! {
+    "HashKV hashes the requested revision, by default the current one. That revision must exist and must not be compacted."
+        HASHED Maintenance "hash_revision" if IntactData;
+    "The compact revision is that of the last compaction that the member has applied."
+        COMPACTED Maintenance "compact_revision" if IntactData;
+    "Until the first compaction, all hashes of one revision are equal."
+        EQUAL Maintenance "hash" if IntactData;
+    "HashKV rejects a revision only if the member has compacted it or has not reached it."
+        REJECTED Maintenance "error" if IntactData;
+}
 
-pub(super) fn check(
-    run: &Run<'_>,
-    epochs: &[Epoch<'_>],
-    data: DataState,
-    violations: &mut Violations,
-) {
+pub(super) fn check(run: &Run<'_>, logs: &[RaftLog<'_>], findings: &mut Findings) {
     let requests = Vec::from_iter(run.ops.iter().filter_map(|op| Some((op, requested(op)?))));
     let (compactions, is_recorded) = (Compactions::of(run), follows_recorded_changes(run));
     let applies = run.applies(OptionalRule::HashCompactions);
@@ -53,11 +37,11 @@ pub(super) fn check(
     for &(op, wanted) in &requests {
         let (at, compactions) = (op.ret.unwrap_or(u64::MAX), known_compactions(op));
         if let Some(Response::HashKv(hash)) = op.response() {
-            check_response(op, wanted, hash, compactions, violations);
+            check_response(op, wanted, hash, compactions, findings);
         } else if failed_with(op, is_compacted)
             && (wanted <= 0 || compactions.is_some_and(|known| !known.may_reach(wanted, at)))
         {
-            violations.wrong(
+            findings.wrong(
                 REJECTED,
                 op,
                 at,
@@ -66,7 +50,7 @@ pub(super) fn check(
                 ),
             );
         } else if failed_with(op, is_future_revision) && wanted <= 1 {
-            violations.wrong(
+            findings.wrong(
                 REJECTED,
                 op,
                 at,
@@ -76,18 +60,17 @@ pub(super) fn check(
     }
     let mut too_early = requests;
     too_early.retain(|(op, wanted)| *wanted > 1 && failed_with(op, is_future_revision));
-    for epoch in epochs {
-        for process in &epoch.processes {
-            check_future_errors(process, &too_early, violations);
+    for log in logs {
+        for process in &log.processes {
+            check_future_errors(process, &too_early, findings);
         }
+        // Flipped bits change hashes.
         if run.about.flips.is_empty() {
-            check_equal(epoch, data, violations);
-        }
-        if data == DataState::Converged && run.about.flips.is_empty() {
+            check_equal(log, findings);
             let is_fresh = |op: &Op<'_>, wanted| {
                 known_compactions(op).is_some_and(|known| !known.may_be_at(wanted, op.latest()))
             };
-            check_applied_compactions(run, epoch, is_fresh, violations);
+            check_applied_compactions(run, log, is_fresh, findings);
         }
     }
 }
@@ -101,9 +84,9 @@ fn requested(op: &Op<'_>) -> Option<i64> {
 
 /// The successful HashKV requests, each with its requested revision.
 fn hashes<'e, 'a>(
-    epoch: &'e Epoch<'a>,
+    log: &'e RaftLog<'a>,
 ) -> impl Iterator<Item = (&'e Reading<'a>, i64, &'a HashKvResponse)> {
-    epoch.readings.iter().filter_map(|reading| {
+    log.readings.iter().filter_map(|reading| {
         match (requested(reading.op)?, reading.op.response()?) {
             (wanted, Response::HashKv(hash)) => Some((reading, wanted, hash)),
             _ => None,
@@ -149,7 +132,7 @@ fn check_response(
     wanted: i64,
     hash: &HashKvResponse,
     compactions: Option<&Compactions>,
-    violations: &mut Violations,
+    findings: &mut Findings,
 ) {
     let (at, current, compacted) = (op.latest(), hash.header.revision, hash.compact_revision);
     let hashed = if wanted == 0 { current } else { wanted };
@@ -158,7 +141,7 @@ fn check_response(
         current == 1 && compactions.is_none_or(|known| known.may_be_at(wanted, at));
     // Releases before 3.6 do not report the hashed revision.
     if ![0, hashed].contains(&hash.hash_revision) {
-        violations.wrong(
+        findings.wrong(
             HASHED,
             op,
             at,
@@ -168,21 +151,21 @@ fn check_response(
             ),
         );
     } else if hashed > current && !may_be_restoring {
-        violations.wrong(
+        findings.wrong(
             HASHED,
             op,
             at,
             format_args!("a hash of revision {hashed} while at revision {current}"),
         );
     } else if (1..compacted).contains(&hashed) {
-        violations.wrong(
+        findings.wrong(
             HASHED,
             op,
             at,
             format_args!("a hash of revision {hashed} while compacted up to revision {compacted}"),
         );
     } else if compactions.is_some_and(|known| !known.may_be_at(compacted, at)) {
-        violations.wrong(
+        findings.wrong(
             COMPACTED,
             op,
             at,
@@ -192,20 +175,16 @@ fn check_response(
 }
 
 /// Judges the "future revision" errors that lie between two responses of this process.
-fn check_future_errors(
-    process: &Process<'_>,
-    errors: &[(&Op<'_>, i64)],
-    violations: &mut Violations,
-) {
+fn check_future_errors(process: &Process<'_>, errors: &[(&Op<'_>, i64)], findings: &mut Findings) {
     let Some(last) = process.readings.last().filter(|_| !errors.is_empty()) else {
         return;
     };
-    let reached = HighWater::of(&process.readings, revisions::revision);
+    let reached = HighWater::of(&process.readings, Reading::revision);
     for (op, wanted) in errors.iter().filter(|(op, _)| op.member == last.op.member) {
         if let Some(at) = op.ret.filter(|at| *at <= last.at)
             && let Some((high, _)) = reached.above(wanted - 1, op.call)
         {
-            violations.wrong(
+            findings.wrong(
                 REJECTED,
                 op,
                 at,
@@ -218,22 +197,19 @@ fn check_future_errors(
 }
 
 /// After a compaction, a hash may include revisions that the member has not deleted yet.
-fn check_equal(epoch: &Epoch<'_>, data: DataState, violations: &mut Violations) {
+fn check_equal(log: &RaftLog<'_>, findings: &mut Findings) {
     let mut known = BTreeMap::new();
     for (reading, wanted, hash) in
-        hashes(epoch).filter(|(.., hash)| hash.compact_revision == UNCOMPACTED)
+        hashes(log).filter(|(.., hash)| hash.compact_revision == UNCOMPACTED)
     {
         let revision = if wanted == 0 {
             hash.hash_revision
         } else {
             wanted
         };
-        let member = (data != DataState::Converged).then_some(reading.op.member);
-        let (other, first) = *known
-            .entry((member, revision))
-            .or_insert((hash.hash, reading));
+        let (other, first) = *known.entry(revision).or_insert((hash.hash, reading));
         if revision > 0 && other != hash.hash {
-            violations.conflict(EQUAL, [first, reading], || {
+            findings.conflict(EQUAL, [first, reading], || {
                 [other, hash.hash].map(|hash| format!("hash {hash:08x} of revision {revision}"))
             });
         }
@@ -243,16 +219,16 @@ fn check_equal(epoch: &Epoch<'_>, data: DataState, violations: &mut Violations) 
 /// Requires hashes that cannot come from the cache to reflect the compactions that the member has certainly applied.
 fn check_applied_compactions(
     run: &Run<'_>,
-    epoch: &Epoch<'_>,
+    log: &RaftLog<'_>,
     is_fresh: impl Fn(&Op<'_>, i64) -> bool,
-    violations: &mut Violations,
+    findings: &mut Findings,
 ) {
-    let acknowledged = HighWater::of(&epoch.readings, |reading| match reading.op.request {
+    let acknowledged = HighWater::of(&log.readings, |reading| match reading.op.request {
         Request::Compact { revision, .. } if *revision > 0 => Some(*revision),
         _ => None,
     });
     for (reading, _, hash) in
-        hashes(epoch).filter(|(reading, wanted, _)| is_fresh(reading.op, *wanted))
+        hashes(log).filter(|(reading, wanted, _)| is_fresh(reading.op, *wanted))
     {
         let (op, compacted) = (reading.op, hash.compact_revision);
         // `converges` reports compactions that a crash has lost.
@@ -262,7 +238,7 @@ fn check_applied_compactions(
                 .all_processes()
                 .any(|event| (first.op.call..reading.at).contains(&event.at))
         {
-            violations.conflict(COMPACTED, [&first, reading], || {
+            findings.conflict(COMPACTED, [&first, reading], || {
                 [
                     format!("a compaction at revision {high}"),
                     format!("compact revision {compacted}"),

@@ -5,39 +5,28 @@
 
 use std::collections::BTreeMap;
 
-use super::violations::{Rule, Violations};
-use crate::history::{
-    MemberInfo, Request, Response, ResponseHeader, Service, TxnOpResponse, TxnResponse,
-};
+use super::{Findings, rules};
+use crate::history::{MemberInfo, Response, ResponseHeader, TxnOpResponse, TxnResponse};
 use crate::run::Run;
-use crate::state::counters::{Epoch, Reading};
-use crate::verdict::FindingKind::Identity;
+use crate::state::counters::{RaftLog, Reading};
 
 /// The number of headers whose majority decides which ID a finding calls correct.
 const VOTES: usize = 100;
 
-const CLUSTER: Rule = Rule::new(
-    Identity,
-    "cluster_id",
-    "All headers of a cluster have the same cluster ID, which is not 0.",
-);
-const MEMBER: Rule = Rule::new(
-    Identity,
-    "member_id",
-    "A header has the ID of the member that received the request.",
-);
-const NESTED: Rule = Rule::new(
-    Identity,
-    "responses",
-    "A header inside a transaction omits the IDs and the term, or repeats the transaction's.",
-);
+rules! {
+    "All headers of a cluster have the same cluster ID, which is not 0."
+        CLUSTER Identity "cluster_id";
+    "A header has the ID of the member that received the request."
+        MEMBER Identity "member_id";
+    "A header inside a transaction omits the IDs and the term, or repeats the transaction's."
+        NESTED Identity "responses";
+}
 
-pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
+pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
     let readings = || {
-        epoch
-            .readings
+        log.readings
             .iter()
-            .filter(|reading| !omits_header(reading))
+            .filter(|reading| !reading.omits_header())
     };
     let has_precedent = readings().next().is_some_and(|first| !first.is_new(run));
     let voters = readings().filter(|reading| !has_precedent || !reading.is_new(run));
@@ -54,9 +43,9 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
             ..
         } = *header;
         if cluster_id == 0 {
-            violations.wrong(CLUSTER, op, at, "no cluster ID");
+            findings.wrong(CLUSTER, op, at, "no cluster ID");
         } else if cluster_id != cluster {
-            violations.wrong(
+            findings.wrong(
                 CLUSTER,
                 op,
                 at,
@@ -68,9 +57,9 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
             vec![most_common(own.map(|reading| reading.header.member_id))]
         });
         if member_id == 0 {
-            violations.wrong(MEMBER, op, at, "no member ID");
+            findings.wrong(MEMBER, op, at, "no member ID");
         } else if !own.contains(&member_id) {
-            violations.wrong(
+            findings.wrong(
                 MEMBER,
                 op,
                 at,
@@ -80,7 +69,7 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
         if let Some(Response::Txn(txn)) = op.response()
             && let Some(field) = differing_field(txn, header)
         {
-            violations.wrong(
+            findings.wrong(
                 NESTED,
                 op,
                 at,
@@ -93,18 +82,6 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
 /// The entries of all the harness's member lists.
 pub(super) fn listed_members<'a>(run: &Run<'a>) -> impl Iterator<Item = &'a MemberInfo> + use<'a> {
     run.rosters().flat_map(|(_, members)| members)
-}
-
-/// Whether a response has no header, and needs none. In `api/v3rpc/maintenance.go`, Defragment, MoveLeader and Snapshot
-/// set none, nor does Alarm in 3.4. The Lock and Election services only pass on the headers of their own requests.
-pub(super) fn omits_header(reading: &Reading<'_>) -> bool {
-    use Response::{Alarms, Defragment, MoveLeader, Snapshot};
-    *reading.header == ResponseHeader::default()
-        && (matches!(reading.op.request, Request::Txn(txn) if txn.by != Service::Kv)
-            || matches!(
-                reading.op.response(),
-                Some(Defragment { .. } | MoveLeader { .. } | Snapshot { .. } | Alarms { .. })
-            ))
 }
 
 fn most_common(ids: impl Iterator<Item = u64>) -> u64 {

@@ -5,54 +5,37 @@
 
 use api::revisions::ResponseKind;
 
-use super::DataState;
-use super::identity::omits_header;
-use super::violations::{Rule, Violations};
+use super::{Findings, Rule, rules};
 use crate::history::{
-    LockRequest, MaintenanceRequest, ProcessEventKind, Request, Response, Service, TxnOpResponse,
+    LockRequest, MaintenanceRequest, ProcessEventKind, Request, Response, TxnOpResponse,
     TxnResponse,
 };
 use crate::model::is_serializable;
 use crate::run::Run;
-use crate::state::counters::{Epoch, HighWater, Reading, period};
-use crate::verdict::FindingKind::HeaderRevision;
+use crate::state::counters::{HighWater, RaftLog, Reading, period};
 
-const POSITIVE: Rule = Rule::new(HeaderRevision, "revision", "Revisions start at 1.");
-const LOCAL: Rule = Rule::new(
-    HeaderRevision,
-    "revision",
-    "The revision of a running member never decreases, and a write increases it.",
-);
-const GLOBAL: Rule = Rule::new(
-    HeaderRevision,
-    "revision",
-    "A linearizable request sees every revision that any member has reported before, and a write creates a higher one.",
-);
-const NESTED: Rule = Rule::new(
-    HeaderRevision,
-    "responses",
-    "Operations report the transaction's revision from its first change on, and the previous revision before that.",
-);
+rules! {
+    "Revisions start at 1."
+        POSITIVE HeaderRevision "revision";
+    "The revision of a running member never decreases, and a write increases it."
+        LOCAL HeaderRevision "revision" if IntactData;
+    "A linearizable request sees every revision that any member has reported before, and a write creates a higher one."
+        GLOBAL HeaderRevision "revision" if IntactData;
+    "Operations report the transaction's revision from its first change on, and the previous revision before that."
+        NESTED HeaderRevision "responses";
+}
 
-pub(super) fn check(
-    run: &Run<'_>,
-    epoch: &Epoch<'_>,
-    data: DataState,
-    violations: &mut Violations,
-) {
-    for reading in &epoch.readings {
-        check_alone(reading, violations);
+pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
+    for reading in &log.readings {
+        check_alone(reading, findings);
     }
-    for process in &epoch.processes {
+    for process in &log.processes {
         check_order(
             LOCAL,
             &process.readings,
             |reading| !may_be_restoring(reading),
-            violations,
+            findings,
         );
-    }
-    if data != DataState::Converged {
-        return;
     }
     // Revisions that a crash loses are the subject of `durable` and `linearizable`.
     let exits = run
@@ -61,22 +44,22 @@ pub(super) fn check(
     let mut exits = Vec::from_iter(exits.map(|event| event.at));
     exits.sort_unstable();
     let mut periods = vec![Vec::new(); exits.len() + 1];
-    for reading in &epoch.readings {
+    for reading in &log.readings {
         if let Some(period) = period(&exits, reading) {
             periods[period].push(*reading);
         }
     }
     for readings in &periods {
-        check_order(GLOBAL, readings, is_linearizable, violations);
+        check_order(GLOBAL, readings, is_linearizable, findings);
     }
 }
 
-fn check_alone(reading: &Reading<'_>, violations: &mut Violations) {
-    let (Some(revision), Reading { op, at, .. }) = (revision(reading), *reading) else {
+fn check_alone(reading: &Reading<'_>, findings: &mut Findings) {
+    let (Some(revision), Reading { op, at, .. }) = (reading.revision(), *reading) else {
         return;
     };
     if revision < 1 {
-        violations.wrong(POSITIVE, op, at, format_args!("revision {revision}"));
+        findings.wrong(POSITIVE, op, at, format_args!("revision {revision}"));
     } else if let Some(Response::Txn(txn)) = op.response()
         && let Some((found, expected)) = wrong_nested(
             txn,
@@ -84,7 +67,7 @@ fn check_alone(reading: &Reading<'_>, violations: &mut Violations) {
             &mut (revision - i64::from(changed_keys(txn))),
         )
     {
-        violations.wrong(
+        findings.wrong(
             NESTED,
             op,
             at,
@@ -100,7 +83,7 @@ fn check_order(
     rule: Rule,
     readings: &[Reading<'_>],
     sees_earlier: impl Fn(&Reading<'_>) -> bool,
-    violations: &mut Violations,
+    findings: &mut Findings,
 ) {
     let (mut of_all, mut of_other_calls) = (HighWater::new(), HighWater::new());
     for reading in readings {
@@ -110,10 +93,10 @@ fn check_order(
             of_all.add(reached, reading);
             of_other_calls.add(reached, reading);
         }
-        let Some(revision @ 1..) = revision(reading) else {
+        let Some(revision @ 1..) = reading.revision() else {
             continue;
         };
-        let (is_of_keys, is_write) = (is_of_keys(reading), created_revision(reading));
+        let (is_of_keys, is_write) = (reading.is_of_keys(), created_revision(reading));
         let earlier = if is_of_keys { &of_other_calls } else { &of_all };
         let higher = earlier.above(revision - i64::from(is_write), reading.op.call);
         of_all.add(revision, reading);
@@ -124,7 +107,7 @@ fn check_order(
             && sees_earlier(reading)
         {
             let suffix = if is_write { " for a new write" } else { "" };
-            violations.conflict(rule, [&first, reading], || {
+            findings.conflict(rule, [&first, reading], || {
                 [
                     format!("revision {high}"),
                     format!("revision {revision}{suffix}"),
@@ -134,29 +117,10 @@ fn check_order(
     }
 }
 
-/// The member's revision during the request, if the header is meant to have it.
-pub(super) fn revision(reading: &Reading<'_>) -> Option<i64> {
-    let revision = reading.header.revision;
-    let has_revision = match reading.op.request {
-        Request::Watch(_) | Request::Lock(LockRequest::Observe { .. }) => false,
-        Request::Txn(txn) => txn.by == Service::Kv,
-        Request::Cluster(_) => revision != 0,
-        _ => !omits_header(reading),
-    };
-    has_revision.then_some(revision)
-}
-
 /// Whether a hash may have been taken while the member installed a snapshot. `store.Restore` in `mvcc/kvstore.go`
 /// resets the revision to 1, under a lock that `store.hash` and the cache in `hashStorage.HashByRev` do not wait for.
 fn may_be_restoring(reading: &Reading<'_>) -> bool {
     matches!(reading.op.response(), Some(Response::HashKv(hash)) if hash.header.revision == 1)
-}
-
-pub(super) fn is_of_keys(reading: &Reading<'_>) -> bool {
-    matches!(
-        reading.op.request,
-        Request::Range(_) | Request::Put(_) | Request::Delete(_) | Request::Txn(_)
-    )
 }
 
 fn is_linearizable(reading: &Reading<'_>) -> bool {

@@ -9,12 +9,11 @@ use api::release::Release;
 
 use super::identity::listed_members;
 use super::is_etcd;
-use super::violations::{Rule, Violations};
+use super::{Findings, rules};
 use crate::history::words::quote;
 use crate::history::{Response, StatusResponse};
 use crate::run::Run;
-use crate::state::counters::{Epoch, Process, Reading};
-use crate::verdict::FindingKind::{Maintenance, Status};
+use crate::state::counters::{Process, RaftLog, Reading};
 
 /// Divides every page size of bbolt.
 const PAGE_BYTES: i64 = 4096;
@@ -24,56 +23,28 @@ const CHECKSUM_BYTES: u64 = 32;
 /// `UnsafeDetectSchemaVersion` in `schema/schema.go` assumes 3.5 until a member has stored its version.
 const OLDEST_STORAGE: Release = Release::new(3, 5, 0);
 
-const COMMITTED: Rule = Rule::new(
-    Status,
-    "raft_index",
-    "The commit index of a running member never decreases.",
-);
-const APPLIED: Rule = Rule::new(
-    Status,
-    "raft_applied_index",
-    "The applied index of a running member never decreases.",
-);
-const ONLY_COMMITTED: Rule = Rule::new(
-    Status,
-    "raft_applied_index",
-    "A member applies only committed entries.",
-);
-const ADVANCES: Rule = Rule::new(
-    Status,
-    "raft_index",
-    "Each write that a member acknowledges is a new entry, which it has committed and applied.",
-);
-const VERSION: Rule = Rule::new(
-    Status,
-    "version",
-    "A member reports the version of its binary.",
-);
-const STORAGE: Rule = Rule::new(
-    Status,
-    "storage_version",
-    "The storage version is a minor release from 3.5.0 up to the newest release in the cluster.",
-);
-const SIZE: Rule = Rule::new(
-    Status,
-    "db_size",
-    "A database consists of one or more whole pages.",
-);
-const IN_USE: Rule = Rule::new(
-    Status,
-    "db_size_in_use",
-    "The size in use is that of the database without its free pages.",
-);
-const QUOTA: Rule = Rule::new(
-    Status,
-    "db_size_quota",
-    "A member reports the quota with which it was started.",
-);
-const SNAPSHOT: Rule = Rule::new(
-    Maintenance,
-    "bytes",
-    "A snapshot consists of whole sectors of 512 bytes, followed by a checksum of 32 bytes.",
-);
+rules! {
+    "The commit index of a running member never decreases."
+        COMMITTED Status "raft_index";
+    "The applied index of a running member never decreases."
+        APPLIED Status "raft_applied_index";
+    "A member applies only committed entries."
+        ONLY_COMMITTED Status "raft_applied_index";
+    "Each write that a member acknowledges is a new entry, which it has committed and applied."
+        ADVANCES Status "raft_index";
+    "A member reports the version of its binary."
+        VERSION Status "version";
+    "The storage version is a minor release from 3.5.0 up to the newest release in the cluster."
+        STORAGE Status "storage_version";
+    "A database consists of one or more whole pages."
+        SIZE Status "db_size";
+    "The size in use is that of the database without its free pages."
+        IN_USE Status "db_size_in_use";
+    "A member reports the quota with which it was started."
+        QUOTA Status "db_size_quota";
+    "A snapshot consists of whole sectors of 512 bytes, followed by a checksum of 32 bytes."
+        SNAPSHOT Maintenance "bytes";
+}
 
 /// The releases that members ran; empty if the store is not etcd or a release is unknown.
 pub(super) fn releases(run: &Run<'_>) -> BTreeSet<Release> {
@@ -85,19 +56,19 @@ pub(super) fn releases(run: &Run<'_>) -> BTreeSet<Release> {
         .collect()
 }
 
-pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
+pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
     let (releases, quota) = (releases(run), run.flags().number("quota-backend-bytes"));
-    for reading in &epoch.readings {
+    for reading in &log.readings {
         match reading.op.response() {
             Some(Response::Status(status)) => {
-                check_versions(&releases, reading, status, violations);
-                check_sizes(run, quota, reading, status, violations);
+                check_versions(&releases, reading, status, findings);
+                check_sizes(run, quota, reading, status, findings);
             }
             // Source: `maintenanceServer.Snapshot`. A restore recognises the checksum by this remainder.
             Some(Response::Snapshot { bytes, .. })
                 if *bytes < SECTOR_BYTES || bytes % SECTOR_BYTES != CHECKSUM_BYTES =>
             {
-                violations.wrong(
+                findings.wrong(
                     SNAPSHOT,
                     reading.op,
                     reading.at,
@@ -107,8 +78,8 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
             _ => {}
         }
     }
-    for process in &epoch.processes {
-        check_process(process, violations);
+    for process in &log.processes {
+        check_process(process, findings);
     }
 }
 
@@ -116,14 +87,14 @@ fn check_versions(
     releases: &BTreeSet<Release>,
     reading: &Reading<'_>,
     status: &StatusResponse,
-    violations: &mut Violations,
+    findings: &mut Findings,
 ) {
     let Some(&newest) = releases.last() else {
         return;
     };
     let Reading { op, at, .. } = *reading;
     if !Release::parse(&status.version).is_some_and(|version| releases.contains(&version)) {
-        violations.wrong(
+        findings.wrong(
             VERSION,
             op,
             at,
@@ -135,7 +106,7 @@ fn check_versions(
         .is_some_and(|version| (OLDEST_STORAGE..=newest).contains(&version))
         && storage.splitn(3, '.').nth(2) == Some("0");
     if !storage.is_empty() && !is_possible {
-        violations.wrong(
+        findings.wrong(
             STORAGE,
             op,
             at,
@@ -150,13 +121,13 @@ fn check_sizes(
     planned_quota: Option<i64>,
     reading: &Reading<'_>,
     status: &StatusResponse,
-    violations: &mut Violations,
+    findings: &mut Findings,
 ) {
     let Reading { op, at, .. } = *reading;
     let is_impossible =
         |size: &i64| *size < 0 || is_etcd(run) && (*size == 0 || size % PAGE_BYTES != 0);
     if is_impossible(&status.db_size) {
-        violations.wrong(
+        findings.wrong(
             SIZE,
             op,
             at,
@@ -164,7 +135,7 @@ fn check_sizes(
         );
     }
     if let Some(size) = status.db_size_in_use.filter(is_impossible) {
-        violations.wrong(
+        findings.wrong(
             IN_USE,
             op,
             at,
@@ -176,7 +147,7 @@ fn check_sizes(
         .filter(|quota| ![0, DEFAULT_QUOTA].contains(quota))
         && planned_quota.is_some_and(|planned| planned != quota)
     {
-        violations.wrong(
+        findings.wrong(
             QUOTA,
             op,
             at,
@@ -186,7 +157,7 @@ fn check_sizes(
 }
 
 /// Source: `updateCommittedIndex` in `raft.go`, which precedes `EtcdServer.apply`.
-fn check_process(process: &Process<'_>, violations: &mut Violations) {
+fn check_process(process: &Process<'_>, findings: &mut Findings) {
     let statuses = Vec::from_iter(
         process
             .readings
@@ -200,27 +171,27 @@ fn check_process(process: &Process<'_>, violations: &mut Violations) {
     let applied = ("applied index", |reading: &Reading<'_>| {
         Some(reading.status()?.raft_applied_index)
     });
-    violations.require_order(COMMITTED, &statuses, committed, committed);
-    violations.require_order(APPLIED, &statuses, applied, applied);
-    violations.require_order(ONLY_COMMITTED, &statuses, applied, committed);
+    findings.require_order(COMMITTED, &statuses, committed, committed);
+    findings.require_order(APPLIED, &statuses, applied, applied);
+    findings.require_order(ONLY_COMMITTED, &statuses, applied, committed);
     for (first, second) in statuses.iter().zip(statuses.iter().skip(1)) {
-        check_consecutive(process, [first, second], violations);
+        check_consecutive(process, [first, second], findings);
     }
 }
 
-fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], violations: &mut Violations) {
+fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], findings: &mut Findings) {
     let ([first, second], [Some(before), Some(after)]) = (pair, pair.map(Reading::status)) else {
         return;
     };
     if before.version != after.version {
-        violations.conflict(VERSION, pair, || {
+        findings.conflict(VERSION, pair, || {
             [before, after].map(|status| format!("version {}", quote(&status.version)))
         });
     }
     if let (Some(old), Some(new)) = (before.db_size_quota, after.db_size_quota)
         && old != new
     {
-        violations.conflict(QUOTA, pair, || {
+        findings.conflict(QUOTA, pair, || {
             [old, new].map(|quota| format!("a quota of {quota} bytes"))
         });
     }
@@ -229,7 +200,7 @@ fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], violations:
         && first.at < second.op.call
         && after.db_size == size
     {
-        violations.wrong(
+        findings.wrong(
             IN_USE,
             first.op,
             first.at,
@@ -244,7 +215,7 @@ fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], violations:
     let (index, name) = (after.raft_index, "commit").min((after.raft_applied_index, "applied"));
     // The last write's response can precede the update of the index.
     if writes > 1 && index < before.raft_index.saturating_add(writes - 1) {
-        violations.conflict(ADVANCES, pair, || {
+        findings.conflict(ADVANCES, pair, || {
             [
                 format!("commit index {}", before.raft_index),
                 format!("{name} index {index} after {writes} more writes"),

@@ -6,51 +6,44 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::identity::{listed_members, omits_header};
+use super::identity::listed_members;
 use super::is_etcd;
-use super::violations::{Rule, Violations};
+use super::{Findings, rules};
 use crate::history::Request;
 use crate::run::Run;
-use crate::state::counters::{Epoch, HighWater, Reading};
-use crate::verdict::FindingKind::{Leader, Term};
+use crate::state::counters::{HighWater, RaftLog, Reading};
 
-const MONOTONIC: Rule = Rule::new(
-    Term,
-    "raft_term",
-    "The term of a running member never decreases.",
-);
-const CURRENT: Rule = Rule::new(
-    Term,
-    "raft_term",
-    "A member that has applied several writes has reached the term in which the first was sent. Terms start at 1.",
-);
-const UNIQUE: Rule = Rule::new(
-    Leader,
-    "leader",
-    "A term has at most one leader, and later requests show that this term had not ended.",
-);
-const MEMBER: Rule = Rule::new(Leader, "leader", "The leader is a member of the cluster.");
+rules! {
+    "The term of a running member never decreases."
+        MONOTONIC Term "raft_term";
+    "A member that has applied several writes has reached the term in which the first was sent. Terms start at 1."
+        CURRENT Term "raft_term";
+    "A term has at most one leader, and later requests show that this term had not ended."
+        UNIQUE Leader "leader";
+    "The leader is a member of the cluster."
+        MEMBER Leader "leader";
+}
 
-pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
-    for process in &epoch.processes {
-        violations.require_order(
+pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
+    for process in &log.processes {
+        findings.require_order(
             MONOTONIC,
             &process.readings,
-            ("term", last_term),
-            ("term", term),
+            ("term", Reading::last_term),
+            ("term", Reading::term),
         );
     }
     // Another store may report the term of a candidate, which the other members need not reach.
-    let highest = is_etcd(run).then(|| HighWater::of(&epoch.readings, last_term));
-    for (since, write) in current_terms(epoch) {
+    let highest = is_etcd(run).then(|| HighWater::of(&log.readings, Reading::last_term));
+    for (since, write) in current_terms(log) {
         let term = write.header.raft_term;
         if term == 0 {
-            violations.wrong(CURRENT, write.op, write.at, "term 0 for a committed write");
+            findings.wrong(CURRENT, write.op, write.at, "term 0 for a committed write");
         } else if let Some((high, first)) = highest
             .as_ref()
             .and_then(|highest| highest.above(term, since))
         {
-            violations.conflict(CURRENT, [&first, write], || {
+            findings.conflict(CURRENT, [&first, write], || {
                 [
                     format!("term {high}"),
                     format!("term {term} for a new write"),
@@ -60,21 +53,12 @@ pub(super) fn check(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violation
     }
 }
 
-fn term(reading: &Reading<'_>) -> Option<u64> {
-    (!omits_header(reading)).then_some(reading.header.raft_term)
-}
-
-/// Status reads the term again after it has filled in the header.
-pub(super) fn last_term(reading: &Reading<'_>) -> Option<u64> {
-    term(reading).max(reading.status().and_then(|status| status.raft_term))
-}
-
 /// Responses whose term is at least that of every leader elected before the accompanying time.
 ///
 /// That takes three consecutive writes. A deposed leader may append the first, which is then committed in a later term.
 /// The second has that later term, which the member reports by the time it applies the third.
-fn current_terms<'e, 'a>(epoch: &'e Epoch<'a>) -> impl Iterator<Item = (u64, &'e Reading<'a>)> {
-    let triples = epoch
+fn current_terms<'e, 'a>(log: &'e RaftLog<'a>) -> impl Iterator<Item = (u64, &'e Reading<'a>)> {
+    let triples = log
         .processes
         .iter()
         .flat_map(|process| process.writes.windows(3));
@@ -82,18 +66,23 @@ fn current_terms<'e, 'a>(epoch: &'e Epoch<'a>) -> impl Iterator<Item = (u64, &'e
 }
 
 /// For each term, a time before which no later term had a leader.
-fn confirmed_terms(run: &Run<'_>, epoch: &Epoch<'_>) -> BTreeMap<u64, u64> {
-    let by_writes = current_terms(epoch).map(|(since, write)| (write.header.raft_term, since));
+fn confirmed_terms(run: &Run<'_>, log: &RaftLog<'_>) -> BTreeMap<u64, u64> {
+    let by_writes = current_terms(log).map(|(since, write)| (write.header.raft_term, since));
     // If all voters serve a linearizable read, one of them is the leader, and reports its own term.
     let last_read = |voter: &str| {
-        let mut ops = epoch.readings.iter().rev().map(|reading| reading.op);
+        let mut ops = log.readings.iter().rev().map(|reading| reading.op);
         let read = ops.find(|op| {
             op.member == voter && matches!(op.request, Request::Range(range) if !range.serializable)
         });
         read.map_or(0, |op| op.call)
     };
     let all_read = run.roster().voters.into_iter().map(last_read).min();
-    let by_reads = epoch.readings.iter().filter_map(term).max().zip(all_read);
+    let by_reads = log
+        .readings
+        .iter()
+        .filter_map(Reading::term)
+        .max()
+        .zip(all_read);
     let mut confirmed = BTreeMap::new();
     for (term, at) in by_writes.chain(by_reads) {
         let until = confirmed.entry(term).or_insert(at);
@@ -102,18 +91,18 @@ fn confirmed_terms(run: &Run<'_>, epoch: &Epoch<'_>) -> BTreeMap<u64, u64> {
     confirmed
 }
 
-pub(super) fn check_leaders(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut Violations) {
+pub(super) fn check_leaders(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
     let members = BTreeSet::from_iter(listed_members(run).map(|member| member.id));
     let knows_members = !members.is_empty() && !members.contains(&0);
-    let confirmed = confirmed_terms(run, epoch);
+    let confirmed = confirmed_terms(run, log);
     let mut leaders = BTreeMap::new();
-    for reading in &epoch.readings {
+    for reading in &log.readings {
         let Some(status) = reading.status() else {
             continue;
         };
         let (leader, term) = (status.leader, reading.header.raft_term);
         if let Some(second) = status.raft_term.filter(|second| *second < term) {
-            violations.wrong(
+            findings.wrong(
                 MONOTONIC,
                 reading.op,
                 reading.at,
@@ -124,7 +113,7 @@ pub(super) fn check_leaders(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut V
             continue;
         }
         if knows_members && !members.contains(&leader) {
-            violations.wrong(
+            findings.wrong(
                 MEMBER,
                 reading.op,
                 reading.at,
@@ -136,7 +125,7 @@ pub(super) fn check_leaders(run: &Run<'_>, epoch: &Epoch<'_>, violations: &mut V
         {
             let (other, first) = *leaders.entry(term).or_insert((leader, reading));
             if other != leader {
-                violations.conflict(UNIQUE, [first, reading], || {
+                findings.conflict(UNIQUE, [first, reading], || {
                     [other, leader].map(|id| format!("leader {id:x} in term {term}"))
                 });
             }

@@ -5,18 +5,18 @@
 //! since it was put. Such a store may delete one expired key at a time, so the deadline for a key's expiry restarts
 //! whenever another key may have expired.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::expiry::Deadlines;
 use super::{CarriedLeases, finding, response_time};
-use crate::checks::at_rest::in_range;
-use crate::checks::findings::{CheckResult, Findings};
+use crate::checks::findings::Findings;
 use crate::history::words::{count, ms, timestamp};
 use crate::history::{Bytes, EventKind, Request, Response, StartState};
+use crate::model::in_range;
+use crate::run::KeptOp;
 use crate::run::{Class, LeasedPut, Op, Run, deletes, leased_puts};
-use crate::segments::KeptOp;
 use crate::verdict::FindingKind;
 
 type LeasedPuts<'a> = hashbrown::HashMap<(&'a Bytes, &'a Bytes), LeasedPut<'a>>;
@@ -31,9 +31,7 @@ pub(super) struct LeasedKeys {
 }
 
 impl LeasedKeys {
-    pub(super) fn after(run: &Run<'_>, start: &StartState) -> Self {
-        let kept = kept_requests(run);
-        let puts = leased_puts(&[run.restore(&kept), run.ops.clone()].concat());
+    fn after(puts: &LeasedPuts<'_>, start: &StartState, last_expiry: Option<u64>) -> Self {
         let live = start
             .keys
             .iter()
@@ -49,30 +47,30 @@ impl LeasedKeys {
         ops.dedup_by_key(|op| op.id);
         Self {
             requests: ops.iter().map(KeptOp::of).collect(),
-            last_expiry: possible_expiries(run).pop(),
+            last_expiry,
         }
     }
 }
 
-fn kept_requests(run: &Run<'_>) -> Vec<KeptOp> {
-    let carried = CarriedLeases::before(run);
-    [
+pub(super) fn judge(
+    run: &Run<'_>,
+    carried: &CarriedLeases,
+    deadlines: &Deadlines,
+    findings: &mut Findings,
+) -> LeasedKeys {
+    let kept = [
         carried.kept.requests(|_| true),
         carried.by_key.requests.clone(),
     ]
-    .concat()
-}
-
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    let kept = kept_requests(run);
+    .concat();
     let ops = [run.restore(&kept), run.ops.clone()].concat();
     let puts = leased_puts(&ops);
     if puts.is_empty() {
-        return CheckResult::NotRun("no key was put with a lease in this run");
+        findings.not_run("no key was put with a lease in this run");
     }
-    let mut findings = Findings::default();
-    let expired = judge_deletes(run, &puts, &mut findings);
-    let read = judge_reads(run, &ops, &puts, &mut findings);
+    let expiries = possible_expiries(run, carried.by_key.last_expiry);
+    let expired = judge_deletes(run, &puts, findings);
+    let read = judge_reads(run, &ops, &puts, (deadlines, &expiries), findings);
     findings.judged(expired, "key expiration");
     findings.judged(read, "leased key");
     let holds = format!(
@@ -80,10 +78,13 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         count(expired, "key"),
         count(read, "leased key"),
     );
-    let new = puts
-        .values()
-        .filter(|leased| !run.returned_earlier(&leased.put));
-    findings.finish(holds, &[("leased_puts", new.count() as u64)])
+    let new = puts.values().filter(|leased| !run.was_judged(&leased.put));
+    findings.finish(holds, &[("leased_puts", new.count() as u64)]);
+    let next = run
+        .end
+        .as_ref()
+        .map(|end| LeasedKeys::after(&puts, end, expiries.last().copied()));
+    next.unwrap_or_default()
 }
 
 /// Checks the watch events for deletes that no request caused, which must be expiries. Returns the number of expiries.
@@ -102,7 +103,7 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
                 && deletes(op.request).any(|delete| in_range(key, &delete.key, &delete.range_end))
         })
     };
-    let start = run.carryover().map(|earlier| &earlier.start);
+    let start = run.earlier.end;
     let mut unchanged: HashMap<_, _> = start
         .into_iter()
         .flat_map(|start| &start.keys)
@@ -111,7 +112,7 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
     for put in run.ops.iter().flat_map(|op| op.request.puts()) {
         unchanged.remove(&put.key);
     }
-    let (mut expired, mut early) = (HashSet::new(), HashMap::new());
+    let (mut expired, mut early) = (HashSet::new(), BTreeMap::new());
     for watch in &run.watches {
         let mut values = HashMap::new();
         for message in &watch.messages {
@@ -141,8 +142,7 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
             }
         }
     }
-    let first = early.iter().min_by_key(|(event, (at, ..))| (*at, **event));
-    if let Some(((key, revision), (at, leased, watch))) = first {
+    for ((key, revision), (at, leased, watch)) in &early {
         let left = ms(leased.earliest_expiry - at);
         let title = format!("{key} expired at least {left} before its lease's TTL had passed");
         let mut lines = Vec::from_iter(describe_lease(leased));
@@ -151,12 +151,12 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
             watch.name(),
             timestamp(*at)
         ));
-        let found = finding(title, lines, &[&leased.put, watch], early.len() - 1)
+        let found = finding(title, lines, &[&leased.put, watch])
             .by_rule("No request deleted the key or revoked its lease.")
             .of_key(key)
             .of_revisions(&[*revision])
             .seen(*at);
-        findings.add_violation(FindingKind::EndedEarly, found);
+        findings.add_ranked(FindingKind::EndedEarly.into(), (false, *at), || found);
     }
     expired.len()
 }
@@ -166,6 +166,7 @@ fn judge_reads<'a>(
     run: &Run<'a>,
     ops: &[Op<'a>],
     puts: &LeasedPuts<'a>,
+    (deadlines, expiries): (&Deadlines, &[u64]),
     findings: &mut Findings,
 ) -> usize {
     let renewed: HashSet<_> = ops
@@ -175,9 +176,7 @@ fn judge_reads<'a>(
             _ => None,
         })
         .collect();
-    let deadlines = Deadlines::of(run, 0);
-    let expiries = possible_expiries(run);
-    let (mut read, mut late) = (HashSet::new(), HashMap::new());
+    let (mut read, mut late) = (HashSet::new(), BTreeMap::new());
     for op in run.ops.iter().filter(|op| !run.left_out.contains(op.id)) {
         let (Request::Range(range), Some(Response::Range(response))) = (op.request, op.response())
         else {
@@ -193,7 +192,7 @@ fn judge_reads<'a>(
             if leased.put.revision() != Some(kv.mod_revision) || renewed.contains(&kv.lease) {
                 continue;
             }
-            if !run.returned_earlier(&leased.put) {
+            if !run.was_judged(&leased.put) {
                 read.insert(leased.put.id);
             }
             let due = leased.put.latest().saturating_add(ttl);
@@ -204,33 +203,29 @@ fn judge_reads<'a>(
             }
         }
     }
-    let first = late.values().min_by_key(|(op, key, ..)| (op.call, *key));
-    if let Some((op, key, leased, seconds)) = first {
+    for (op, key, leased, seconds) in late.values() {
         let seconds = count(*seconds as usize, "second");
         let title = format!("{key} still existed {seconds} after it should have expired");
         let mut lines = Vec::from_iter(describe_lease(leased));
         let (name, at) = (op.name(), timestamp(op.call));
         lines.push(format!("The {name}, sent at {at}, returned the key."));
-        let found = finding(title, lines, &[&leased.put, op], late.len() - 1)
+        let found = finding(title, lines, &[&leased.put, op])
             .by_rule("In those seconds the store acknowledged writes, and no other key expired.")
             .of_key(key);
-        findings.add_violation(FindingKind::Outlived, found);
+        findings.add_response(FindingKind::Outlived, op, || found);
     }
     read.len()
 }
 
 /// The times at which a key may have expired, ascending: those at which a write's response revealed a revision that no
 /// acknowledged write produced.
-fn possible_expiries(run: &Run<'_>) -> Vec<u64> {
+fn possible_expiries(run: &Run<'_>, earlier: Option<u64>) -> Vec<u64> {
     let writes = run.ops.iter().filter(|op| op.request.writes());
     let mut writes: Vec<_> = writes
         .filter(|op| !matches!(op.response(), Some(Response::Txn(txn)) if !txn.succeeded))
         .filter_map(|op| Some((op.revision()?, response_time(op))))
         .collect();
-    writes.extend(
-        run.carryover()
-            .map(|earlier| (earlier.start.revision, earlier.start.at)),
-    );
+    writes.extend(run.earlier.end.map(|end| (end.revision, end.at)));
     // The end of a segment reveals a gap as a next write would.
     writes.extend(
         run.boundary()
@@ -239,7 +234,7 @@ fn possible_expiries(run: &Run<'_>) -> Vec<u64> {
     writes.sort_unstable();
     let after_gaps = writes.windows(2).filter(|pair| pair[1].0 - pair[0].0 > 1);
     let mut times: Vec<_> = after_gaps.map(|pair| pair[1].1).collect();
-    times.extend(CarriedLeases::before(run).by_key.last_expiry);
+    times.extend(earlier);
     times.sort_unstable();
     times
 }

@@ -12,12 +12,10 @@ use hashbrown::{HashMap, HashSet};
 
 use super::expiry::Deadlines;
 use super::leader::LeaderWindows;
-use super::{CarriedLeases, WrongResponse, renews, response_time};
-use crate::checks::converges::diverged_members;
-use crate::checks::single_history::has_single_history;
-use crate::history::{Bytes, FaultAction, FaultRecord, Outcome, Request, Response};
-use crate::run::{Class, Op, OptionalRule, Run};
-use crate::state::lease_keys::{Write, attachments, visit_writes};
+use super::{WrongResponse, renews, response_time};
+use crate::history::{Bytes, Outcome, Request, Response};
+use crate::run::{Class, Op, OptionalRule, Run, Write};
+use crate::state::lease_keys::attachments;
 use crate::state::leases::{
     CertainLife, KeptLeases, Lease, Leases, PossibleLife, SECOND, Sighting, granted_seconds,
     grants, is_not_found, listed,
@@ -35,33 +33,20 @@ pub(super) fn judge<'a>(
     if let Some(why) = run.why_off(OptionalRule::LeaseStates) {
         return Err(why);
     }
-    if was_rolled_back(run) {
+    if !run.replacements().is_empty() {
         return Err("leases may have changed without a recorded request".into());
     }
     let mut claims = Claims::of(run, leases, deadlines);
     let ops = || {
         run.ops
             .iter()
-            .filter(|op| !run.left_out.contains(op.id) && !run.returned_earlier(op))
+            .filter(|op| !run.left_out.contains(op.id) && !run.was_judged(op))
     };
     claims.judge_omissions();
     ops().for_each(|op| claims.judge_absence(op));
     claims.apply_absences();
     ops().for_each(|op| claims.judge_presence(op));
-    if claims.wrong.is_empty() || has_single_history(run, &diverged_members(run)) {
-        Ok((claims.wrong, claims.too_old))
-    } else {
-        Err("another guarantee is violated, so the store's state is unknown".into())
-    }
-}
-
-pub(super) fn was_rolled_back(run: &Run<'_>) -> bool {
-    CarriedLeases::before(run).was_rolled_back || run.recorded.faults.list.iter().any(rolls_back)
-}
-
-fn rolls_back(record: &FaultRecord) -> bool {
-    matches!(record, FaultRecord::Fault { action, .. }
-        if matches!(FaultAction::from_name(action), Some(FaultAction::Restore | FaultAction::ForceNewCluster)))
+    Ok((claims.wrong, claims.too_old))
 }
 
 struct Life<'a> {
@@ -294,7 +279,7 @@ impl<'a> Claims<'a> {
                 listed(op).for_each(|id| _ = self.present(op, id, window, "listed"));
             }
             (Request::LeaseRevoke { id }, Some(_)) => _ = self.present(op, *id, window, "revoked"),
-            (Request::Put(_) | Request::Txn(_), Some(_)) => visit_writes(op, &mut |write| {
+            (Request::Put(_) | Request::Txn(_), Some(_)) => op.visit_writes(&mut |write, _| {
                 if let Write::Put(put) = write
                     && put.lease != 0
                 {
@@ -457,8 +442,9 @@ impl<'a> Claims<'a> {
     fn judge_keys(&mut self, op: &'a Op<'a>, id: i64, window: Window, keys: &[Bytes]) {
         if self
             .run
-            .carryover()
-            .is_some_and(|earlier| window.from <= earlier.start.at)
+            .earlier
+            .end
+            .is_some_and(|end| window.from <= end.at)
         {
             self.too_old += 1;
             return;

@@ -8,14 +8,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    CarriedLeases, Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread,
-};
+use super::{Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread};
 use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, timestamp};
 use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
+use crate::run::keep_last;
 use crate::run::{Class, Op, Run};
-use crate::segments::keep_last;
 use crate::state::leases::Sighting;
 use crate::verdict::Finding;
 
@@ -75,8 +73,8 @@ pub(super) struct Deadlines {
 }
 
 impl Deadlines {
-    pub(super) fn of(run: &Run<'_>, leases: usize) -> Self {
-        let mut clock = CarriedLeases::before(run).clock.clone();
+    pub(super) fn of(run: &Run<'_>, earlier: &ExpiryClock, leases: usize) -> Self {
+        let mut clock = earlier.clone();
         clock.add_terms(run);
         let open = clock.add_restarts(run);
         clock.served =
@@ -254,7 +252,7 @@ impl Deadlines {
             op.member,
             timestamp(op.call),
         ));
-        super::finding(title, explanation, &[refresh, op], 0)
+        super::finding(title, explanation, &[refresh, op])
             .by_rule(format!(
                 "After the deadline, the store acknowledged writes in {} different seconds under one leader. \
                  The limit is {}.",

@@ -44,7 +44,7 @@ impl<'a> LeaderWindows<'a> {
         // A member that gets no request in this segment may still take itself for the leader.
         let known = run
             .processes()
-            .filter(|event| run.carryover().is_some() && event.event == ProcessEventKind::Started);
+            .filter(|event| run.earlier.end.is_some() && event.event == ProcessEventKind::Started);
         for event in known {
             terms.entry(event.member.as_str()).or_default();
         }

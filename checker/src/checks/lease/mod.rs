@@ -26,7 +26,7 @@ use hashbrown::HashSet;
 pub(crate) use self::carried::CarriedLeases;
 use self::carried::ExpiryCounts;
 use self::expiry::{Deadlines, Expiry, POSTPONED};
-use super::findings::{CheckResult, Findings};
+use super::findings::{Findings, Rule};
 use crate::history::words::{count, ms, timestamp};
 use crate::history::{Request, Response};
 use crate::run::{Class, Op, OperationId, OptionalRule, Run};
@@ -35,23 +35,50 @@ use crate::state::leases::{
     Deadline, KeptLeases, Lease, Leases, SECOND, granted_seconds, grants, is_not_found, leases,
     revokes,
 };
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Assumption, Finding, FindingKind};
 
 const NO_LEASE: &str = "no lease was requested in this run";
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    if !run.applies(OptionalRule::LeaseLives) {
-        return by_key::judge(run);
-    }
-    let carried = CarriedLeases::before(run);
+pub(super) fn check(
+    run: &Run<'_>,
+    carried: &CarriedLeases,
+    findings: &mut Findings,
+) -> CarriedLeases {
     let kept = carried.kept.requests(|_| true);
-    if kept.is_empty() && !run.ops.iter().any(concerns_leases) {
-        return CheckResult::NotRun(NO_LEASE);
+    if kept.is_empty()
+        && run.end.is_none()
+        && !run.ops.iter().any(concerns_leases)
+        && run.applies(OptionalRule::LeaseLives)
+    {
+        findings.not_run(NO_LEASE);
+        return CarriedLeases::default();
     }
     let earlier = run.restore(&kept);
     let leases = leases(run, &earlier);
-    let is_new = |op: &&Op<'_>| !run.returned_earlier(op);
-    let deadlines = Deadlines::of(run, leases.len());
+    let mut next = CarriedLeases::default();
+    let deadlines;
+    if run.applies(OptionalRule::LeaseLives) {
+        deadlines = Deadlines::of(run, &carried.clock, leases.len());
+        judge(run, (carried, &mut next), &leases, &deadlines, findings);
+    } else {
+        deadlines = Deadlines::of(run, &carried.clock, 0);
+        next.by_key = by_key::judge(run, carried, &deadlines, findings);
+    }
+    if let Some(end) = &run.end {
+        next.kept = KeptLeases::after(run, &leases, end);
+        next.clock = deadlines.into_recent();
+    }
+    next
+}
+
+fn judge<'a>(
+    run: &'a Run<'a>,
+    (carried, next): (&CarriedLeases, &mut CarriedLeases),
+    leases: &'a Leases<'a>,
+    deadlines: &'a Deadlines,
+    findings: &mut Findings,
+) {
+    let is_new = |op: &&Op<'_>| !run.was_judged(op);
     let extra = deadlines.extension_max();
     let mut asked = 0;
     let mut alive = Vec::new();
@@ -59,7 +86,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut stale_renewals = Vec::new();
     let mut invalid_ttl = Vec::new();
     let mut reported = HashSet::new();
-    for (id, lease) in &leases {
+    for (id, lease) in leases {
         let life = LazyCell::new(|| lease.possible(&[]));
         let before = alive.len() + early.len() + invalid_ttl.len();
         for op in lease
@@ -99,7 +126,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             )
         }));
         let has_all_puts =
-            run.carryover().is_none() || !carried.kept.contains(*id) && !lease.granted.is_empty();
+            run.earlier.end.is_none() || !carried.kept.contains(*id) && !lease.granted.is_empty();
         invalid_ttl.extend(lease.invalid_ttl(extra, has_all_puts));
         invalid_ttl.extend(lease.overlong_renewal(extra).filter(|(op, _)| is_new(op)));
         if alive.len() + early.len() + invalid_ttl.len() > before {
@@ -107,48 +134,52 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         }
     }
 
-    let mut findings = Findings::default();
-    alive.sort_by_key(|(_, op)| (op.call, op.id));
-    for (kind, renewal) in [
-        (FindingKind::RenewedWhenGone, true),
-        (FindingKind::ShownWhenGone, false),
-    ] {
-        let mut of_kind = alive.iter().filter(|(_, op)| renews(op) == renewal);
-        if let Some((gone, op)) = of_kind.next() {
-            findings.add_violation(kind, still_alive(gone, op, of_kind.count()));
-        }
+    for (gone, op) in alive {
+        let kind = if renews(op) {
+            FindingKind::RenewedWhenGone
+        } else {
+            FindingKind::ShownWhenGone
+        };
+        findings.add_response(kind, op, || still_alive(gone, op));
     }
-    if let Some((deadline, gone)) = early.iter().min_by_key(|(_, gone)| response_time(gone)) {
-        findings.add_violation(
-            FindingKind::EndedEarly,
-            ended_early_finding(deadline, gone, early.len() - 1),
+    for (deadline, gone) in early {
+        findings.add_ranked(
+            FindingKind::EndedEarly.into(),
+            (false, response_time(gone)),
+            || ended_early_finding(&deadline, gone),
         );
     }
-    let expired =
-        judge_expiry(run, &deadlines, &leases, &mut findings).expired - carried.expiries.expired;
-    if let Some((op, why)) = invalid_ttl.iter().min_by_key(|(op, _)| op.call) {
-        findings.add_violation(
-            FindingKind::UntrueTimeLeft,
-            invalid_ttl_finding(op, why, invalid_ttl.len() - 1),
-        );
+    next.expiries = judge_expiry(run, carried.expiries, deadlines, leases, findings);
+    let expired = next.expiries.expired - carried.expiries.expired;
+    for (op, why) in invalid_ttl {
+        findings.add_response(FindingKind::UntrueTimeLeft, op, || {
+            invalid_ttl_finding(op, &why)
+        });
     }
-    let mut wrong = fields::judge(run);
-    wrong.extend(stale_renewals);
-    let claims = claims::judge(run, &leases, &deadlines);
-    let judged = claims.map(|(claims, too_old)| {
-        wrong.extend(claims);
-        checkpoints::judge(run, &carried.checkpoints, &leases, &deadlines, &mut wrong);
-        findings.not_judged(
-            too_old,
-            "lease state",
-            "the member may have responded from the state of an earlier segment",
-        );
-    });
     // A lease that expired early or outlived its revocation contradicts most later responses.
-    wrong.retain(|wrong| !reported.contains(&wrong.lease));
-    report_wrong_responses(wrong, &mut findings);
-    if !findings.has_violation() && leases.values().all(|lease| lease.granted.is_empty()) {
-        return CheckResult::NotRun(NO_LEASE);
+    let is_open = |wrong: &WrongResponse<'_>| !reported.contains(&wrong.lease);
+    for wrong in fields::judge(run)
+        .into_iter()
+        .chain(stale_renewals)
+        .filter(is_open)
+    {
+        findings.add_response(wrong.rule(), wrong.op, || wrong.describe());
+    }
+    let judged = claims::judge(run, leases, deadlines).map(|(mut claims, too_old)| {
+        next.checkpoints =
+            checkpoints::judge(run, &carried.checkpoints, leases, deadlines, &mut claims);
+        for wrong in claims.into_iter().filter(is_open) {
+            findings.add_response(
+                wrong.rule().assuming(Assumption::IntactData),
+                wrong.op,
+                || wrong.describe(),
+            );
+        }
+        let why = "the member may have responded from the state of an earlier segment";
+        findings.not_judged(too_old, "lease state", why);
+    });
+    if leases.values().all(|lease| lease.granted.is_empty()) {
+        return findings.not_run(NO_LEASE);
     }
     let is_list = |op: &&Op<'_>| matches!(op.response(), Some(Response::Leases { .. }));
     let lists = run.traffic().iter().filter(is_list).count();
@@ -175,7 +206,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             "leases",
             leases
                 .values()
-                .filter(|lease| run.carryover().is_none() || lease.granted.iter().any(is_new))
+                .filter(|lease| run.earlier.end.is_none() || lease.granted.iter().any(is_new))
                 .count() as u64,
         ),
         ("asked_when_gone", asked as u64),
@@ -211,37 +242,37 @@ impl<'a> WrongResponse<'a> {
             witness: None,
         }
     }
-}
 
-/// Reports the first wrong response of each kind and call.
-fn report_wrong_responses(mut all: Vec<WrongResponse<'_>>, findings: &mut Findings) {
-    let group = |wrong: &WrongResponse<'_>| (wrong.kind, wrong.field, wrong.op.request.kind());
-    all.sort_by_key(|wrong| (group(wrong), wrong.op.ret, wrong.op.id, wrong.lease));
-    all.dedup_by_key(|wrong| (group(wrong), wrong.op.id));
-    for alike in all.chunk_by(|a, b| group(a) == group(b)) {
-        let (wrong, op) = (&alike[0], alike[0].op);
-        let title = format!("{} {}", op.member, wrong.what);
+    fn rule(&self) -> Rule {
+        Rule::new(self.kind, self.field, "").in_case(self.op.request.kind())
+    }
+
+    fn describe(&self) -> Finding {
+        let op = self.op;
         let (name, sent, at) = (op.name(), timestamp(op.call), timestamp(response_time(op)));
         let explanation = vec![format!(
             "The {name} was sent at {sent}, and returned at {at}."
         )];
-        let found = finding(title, explanation, &[op], alike.len() - 1).citing(wrong.witness);
-        findings.add_field_violation(wrong.kind, wrong.field, found);
+        finding(format!("{} {}", op.member, self.what), explanation, &[op]).citing(self.witness)
     }
 }
 
 /// Judges the expiry of every lease that was granted. Returns the counts of the run so far.
 fn judge_expiry(
     run: &Run<'_>,
+    mut counts: ExpiryCounts,
     deadlines: &Deadlines,
     leases: &Leases<'_>,
     findings: &mut Findings,
 ) -> ExpiryCounts {
-    let (mut counts, mut late) = (CarriedLeases::before(run).expiries, Vec::new());
     let mut excused = 0;
     for (id, lease) in leases.iter().filter(|(_, lease)| !lease.granted.is_empty()) {
         match deadlines.judge(lease) {
-            Expiry::Late(finding) => late.push(*finding),
+            Expiry::Late(late) => findings.add_ranked(
+                FindingKind::Outlived.into(),
+                (false, late.at.unwrap_or(0)),
+                || *late,
+            ),
             _ if !lease.ends_in(run, *id) => {}
             Expiry::Expired => counts.expired += 1,
             Expiry::Excused => excused += 1,
@@ -250,10 +281,7 @@ fn judge_expiry(
     }
     findings.not_judged(excused, "lease expiration", POSTPONED);
     counts.excused += excused;
-    let more = late.len().saturating_sub(1);
-    if let Some(first) = late.into_iter().min_by_key(|finding| finding.at) {
-        findings.add_violation(FindingKind::Outlived, first.again(more));
-    } else if run.boundary().is_none() && counts.excused > 0 && counts.expired == 0 {
+    if run.boundary().is_none() && counts.excused > 0 && counts.expired == 0 {
         let overdue = count(counts.excused, "lease");
         let title = format!("no lease expired, and {overdue} outlived the TTL, but {POSTPONED}");
         findings.inconclusive(Finding::new(title, vec![]));
@@ -265,7 +293,7 @@ impl<'a> Lease<'a> {
     /// Whether this segment is the lease's last, in which it is counted.
     fn ends_in(&self, run: &Run<'_>, id: i64) -> bool {
         let may_have_existed = KeptLeases::before(run).may_exist(id)
-            || self.granted.iter().any(|op| !run.returned_earlier(op));
+            || self.granted.iter().any(|op| !run.was_judged(op));
         may_have_existed
             && run
                 .boundary()
@@ -405,18 +433,17 @@ fn id(op: &Op<'_>) -> String {
     }
 }
 
-fn finding(title: String, explanation: Vec<String>, ops: &[&Op<'_>], more: usize) -> Finding {
+fn finding(title: String, explanation: Vec<String>, ops: &[&Op<'_>]) -> Finding {
     let mut members: Vec<_> = ops.iter().map(|op| op.member).collect();
     members.dedup();
     let found = Finding::new(title, explanation)
         .citing(ops.iter().map(|op| op.id))
-        .about(&members)
-        .again(more);
+        .about(&members);
     let at = ops.last().map(|op| response_time(op));
     Finding { at, ..found }
 }
 
-fn ended_early_finding(deadline: &Deadline<'_>, gone: &Op<'_>, more: usize) -> Finding {
+fn ended_early_finding(deadline: &Deadline<'_>, gone: &Op<'_>) -> Finding {
     let renewal = deadline.refresh;
     let seconds = granted_seconds(renewal).unwrap_or_default();
     let left = deadline.at.saturating_sub(response_time(gone));
@@ -436,12 +463,12 @@ fn ended_early_finding(deadline: &Deadline<'_>, gone: &Op<'_>, more: usize) -> F
             timestamp(response_time(gone)),
         ),
     ];
-    finding(title, explanation, &[renewal, gone], more).by_rule(
+    finding(title, explanation, &[renewal, gone]).by_rule(
         "No request revoked it. A live client loses its keys: locks, leadership, service records.",
     )
 }
 
-fn invalid_ttl_finding(asked: &Op<'_>, why: &str, more: usize) -> Finding {
+fn invalid_ttl_finding(asked: &Op<'_>, why: &str) -> Finding {
     let title = format!(
         "{} reported an impossible state of lease {}: {why}",
         asked.member,
@@ -449,10 +476,10 @@ fn invalid_ttl_finding(asked: &Op<'_>, why: &str, more: usize) -> Finding {
     );
     let (name, at) = (asked.name(), timestamp(response_time(asked)));
     let explanation = vec![format!("The {name} returned this at {at}.")];
-    finding(title, explanation, &[asked], more)
+    finding(title, explanation, &[asked])
 }
 
-fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
+fn still_alive(gone: &Op<'_>, op: &Op<'_>) -> Finding {
     let (done, left) = match op.response() {
         Some(Response::LeaseTimeToLive { ttl, .. }) => ("shown as alive", ttl.unsigned_abs()),
         _ => ("renewed", granted_seconds(op).unwrap_or_default()),
@@ -484,7 +511,7 @@ fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
             count(left as usize, "second"),
         ),
     ];
-    finding(title, explanation, &[gone, op], more).by_rule(
+    finding(title, explanation, &[gone, op]).by_rule(
         "It was not granted again in between. Its keys are deleted, but its owner continues as if it held them.",
     )
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::errors::messages as errors;
 
-use super::{CarriedLocks, Violations, messages, short};
+use super::{CarriedLocks, Findings, messages, report, short};
 use crate::history::words::timestamp;
 use crate::history::{Bytes, ErrorOrigin, LockRequest, Outcome};
 use crate::run::{Op, Run};
@@ -54,22 +54,23 @@ pub(super) fn was_holder(locks: &Locks<'_>, op: &Op<'_>) -> bool {
 /// Returns the number of holders that were judged.
 pub(super) fn check<'a>(
     run: &Run<'_>,
+    carried: &CarriedLocks,
     locks: &Locks<'_>,
     by_name: &BTreeMap<&Bytes, Vec<&'a Op<'a>>>,
     calls: &[&Op<'_>],
-    violations: &mut Violations,
+    findings: &mut Findings,
 ) -> usize {
-    let last_holders = CarriedLocks::last_holders(run);
+    let last_holders = carried.last_holders();
     let mut all = BTreeMap::new();
     for (name, ops) in by_name {
         let mut tenures = Vec::from_iter(ops.iter().filter_map(|op| Tenure::of(locks, op)));
         tenures.sort_by_key(|tenure| tenure.from);
-        check_exclusion(name, &tenures, violations);
+        check_exclusion(name, &tenures, findings);
         let last = last_holders.get(*name).and_then(|op| Tenure::until(op, 0));
         let later = tenures
             .iter()
             .filter(|tenure| last.as_ref().is_none_or(|last| last.from < tenure.from));
-        check_fencing(name, &Vec::from_iter(last.iter().chain(later)), violations);
+        check_fencing(name, &Vec::from_iter(last.iter().chain(later)), findings);
         all.insert(*name, tenures);
     }
     for op in calls {
@@ -80,22 +81,22 @@ pub(super) fn check<'a>(
             );
             let rule =
                 "Lock, Campaign and Proclaim attach their key to the lease, which must exist.";
-            violations.add(FindingKind::LockState, &[op], title, rule);
+            report(findings, FindingKind::LockState, &[op], title, rule);
         }
         if let Some((title, holder)) = false_error(locks, &all, op) {
             let ops = Vec::from_iter(holder.into_iter().chain([*op]));
             let rule = "A lock key lasts until it is deleted, or its lease expires or is revoked.";
-            violations.add(FindingKind::LockError, &ops, title, rule);
+            report(findings, FindingKind::LockError, &ops, title, rule);
         }
     }
     all.values()
         .flatten()
-        .filter(|tenure| !run.returned_earlier(tenure.op))
+        .filter(|tenure| !run.was_judged(tenure.op))
         .count()
 }
 
 /// Both calls return only once `waitDeletes` has found no older key.
-fn check_exclusion(name: &Bytes, tenures: &[Tenure<'_>], violations: &mut Violations) {
+fn check_exclusion(name: &Bytes, tenures: &[Tenure<'_>], findings: &mut Findings) {
     let Some(mut holder) = tenures.first() else {
         return;
     };
@@ -112,7 +113,13 @@ fn check_exclusion(name: &Bytes, tenures: &[Tenure<'_>], violations: &mut Violat
                 timestamp(next.from)
             );
             let rule = "Lock and Campaign wait until the previous holder has released the name or lost its lease.";
-            violations.add(FindingKind::TwoHolders, &[holder.op, next.op], title, rule);
+            report(
+                findings,
+                FindingKind::TwoHolders,
+                &[holder.op, next.op],
+                title,
+                rule,
+            );
         }
         if next.until > holder.until {
             holder = next;
@@ -121,7 +128,7 @@ fn check_exclusion(name: &Bytes, tenures: &[Tenure<'_>], violations: &mut Violat
 }
 
 /// Keys become the oldest in the order of their creation, and each at a later revision than its predecessor.
-fn check_fencing(name: &Bytes, tenures: &[&Tenure<'_>], violations: &mut Violations) {
+fn check_fencing(name: &Bytes, tenures: &[&Tenure<'_>], findings: &mut Findings) {
     for (earlier, later) in tenures.iter().zip(tenures.iter().skip(1)) {
         if earlier.is_campaign == later.is_campaign
             && earlier.key != later.key
@@ -134,7 +141,13 @@ fn check_fencing(name: &Bytes, tenures: &[&Tenure<'_>], violations: &mut Violati
                 earlier.fence
             );
             let rule = "Each holder gets a higher revision than the holders before it.";
-            violations.add(FindingKind::Fencing, &[earlier.op, later.op], title, rule);
+            report(
+                findings,
+                FindingKind::Fencing,
+                &[earlier.op, later.op],
+                title,
+                rule,
+            );
         }
     }
 }

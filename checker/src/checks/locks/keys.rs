@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::{Violations, messages, prefix, short};
+use super::{Findings, messages, prefix, report, short};
 use crate::history::{Bytes, LockRequest};
 use crate::run::Op;
 use crate::state::locks::{LockKey, Locks, Presence};
@@ -12,15 +12,15 @@ use crate::verdict::FindingKind;
 pub(super) fn check(
     locks: &Locks<'_>,
     by_name: &BTreeMap<&Bytes, Vec<&Op<'_>>>,
-    violations: &mut Violations,
+    findings: &mut Findings,
 ) {
     for (name, key) in &locks.keys {
-        check_key(locks, name, key, violations);
+        check_key(locks, name, key, findings);
     }
     for (name, ops) in by_name {
         let queue = Queue::of(locks, name);
         for op in ops {
-            check_lock(locks, &queue, op, violations);
+            check_lock(locks, &queue, op, findings);
             for message in messages(op) {
                 if let Some(kv) = &message.kv {
                     queue.check_oldest(
@@ -28,7 +28,7 @@ pub(super) fn check(
                         &kv.key,
                         kv.create_revision,
                         message.header.revision,
-                        violations,
+                        findings,
                     );
                 }
             }
@@ -38,10 +38,11 @@ pub(super) fn check(
 
 /// Unlock is a delete. Proclaim and Resign are a put and a delete that compare the create revision. Leader and Observe
 /// return the results of reads and watches.
-fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, violations: &mut Violations) {
-    let mut report = |ops: &[&Op<'_>], claim: String| {
+fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, findings: &mut Findings) {
+    let mut wrong = |ops: &[&Op<'_>], claim: String| {
         let rule = "Lock and Election calls read and write ordinary keys.";
-        violations.add(
+        report(
+            findings,
             FindingKind::LockState,
             ops,
             format!("the lock key {} {claim}", short(name)),
@@ -63,7 +64,7 @@ fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, violations: &mu
             op, created, at, ..
         } = *presence;
         if let Some(absence) = key.absence(created, at) {
-            report(
+            wrong(
                 &[op, absence.op],
                 format!(
                     "was reported as gone at revision {}, and as existing from revision {created} to {at}",
@@ -71,7 +72,7 @@ fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, violations: &mu
                 ),
             );
         } else if let Some(first) = key.only_creation().filter(|first| first.created != created) {
-            report(
+            wrong(
                 &[first.op, op],
                 format!(
                     "was reported with the create revisions {} and {created}",
@@ -81,7 +82,7 @@ fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, violations: &mu
         } else if let Some((again, other)) = creations.range((Excluded(created), Unbounded)).next()
             && (*again < at || *again == at && !is_observe(op))
         {
-            report(
+            wrong(
                 &[op, other],
                 format!(
                     "was reported with the create revisions {created} and {again} at revision {again}"
@@ -92,12 +93,12 @@ fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, violations: &mu
         let same = puts[&kv.mod_revision];
         let next = puts.range((Excluded(kv.mod_revision), Unbounded)).next();
         if let Some((modified, put)) = next.filter(|(modified, _)| **modified <= at) {
-            report(
+            wrong(
                 &[put.op, op],
                 format!("was returned at revision {at} without its update at revision {modified}"),
             );
         } else if same.kv.is_some_and(|other| other != kv) {
-            report(
+            wrong(
                 &[same.op, op],
                 format!(
                     "was returned with two contents for mod revision {}",
@@ -108,7 +109,7 @@ fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, violations: &mu
             || (locks.knows_all_writes || !key.has_other_writers)
                 && !key.values.contains(kv.value.as_slice())
         {
-            report(
+            wrong(
                 &[op],
                 "was returned with a value or lease that no call put".to_owned(),
             );
@@ -123,7 +124,7 @@ fn is_observe(op: &Op<'_>) -> bool {
 
 /// `Mutex.Lock` returns the header of a request that found its key, once that key was the oldest. In 3.4.23 it does not
 /// read its key again after waiting.
-fn check_lock(locks: &Locks<'_>, queue: &Queue<'_>, op: &Op<'_>, violations: &mut Violations) {
+fn check_lock(locks: &Locks<'_>, queue: &Queue<'_>, op: &Op<'_>, findings: &mut Findings) {
     if let (Some(call @ LockRequest::Lock { .. }), Some(at)) = (op.lock_request(), op.revision())
         && let Some((name, key)) = call.key().and_then(|name| locks.keys.get_key_value(&name))
         && let Some(&Presence { created, .. }) = key.only_creation()
@@ -136,9 +137,15 @@ fn check_lock(locks: &Locks<'_>, queue: &Queue<'_>, op: &Op<'_>, violations: &mu
                     absence.at
                 );
                 let rule = "A Lock call fails if its key is deleted while it waits.";
-                violations.add(FindingKind::LockWithoutKey, &[absence.op, op], title, rule);
+                report(
+                    findings,
+                    FindingKind::LockWithoutKey,
+                    &[absence.op, op],
+                    title,
+                    rule,
+                );
             }
-            None => queue.check_oldest(op, name, created, at, violations),
+            None => queue.check_oldest(op, name, created, at, findings),
         }
     }
 }
@@ -173,7 +180,7 @@ impl<'a> Queue<'a> {
         key: &Bytes,
         created: i64,
         at: i64,
-        violations: &mut Violations,
+        findings: &mut Findings,
     ) {
         let older = &self.0[..self.0.partition_point(|(other, ..)| *other < created)];
         if let Some((_, other, presence)) = older.last()
@@ -186,7 +193,13 @@ impl<'a> Queue<'a> {
                 short(other)
             );
             let rule = "The oldest key under a name holds the lock or leads the election.";
-            violations.add(FindingKind::WrongHolder, &[presence.op, op], title, rule);
+            report(
+                findings,
+                FindingKind::WrongHolder,
+                &[presence.op, op],
+                title,
+                rule,
+            );
         }
     }
 }

@@ -12,39 +12,55 @@ mod responses;
 use std::collections::BTreeMap;
 
 pub(crate) use self::carried::CarriedLocks;
-use super::findings::{CheckResult, Findings};
+use super::findings::{Findings, Rule};
 use crate::history::words::{Detail, answer, count, request, timestamp};
 use crate::history::{Bytes, LockResponse, Request, Response};
 use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::locks::Locks;
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Assumption, Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+const NO_CALL: &str = "no client used the Lock or Election service in this run";
+
+pub(super) fn check(
+    run: &Run<'_>,
+    carried: &CarriedLocks,
+    findings: &mut Findings,
+) -> CarriedLocks {
     let calls = Vec::from_iter(
         run.ops
             .iter()
-            .filter(|op| op.lock_request().is_some() && !run.returned_earlier(op)),
+            .filter(|op| op.lock_request().is_some() && !run.was_judged(op)),
     );
-    if calls.is_empty() {
-        return CheckResult::NotRun("no client used the Lock or Election service in this run");
+    if calls.is_empty() && (run.end.is_none() || carried.creators.is_empty()) {
+        findings.not_run(NO_CALL);
+        return carried.without_creators();
     }
-    if run.left_out.from().is_some() || run.left_out.writes > 0 {
-        return CheckResult::NotRun(
-            "the keys behind the locks have no single history; see `linearizable`",
-        );
-    }
-    let kept = CarriedLocks::evidence(run);
+    let kept = carried.evidence(run);
     let earlier = run.restore(&kept);
-    let locks = Locks::of(run, &earlier);
+    let locks = Locks::of(run, &earlier, &carried.creators);
+    if calls.is_empty() {
+        findings.not_run(NO_CALL);
+    } else {
+        judge(run, carried, &locks, (&earlier, &calls), findings);
+    }
+    carried.after(run, &locks, &earlier)
+}
+
+fn judge<'a>(
+    run: &Run<'_>,
+    carried: &CarriedLocks,
+    locks: &Locks<'_>,
+    (earlier, calls): (&'a [Op<'a>], &[&'a Op<'a>]),
+    findings: &mut Findings,
+) {
     let mut by_name: BTreeMap<&Bytes, Vec<&Op<'_>>> = BTreeMap::new();
     for op in earlier.iter().chain(calls.iter().copied()) {
         if let Some(name) = op.lock_request().and_then(|call| call.name()) {
             by_name.entry(name).or_default().push(op);
         }
     }
-    let (mut findings, mut violations) = (Findings::default(), Violations::default());
-    let holders = holders::check(run, &locks, &by_name, &calls, &mut violations);
-    responses::check(&calls, &mut violations);
+    let holders = holders::check(run, carried, locks, &by_name, calls, findings);
+    responses::check(calls, findings);
     if !run.applies(OptionalRule::LockKeys) {
         findings.not_judged(
             locks.keys.len(),
@@ -52,10 +68,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             "the store omits fields of key-values",
         );
     } else {
-        keys::check(&locks, &by_name, &mut violations);
-    }
-    for ((kind, _), (finding, more)) in violations.0 {
-        findings.add_violation(kind, finding.again(more));
+        keys::check(locks, &by_name, findings);
     }
 
     let succeeded = calls.iter().filter(|op| op.class == Class::Ok);
@@ -83,26 +96,28 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     )
 }
 
-/// The first violation of each kind and call, and the number of further ones.
-#[derive(Default)]
-struct Violations(BTreeMap<(FindingKind, &'static str), (Finding, usize)>);
-
-impl Violations {
-    /// Reports responses that cannot all be correct. Other checks do that if none is of a Lock or Election call.
-    fn add(&mut self, kind: FindingKind, ops: &[&Op<'_>], title: String, rule: &str) {
-        let Some(call) = ops.iter().rfind(|op| op.lock_request().is_some()) else {
-            return;
-        };
-        let entry = self.0.entry((kind, call.request.kind()));
-        entry.and_modify(|(_, more)| *more += 1).or_insert_with(|| {
-            let finding = Finding::new(title, ops.iter().map(|op| describe(op)).collect())
-                .by_rule(rule)
-                .citing(ops.iter().map(|op| op.id))
-                .about(&[call.member])
-                .seen(call.ret.unwrap_or(call.call));
-            (finding, 0)
-        });
-    }
+/// Reports responses that cannot all be correct. Other checks do that if none is of a Lock or Election call.
+fn report(
+    findings: &mut Findings,
+    kind: FindingKind,
+    ops: &[&Op<'_>],
+    title: String,
+    text: &'static str,
+) {
+    let Some(call) = ops.iter().rfind(|op| op.lock_request().is_some()) else {
+        return;
+    };
+    let rule = match Rule::new(kind, "", text).in_case(call.request.kind()) {
+        rule if kind == FindingKind::LockResponse => rule,
+        rule => rule.assuming(Assumption::IntactData),
+    };
+    let at = call.ret.unwrap_or(call.call);
+    findings.add_ranked(rule, (false, at), || {
+        Finding::new(title, ops.iter().map(|op| describe(op)).collect())
+            .citing(ops.iter().map(|op| op.id))
+            .about(&[call.member])
+            .seen(at)
+    });
 }
 
 fn describe(op: &Op<'_>) -> String {

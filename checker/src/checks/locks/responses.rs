@@ -1,16 +1,16 @@
 //! The rules that need no lock's state: responses fit their requests. `headers` judges their headers.
 
-use super::{Violations, messages, prefix};
+use super::{Findings, messages, prefix, report};
 use crate::history::{LockRequest, LockResponse, Response};
 use crate::run::Op;
 use crate::verdict::FindingKind;
 
-pub(super) fn check(calls: &[&Op<'_>], violations: &mut Violations) {
+pub(super) fn check(calls: &[&Op<'_>], findings: &mut Findings) {
     for op in calls {
         if let Some(defect) = defect(op) {
             let title = format!("{}'s {} response {defect}", op.member, op.request.kind());
             let rule = "A response describes a key under the requested name, and leaders are reported in order.";
-            violations.add(FindingKind::LockResponse, &[op], title, rule);
+            report(findings, FindingKind::LockResponse, &[op], title, rule);
         }
     }
 }

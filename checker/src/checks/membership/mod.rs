@@ -8,7 +8,7 @@ mod learners;
 mod lists;
 mod outcomes;
 
-use super::findings::{CheckResult, Findings};
+use super::findings::{Findings, Rule};
 use crate::history::words::{count, verb};
 use crate::history::{MaintenanceRequest, Purpose, Request};
 use crate::run::{Op, OptionalRule, Run};
@@ -18,19 +18,18 @@ use crate::state::leaders::Leaders;
 use crate::state::members::{Members, listed};
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let lists = run
         .unjudged_ops()
         .filter(|op| matches!(op.request, Request::Cluster(_)) && listed(op).is_some())
         .count();
     if lists == 0
-        && run.carryover().is_none()
+        && run.earlier.end.is_none()
         && run.asked_for(Purpose::MemberLists).next().is_none()
     {
-        return CheckResult::NotRun("no member list was read in this run");
+        return findings.not_run("no member list was read in this run");
     }
-    let mut findings = Findings::default();
-    let compared = agreement::judge(run, &mut findings);
+    let compared = agreement::judge(run, findings);
     let leaders = Leaders::of(run);
     let (mut judged, mut is_proxy) = (0, false);
     for epoch in &Epoch::all(run) {
@@ -42,7 +41,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                     members,
                     leaders: &leaders,
                 }
-                .judge(&mut findings)
+                .judge(findings)
             }
             None => is_proxy = true,
         }
@@ -110,7 +109,7 @@ impl Model<'_> {
         let mut learners = learners::Learners::of(self);
         for op in self.run.unjudged_ops().filter(|op| self.epoch.contains(op)) {
             let mut report = |mismatch: Mismatch| {
-                findings.add_or_count(mismatch.kind, mismatch.field, || {
+                findings.add_response(Rule::new(mismatch.kind, mismatch.field, ""), op, || {
                     self.describe(op, &mismatch)
                 });
             };

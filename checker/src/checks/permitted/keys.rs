@@ -3,16 +3,14 @@
 //! A successful request is a violation if auth was certainly enabled and none of the user's roles can have had the
 //! permission. Source: `isOpPermitted` in etcd's `auth/store.go`.
 
-use std::collections::BTreeMap;
-
 use super::needs::{self, AccessPath, AttachedKeys, NO_RANGE_END, RequiredPermission};
 use super::{Context, FORGOTTEN, is_auth_call, is_key_request};
-use crate::checks::findings::Findings;
+use crate::checks::findings::{Findings, Rule};
 use crate::history::words::{Detail, range, timestamp};
 use crate::history::{Access, LockRequest, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
 use crate::run::{Class, Op, Run};
 use crate::state::accounts::AccountsView;
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Assumption, Finding, FindingKind};
 
 /// A request that succeeded without the required permission.
 struct Violation<'a> {
@@ -29,29 +27,9 @@ const LEASES_MAX: usize = 200;
 const AUTH_MAY_BE_OFF: &str = "the member may have had auth disabled";
 const OVER_LEASES_MAX: &str = "over the check's limit on lease responses";
 
-/// The first violation of each kind, and how many of that kind occurred.
-#[derive(Default)]
-struct Violations<'a>(BTreeMap<FindingKind, (Violation<'a>, usize)>);
-
-impl<'a> Violations<'a> {
-    fn add(&mut self, breach: Violation<'a>) {
-        let kind = breach.kind();
-        let entry = match self.0.remove(&kind) {
-            // A violation that names a user and a key is the better example.
-            Some((first, times)) if first.need.is_some() || breach.need.is_none() => {
-                (first, times + 1)
-            }
-            Some((_, times)) => (breach, times + 1),
-            None => (breach, 1),
-        };
-        self.0.insert(kind, entry);
-    }
-}
-
 /// Returns the number of responses judged.
 pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
     let run = context.run;
-    let mut breaches = Violations::default();
     let mut judged = 0;
     let mut lease_keys = Vec::new();
     let mut lease_uses = Vec::new();
@@ -67,7 +45,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
         };
         // The harness's routine requests must not make up for a lack of traffic.
         let weight = usize::from(matches!(op.purpose, None | Some(Purpose::AuthDenied)));
-        if run.left_out.contains(op.id) {
+        if run.left_out.doubts(op.id) {
             findings.not_judged(1, "response", "already reported by `linearizable`");
             continue;
         }
@@ -78,11 +56,12 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
         judged += weight;
         let at = op.latest();
         match op.user {
-            None if !needs_no_login(op.request) => breaches.add(Violation {
+            None if !needs_no_login(op.request) => Violation {
                 op: *op,
                 need: None,
                 at,
-            }),
+            }
+            .report(context, findings),
             None => {}
             Some(user) => {
                 needs::each(op.request, Some(response), &mut |need| {
@@ -96,7 +75,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
                         if of_lease {
                             lease_keys.push(breach);
                         } else {
-                            breaches.add(breach);
+                            breach.report(context, findings);
                         }
                     }
                 });
@@ -128,7 +107,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
                 let key = &event.kv.key;
                 let allowed = |user| state.may_allow(user, Access::Read, (key, NO_RANGE_END));
                 if !watch.op.user.is_some_and(allowed) {
-                    breaches.add(Violation {
+                    Violation {
                         op: creation,
                         need: watch.op.user.map(|_| RequiredPermission {
                             access: Access::Read,
@@ -137,7 +116,8 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
                             way: AccessPath::Watch,
                         }),
                         at: message.at,
-                    });
+                    }
+                    .report(context, findings);
                 }
             }
         }
@@ -148,9 +128,9 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
     lease_keys.truncate(LEASES_MAX);
     for breach in lease_keys {
         if breach.member_knew(run) {
-            breaches.add(breach);
+            breach.report(context, findings);
         } else {
-            findings.remark(breach.describe(context, 0));
+            findings.remark(breach.describe(context));
         }
     }
     let attached = AttachedKeys::of(run);
@@ -167,7 +147,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
         });
     for (op, access, (lease, key, put)) in uses.by_ref().take(LEASES_MAX) {
         if needs::was_attached_throughout(run, lease, &put, key, op) {
-            breaches.add(Violation {
+            Violation {
                 op: *op,
                 need: Some(RequiredPermission {
                     access,
@@ -176,7 +156,8 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
                     way: AccessPath::Lease,
                 }),
                 at: op.latest(),
-            });
+            }
+            .report(context, findings);
         } else {
             findings.not_judged(
                 1,
@@ -186,11 +167,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
         }
     }
     findings.not_judged(uses.count(), "lease key", OVER_LEASES_MAX);
-    let mut found: Vec<_> = breaches.0.into_iter().collect();
-    found.sort_by_key(|(_, (breach, _))| breach.at);
-    for (kind, (breach, times)) in found {
-        findings.add_violation(kind, breach.describe(context, times - 1));
-    }
+    findings.sort_by_time();
     judged
 }
 
@@ -239,6 +216,23 @@ fn is_empty(txn: &TxnRequest) -> bool {
 }
 
 impl Violation<'_> {
+    fn report(&self, context: &Context<'_>, findings: &mut Findings) {
+        let mut rule = Rule::from(self.kind());
+        // Some releases serve other calls without a login, but none serves keys.
+        let names_keys =
+            is_key_request(self.op.request) || matches!(self.op.request, Request::Watch(_));
+        if rule.kind == FindingKind::Unguarded && names_keys {
+            rule = rule.for_request(&self.op);
+        }
+        if !matches!(self.op.purpose, None | Some(Purpose::AuthDenied)) {
+            rule = rule.assuming(Assumption::IntactAccounts);
+        }
+        // A violation that names a user and a key is the better example.
+        findings.add_ranked(rule, (self.need.is_none(), self.at), || {
+            self.describe(context)
+        });
+    }
+
     /// For a TimeToLive response that listed a forbidden key: whether the member had applied every put that can have
     /// attached that key to the lease.
     ///
@@ -294,7 +288,7 @@ impl Violation<'_> {
         }
     }
 
-    fn describe(&self, context: &Context<'_>, more: usize) -> Finding {
+    fn describe(&self, context: &Context<'_>) -> Finding {
         let Self { op, need, at } = self;
         let (member, name) = (op.member, op.name());
         let sent = |who: &str| {
@@ -347,8 +341,7 @@ impl Violation<'_> {
             .by_rule(rule)
             .citing([op.id])
             .about(&[member])
-            .seen(*at)
-            .again(more);
+            .seen(*at);
         Finding {
             keys: need.iter().map(|need| need.key.to_string()).collect(),
             ..found

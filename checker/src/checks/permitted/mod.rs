@@ -11,17 +11,16 @@ mod rejections;
 mod successes;
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 
 pub(crate) use self::needs::may_forbid_only_reads;
-use super::findings::{CheckResult, Findings};
+use super::findings::{Findings, Rule};
 use crate::history::words::{self, Detail, count, timestamp};
 use crate::history::{Purpose, Request, Service};
 use crate::model::is_serializable;
 use crate::run::{Op, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::accounts::{Accounts, AccountsView, AuthError};
-use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
+use crate::verdict::{Assumption, Finding, FindingKind};
 
 const FORGOTTEN: &str = "it depends on the accounts of a much earlier segment";
 
@@ -46,52 +45,23 @@ struct Contradiction {
     rule: String,
 }
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    judge_with(run, run.applies(OptionalRule::AuthDetails))
-}
-
-/// Keeps only unauthorized access if members have diverged or lost writes, since wrong errors and lists follow from
-/// that. `seen` has the guarantees that are violated according to evidence outside the run's records.
-pub(crate) fn discount_diverged_accounts(
-    run: &Run<'_>,
-    reports: &mut [CheckReport],
-    seen: &[Guarantee],
-) {
-    use Guarantee as G;
-    let violated = |guarantee| {
-        reports
-            .iter()
-            .position(|report| report.guarantee == guarantee && report.verdict == Verdict::Violated)
-    };
-    let mut causes = [G::AuthConsistent, G::Converges, G::Durable].into_iter();
-    if let Some(own) = violated(G::Permitted)
-        && causes.any(|cause| seen.contains(&cause) || violated(cause).is_some())
-    {
-        let result = match run.recorded.whole_part() {
-            Some(recorded) => judge_with(&run.part(&recorded), false),
-            None => judge_with(run, false),
-        };
-        reports[own] = result.report(G::Permitted, &reports[own].engine);
-    }
-}
-
-fn judge_with(run: &Run<'_>, is_strict: bool) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
+    let is_strict = run.applies(OptionalRule::AuthDetails);
     let auth_was_on = run.auth_was_on();
     let applies = auth_was_on
         || (is_strict
             && run.applies(OptionalRule::AuthCalls)
             && run.unjudged_ops().any(concerns_accounts));
     if !applies {
-        return CheckResult::NotRun("auth was off in this run");
+        return findings.not_run("auth was off in this run");
     }
     let context = Context::new(run, is_strict);
-    let mut findings = Findings::default();
     let accesses = if auth_was_on {
-        keys::judge(&context, &mut findings)
+        keys::judge(&context, findings)
     } else {
         0
     };
-    let others = judge_calls(&context, &mut findings);
+    let others = judge_calls(&context, findings);
     let mut holds = format!(
         "{} read and changed only keys that the users' roles allow",
         count(accesses, "response")
@@ -119,7 +89,6 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
         );
         return 0;
     }
-    let mut groups: BTreeMap<_, Finding> = BTreeMap::new();
     let denials = Vec::from_iter(
         run.watches
             .iter()
@@ -135,14 +104,11 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
             None => rejections::judge(context, op),
         };
         if let Some(contradiction) = contradiction {
-            let group = groups.entry((contradiction.kind, op.request.kind()));
-            group
-                .and_modify(|first| first.more += 1)
-                .or_insert_with(|| contradiction.describe(op));
+            let rule = Rule::from(contradiction.kind).in_case(op.request.kind());
+            findings.add_response(rule.assuming(Assumption::IntactAccounts), op, || {
+                contradiction.describe(op)
+            });
         }
-    }
-    for ((kind, _), finding) in groups {
-        findings.add_violation(kind, finding);
     }
     if !context.is_strict {
         findings.not_judged(

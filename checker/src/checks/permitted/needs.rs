@@ -9,11 +9,11 @@
 use std::collections::HashMap;
 
 use super::is_local;
-use crate::checks::at_rest::in_range;
 use crate::history::{
     Access, Bytes, Compare, DeleteRequest, LockRequest, PutRequest, RangeRequest, Request,
     Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
+use crate::model::in_range;
 use crate::run::{Class, Op, Run};
 use crate::state::Window;
 use crate::state::accounts::{Accounts, AuthError};

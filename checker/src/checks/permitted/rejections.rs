@@ -193,7 +193,7 @@ fn may_have_earlier_keys(run: &Run<'_>, lease: i64, op: &Op<'_>) -> bool {
         grant.latest() < op.call
             && matches!(grant.response(), Some(Response::LeaseGrant { id, .. }) if *id == lease)
     };
-    run.carryover().is_some() && !run.unjudged_ops().any(is_grant)
+    run.earlier.end.is_some() && !run.unjudged_ops().any(is_grant)
 }
 
 fn leased_keys<'a>(run: &Run<'a>) -> LeasedKeys<'a> {

@@ -11,24 +11,22 @@ mod sizes;
 use api::errors::{code, is_corrupt, is_no_space};
 
 use self::sizes::Sizes;
-use super::findings::{CheckResult, Findings};
+use super::findings::{Findings, Rule};
 use crate::history::words::{count, timestamp};
-use crate::history::{
-    LockRequest, Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
-};
-use crate::run::{Class, Op, OptionalRule, Run};
+use crate::history::{LockRequest, Request};
+use crate::run::{Class, Op, OptionalRule, Run, Write};
 use crate::state::Window;
 use crate::state::alarms::{AlarmKind, Alarms};
 use crate::state::epochs::Epoch;
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let mut check = QuotaCheck {
         run,
         is_exact: run.applies(OptionalRule::AlarmDetails),
         has_one_applier: !run.applies(OptionalRule::BothAlarms),
         sizes: Sizes::of(run),
-        findings: Findings::default(),
+        findings,
         breaches: Vec::new(),
         rejected: 0,
         unproven: 0,
@@ -73,7 +71,7 @@ struct QuotaCheck<'a> {
     /// apply.go).
     has_one_applier: bool,
     sizes: Sizes<'a>,
-    findings: Findings,
+    findings: &'a mut Findings,
     /// Requests with the wrong outcome while the store was certainly out of space.
     breaches: Vec<(FindingKind, OutOfSpaceProof<'a>, &'a Op<'a>)>,
     /// The numbers of rejections with a certain cause, and with only a possible one.
@@ -88,15 +86,14 @@ impl<'a> QuotaCheck<'a> {
             && let Some((field, predicate)) = reports::find_mismatch(self.run, alarms, op)
         {
             self.findings
-                .add_or_count(FindingKind::Alarm, field, || finding(op, &predicate));
+                .add_response(Rule::new(FindingKind::Alarm, field, ""), op, || {
+                    finding(op, &predicate)
+                });
         }
         if alarms.is_empty() && self.sizes.is_empty() {
             return;
         }
-        if let Some(kind) = op
-            .response()
-            .and_then(|response| adds(op.request, response))
-        {
+        if let Some(kind) = adds(op) {
             self.breaches
                 .extend(self.prove_full(alarms, op).map(|proof| (kind, proof, op)));
         }
@@ -114,7 +111,7 @@ impl<'a> QuotaCheck<'a> {
             && let Some(proof) = self.prove_enforced(alarms, op, AlarmKind::Corrupt)
         {
             self.findings
-                .add_or_count(FindingKind::WrittenWhenCorrupt, "", || {
+                .add_response(FindingKind::WrittenWhenCorrupt, op, || {
                     finding(
                         op,
                         &format!("accepted a {} during a CORRUPT alarm", op.request.kind()),
@@ -126,7 +123,7 @@ impl<'a> QuotaCheck<'a> {
 
     fn judge_error(&mut self, alarms: &Alarms, op: &'a Op<'a>, kind: AlarmKind) {
         if self.is_exact && !alarms.may_have(kind, Window::linearizable(op)) {
-            return self.findings.add_or_count(FindingKind::NoAlarm, "", || {
+            return self.findings.add_response(FindingKind::NoAlarm, op, || {
                 finding(
                     op,
                     &format!(
@@ -177,21 +174,24 @@ impl<'a> QuotaCheck<'a> {
             .filter(|_| !may_be_replaced)
     }
 
-    fn finish(self) -> CheckResult {
+    fn finish(self) {
         let Self {
-            mut findings,
-            mut breaches,
+            findings,
+            breaches,
             rejected,
             unproven,
             ..
         } = self;
-        // Prefer an alarm as evidence, because it applies to the whole cluster.
-        breaches.sort_by_key(|(_, proof, _)| matches!(proof, OutOfSpaceProof::Size(..)));
         for (kind, proof, op) in &breaches {
-            findings.add_or_count(*kind, "", || describe(proof, op));
+            // An alarm is the better evidence, because it applies to the whole cluster.
+            let rank = (
+                matches!(proof, OutOfSpaceProof::Size(..)),
+                op.ret.unwrap_or(op.call),
+            );
+            findings.add_ranked((*kind).into(), rank, || describe(proof, op));
         }
         if rejected + unproven == 0 && !findings.has_violation() {
-            return CheckResult::NotRun("the store was not out of space in this run");
+            return findings.not_run("the store was not out of space in this run");
         }
         let judged = rejected
             + breaches
@@ -233,30 +233,16 @@ fn changes_data(request: &Request) -> bool {
 }
 
 /// The kind of violation to report if this request succeeded while the store was full; `None` if it added no data.
-fn adds(request: &Request, response: &Response) -> Option<FindingKind> {
-    match (request, response) {
-        (Request::Put(_), _) => Some(FindingKind::Added),
-        (Request::LeaseGrant { .. }, _) => Some(FindingKind::LeaseGranted),
-        (Request::Txn(txn), Response::Txn(response)) => match puts(txn, response, 0)? {
-            0 => Some(FindingKind::Added),
-            _ => Some(FindingKind::AddedByNestedTxn),
-        },
-        _ => None,
-    }
-}
-
-/// The nesting depth of the outermost put that a transaction executed. `None` if it executed no put.
-fn puts(txn: &TxnRequest, response: &TxnResponse, depth: usize) -> Option<usize> {
-    let depths = txn
-        .taken(response)
-        .iter()
-        .zip(&response.responses)
-        .map(|each| match each {
-            (TxnOp::Put(_), _) => Some(depth),
-            (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => puts(inner, response, depth + 1),
-            _ => None,
-        });
-    depths.flatten().min()
+fn adds(op: &Op<'_>) -> Option<FindingKind> {
+    let mut kind =
+        matches!(op.request, Request::LeaseGrant { .. }).then_some(FindingKind::LeaseGranted);
+    op.visit_writes(&mut |write, execution| match write {
+        Write::Put(_) if !execution.is_taken => {}
+        Write::Put(_) if execution.is_nested => kind = kind.or(Some(FindingKind::AddedByNestedTxn)),
+        Write::Put(_) => kind = Some(FindingKind::Added),
+        Write::Delete(_) => {}
+    });
+    kind
 }
 
 /// Whether a request cannot add data to the store.

@@ -10,10 +10,10 @@ use super::headers::RequestTimes;
 use super::known_events::EventWindow;
 use super::progress::{ProgressCounts, request_spans};
 use super::prompt::{CarriedActivity, stream_of};
-use super::vanished::UnseenDelete;
+use super::unseen_deletes::UnseenDelete;
 use crate::history::{Bytes, EventKind, Record, Request, WatchDelivery, is_default};
+use crate::run::KeptOp;
 use crate::run::{OperationId, Run, Watch};
-use crate::segments::{Carryover, KeptOp};
 
 /// How long after the end of a stream's last watch its messages may still be recorded.
 const LINGER_NS: u64 = 10_000_000_000;
@@ -110,25 +110,14 @@ impl WatchState {
 }
 
 impl CarriedWatches {
-    /// The state with which `run` starts.
-    pub(super) fn before<'a>(run: &Run<'a>) -> &'a Self {
-        static EMPTY: LazyLock<CarriedWatches> = LazyLock::new(CarriedWatches::default);
-        run.carryover().map_or(&*EMPTY, |earlier| &earlier.watches)
-    }
-
     pub(super) fn state(&self, watch: &Watch<'_>) -> &WatchState {
         static NEW: LazyLock<WatchState> = LazyLock::new(WatchState::default);
         self.states.get(&watch.op.id.number()).unwrap_or(&NEW)
     }
 
-    /// Passes on the open watches of a sealed segment, and the closed ones that may still get a message.
-    pub(crate) fn carry(run: &Run<'_>, next: &mut Carryover) {
-        if run.watches_at_boundary.get().is_none() {
-            super::judge(run);
-        }
-        let mut carried = run.watches_at_boundary.get().cloned().unwrap_or_default();
-        let mut states = std::mem::take(&mut carried.states);
-        let earlier = Self::before(run);
+    /// Keeps only the states of the watches that are open at the `end` of a segment, or may still get a message.
+    pub(super) fn keep_live_watches(&mut self, run: &Run<'_>, earlier: &Self, end: u64) {
+        let mut states = std::mem::take(&mut self.states);
         let open = run.watches.iter().filter(|watch| watch.op.ret.is_none());
         let streams = BTreeSet::from_iter(open.map(stream_of));
         let own = run.watches.iter().map(|watch| watch.op);
@@ -138,23 +127,23 @@ impl CarriedWatches {
             };
             let is_stream_open = streams.contains(&request.stream.unwrap_or(id));
             match op.ret {
-                None => next.history.extend(KeptOp::of(&op).into_records()),
-                Some(ret) if is_stream_open || next.start.at.saturating_sub(ret) < LINGER_NS => {
-                    carried.closed.push(KeptOp::of(&op));
+                None => {}
+                Some(ret) if is_stream_open || end.saturating_sub(ret) < LINGER_NS => {
+                    self.closed.push(KeptOp::of(&op));
                 }
                 Some(_) => continue,
             }
             let state = states
                 .remove(&id)
                 .or_else(|| earlier.states.get(&id).cloned());
-            carried.states.insert(id, state.unwrap_or_default());
+            self.states.insert(id, state.unwrap_or_default());
         }
-        next.watches = carried;
     }
 
     /// Whether the watch delivered a previous key-value in an earlier segment.
     pub(crate) fn had_previous(run: &Run<'_>, watch: &Watch<'_>) -> bool {
-        Self::before(run).state(watch).position.has_previous
+        run.carried::<Self>()
+            .is_some_and(|earlier| earlier.state(watch).position.has_previous)
     }
 
     pub(crate) fn closed_ids(&self) -> impl Iterator<Item = OperationId> {

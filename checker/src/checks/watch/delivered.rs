@@ -5,13 +5,14 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::breaches::{Property, Violations, content, describe_event};
 use super::carried::WatchState;
 use super::known_events::{Contradiction, Difference, EventIndex, Fact, MemberRevisions, Origin};
+use super::properties::{self, content, describe_event};
 use super::wants;
-use crate::checks::at_rest::in_range;
+use crate::checks::findings::{Findings, Rule};
 use crate::history::words::{quote, timestamp};
 use crate::history::{Bytes, Event, EventKind, KeyValue, WatchDelivery, WatchResponse};
+use crate::model::in_range;
 use crate::run::{About, OperationId, Watch};
 use crate::verdict::Finding;
 
@@ -65,7 +66,7 @@ impl Position {
 
 #[derive(Default)]
 pub(super) struct Deliveries<'a> {
-    pub(super) breaches: Violations,
+    pub(super) breaches: Findings,
     pub(super) position: Position,
     /// The position at the start of this segment.
     pub(super) resumed: Position,
@@ -112,7 +113,7 @@ impl<'a> Deliveries<'a> {
             let response = &message.response;
             delivered.position.is_canceling |= response.meanwhile.taken_back > 0;
             if response.canceled {
-                delivered.canceled(watch, message, known_events, about);
+                delivered.canceled(watch, message, known_events);
             } else if !response.created && response.events.is_empty() {
                 delivered.bookmark(message);
             }
@@ -155,14 +156,7 @@ impl<'a> Deliveries<'a> {
         Some((self.resumed.first?.0, self.resumed.highest?.0))
     }
 
-    fn add(
-        &mut self,
-        property: Property,
-        at: u64,
-        title: String,
-        why: Vec<String>,
-        revisions: &[i64],
-    ) {
+    fn add(&mut self, property: Rule, at: u64, title: String, why: Vec<String>, revisions: &[i64]) {
         let found = Finding::new(title, why).seen(at).of_revisions(revisions);
         self.breaches.add(property, found);
     }
@@ -183,7 +177,7 @@ impl<'a> Deliveries<'a> {
                 timestamp(now)
             );
             self.add(
-                Property::LateProgress,
+                properties::LATE_PROGRESS,
                 now,
                 title,
                 vec![why],
@@ -197,7 +191,7 @@ impl<'a> Deliveries<'a> {
                 );
                 let why = format!("They arrived at {} and {}.", timestamp(at), timestamp(now));
                 self.add(
-                    Property::LateProgress,
+                    properties::LATE_PROGRESS,
                     now,
                     title,
                     vec![why],
@@ -219,7 +213,6 @@ impl<'a> Deliveries<'a> {
         watch: &Watch<'a>,
         message: &WatchDelivery,
         known_events: &EventIndex<'a>,
-        about: &About,
     ) {
         let compacted = message.response.compact_revision;
         // A negative start revision is below every compaction.
@@ -227,7 +220,7 @@ impl<'a> Deliveries<'a> {
         if compacted <= 0 || before_all {
             return;
         }
-        if about.foreign_compactions || known_events.is_initial(compacted) {
+        if known_events.foreign_compactions || known_events.is_initial(compacted) {
             self.compactions_not_judged += 1;
             return;
         }
@@ -262,7 +255,7 @@ impl<'a> Deliveries<'a> {
             .seen(message.at)
             .citing(asked.and_then(|(_, op)| Some(op?.id)))
             .of_revisions(&[compacted, next]);
-        self.breaches.add(Property::Resumable, found);
+        self.breaches.add(properties::RESUMABLE, found);
     }
 
     /// Checks that no revision's events are split between this message and the previous one.
@@ -282,7 +275,7 @@ impl<'a> Deliveries<'a> {
                 timestamp(before),
                 timestamp(at)
             );
-            self.add(Property::Atomic, at, title, vec![why], &[first]);
+            self.add(properties::ATOMIC, at, title, vec![why], &[first]);
         }
         self.position.ended_with = Some((last.kv.mod_revision, at));
         self.position.unfinished = response.fragment;
@@ -292,7 +285,13 @@ impl<'a> Deliveries<'a> {
             let title = format!(
                 "got an event of revision {highest} in a message whose header says {header}"
             );
-            self.add(Property::Header, at, title, Vec::new(), &[highest, header]);
+            self.add(
+                properties::HEADER,
+                at,
+                title,
+                Vec::new(),
+                &[highest, header],
+            );
         }
     }
 
@@ -311,12 +310,12 @@ impl<'a> Deliveries<'a> {
                 .of_revisions(&[revision, later]);
             let response = &message.response;
             let property = if !response.events.is_empty() || response.canceled {
-                Property::Header
+                properties::HEADER
             } else if response.created {
-                Property::CreatedHeader
+                properties::CREATED_HEADER
             } else {
                 // Progress beyond the member's revision also covers events that are still to come.
-                Property::Bookmarkable
+                properties::BOOKMARKABLE
             };
             self.breaches.add(property, found);
         }
@@ -342,7 +341,7 @@ impl<'a> Deliveries<'a> {
         if unwanted || !in_range(key, &request.first_key(), &request.range_end) {
             let title = format!("got {words}, which it had not asked for");
             let found = of_event(event, at, title).because(&arrived);
-            self.breaches.add(Property::Filtered, found);
+            self.breaches.add(properties::FILTERED, found);
         }
         let start = self.position.start.as_ref().map(|start| *start.start());
         if let Some(from) = start.filter(|start| revision < *start) {
@@ -356,7 +355,7 @@ impl<'a> Deliveries<'a> {
             };
             let title = format!("got {words}, before its start revision {from}");
             let found = of_event(event, at, title).by_rule(start).because(arrived);
-            self.breaches.add(Property::Filtered, found);
+            self.breaches.add(properties::FILTERED, found);
         }
         if let Some((highest, before)) = self
             .position
@@ -371,7 +370,7 @@ impl<'a> Deliveries<'a> {
                     timestamp(before)
                 ))
                 .of_revisions(&[highest, revision]);
-            self.breaches.add(Property::Ordered, found);
+            self.breaches.add(properties::ORDERED, found);
         }
         let sealed = self.resumed.first.zip(self.resumed.complete());
         let again = !self.events.insert((revision, key, event.kind))
@@ -381,7 +380,7 @@ impl<'a> Deliveries<'a> {
         if again && !by_one {
             let found = of_event(event, at, format!("got {words} twice"))
                 .because(format!("The second arrived at {}.", timestamp(at)));
-            self.breaches.add(Property::Unique, found);
+            self.breaches.add(properties::UNIQUE, found);
         }
         if let Some((progress, progress_at)) = self
             .position
@@ -395,7 +394,7 @@ impl<'a> Deliveries<'a> {
                     "The progress arrived at {progress_at}, the event at {at_event}."
                 ))
                 .of_revisions(&[progress, revision]);
-            self.breaches.add(Property::Bookmarkable, found);
+            self.breaches.add(properties::BOOKMARKABLE, found);
         }
         self.position.has_previous |= event.prev_kv.is_some();
         self.position.first.get_or_insert((revision, at));
@@ -423,12 +422,12 @@ impl<'a> Deliveries<'a> {
         let words = describe_event(event);
         if event.kind == EventKind::Put && !has_history(kv, about.partial) {
             let found = of_event(event, at, format!("got {words}"));
-            self.breaches.add(Property::IsCreate, found);
+            self.breaches.add(properties::IS_CREATE, found);
         }
         if event.kind == EventKind::Delete && *kv != tombstone(kv) {
             let title = format!("got {words} with fields that a delete event must not have");
             self.breaches
-                .add(Property::Reliable, of_event(event, at, title));
+                .add(properties::RELIABLE, of_event(event, at, title));
         }
         let put_is_gone = event.kind == EventKind::Delete
             && known_events.may_be_compacted(revision, &kv.key, EventKind::Put);
@@ -451,7 +450,7 @@ impl<'a> Deliveries<'a> {
             } else {
                 EventKind::Put
             };
-            found.facts.missing = (property == Property::Reliable).then_some(lost);
+            found.facts.missing = (property == properties::RELIABLE).then_some(lost);
             self.breaches.add(property, found);
         }
         let fact = Fact::of_event(event, Origin::Watch(watch.op));
@@ -467,16 +466,16 @@ impl<'a> Deliveries<'a> {
                         kv.key
                     ))
                     .citing([op.id]);
-                self.breaches.add(Property::Reliable, found);
+                self.breaches.add(properties::RELIABLE, found);
             }
             Some(Contradiction::NoRequest) => {
                 let found = of_event(event, at, format!("got {words}, which no request wrote"));
-                self.breaches.add(Property::Reliable, found);
+                self.breaches.add(properties::RELIABLE, found);
             }
             Some(Contradiction::Fact(difference, known)) => {
                 let property = match difference {
-                    Difference::Content => Property::Reliable,
-                    Difference::Creation => Property::IsCreate,
+                    Difference::Content => properties::RELIABLE,
+                    Difference::Creation => properties::IS_CREATE,
                 };
                 let title = format!("got {words}, which differs from the write at that revision");
                 let found = of_event(event, at, title)
@@ -513,7 +512,7 @@ impl<'a> Deliveries<'a> {
                 EventKind::Delete => !known_events.may_be_put_at(revision, &kv.key),
                 EventKind::Put => kv.version > 1,
             };
-            let may_be_compacted = about.foreign_compactions
+            let may_be_compacted = known_events.foreign_compactions
                 || known_events.is_initial(revision)
                 || known_events.compacted_before(at) >= revision;
             if known && (may_be_compacted || self.position.is_canceling) {
@@ -524,7 +523,7 @@ impl<'a> Deliveries<'a> {
                     "No compaction at {revision} or above was requested before {}, so the previous key-value still existed.",
                     timestamp(at)
                 ));
-                self.breaches.add(Property::PrevKv, found);
+                self.breaches.add(properties::PREV_KV, found);
             }
             return;
         };
@@ -542,7 +541,7 @@ impl<'a> Deliveries<'a> {
             ))
             .because(why)
             .citing(source);
-        self.breaches.add(Property::PrevKv, found);
+        self.breaches.add(properties::PREV_KV, found);
     }
 }
 
@@ -631,12 +630,12 @@ fn tombstone(kv: &KeyValue) -> KeyValue {
 
 /// The reason why two events of a key cannot be consecutive on a watch, if any. A version is the number of puts since
 /// the key was created.
-fn follows(before: &Event, event: &Event, watch: &Watch<'_>) -> Option<(Property, String)> {
+fn follows(before: &Event, event: &Event, watch: &Watch<'_>) -> Option<(Rule, String)> {
     let (old, new) = (&before.kv, &event.kv);
     if new.mod_revision <= old.mod_revision {
         return None; // Ordered and unique say so.
     }
-    let missing = |what: String| Some((Property::Reliable, what));
+    let missing = |what: String| Some((properties::RELIABLE, what));
     match (before.kind, event.kind) {
         (EventKind::Delete, EventKind::Delete) if !watch.request.filter_put => {
             missing("A key cannot be deleted twice without a put in between.".to_owned())
@@ -652,13 +651,13 @@ fn follows(before: &Event, event: &Event, watch: &Watch<'_>) -> Option<(Property
                     step - 1
                 )),
                 _ => Some((
-                    Property::IsCreate,
+                    properties::IS_CREATE,
                     "Versions of a key grow with each put until it is deleted.".to_owned(),
                 )),
             }
         }
         _ if new.create_revision <= old.mod_revision => Some((
-            Property::IsCreate,
+            properties::IS_CREATE,
             "The second event's create revision matches neither the first event's nor a new creation of the key.".to_owned(),
         )),
         _ if new.version > 1 => missing(format!(

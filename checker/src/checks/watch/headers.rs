@@ -8,16 +8,17 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::breaches::Property;
+use super::addressed::BROADCAST_ID;
 use super::carried::WatchState;
 use super::delivered::Deliveries;
 use super::known_events::{EventIndex, MemberRevisions};
 use super::messages::at_message;
 use super::prompt::BATCH_MAX;
-use super::stray::BROADCAST_ID;
+use super::properties::{self};
 use super::wants;
 use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
+use crate::verdict::Assumption;
 
 /// How many progress requests without a response are passed on to the next segment.
 const PENDING_MAX: usize = 16;
@@ -73,13 +74,13 @@ pub(super) fn judge(
         };
         if let Some(why) = why {
             let property = if response.created {
-                Property::CreatedHeader
+                properties::CREATED_HEADER
             } else {
-                Property::Header
+                properties::HEADER
             };
             let title = format!("got a message whose header says {revision}, but {why}");
             delivered.breaches.add(
-                property,
+                property.assuming(Assumption::IntactData),
                 at_message(message, title).of_revisions(&[revision]),
             );
         }

@@ -12,18 +12,18 @@ use std::ops::RangeInclusive;
 pub(super) use self::window::EventWindow;
 use self::window::SealedRevisions;
 use super::CarriedWatches;
-use crate::checks::at_rest::in_range;
 use crate::checks::served::KEPT_SECONDS;
 use crate::history::{
     Bytes, DeleteRequest, DeleteResponse, Event, EventKind, KeyValue, ProcessEventKind, PutRequest,
     PutResponse, RangeRequest, RangeResponse, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
     TxnResponse,
 };
+use crate::model::in_range;
 use crate::model::is_serializable;
+use crate::run::keep_last;
 use crate::run::{
     Class, LeftOut, Op, OperationId, OptionalRule, Run, Watch, deletes, misreported_writes,
 };
-use crate::segments::keep_last;
 use crate::state::leases::SECOND;
 
 #[derive(Clone, Copy, Debug)]
@@ -220,7 +220,7 @@ pub(super) struct EventIndex<'a> {
     unrecorded_compactions: i64,
     pub(super) sealed: SealedRevisions,
     /// Whether there may be compactions that the history does not record.
-    foreign_compactions: bool,
+    pub(super) foreign_compactions: bool,
     /// The store's revision before the run or segment.
     pub(super) initial_revision: i64,
     /// The changes that the run's requests can have made, used to find events that no request caused. Set only if the
@@ -230,7 +230,11 @@ pub(super) struct EventIndex<'a> {
 
 impl<'a> EventIndex<'a> {
     /// Indexes the responses of all members but the `diverged` ones.
-    pub(super) fn of(run: &Run<'a>, diverged: &BTreeSet<String>) -> Self {
+    pub(super) fn of(
+        run: &Run<'a>,
+        earlier: &'a CarriedWatches,
+        diverged: &BTreeSet<String>,
+    ) -> Self {
         let may_skip = run.about.differences.allows_skips();
         let initial_revision = run.initial_data().revision;
         let misreported = if may_skip {
@@ -252,8 +256,8 @@ impl<'a> EventIndex<'a> {
             ),
             ..Self::default()
         };
-        if let Some(earlier) = run.carryover() {
-            known_events.resume(&earlier.watches.events, &earlier.start);
+        if let Some(end) = run.earlier.end {
+            known_events.resume(&earlier.events, end);
         }
         for op in &run.ops {
             if let (Request::Compact { revision, .. }, true) =
@@ -663,7 +667,7 @@ struct MemberTimeline {
 }
 
 impl<'a> MemberRevisions<'a> {
-    pub(super) fn of(run: &Run<'a>) -> Self {
+    pub(super) fn of(run: &Run<'a>, earlier: &'a CarriedWatches) -> Self {
         let mut starts: HashMap<&str, Vec<u64>> = HashMap::new();
         for event in run.processes() {
             if event.event == ProcessEventKind::Started {
@@ -671,10 +675,10 @@ impl<'a> MemberRevisions<'a> {
             }
         }
         let mut members: HashMap<&str, MemberTimeline> = HashMap::new();
-        for (name, highest) in &CarriedWatches::before(run).reached {
+        for (name, highest) in &earlier.reached {
             members.entry(name).or_default().highest.clone_from(highest);
         }
-        let usable = |op: &&Op<'_>| !op.member.is_empty() && !run.left_out.contains(op.id);
+        let usable = |op: &&Op<'_>| !op.member.is_empty() && !run.left_out.doubts(op.id);
         for op in run.ops.iter().filter(usable) {
             if let (Some(revision), Some(ret)) = (linearized_at(op), op.ret) {
                 let member = members.entry(op.member).or_default();

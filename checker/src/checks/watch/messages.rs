@@ -5,18 +5,18 @@
 
 use api::errors::messages::{is_permission_denied, is_stale_token};
 
-use super::breaches::{Property, Violations};
+use super::addressed::{BROADCAST_ID, describe};
 use super::carried::{CarriedWatches, WatchState};
 use super::known_events::EventIndex;
-use super::stray::{BROADCAST_ID, describe};
-use crate::checks::in_range;
+use super::properties::{self};
+use crate::checks::findings::Findings;
 use crate::history::words::{quote, timestamp};
 use crate::history::{
     AuthRequest, Event, EventKind, Request, WatchDelivery, WatchRequest, WatchResponse,
 };
-use crate::run::{Class, Op, OptionalRule, Run, Watch};
-use crate::state::lease_keys::{Write, visit_writes};
-use crate::verdict::Finding;
+use crate::model::in_range;
+use crate::run::{Class, Op, OptionalRule, Run, Watch, Write};
+use crate::verdict::{Assumption, Finding};
 
 pub(super) struct MessageRules {
     is_recorded: bool,
@@ -27,7 +27,7 @@ pub(super) struct MessageRules {
 }
 
 impl MessageRules {
-    pub(super) fn of(run: &Run<'_>) -> Self {
+    pub(super) fn of(run: &Run<'_>, earlier: &CarriedWatches) -> Self {
         let enables_auth = |op: &Op<'_>| matches!(op.request, Request::Auth(AuthRequest::Enable));
         let is_unknown_txn = |op: &Op<'_>| {
             !matches!(op.class, Class::Ok | Class::Definite)
@@ -37,14 +37,12 @@ impl MessageRules {
         Self {
             is_recorded: run.applies(OptionalRule::WatchCreation),
             conforms: run.applies(OptionalRule::WatchMessages),
-            may_have_auth: has_past
-                || CarriedWatches::before(run).may_have_auth
-                || run.ops.iter().any(enables_auth),
+            may_have_auth: has_past || earlier.may_have_auth || run.ops.iter().any(enables_auth),
             has_unknown_txn: has_past || run.ops.iter().any(is_unknown_txn),
         }
     }
 
-    pub(super) fn judge(&self, watch: &Watch<'_>, earlier: &WatchState, breaches: &mut Violations) {
+    pub(super) fn judge(&self, watch: &Watch<'_>, earlier: &WatchState, breaches: &mut Findings) {
         let Some(first) = watch.messages.first().filter(|_| self.is_recorded) else {
             return;
         };
@@ -59,7 +57,7 @@ impl MessageRules {
                 "received {} without a creation response",
                 describe(&first.response)
             );
-            return breaches.add(Property::NotCreated, at_message(first, title));
+            return breaches.add(properties::NOT_CREATED, at_message(first, title));
         }
         // Old releases treat a negative start revision as compacted at revision 0 or -1, and newer ones reject it.
         if !self.conforms || watch.request.start_revision < 0 {
@@ -75,10 +73,13 @@ impl MessageRules {
                     reason => format!(", with the reason {}", quote(reason)),
                 };
                 let title = format!("was canceled without a cause{reason}");
-                breaches.add(Property::CanceledWithoutCause, at_message(message, title));
+                breaches.add(
+                    properties::CANCELED_WITHOUT_CAUSE,
+                    at_message(message, title),
+                );
             } else if let Some(what) = malformed(watch.request, own_id, previous, response) {
                 breaches.add(
-                    Property::Message,
+                    properties::MESSAGE,
                     at_message(message, format!("received {what}")),
                 );
             }
@@ -107,7 +108,7 @@ impl MessageRules {
         &self,
         watch: &Watch<'_>,
         known_events: &EventIndex<'_>,
-        breaches: &mut Violations,
+        breaches: &mut Findings,
     ) {
         for message in &watch.messages {
             let revisions = message
@@ -125,7 +126,7 @@ impl MessageRules {
                     let title =
                         format!("received the events of revision {revision} in the wrong order");
                     breaches.add(
-                        Property::Message,
+                        properties::MESSAGE.assuming(Assumption::IntactData),
                         at_message(message, title).of_revisions(&[revision]),
                     );
                 }
@@ -136,7 +137,7 @@ impl MessageRules {
 
 /// Whether the writes of `writer` can have produced the events in this order.
 fn follow_writes(mut events: &[Event], writer: &Op<'_>) -> bool {
-    visit_writes(writer, &mut |write| {
+    writer.visit_writes(&mut |write, _| {
         let mut last = None;
         let matching = events.iter().take_while(|event| {
             let key = &event.kv.key;

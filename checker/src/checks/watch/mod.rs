@@ -7,7 +7,7 @@
 //! Evidence: every watch in the history, with its messages. The events of a revision are known from acknowledged
 //! writes, from key-values in responses, and from other watches. A write with an unknown outcome counts once one of
 //! these shows it. An event is reported as missing only if it is known and the watch has passed its revision.
-//! [`vanished`] adds the deletes that no response lists, such as those of expired leases.
+//! [`unseen_deletes`] adds the deletes that no response lists, such as those of expired leases.
 //!
 //! gauntlet adds one guarantee, prompt, with a time limit, because a silent watch satisfies all the others.
 //!
@@ -17,7 +17,7 @@
 //! Time and memory are linear in messages, events and responses. Each is visited once, and a key's known events once
 //! more for each watch of that key.
 
-mod breaches;
+mod addressed;
 mod carried;
 mod delivered;
 mod headers;
@@ -25,23 +25,22 @@ mod known_events;
 mod messages;
 mod progress;
 mod prompt;
-mod stray;
-mod vanished;
+mod properties;
+mod unseen_deletes;
 
 use std::collections::{BTreeMap, HashSet};
 
-use self::breaches::{Property, content};
 pub(crate) use self::carried::CarriedWatches;
 use self::carried::WatchState;
 use self::delivered::Deliveries;
 use self::known_events::{EventIndex, MemberRevisions};
 use self::messages::MessageRules;
 use self::prompt::{WatchActivity, next_due, prompt};
-use self::vanished::VanishedKeys;
+use self::properties::content;
+use self::unseen_deletes::VanishedKeys;
 use super::converges::diverged_members;
-use super::findings::{CheckResult, Findings};
+use super::findings::Findings;
 use super::served::was_held;
-use super::single_history::has_single_history;
 use crate::history::words::{count, timestamp};
 use crate::history::{Bytes, EventKind, Request, Response};
 use crate::run::{Class, OptionalRule, Run, Watch};
@@ -49,24 +48,28 @@ use crate::verdict::Finding;
 
 const NO_WATCH: &str = "no client watched anything in this run";
 
-pub(super) fn judge(run: &Run<'_>) -> CheckResult {
-    let (carried, boundary) = (CarriedWatches::before(run), run.boundary());
+pub(super) fn check(
+    run: &Run<'_>,
+    carried: &CarriedWatches,
+    findings: &mut Findings,
+) -> CarriedWatches {
+    let boundary = run.boundary();
     if run.watches.is_empty() && boundary.is_none() && !carried.progress.has_requests() {
-        return CheckResult::NotRun(NO_WATCH);
+        findings.not_run(NO_WATCH);
+        return CarriedWatches::default();
     }
     let (watches, strays): (Vec<_>, Vec<_>) = run
         .watches
         .iter()
-        .map(|watch| stray::separate(watch, carried.state(watch)))
+        .map(|watch| addressed::separate(watch, carried.state(watch)))
         .unzip();
     let diverged = diverged_members(run);
-    let mut known_events = EventIndex::of(run, &diverged);
-    let reached = MemberRevisions::of(run);
-    let serving = WatchActivity::of(run, &watches);
-    let mut findings = Findings::default();
+    let mut known_events = EventIndex::of(run, carried, &diverged);
+    let reached = MemberRevisions::of(run, carried);
+    let serving = WatchActivity::of(run, carried, &watches);
     let (mut events, mut bookmarks, mut active) = (0, 0, 0);
-    let rules = MessageRules::of(run);
-    let is_consistent = known_events.disputed.is_empty() && has_single_history(run, &diverged);
+    let rules = MessageRules::of(run, carried);
+    let is_consistent = known_events.disputed.is_empty();
     let is_exact = is_consistent && run.applies(OptionalRule::WatchHeaders);
     let fills_batches = run.applies(OptionalRule::WatchBatches);
     // Diverged members come last, so that their events are not evidence against other members.
@@ -89,21 +92,20 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             })
             .collect();
         if is_consistent && !group.is_empty() {
-            vanished = Some(VanishedKeys::of(run, &known_events));
+            vanished = Some(VanishedKeys::of(run, carried, &known_events));
         }
         for ((watch, (recorded, strays)), mut delivered) in group.into_iter().zip(delivered) {
             let earlier = carried.state(watch);
-            events += count_messages(&delivered, earlier, &known_events, &mut findings);
+            events += count_messages(&delivered, earlier, &known_events, findings);
             bookmarks += delivered.bookmarks;
             missing(watch, &mut delivered, &known_events);
             if let Some(vanished) = &vanished {
                 vanished.judge(watch, &mut delivered, &known_events);
             }
-            // A watch that lost or repeated events has wrong messages and headers as a consequence.
-            if delivered.breaches.is_empty() {
+            if !delivered.breaches.has_wrong_events() {
                 rules.judge(watch, earlier, &mut delivered.breaches);
             }
-            if is_exact && delivered.breaches.is_empty() {
+            if is_exact && !delivered.breaches.has_wrong_events() {
                 rules.judge_order(watch, &known_events, &mut delivered.breaches);
                 headers::judge(
                     watch,
@@ -125,9 +127,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             }
             active += usize::from(!delivered.events.is_empty() || delivered.bookmarks > 0);
             if earlier.ends_in(run, watch) {
-                count_watch(watch, &delivered, &serving, &mut findings);
-                if delivered.breaches.is_empty() {
-                    report_unfinished(run, watch, &mut findings);
+                count_watch(watch, &delivered, &serving, findings);
+                if !delivered.breaches.has_violation() {
+                    report_unfinished(run, watch, earlier, findings);
                 }
             }
             if boundary.is_some() {
@@ -136,21 +138,23 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                     WatchState::after(watch, recorded, &delivered, earlier),
                 );
             }
-            delivered.breaches.report(watch, &mut findings);
-            strays.report(watch, &mut findings);
+            findings.add_watch(watch, delivered.breaches);
+            findings.add_watch(watch, strays);
         }
     }
     let progress = progress::count_requests(
         run,
+        carried,
         &watches,
         (&known_events, &reached),
         &serving,
-        &mut findings,
+        findings,
     );
+    let mut next = CarriedWatches::default();
     if let Some(boundary) = boundary {
         let due = due_events(&watches, &states, &known_events);
         let events = known_events.window(boundary.revision.unwrap_or(i64::MAX), &due);
-        run.watches_at_boundary.get_or_init(|| CarriedWatches {
+        next = CarriedWatches {
             states,
             closed: Vec::new(),
             unseen_deletes: vanished.map_or_else(Vec::new, |keys| keys.since(events.floor)),
@@ -159,14 +163,15 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             activity: serving.carry(&watches),
             progress,
             may_have_auth: rules.may_have_auth,
-        });
+        };
+        next.keep_live_watches(run, carried, boundary.at);
         if watches.is_empty() {
-            return CheckResult::NotRun(NO_WATCH);
+            findings.not_run(NO_WATCH);
         }
     } else {
-        progress::judge(&progress, &mut findings);
+        progress::judge(&progress, findings);
     }
-    report_missing_evidence(run, &known_events, &mut findings);
+    report_missing_evidence(run, carried, &known_events, findings);
     let mut holds = Vec::new();
     if events > 0 {
         let events = count(events, "event");
@@ -192,7 +197,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         ("progress", bookmarks),
         ("acknowledged_revisions", known_events.acknowledged() as u64),
     ];
-    findings.finish(holds, &figures)
+    findings.finish(holds, &figures);
+    next
 }
 
 /// The revision and key of the next known event of each open watch.
@@ -210,11 +216,16 @@ fn due_events<'a>(
 }
 
 /// Makes the check inconclusive if messages were not recorded, or if responses contradict each other.
-fn report_missing_evidence(run: &Run<'_>, known_events: &EventIndex<'_>, findings: &mut Findings) {
+fn report_missing_evidence(
+    run: &Run<'_>,
+    carried: &CarriedWatches,
+    known_events: &EventIndex<'_>,
+    findings: &mut Findings,
+) {
     let lost: Vec<_> = run
         .watches
         .iter()
-        .filter(|watch| lacks_messages(watch, CarriedWatches::before(run).state(watch)))
+        .filter(|watch| lacks_messages(watch, carried.state(watch)))
         .map(Watch::name)
         .collect();
     if let Some(first) = lost.first() {
@@ -289,13 +300,18 @@ fn count_messages(
 
 /// Reports a watch that had not received all events when its client gave up waiting, although it exceeded no time
 /// limit. Unless an injected fault explains the delay, the watch check is then inconclusive.
-fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) {
+fn report_unfinished(
+    run: &Run<'_>,
+    watch: &Watch<'_>,
+    earlier: &WatchState,
+    findings: &mut Findings,
+) {
     let gave_up = match watch.op.response() {
         Some(Response::WatchEnd { meanwhile, .. }) if meanwhile.gave_up > 0 => meanwhile.gave_up,
         _ => return,
     };
     let member = watch.op.member;
-    let sealed = CarriedWatches::before(run).state(watch).last.as_ref();
+    let sealed = earlier.last.as_ref();
     let silent_since = watch
         .messages
         .last()
@@ -371,18 +387,18 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: 
         let (property, past, at) = if revision > last_event {
             let (progress, at) = first_past(&delivered.progress_steps, revision);
             let past = format!("received progress to revision {progress}");
-            (Property::Bookmarkable, past, at)
+            (properties::BOOKMARKABLE, past, at)
         } else {
             let (next, at) = first_past(&delivered.event_steps, revision);
             let past = format!("went on to revision {next}");
             if request.start_revision > 0 && first.is_none_or(|first| revision < first) {
                 (
-                    Property::Resumable,
+                    properties::RESUMABLE,
                     format!("from revision {low} on {past}"),
                     at,
                 )
             } else {
-                (Property::Reliable, past, at)
+                (properties::RELIABLE, past, at)
             }
         };
         let kind = match fact.kind {

@@ -11,15 +11,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::CarriedWatches;
-use super::breaches::{Property, Violations};
 use super::known_events::{EventIndex, MemberRevisions};
 use super::prompt::WatchActivity;
+use super::properties::{self};
 use crate::checks::findings::Findings;
 use crate::checks::served::was_held;
 use crate::history::words::{count, timestamp};
 use crate::history::{Meanwhile, Request, Response, WatchResponse};
+use crate::run::KeptOp;
 use crate::run::{Run, Watch};
-use crate::segments::KeptOp;
 use crate::verdict::Finding;
 
 /// A member that never sends a progress notification is reported once it has ignored this many progress requests.
@@ -82,12 +82,12 @@ impl ProgressCounts {
 /// Adds this segment's progress requests and notifications to those of earlier segments.
 pub(super) fn count_requests<'a>(
     run: &Run<'a>,
+    carried: &CarriedWatches,
     watches: &[Watch<'a>],
     (known_events, reached): (&EventIndex<'a>, &MemberRevisions<'a>),
     serving: &WatchActivity<'_>,
     findings: &mut Findings,
 ) -> ProgressCounts {
-    let carried = CarriedWatches::before(run);
     let mut counts = carried.progress.clone();
     let (responsive, silent): (Vec<_>, Vec<_>) = watches.iter().partition(|watch| {
         let mut messages = watch.messages.iter();
@@ -168,14 +168,14 @@ fn report_ignored(ignored: &IgnoredRequests, findings: &mut Findings) {
             "{member} sent no progress notification in the whole run."
         ))
         .seen(ignored.last);
-    let mut breaches = Violations::default();
-    breaches.add(Property::Progress, finding);
+    let mut breaches = Findings::default();
+    breaches.add(properties::PROGRESS, finding);
     let watch = Watch {
         op,
         request,
         messages: Vec::new(),
     };
-    breaches.report(&watch, findings);
+    findings.add_watch(&watch, breaches);
 }
 
 fn is_progress(response: &WatchResponse) -> bool {

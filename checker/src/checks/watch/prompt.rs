@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use super::breaches::{Property, content};
 use super::carried::{CarriedWatches, WatchState};
 use super::delivered::Deliveries;
 use super::known_events::{EventIndex, Fact, MemberRevisions};
+use super::properties::{self, content};
 use super::wants;
 use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, timestamp};
@@ -87,8 +87,7 @@ pub(super) fn stream_of(watch: &Watch<'_>) -> u64 {
 impl<'a> WatchActivity<'a> {
     /// Collects the activity of members and watch streams. Skips members whose watches were all open too briefly to
     /// exceed the time limit for delivering events.
-    pub(super) fn of(run: &Run<'a>, watches: &[Watch<'a>]) -> Self {
-        let earlier = CarriedWatches::before(run);
+    pub(super) fn of(run: &Run<'a>, earlier: &'a CarriedWatches, watches: &[Watch<'a>]) -> Self {
         let open_until = run.boundary().map_or(0, |_| u64::MAX);
         let long = |watch: &&Watch<'_>| {
             let end = watch.op.ret.unwrap_or(open_until);
@@ -263,7 +262,7 @@ pub(super) fn prompt<'a>(
                 "was not created within {waited}, during which {member} served other clients"
             );
             let found = Finding::new(title, Vec::new()).seen(end);
-            delivered.breaches.add(Property::Prompt, found);
+            delivered.breaches.add(properties::PROMPT, found);
         }
         return;
     }
@@ -328,7 +327,7 @@ pub(super) fn prompt<'a>(
                     .citing(fact.origin.source())
                     .of_revisions(&[revision])
                     .of_key(key);
-                delivered.breaches.add(Property::Prompt, found);
+                delivered.breaches.add(properties::PROMPT, found);
                 return;
             }
         }
@@ -352,12 +351,12 @@ pub(super) fn prompt<'a>(
             let is_working =
                 delivered.position.highest.is_some() && delivered.position.progress.is_none();
             let property = if !is_too_long(asked, known_events, reported) {
-                Property::Prompt
+                properties::PROMPT
             } else if is_working {
                 found.facts.general_kind = Some(Kind::new(FindingKind::Prompt));
-                Property::Progress
+                properties::PROGRESS
             } else {
-                Property::PromptProgress
+                properties::PROMPT_PROGRESS
             };
             delivered.breaches.add(property, found);
             return;

@@ -8,9 +8,9 @@ use super::{
     SECOND_NS, compaction_before, deletes, has_rejected_read, is_abandoned_read_txn,
     is_negative_grant, is_negative_watch, may_have_acted, rewritten,
 };
-use crate::history::{ProcessEventKind, Request, Response};
+use crate::history::{ProcessEventKind, Request};
 use crate::run::{Class, Op, Run};
-use crate::segments::{RECENT, Selection, first_and_last};
+use crate::run::{RECENT, Selection, first_and_last};
 use crate::state::accounts::Accounts;
 
 /// How many deletes are kept at whose revision the store was compacted, and how many at which it still may be.
@@ -27,10 +27,7 @@ pub(crate) fn select_preconditions<'a>(run: &Run<'a>, selection: &mut Selection<
     select_compacted(run, selection, |op| {
         op.class == Class::Ok && deletes(op.request)
     });
-    select_compacted(run, selection, |op| match (op.request, op.response()) {
-        (Request::Txn(txn), Some(Response::Txn(response))) => !rewritten(txn, response).is_empty(),
-        _ => false,
-    });
+    select_compacted(run, selection, |op| !rewritten(op).is_empty());
     select_interrupted_compactions(run, selection);
 }
 
@@ -46,7 +43,7 @@ fn select_compacted(run: &Run<'_>, selection: &mut Selection<'_>, test: fn(&Op<'
     selection.keep(pairs.concat());
     selection.keep_last(DELETES_MAX, test);
     // The harness compacts at the revision of the previous boundary.
-    let start = run.carryover().map(|earlier| earlier.start.revision);
+    let start = run.earlier.end.map(|end| end.revision);
     selection.keep_last(1, |op| op.revision() == start && test(op));
 }
 

@@ -17,14 +17,9 @@ pub(super) fn emptied(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     let mut done = Vec::from_iter(run.ops.iter().filter(|op| op.latest() < until));
     done.sort_by_key(|op| op.revision());
     let (mut keys, mut last) = (Keys::default(), None);
-    if let Some(earlier) = run.carryover() {
-        keys.0.extend(
-            earlier
-                .start
-                .keys
-                .iter()
-                .map(|kv| (kv.key.clone(), kv.lease)),
-        );
+    if let Some(end) = run.earlier.end {
+        keys.0
+            .extend(end.keys.iter().map(|kv| (kv.key.clone(), kv.lease)));
         let mut precedents = run.earlier.ops.iter().filter(|_| keys.0.is_empty());
         last = precedents.rfind(|op| op.response().is_some() && deletes(op.request));
     }

@@ -4,34 +4,79 @@ mod leases;
 mod past;
 mod writes;
 
+use hashbrown::HashSet;
+
+use super::OrderStep;
 use super::calls::{Calls, NEVER};
 use super::facts::Facts;
 use super::operation::{Operation, OperationId, Operations, Role};
 use super::revisions::Revisions;
-use crate::history::{Request, StartState};
+use crate::history::{Purpose, Request, Response, StartState};
 use crate::run::Run;
 pub(crate) use writes::payload;
 
 /// What the harness read at a boundary, besides the keys.
-pub(crate) struct BoundaryState {
+struct BoundaryState {
     /// When the read of the keys began.
-    pub read_at: u64,
+    read_at: u64,
     /// The leases that the same member listed afterwards, and its revision at that time.
-    pub leases: Option<(hashbrown::HashSet<i64>, i64)>,
+    leases: Option<(HashSet<i64>, i64)>,
 }
 
 /// A sealed segment's operations, with their indexes.
 struct Sealed<'a, 's> {
     run: &'s Run<'a>,
+    order: &'s [OrderStep],
     calls: Calls<'a>,
     operations: Operations<'a>,
     revisions: Revisions,
     facts: Facts<'a>,
 }
 
-/// Completes `next`, which has its time, revision and keys. Returns the writes that can still take effect.
-pub(crate) fn carry(
+/// The state at the end of a sealed segment, and the writes that can still take effect. `None` if the boundary's read of
+/// the keys is missing or was found wrong. `order` is the segment's linearization, if it has one.
+pub(crate) fn end_of_segment(
     run: &Run<'_>,
+    order: &[OrderStep],
+) -> Option<(StartState, Vec<OperationId>)> {
+    let boundary = run.boundary().filter(|_| run.recorded.is_whole())?;
+    let mut end = StartState::default();
+    (end.at, end.revision) = (boundary.at, boundary.revision?);
+    let reads = run.boundary_reads(Purpose::Boundary);
+    for &(asked, range, response) in &reads {
+        if run.left_out.contains(OperationId::Observation(asked.id)) {
+            return None;
+        }
+        end.keys.extend_from_slice(&response.kvs);
+        end.ranges.push(range.clone());
+    }
+    end.keys.sort_by(|a, b| a.key.cmp(&b.key));
+    end.keys.dedup_by(|a, b| a.key == b.key);
+    let read_at = reads.first()?.0.at;
+    let leases = listed_leases(run, read_at);
+    let writes = complete(run, order, &BoundaryState { read_at, leases }, &mut end);
+    Some((end, writes))
+}
+
+fn listed_leases(run: &Run<'_>, since: u64) -> Option<(HashSet<i64>, i64)> {
+    let mut requests = run
+        .asked_for(Purpose::Boundary)
+        .filter(|asked| asked.at >= since);
+    requests.find_map(|asked| match asked.outcome.response()? {
+        Response::Leases { header, leases } => {
+            let ids = leases
+                .iter()
+                .map(|id| u64::from_str_radix(id, 16).ok().map(u64::cast_signed));
+            Some((ids.collect::<Option<_>>()?, header.revision))
+        }
+        _ => None,
+    })
+}
+
+/// Completes `next`, which has its time, revision and keys. Returns the writes that can still take effect.
+fn complete(
+    run: &Run<'_>,
+    order: &[OrderStep],
     boundary: &BoundaryState,
     next: &mut StartState,
 ) -> Vec<OperationId> {
@@ -41,6 +86,7 @@ pub(crate) fn carry(
     let facts = Facts::of(&operations, |revision| revisions.is_gap(revision));
     let sealed = Sealed {
         run,
+        order,
         calls,
         operations,
         revisions,

@@ -109,7 +109,7 @@ impl<'a> Sealed<'a, '_> {
             .key_values()
             .map(|kv| (kv.key.clone(), kv.clone()))
             .collect();
-        let mut steps = self.run.order.iter().copied();
+        let mut steps = self.order.iter().copied();
         while store.revision() < last {
             store.forget_changes();
             let before = store.checkpoint();

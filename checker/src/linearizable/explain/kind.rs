@@ -9,9 +9,9 @@ use crate::history::{
     Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request, Response, SortOrder,
     SortTarget, TxnOp, TxnOpResponse,
 };
-use crate::known::FAILURE_BRANCH;
 use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, bounds};
+use crate::verdict::FAILURE_BRANCH;
 use crate::verdict::{FindingKind, Kind};
 
 impl Explainer<'_, '_> {

@@ -14,7 +14,6 @@ use crate::history::{
     Asked, Bytes, KeySpan, KeyValue, Modelled, ObservationRecord, Outcome, Page, Preload, Purpose,
     ReadError, ReplacedVersion, Response, StartState, StreamRecord as _,
 };
-use crate::segments::Carryover;
 
 /// The most memory that the values of modelled keys may take.
 const VALUE_BYTES_MAX: u64 = 2 << 30;
@@ -23,16 +22,19 @@ const VALUE_BYTES_MAX: u64 = 2 << 30;
 const CORRUPT_VALUE: &str = "(a changed value that was not recorded)";
 
 impl Recorded {
-    /// Joins the pages of reads, and restores the preloaded keys that the checks need. [`Recorded::read`] does this,
-    /// except for a later segment of a long run, which needs its `carryover` and adds keys to it.
-    pub fn expand_large_data(&mut self, carryover: Option<&mut Carryover>) {
+    /// Joins the pages of reads, and restores the preloaded keys that the checks need. A later segment of a long run needs
+    /// its `open` observations and its start state, and adds keys to both.
+    pub(crate) fn expand_after(
+        &mut self,
+        earlier: Option<(&mut [ObservationRecord], &mut StartState)>,
+    ) {
         let is_later = |record: &_| matches!(record, ObservationRecord::Continued { .. });
-        if carryover.is_none() && self.observations.list.iter().any(is_later) {
+        if earlier.is_none() && self.observations.list.iter().any(is_later) {
             return;
         }
-        let mut none = Carryover::default();
-        let carryover = carryover.unwrap_or(&mut none);
-        let mut records = carryover.observations.iter().chain(&self.observations.list);
+        let mut empty = StartState::default();
+        let (open, start) = earlier.unwrap_or((&mut [], &mut empty));
+        let mut records = open.iter().chain(&self.observations.list);
         let earlier = records.find_map(as_preload).cloned().unwrap_or_default();
         let mut projection = match Projection::of(&earlier, self) {
             Ok(projection) => projection,
@@ -41,10 +43,9 @@ impl Recorded {
                 return;
             }
         };
-        projection.refine(&earlier, &mut carryover.start);
+        projection.refine(&earlier, start);
         projection.join_pages(&mut self.observations.list);
-        let carried = carryover.observations.iter_mut();
-        for record in carried.chain(&mut self.observations.list) {
+        for record in open.iter_mut().chain(&mut self.observations.list) {
             match record {
                 ObservationRecord::Asked(asked) => projection.expand_batch(asked),
                 ObservationRecord::Preload(preload) => preload.clone_from(&projection.preload),

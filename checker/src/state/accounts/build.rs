@@ -7,7 +7,6 @@ use super::Truth::{self, Maybe, No, Yes};
 use super::{Accounts, AuthError, CarriedAccounts, Fact, Password, Permission, Role, User};
 use crate::history::{Access, AuthRequest, Bytes, Request};
 use crate::run::{Class, Op, Run};
-use crate::state::counters::replacements;
 use crate::state::{Change, Register, Window};
 
 type Changes<T = Truth> = Vec<Change<T>>;
@@ -45,7 +44,7 @@ impl<'a> Accounts<'a> {
         changes.sort_by_key(|(op, _)| op.call);
         let span = |bounds: &[u64]| (bounds[0], bounds.get(1).copied().unwrap_or(u64::MAX));
         let mut builder = Builder {
-            rollbacks: replacements(run).chunks(2).map(span).collect(),
+            rollbacks: run.replacements().chunks(2).map(span).collect(),
             ..Builder::default()
         };
         for (op, change) in &changes {

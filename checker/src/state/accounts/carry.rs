@@ -5,10 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::build::may_take_effect;
 use super::{Accounts, Fact, Role};
 use crate::history::{AuthRequest, Request};
+use crate::run::Selection;
 use crate::run::{Class, Op, OperationId, Run};
-use crate::segments::Selection;
 use crate::state::Window;
-use crate::state::counters::replacements;
 use crate::verdict::{FindingKind, Judgement};
 
 /// With more distinct changes of unknown outcome than this, the accounts count as unknown.
@@ -26,10 +25,8 @@ pub(crate) struct CarriedAccounts {
 
 impl CarriedAccounts {
     pub(super) fn of(run: &Run<'_>) -> Self {
-        let mut carried = run
-            .precedents()
-            .map_or_else(Self::default, |earlier| earlier.accounts);
-        let replaced = replacements(run).pop();
+        let mut carried = run.carried::<Self>().copied().unwrap_or_default();
+        let replaced = run.replacements().pop();
         // A backup may hold a forgotten state.
         if replaced.is_some() && carried.known_from > 0 {
             carried.known_from = u64::MAX;

@@ -10,7 +10,7 @@ use crate::history::{
     ErrorOrigin, Outcome, Request, Response, ResponseHeader, StartState, is_default,
 };
 use crate::run::{Class, Op, Run};
-use crate::segments::{KeptOp, keep_last};
+use crate::run::{KeptOp, keep_last};
 use crate::state::Window;
 
 /// How many expired or revoked leases are kept.
@@ -151,8 +151,7 @@ impl KeptLeases {
             leases: BTreeMap::new(),
             forgotten_until: 0,
         };
-        run.carryover()
-            .map_or(&NONE, |earlier| &earlier.leases.kept)
+        run.carried().unwrap_or(&NONE)
     }
 
     /// The leases with which the segment after `run` starts.

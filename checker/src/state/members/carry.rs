@@ -5,14 +5,14 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 use super::{Draft, MemberState, Members, Presence, may_apply};
-use crate::history::MemberInfo;
+use crate::history::{MemberInfo, Request};
 use crate::run::{Class, Run};
-use crate::segments::{REMEMBERED, Selection};
+use crate::run::{REMEMBERED, Selection};
 use crate::state::epochs::Epoch;
 use crate::state::leaders::Leaders;
 use crate::state::{Change, Window};
 
-/// How many distinct membership changes with an unknown outcome are kept. The oldest are dropped first.
+/// How many distinct membership changes with an unknown outcome are kept.
 const PENDING_MAX: usize = 1000;
 
 /// The completed changes of present and recently removed members. Unresolved requests are kept as precedents.
@@ -36,11 +36,17 @@ struct CarriedMember {
 impl CarriedMembers {
     /// The members from earlier segments, if `epoch` began in one of them.
     pub(super) fn of<'a>(run: &Run<'a>, epoch: &Epoch) -> Option<&'a Self> {
-        let earlier = run.precedents()?;
-        earlier
-            .members
-            .as_ref()
-            .filter(|_| earlier.epoch_start == Some(epoch.start()))
+        run.carried()
+            .filter(|_| run.earlier.epoch_start == Some(epoch.start()))
+    }
+
+    /// Whether the changes with an unknown outcome are few enough to be kept. If not, later lists are not judged.
+    pub(crate) fn can_keep(selection: &Selection<'_>) -> bool {
+        let changes = selection
+            .ops
+            .iter()
+            .filter(|op| op.class == Class::Unknown && matches!(op.request, Request::Cluster(_)));
+        selection.without_retries(changes.map(|op| op.id)).len() <= PENDING_MAX
     }
 
     pub(crate) fn after(
@@ -78,9 +84,9 @@ impl CarriedMembers {
                 selection.keep(update.map(|(op, _)| op.id));
             }
         }
-        let sources = selection.without_retries(sources).into_iter().rev();
+        let sources = selection.without_retries(sources).into_iter();
         let pending = sources.filter(|op| op.class == Class::Unknown);
-        selection.keep(pending.take(PENDING_MAX).map(|op| op.id));
+        selection.keep(pending.map(|op| op.id));
         let members = kept
             .into_iter()
             .map(|(id, member)| CarriedMember::of(*id, member, window.from));

@@ -415,7 +415,16 @@ impl Script {
             let (name, _) = found.title.split_once(": ").unwrap();
             name
         });
-        assert_eq!(names.collect::<Vec<_>>(), properties, "{report:#?}");
+        // Skipped puts, skipped deletes and invented events are separate findings of one property.
+        let mut names = Vec::from_iter(names.zip(&report.findings));
+        names.dedup_by(|(name, found), (other, first)| {
+            name == other && found.facts.missing != first.facts.missing
+        });
+        assert_eq!(
+            Vec::from_iter(names.into_iter().map(|(name, _)| name)),
+            properties,
+            "{report:#?}"
+        );
         for found in &report.findings {
             assert!(!found.operations.is_empty() && found.at.is_some());
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{EventIndex, Fact, Origin};
 use crate::history::{Bytes, Event, EventKind, KeyValue, StartState};
-use crate::segments::keep_last;
+use crate::run::keep_last;
 
 /// The number of events that are kept if no watch lags further behind.
 const EVENTS_MIN: usize = 4_096;

@@ -31,11 +31,15 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
             };
             // The limit describes etcd. The embedded store's imitation of a bug can lose more.
             let loses_max = bug.loses_max.filter(|_| state != PLANTED);
-            let shows = if bug.severity == Severity::Minor {
+            let mut shows = if bug.severity == Severity::Minor {
                 bug.shows.iter().map(Signature::for_minor_bug).collect()
             } else {
                 bug.shows.clone()
             };
+            shows.extend(bug.causes.iter().map(|signature| Signature {
+                is_consequence: true,
+                ..signature.clone()
+            }));
             Some(KnownBug {
                 name: bug.name(),
                 title: bug.title.clone(),

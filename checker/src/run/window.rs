@@ -2,9 +2,8 @@
 
 use hashbrown::HashMap;
 
+use super::{Op, OperationId, Run, Selection};
 use crate::history::Request;
-use crate::run::{Op, OperationId, Run};
-use crate::segments::Selection;
 
 /// A request saw every change that completed before `from`, and none that began after `until`.
 #[derive(Clone, Copy, Debug)]

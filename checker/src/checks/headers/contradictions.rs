@@ -1,56 +1,17 @@
-//! Groups the check's findings by field, and reports counters that decrease.
+//! Describes responses that contradict themselves or each other.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use hashbrown::HashSet;
-
-use crate::checks::findings::Findings;
+use crate::checks::findings::{Findings, Rule};
 use crate::history::words::{self, Detail, timestamp};
-use crate::run::{Op, OperationId, Run};
+use crate::run::Op;
 use crate::state::counters::{HighWater, Reading};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::Finding;
 
-/// A rule about one field of a response.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rule {
-    kind: FindingKind,
-    field: &'static str,
-    text: &'static str,
-}
-
-impl Rule {
-    pub(super) const fn new(kind: FindingKind, field: &'static str, text: &'static str) -> Self {
-        Self { kind, field, text }
-    }
-}
-
-/// One finding for each violated rule, with the number of repetitions.
-pub(super) struct Violations {
-    by_rule: BTreeMap<Rule, Finding>,
-    /// Responses of earlier segments, which are only evidence.
-    judged: HashSet<OperationId>,
-}
-
-impl Violations {
-    pub(super) fn new(run: &Run<'_>) -> Self {
-        Self {
-            by_rule: BTreeMap::new(),
-            judged: run.earlier.judged.clone(),
-        }
-    }
-
-    fn add(&mut self, rule: Rule, op: &Op<'_>, finding: impl FnOnce() -> Finding) {
-        if self.judged.contains(&op.id) {
-            return;
-        }
-        let entry = self.by_rule.entry(rule).and_modify(|first| first.more += 1);
-        entry.or_insert_with(|| finding().by_rule(rule.text));
-    }
-
+impl Findings {
     /// Reports a response that is wrong in itself. `claim` continues the sentence "m1 reported".
     pub(super) fn wrong(&mut self, rule: Rule, op: &Op<'_>, at: u64, claim: impl Display) {
-        self.add(rule, op, || {
+        self.add_response(rule, op, || {
             Finding::new(
                 format!("{} reported {claim}", op.member),
                 vec![describe(op, at, claim)],
@@ -68,7 +29,7 @@ impl Violations {
         pair: [&Reading<'_>; 2],
         claims: impl FnOnce() -> [String; 2],
     ) {
-        self.add(rule, pair[1].op, || {
+        self.add_response(rule, pair[1].op, || {
             let ([first, second], [before, after]) = (pair, claims());
             let lines = vec![
                 describe(first.op, first.at, &before),
@@ -110,12 +71,6 @@ impl Violations {
                     ]
                 });
             }
-        }
-    }
-
-    pub(super) fn add_to(self, findings: &mut Findings) {
-        for (rule, finding) in self.by_rule {
-            findings.add_field_violation(rule.kind, rule.field, finding);
         }
     }
 }

@@ -72,7 +72,7 @@ pub(super) fn contradictions<'a>(
     domains: &MaybeWrites,
     out: &mut LeftOut,
 ) -> Vec<Finding> {
-    let mut statics = DirectChecks {
+    let mut contradictions = DirectChecks {
         explainer: *explainer,
         tolerance,
         found: Vec::new(),
@@ -80,25 +80,25 @@ pub(super) fn contradictions<'a>(
         blamed: vec![false; explainer.operations.all.len()],
         writes: Vec::new(),
     };
-    statics.start_conflicts();
-    statics.first_revision();
-    statics.duplicates();
-    statics.inversions_of_writes();
-    statics.reads_against_writes();
-    statics.reads_against_reads();
-    statics.values();
-    statics.lost_writes();
+    contradictions.start_conflicts();
+    contradictions.first_revision();
+    contradictions.duplicates();
+    contradictions.inversions_of_writes();
+    contradictions.reads_against_writes();
+    contradictions.reads_against_reads();
+    contradictions.values();
+    contradictions.lost_writes();
     if tolerance.declared.may_skip_any() {
-        statics.lost_indeterminate_writes();
+        contradictions.lost_indeterminate_writes();
     }
-    statics.pins();
-    statics.stray_revisions();
-    if statics.found.is_empty() {
-        statics.phantom(domains);
+    contradictions.pins();
+    contradictions.stray_revisions();
+    if contradictions.found.is_empty() {
+        contradictions.phantom(domains);
     }
     let DirectChecks {
         found, out, writes, ..
-    } = statics;
+    } = contradictions;
     if !writes.is_empty() {
         out.misordered_writes(explainer.operations, &writes, explainer.revisions.last);
     }

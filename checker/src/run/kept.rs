@@ -1,9 +1,10 @@
-//! Completed requests that one check keeps as evidence for later segments. They are not judged again.
+//! Requests that own their data, so that they can be stored for a later segment.
 
+use hashbrown::HashSet;
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Invoke, Outcome, Purpose, Record, Request, Return};
-use crate::run::{Class, Op, OperationId, Run, class_of};
+use super::{Class, Op, OperationId, Paired, Run, class_of};
+use crate::history::{Invoke, ObservationRecord, Outcome, Purpose, Record, Request, Return};
 
 /// An [`Op`] that owns its data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -77,16 +78,37 @@ impl Run<'_> {
         let is_absent = |kept: &Op<'_>| self.op(kept.id).is_none_or(|op| op.call != kept.call);
         kept.into_iter().map(KeptOp::op).filter(is_absent).collect()
     }
-
-    /// Whether a request returned before this segment began.
-    pub(crate) fn returned_earlier(&self, op: &Op<'_>) -> bool {
-        self.carryover()
-            .zip(op.ret)
-            .is_some_and(|(earlier, ret)| ret <= earlier.start.at)
-    }
 }
 
-/// Removes all but the last `count` elements, and returns the removed ones.
-pub(crate) fn keep_last<T>(list: &mut Vec<T>, count: usize) -> Vec<T> {
-    list.drain(..list.len().saturating_sub(count)).collect()
+/// The records of some unary requests.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Requests {
+    pub(crate) history: Vec<Record>,
+    pub(crate) observations: Vec<ObservationRecord>,
+}
+
+impl Requests {
+    pub(crate) fn ops(&self) -> Vec<Op<'_>> {
+        Paired::of(&self.history, &self.observations).ops
+    }
+
+    /// Adds the records of the requests in `ids`.
+    pub(crate) fn copy(
+        &mut self,
+        history: &[Record],
+        observations: &[ObservationRecord],
+        ids: &HashSet<OperationId>,
+    ) {
+        let history = history.iter().filter(|record| match record {
+            Record::Invoke(invoke) => ids.contains(&OperationId::History(invoke.id)),
+            Record::Return(end) => ids.contains(&OperationId::History(end.id)),
+            _ => false,
+        });
+        self.history.extend(history.cloned());
+        let observations = observations.iter().filter(|record| match record {
+            ObservationRecord::Asked(asked) => ids.contains(&OperationId::Observation(asked.id)),
+            _ => false,
+        });
+        self.observations.extend(observations.cloned());
+    }
 }

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{revisions, terms};
 use crate::history::{MaintenanceRequest, Request};
 use crate::run::{Class, Run};
-use crate::segments::{REMEMBERED, Selection};
-use crate::state::counters::{Epoch, Reading};
+use crate::run::{REMEMBERED, Selection};
+use crate::state::counters::{RaftLog, Reading};
 
 /// The `serializable` check also relies on the first.
 const COUNTERS: [fn(&Reading<'_>) -> Option<u64>; 5] = [
@@ -16,21 +15,22 @@ const COUNTERS: [fn(&Reading<'_>) -> Option<u64>; 5] = [
             .revision
             .try_into()
             .ok()
-            .filter(|_| revisions::is_of_keys(reading))
+            .filter(|_| reading.is_of_keys())
     },
     |reading| {
-        revisions::revision(reading)?
+        reading
+            .revision()?
             .try_into()
             .ok()
-            .filter(|_| !revisions::is_of_keys(reading))
+            .filter(|_| !reading.is_of_keys())
     },
-    terms::last_term,
+    |reading| reading.last_term(),
     |reading| Some(reading.status()?.raft_index),
     |reading| Some(reading.status()?.raft_applied_index),
 ];
 
 pub(crate) fn select_counters(run: &Run<'_>, selection: &mut Selection<'_>) {
-    let (epochs, _) = Epoch::all(run);
+    let (epochs, _) = RaftLog::all(run);
     let processes = epochs.last().into_iter().flat_map(|epoch| &epoch.processes);
     let newest = BTreeMap::from_iter(
         processes.filter_map(|process| Some((process.readings.first()?.op.member, process))),
@@ -42,7 +42,7 @@ pub(crate) fn select_counters(run: &Run<'_>, selection: &mut Selection<'_>) {
         .filter_map(|member| newest.get(member))
     {
         let responses = Vec::from_iter(process.readings.iter().filter(|reading| {
-            reading.op.revision().is_some() && !run.left_out.contains(reading.op.id)
+            reading.op.revision().is_some() && !run.left_out.doubts(reading.op.id)
         }));
         for counter in COUNTERS {
             let highest = responses.iter().max_by_key(|reading| counter(reading));

@@ -1,10 +1,11 @@
-//! Finds watch messages that belong to no open watch: those after a cancellation, and those for an unknown watch ID.
+//! Every message is addressed to an open watch: none follows a cancellation, or has an unknown watch ID.
 //!
 //! The recorder files a message for an unknown ID under the first watch of its stream.
 
-use super::breaches::{Property, Violations};
 use super::carried::WatchState;
 use super::messages::at_message;
+use super::properties::{self};
+use crate::checks::findings::Findings;
 use crate::history::words::{count, timestamp};
 use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
@@ -15,14 +16,14 @@ pub(super) const BROADCAST_ID: i64 = -1;
 
 /// Removes the stray messages from a watch: those after its cancellation, and those for another watch ID. Returns the
 /// watch without them, and the violations that they prove.
-pub(super) fn separate<'a>(watch: &Watch<'a>, earlier: &WatchState) -> (Watch<'a>, Violations) {
+pub(super) fn separate<'a>(watch: &Watch<'a>, earlier: &WatchState) -> (Watch<'a>, Findings) {
     let mut responses = watch.messages.iter().map(|message| &message.response);
     // Histories from other tools have no creation responses.
     let created_id = responses
         .find(|response| response.created)
         .map(|response| response.watch_id);
     let own_id = earlier.watch_id.or(created_id);
-    let mut breaches = Violations::default();
+    let mut breaches = Findings::default();
     let mut messages = Vec::with_capacity(watch.messages.len());
     let mut is_created = own_id.is_none() || earlier.watch_id.is_some();
     let mut cancellation = earlier.cancellation();
@@ -36,7 +37,7 @@ pub(super) fn separate<'a>(watch: &Watch<'a>, earlier: &WatchState) -> (Watch<'a
             is_broadcast || is_own && is_created
         };
         if !is_known {
-            breaches.add(Property::UnknownWatch, unknown_watch(message));
+            breaches.add(properties::UNKNOWN_WATCH, unknown_watch(message));
         } else if let Some(previous) = cancellation {
             if !is_broadcast {
                 judge_after_cancellation(previous, message, &mut breaches);
@@ -59,22 +60,22 @@ pub(super) fn separate<'a>(watch: &Watch<'a>, earlier: &WatchState) -> (Watch<'a
 fn judge_after_cancellation(
     cancellation: &WatchDelivery,
     message: &WatchDelivery,
-    breaches: &mut Violations,
+    breaches: &mut Findings,
 ) {
     let is_compacted = |message: &WatchDelivery| message.response.compact_revision != 0;
     let (property, title) = match (is_compacted(cancellation), is_compacted(message)) {
         _ if !message.response.canceled || !message.response.events.is_empty() => {
             let what = describe(&message.response);
             let title = format!("received {what} after its cancellation");
-            (Property::AfterCancel, title)
+            (properties::AFTER_CANCEL, title)
         }
         // etcd keeps a compacted watch until the client cancels it, and confirms that request.
         (true, false) => return,
         (true, true) => (
-            Property::CompactedTwice,
+            properties::COMPACTED_TWICE,
             "was canceled as compacted more than once".to_owned(),
         ),
-        (false, _) => (Property::CanceledTwice, "was canceled twice".to_owned()),
+        (false, _) => (properties::CANCELED_TWICE, "was canceled twice".to_owned()),
     };
     let times = format!(
         "The cancellation arrived at {}, this message at {}.",

@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use hashbrown::{HashMap, HashSet};
 use serde::{Deserialize, Serialize};
 
-use super::breaches::Property;
 use super::delivered::Deliveries;
 use super::known_events::{EventIndex, Origin};
+use super::properties::{self};
 use super::{CarriedWatches, first_past};
-use crate::checks::in_range;
 use crate::history::{Bytes, EventKind, KeyValue, RangeRequest, Request, Response};
+use crate::model::in_range;
 use crate::run::{Class, Op, OptionalRule, Run, Watch};
-use crate::verdict::Finding;
+use crate::verdict::{Assumption, Finding};
 
 /// A put after which the key may have been deleted without a known event.
 struct OpenPut<'a> {
@@ -86,7 +86,11 @@ pub(super) struct VanishedKeys<'a>(Vec<VanishedKey<'a>>);
 
 impl<'a> VanishedKeys<'a> {
     /// `known_events` must include the events of all watches.
-    pub(super) fn of(run: &Run<'a>, known_events: &EventIndex<'a>) -> Self {
+    pub(super) fn of(
+        run: &Run<'a>,
+        earlier: &'a CarriedWatches,
+        known_events: &EventIndex<'a>,
+    ) -> Self {
         let mut puts = open_puts(known_events);
         apply_absences(run, &mut puts);
         if run.applies(OptionalRule::RevokedKeys) {
@@ -121,7 +125,7 @@ impl<'a> VanishedKeys<'a> {
                 last,
             })
         }));
-        let earlier = CarriedWatches::before(run).unseen_deletes.iter();
+        let earlier = earlier.unseen_deletes.iter();
         keys.extend(earlier.filter_map(|delete| delete.restore(known_events)));
         keys.sort_by_key(|key| (key.put.key, key.put.revision, key.last));
         keys.dedup_by_key(|key| (key.put.key, key.put.revision));
@@ -150,7 +154,7 @@ impl<'a> VanishedKeys<'a> {
     ) {
         let request = watch.request;
         // A watch that is already known to have skipped events needs no further evidence.
-        let is_judged = !request.filter_delete && delivered.breaches.is_empty();
+        let is_judged = !request.filter_delete && !delivered.breaches.has_wrong_events();
         let Some((low, high)) = delivered
             .judged_revisions(known_events)
             .filter(|_| is_judged)
@@ -165,15 +169,16 @@ impl<'a> VanishedKeys<'a> {
         for key in missed {
             let (property, (past, at)) = match first_past(&delivered.event_steps, key.last) {
                 (0, _) => (
-                    Property::Bookmarkable,
+                    properties::BOOKMARKABLE,
                     first_past(&delivered.progress_steps, key.last),
                 ),
-                step if key.first == request.start_revision => (Property::Resumable, step),
-                step => (Property::Reliable, step),
+                step if key.first == request.start_revision => (properties::RESUMABLE, step),
+                step => (properties::RELIABLE, step),
             };
-            delivered
-                .breaches
-                .add(property, key.describe(past).seen(at));
+            delivered.breaches.add(
+                property.assuming(Assumption::IntactData),
+                key.describe(past).seen(at),
+            );
         }
     }
 }
