@@ -13,6 +13,7 @@ mod serve;
 mod server;
 mod size_limits;
 mod stranger;
+mod structure;
 mod symbols;
 #[path = "../../reports/tests/synthetic/mod.rs"]
 mod synthetic;

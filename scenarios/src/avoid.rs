@@ -122,13 +122,12 @@ impl Plan {
 
     /// Whether a member may fall so far behind that the leader sends it a snapshot.
     fn may_send_snapshots(&self) -> bool {
-        let mut flags = self.cluster.flags.iter();
         let falls_behind = |step: &Step| {
             let event = step.when.as_ref().map(|when| &when.event);
             matches!(event, Some(Event::NeedsSnapshot { .. }))
                 || matches!(step.action, Action::MemberAdd { .. } | Action::Puts { .. })
         };
-        flags.any(|flag| flag.contains("snapshot-catchup-entries"))
+        self.cluster.parsed_flags().has("snapshot-catchup-entries")
             || !self.rounds.is_empty()
             || self.steps.iter().any(falls_behind)
     }

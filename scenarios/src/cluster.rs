@@ -185,6 +185,17 @@ pub(crate) fn members(members: u32) -> Result<(), String> {
 pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD_UNSUPPORTED_ARCH"];
 
 impl ClusterPlan {
+    pub fn parsed_flags(&self) -> api::flags::Flags<'_> {
+        api::flags::Flags::parse(&self.flags)
+    }
+
+    /// The backend quota that the flags set. `None` if it is 0 (the default) or negative (no quota).
+    pub fn quota(&self) -> Option<i64> {
+        self.parsed_flags()
+            .number("quota-backend-bytes")
+            .filter(|quota| *quota > 0)
+    }
+
     /// Whether a variable stands for a flag of etcd. Only plans of old releases of gauntlet have such variables.
     pub fn has_flag_variables(&self) -> bool {
         let mut names = self.env.iter().filter_map(|entry| entry.split('=').next());

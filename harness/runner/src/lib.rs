@@ -2,10 +2,12 @@
 //!
 //! Each module uses only those before it:
 //!
-//! * [`system`] is the terminal, signals and output files;
+//! * [`system`] is the terminal, signals and output files, and `log_lines` the format of members' logs;
+//! * [`judging`] checks a run directory and writes its report, without a cluster;
 //! * [`cluster`] starts and stops members, and [`subject`] finds the store that they run;
-//! * [`workload`] sends requests, [`survey`] records values for exact comparison, and [`nemesis`] injects faults;
-//! * [`run`] takes one plan through all of its phases, and writes the verdict and the report;
+//! * [`workload`] sends requests, and [`survey`] records values for exact comparison;
+//! * `sealer` ends the segments of a long run, and [`nemesis`] injects faults;
+//! * [`run`] takes one plan through all of its phases;
 //! * [`tap`] records a run whose clients are the user's programs;
 //! * [`campaign`] schedules many runs, for the commands that repeat or compare them.
 //!
@@ -16,8 +18,11 @@
 
 pub mod campaign;
 pub mod cluster;
+pub mod judging;
+mod log_lines;
 pub mod nemesis;
 pub mod run;
+mod sealer;
 pub mod subject;
 pub mod survey;
 pub mod system;

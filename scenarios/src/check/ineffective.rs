@@ -10,9 +10,6 @@ use crate::error::At;
 use crate::plan::Plan;
 use crate::steps::{Action, Step, Target};
 
-/// The spellings of the flag that limits the number of learners.
-const MAX_LEARNERS: [&str; 2] = ["--max-learners=", "--experimental-max-learners="];
-
 pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
     let members = (1..=plan.cluster.members).map(|number| format!("m{number}"));
     let mut simulation = Simulation {
@@ -41,12 +38,10 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
 }
 
 fn learners_max(plan: &Plan) -> usize {
-    let given = plan.cluster.flags.iter().rev();
-    let mut given = given.filter_map(|flag| {
-        let mut names = MAX_LEARNERS.iter();
-        names.find_map(|name| flag.strip_prefix(name))
-    });
-    given.next().and_then(|most| most.parse().ok()).unwrap_or(1)
+    plan.cluster
+        .parsed_flags()
+        .number("max-learners")
+        .unwrap_or(1)
 }
 
 /// Whether this step may cause a member process to start. That includes steps that stop a member, because stopped

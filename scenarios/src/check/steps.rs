@@ -274,8 +274,8 @@ impl<'p> StepValidator<'p> {
             Action::Expect(expect) => expect.validate()?,
             Action::TokenLifetime { .. } => {
                 self.needs_auth()?;
-                let mut flags = self.plan.cluster.flags.iter();
-                if flags.any(|flag| flag.starts_with("--auth-token=jwt")) {
+                let tokens = self.plan.cluster.parsed_flags().get("auth-token");
+                if tokens.is_some_and(|tokens| tokens.starts_with("jwt")) {
                     return Err("this needs simple tokens; remove --auth-token".into());
                 }
                 if !matches!(self.plan.auth_token_ttl(), Some(1..)) {

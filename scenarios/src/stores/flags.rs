@@ -202,8 +202,7 @@ pub fn name(flag: &str) -> &str {
 impl Plan {
     /// The TTL of simple auth tokens in seconds, if the scenario sets it.
     pub fn auth_token_ttl(&self) -> Option<u32> {
-        let mut flags = self.cluster.flags.iter().rev();
-        flags.find_map(|flag| flag.strip_prefix("--auth-token-ttl=")?.parse().ok())
+        self.cluster.parsed_flags().number("auth-token-ttl")
     }
 
     /// Records that members of this store run without a flag of the scenario.

@@ -127,11 +127,8 @@ impl<'a> LiveSession<'a> {
             evidence: Vec::new(),
             mode,
             is_mixed: sequence.setup.mixed.is_some(),
-            compacts_by_itself: sequence
-                .setup
-                .flags
-                .iter()
-                .any(|flag| flag.contains("auto-compaction")),
+            compacts_by_itself: api::flags::Flags::parse(&sequence.setup.flags)
+                .compacts_automatically(),
         })
     }
 

@@ -1,6 +1,5 @@
 //! Runs scenarios against stores in parallel, and passes each outcome to the caller as soon as its run finishes.
 
-pub(crate) mod capacity;
 pub mod coverage;
 pub mod exit_code;
 pub mod journal;
@@ -29,7 +28,6 @@ use scenarios::stores::{Feature, Without};
 use scenarios::{Comparison, Overrides, Scenario};
 use serde::{Deserialize, Serialize};
 
-use crate::campaign::capacity::{Capacity, SAMPLE};
 use crate::campaign::exit_code::exit_of;
 use crate::campaign::planting::plant;
 use crate::cluster::environment::Topology;
@@ -40,6 +38,7 @@ use crate::run::{
     Interrupted, RunOptions, RunSummary, capabilities, footprint, run as run_plan, run_unreported,
 };
 use crate::subject::{self, Subject};
+use crate::system::capacity::{Capacity, SAMPLE};
 use crate::system::console::{causes, errln};
 use crate::system::signals;
 use crate::system::usage::usage;
@@ -266,7 +265,7 @@ impl PreparedRun {
     }
 
     /// Like [`run`](Self::run), but writes only the verdict and the measurements. If the run is kept,
-    /// [`judge_and_write`](crate::run::judging::judge_and_write) adds its report.
+    /// [`judge_and_write`](crate::judging::judge_and_write) adds its report.
     pub fn run_unreported(&self, progress: &Progress) -> anyhow::Result<Outcome> {
         self.complete(
             run_unreported(&self.plan, &self.options, progress),

@@ -8,7 +8,7 @@ use std::path::Path;
 use checker::history::LogLine;
 use install::failure_cause::{UsageText, failure_cause};
 
-use crate::cluster::{log_time, open_log};
+use crate::log_lines::{RACE, is_fatal, open_log, time as log_time, zone_of};
 
 const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -18,9 +18,6 @@ const FLAG_ERROR_LINES: usize = 20;
 /// Maximum number of fatal lines kept per process, and per member.
 const FATAL_LINES_MAX: usize = 20;
 const ALL_FATAL_LINES_MAX: usize = 200;
-
-/// The first line of a report by Go's race detector.
-const RACE: &str = "WARNING: DATA RACE";
 
 pub struct LogTail {
     file: File,
@@ -65,20 +62,6 @@ impl LogTail {
         self.each_line(|line| found |= line.contains(text))?;
         Ok(found)
     }
-}
-
-/// Whether a log line reports a fatal error, a panic or a data race. Recognises both of etcd's loggers and the Go
-/// runtime: `"level":"fatal"`, `F | …`, `panic: …`, `fatal error: …`.
-pub(crate) fn is_fatal(line: &str) -> bool {
-    line.starts_with("panic:")
-        || line.starts_with("fatal error:")
-        || line.starts_with(RACE)
-        || line.contains(r#""level":"fatal""#)
-        || line.contains(r#""level":"panic""#)
-        || line.contains(r#""level":"dpanic""#)
-        || line
-            .get(20..)
-            .is_some_and(|rest| rest.contains(" F | ") || rest.contains(" C | "))
 }
 
 /// A byte offset in a log, and a time before which no later line was logged.
@@ -160,13 +143,6 @@ pub(super) fn fatal_lines(
         }
     }
     Ok((found, at))
-}
-
-/// Estimates the local time zone's offset, rounded to 15 minutes, from a timestamp `local` logged just after `start`.
-pub(crate) fn zone_of(local: u64, start: u64) -> i64 {
-    const QUARTER_NS: i64 = 900_000_000_000;
-    let ahead = i64::try_from(i128::from(local) - i128::from(start)).unwrap_or(0);
-    (ahead + QUARTER_NS / 2).div_euclid(QUARTER_NS) * QUARTER_NS
 }
 
 /// At most `max` lines from the end of a process's log, which starts at `from`. They start at the last fatal line, if

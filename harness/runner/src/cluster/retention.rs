@@ -4,17 +4,17 @@
 //! a hole, which is removed once the members have stopped.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};
+use std::io::{self, Seek as _};
 use std::path::Path;
 
 use anyhow::Context as _;
 use nix::fcntl::{FallocateFlags, fallocate};
-use nix::unistd::{Whence, lseek};
 use scenarios::plan::{Action, Condition, Event, Plan, Step};
 
 use super::member::{Life, Member};
 use super::{Cluster, MEMBERS_DIR, SERVICES_DIR};
-use crate::run::judging::TEST_SCENARIO;
+use crate::judging::TEST_SCENARIO;
+use crate::log_lines::open_log;
 
 /// Members purge their files if the traffic is planned to last longer than this.
 const KEEP_ALL_MS_MAX: u64 = 120_000;
@@ -112,25 +112,6 @@ fn discard_start(log: &Path, end: u64) -> io::Result<()> {
     let file = File::options().write(true).open(log)?;
     let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
     Ok(fallocate(&file, hole, 0, end.cast_signed())?)
-}
-
-/// Opens a log at the offset `from` or, if that part was discarded, at the oldest remaining line.
-pub(crate) fn open_log(log: &Path, from: u64) -> io::Result<File> {
-    let mut file = File::open(log)?;
-    let data = lseek(&file, from.cast_signed(), Whence::SeekData).map_or(from, i64::cast_unsigned);
-    file.seek(SeekFrom::Start(data))?;
-    let (mut reader, mut start) = (BufReader::new(&file), data);
-    while let zeros @ 1.. = reader
-        .fill_buf()?
-        .iter()
-        .take_while(|byte| **byte == 0)
-        .count()
-    {
-        reader.consume(zeros);
-        start += zeros as u64;
-    }
-    file.seek(SeekFrom::Start(start))?;
-    Ok(file)
 }
 
 /// Removes the holes from the logs of a run whose processes have stopped.

@@ -10,7 +10,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::Nemesis;
 use super::walk::Walk;
-use crate::run::segments::{Moment, Sealer};
+use crate::sealer::{Moment, Sealer};
 use crate::workload::traffic::Cleanup;
 use crate::workload::wind_down;
 

@@ -8,8 +8,8 @@ use scenarios::stores::Without;
 
 use super::Tally;
 use crate::cluster::Cluster;
-use crate::run::run_dir::write_whole;
 use crate::subject::fit_topology;
+use crate::system::output::write_own;
 use crate::workload::traffic::ClientPool;
 
 /// Rounds are generated one at a time, until the plan has this many generated steps. From then on it grows by an eighth
@@ -95,6 +95,6 @@ impl Schedule {
 
     fn store(&self) -> anyhow::Result<()> {
         let path = self.cluster.options().dir.join("plan.toml");
-        write_whole(&path, self.plan.to_toml().as_bytes())
+        write_own(&path, self.plan.to_toml().as_bytes())
     }
 }

@@ -15,7 +15,7 @@ use checker::history::{is_tar, open, open_lines};
 use failpoints::process::Temporary;
 use tempfile::TempDir;
 
-use crate::run::segments;
+use crate::judging::sealed as segments;
 use crate::system::usage::usage;
 
 /// The disk space that a file or directory takes besides its content. Counting it limits their number.

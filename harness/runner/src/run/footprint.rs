@@ -6,8 +6,8 @@ use checker::history::Preload;
 use scenarios::plan::{Action, Plan, StoreKind};
 
 use super::MEMBER_BYTES;
-use crate::campaign::capacity::available_memory;
-use crate::workload::preload::{ENTRY_OVERHEAD, flag_value, layout};
+use crate::system::capacity::available_memory;
+use crate::workload::preload::{ENTRY_OVERHEAD, layout};
 
 /// etcd's default `--quota-backend-bytes`.
 const DEFAULT_QUOTA: u64 = 2 << 30;
@@ -75,7 +75,11 @@ fn shortages_in(plan: &Plan, room: &Room) -> Vec<String> {
 }
 
 fn quota(plan: &Plan) -> Option<u64> {
-    let quota = match flag_value::<i64>(plan, "--quota-backend-bytes") {
+    let quota = match plan
+        .cluster
+        .parsed_flags()
+        .number::<i64>("quota-backend-bytes")
+    {
         None | Some(0) => DEFAULT_QUOTA,
         Some(bytes) => u64::try_from(bytes).ok()?,
     };

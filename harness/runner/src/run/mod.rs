@@ -4,12 +4,14 @@
 pub mod archive;
 pub mod capabilities;
 pub(crate) mod footprint;
-pub mod judging;
-pub mod measurements;
 mod phases;
 pub mod progress;
 pub mod run_dir;
-pub mod segments;
+
+/// The files of a long run's sealed segments.
+pub mod segments {
+    pub use crate::judging::sealed::{SEGMENTS_DIR, START, SUMMARIES, kept, run_of, summaries};
+}
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,8 +33,11 @@ use crate::BUILD;
 use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;
 use crate::cluster::{self, Cluster, Program, SERVICES_DIR};
+pub use crate::judging::{self, measurements};
+use crate::judging::{StoredRun, sealed};
 use crate::nemesis::Tally;
 use crate::run::progress::Progress;
+pub use crate::system::runtime;
 use crate::system::signals;
 use crate::system::usage::usage;
 use crate::workload::admin::Admin;
@@ -67,7 +72,7 @@ pub struct RunSummary {
 
 /// The run was interrupted by a signal, or by an alarm of a running cluster. Its directory holds a prefix of the records.
 #[derive(Debug, thiserror::Error)]
-#[error("interrupted by {signal}; the partial records are in {}{}", dir.display(), segments::describe_sealed(dir))]
+#[error("interrupted by {signal}; the partial records are in {}{}", dir.display(), sealed::describe_sealed(dir))]
 pub struct Interrupted {
     pub signal: &'static str,
     pub dir: PathBuf,
@@ -81,7 +86,7 @@ pub async fn run(
     progress: &Progress,
 ) -> anyhow::Result<RunSummary> {
     let typed = options.typed;
-    let judge = move |dir: &Path| judging::judge_and_report(dir, typed);
+    let judge = move |dir: &Path| StoredRun::as_stored(dir)?.judge()?.write(typed);
     run_and_judge(plan, options, progress, Box::new(judge)).await
 }
 
@@ -91,7 +96,8 @@ pub(crate) async fn run_unreported(
     options: &RunOptions,
     progress: &Progress,
 ) -> anyhow::Result<RunSummary> {
-    run_and_judge(plan, options, progress, Box::new(judging::judge_unreported)).await
+    let judge = |dir: &Path| StoredRun::as_stored(dir)?.judge()?.write_without_report();
+    run_and_judge(plan, options, progress, Box::new(judge)).await
 }
 
 /// Checks a run directory and writes the results.
@@ -176,7 +182,7 @@ pub async fn record<T>(
     let _held = signals::held();
     // Teardown has its own time limits.
     let _deferred = signals::defer_exit(Duration::MAX);
-    segments::Policy::from_environment()?;
+    crate::sealer::Policy::from_environment()?;
     require_space(&options.out, plan.cluster.members)?;
     let seed = plan
         .seed
@@ -216,7 +222,7 @@ pub async fn record<T>(
     let written = tokio::task::spawn_blocking(move || writer.finish()).await?;
     match (driven, written) {
         (Ok(result), Ok(())) => {
-            segments::promote_failed(&dir)?;
+            sealed::promote_failed(&dir)?;
             Ok(Driven {
                 dir,
                 operations,
@@ -290,8 +296,7 @@ fn start_cluster(
 
 /// The users that need client certificates, if members require them. `""` stands for anonymous clients.
 fn certificate_users(plan: &Plan) -> Vec<String> {
-    let mut flags = plan.cluster.flags.iter();
-    if !flags.any(|flag| flag.starts_with("--client-cert-auth")) {
+    if !plan.cluster.parsed_flags().has_certificate_users() {
         return Vec::new();
     }
     let users = plan
@@ -335,11 +340,4 @@ fn remove_data(dir: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-pub fn runtime(workers: usize) -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers)
-        .enable_all()
-        .build()
 }

@@ -10,8 +10,8 @@ use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 
 use super::progress::Progress;
-use super::segments::Sealer;
 use crate::nemesis::{Nemesis, Schedule, Tally};
+use crate::sealer::Sealer;
 use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;

@@ -11,16 +11,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
-use checker::history::{limits, read_text};
+use checker::history::read_text;
 use serde::Serialize;
 
 use crate::cluster::environment::COMMANDS_LOG;
 use crate::cluster::tls::is_tls_file;
 use crate::cluster::{CONFIG_FILE, SERVICES_DIR};
-use crate::run::segments;
+use crate::judging::sealed as segments;
 use crate::system::console::errln;
 use crate::system::output;
 use crate::system::output::OutputKind;
+pub use crate::system::output::{if_readable, write_own as write_whole};
 
 /// The file in `--out` that lists the runs of the last `gauntlet run`.
 pub const SUMMARY: &str = "summary.json";
@@ -190,21 +191,6 @@ pub fn point(out: &Path, name: &str, dir: &Path) {
     };
     if !WARNED.swap(true, Ordering::Relaxed) {
         errln!("gauntlet: {} {problem}", link.display());
-    }
-}
-
-/// Atomically writes a file in a directory that gauntlet created. Whatever has that name is replaced, and links are
-/// not followed.
-pub fn write_whole(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    output::write_own(path, content)
-}
-
-/// The content of a file that a command can do without, or `None` if it cannot be read. Fails if the file exceeds its
-/// size limit.
-pub fn if_readable<T>(read: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
-    match read {
-        Err(error) if limits::is_exceeded(error.as_ref()) => Err(error),
-        read => Ok(read.ok()),
     }
 }
 

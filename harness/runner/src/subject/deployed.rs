@@ -167,7 +167,7 @@ pub fn running_cluster_with_budget(
         allowed.to_vec(),
         write_budget,
     );
-    let cluster = crate::run::runtime(1)?.block_on(connecting);
+    let cluster = crate::system::runtime(1)?.block_on(connecting);
     let cluster = cluster.map_err(|error| usage(format!("{error:#}")))?;
     errln!(
         "gauntlet: the write budget is {}",

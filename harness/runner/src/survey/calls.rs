@@ -141,8 +141,8 @@ impl Survey<'_> {
 
     /// Reads the revision of the first write. If auto-compaction is configured, waits for it.
     pub(super) async fn observe_compaction(&mut self) -> anyhow::Result<Vec<Observation>> {
-        let mut flags = self.admin.cluster().options().plan.flags.iter();
-        let is_configured = flags.any(|flag| flag.starts_with("--auto-compaction-retention"));
+        let flags = self.admin.cluster().options().plan.parsed_flags();
+        let is_configured = flags.compacts_automatically();
         let how = if is_configured {
             "with auto-compaction"
         } else {

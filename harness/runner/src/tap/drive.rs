@@ -8,8 +8,8 @@ use checker::verdict::Guarantee;
 use futures_util::future::LocalBoxFuture;
 use scenarios::plan::{Plan, StepPhase};
 
+use crate::judging::VALUES_NOTE;
 use crate::nemesis::Nemesis;
-use crate::run::judging::VALUES_NOTE;
 use crate::run::progress::Progress;
 use crate::run::{Driven, RunOptions, come_to_rest, record};
 use crate::tap::{Attachment, Tap};

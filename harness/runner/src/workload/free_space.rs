@@ -4,7 +4,6 @@ use checker::history::{MaintenanceRequest, Purpose, Request, StatusResponse};
 use scenarios::plan::Plan;
 
 use crate::workload::admin::Admin;
-use crate::workload::preload::flag_value;
 
 /// The number of bytes by which one write may grow the database: one bbolt page.
 const PAGE: i64 = 4096;
@@ -42,10 +41,5 @@ pub(crate) async fn is_over_quota(
 ) -> anyhow::Result<bool> {
     let status = admin.status(Purpose::WindDown, 0, member).await?;
     let over = |(status, quota): (StatusResponse, i64)| status.db_size + PAGE > quota;
-    Ok(status.zip(quota(plan)).is_some_and(over))
-}
-
-/// The backend quota that the plan's flags set. `None` if it is 0 (the default) or negative (no quota).
-pub(crate) fn quota(plan: &Plan) -> Option<i64> {
-    flag_value(plan, "--quota-backend-bytes").filter(|quota| *quota > 0)
+    Ok(status.zip(plan.cluster.quota()).is_some_and(over))
 }

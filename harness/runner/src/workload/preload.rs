@@ -66,17 +66,16 @@ fn puts_per_request(plan: &Plan, padding: u32) -> u32 {
     if lacks(plan, Feature::Txn) {
         return 1;
     }
-    let limit = |flag, usual: u32| flag_value(plan, flag).unwrap_or(usual).min(usual);
-    let bytes = limit("--max-request-bytes", REQUEST_BYTES_MAX) / 3 * 2;
+    let limit = |flag, usual: u32| {
+        plan.cluster
+            .parsed_flags()
+            .number(flag)
+            .unwrap_or(usual)
+            .min(usual)
+    };
+    let bytes = limit("max-request-bytes", REQUEST_BYTES_MAX) / 3 * 2;
     let fitting = bytes / padding.saturating_add(ENTRY_OVERHEAD);
-    fitting.min(limit("--max-txn-ops", TXN_OPS_MAX)).max(1)
-}
-
-/// The value that the plan passes to members with this flag.
-pub(crate) fn flag_value<T: std::str::FromStr>(plan: &Plan, name: &str) -> Option<T> {
-    let mut flags = plan.cluster.flags.iter().rev();
-    let value = flags.find_map(|flag| flag.strip_prefix(name)?.strip_prefix('='));
-    value?.parse().ok()
+    fitting.min(limit("max-txn-ops", TXN_OPS_MAX)).max(1)
 }
 
 /// The IDs of the preloaded leases. A store without etcd's leases gets none.

@@ -201,7 +201,7 @@ impl Generator {
             return base64(self.pick::<[u8]>(&[b"", b"\0", b"\xff", b"k", &long]));
         }
         // With a small quota, use large values often to fill the database.
-        let has_quota = self.setup.flags.iter().any(|flag| flag.contains("quota"));
+        let has_quota = api::flags::Flags::parse(&self.setup.flags).has("quota-backend-bytes");
         let large = if has_quota { 3 } else { 100 };
         match name {
             "value" if self.one_in(large) => base64([b'x'; 100_000]),

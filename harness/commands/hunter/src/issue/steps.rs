@@ -78,9 +78,10 @@ impl Steps {
             Event::Revision { at_least } => format!("must has_revision {at_least}"),
             Event::Alarm { .. } => "must has_alarm ${voters[@]}".into(),
             Event::NeedsSnapshot { .. } => {
-                let mut flags = plan.cluster.flags.iter();
-                let kept = flags
-                    .find_map(|flag| flag.split_once("snapshot-catchup-entries=")?.1.parse().ok());
+                let kept = plan
+                    .cluster
+                    .parsed_flags()
+                    .number("snapshot-catchup-entries");
                 let entries = plan
                     .cluster
                     .snapshot_count

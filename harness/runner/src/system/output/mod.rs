@@ -275,11 +275,19 @@ pub fn write(path: &Path, kind: OutputKind, content: &[u8]) -> anyhow::Result<()
 }
 
 /// Writes a whole file in a directory that gauntlet created, replacing whatever has that name.
-pub(crate) fn write_own(path: &Path, content: &[u8]) -> anyhow::Result<()> {
+pub fn write_own(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     StagedFile::beside(path, 0o666)
         .and_then(|mut staged| {
             staged.file.write_all(content)?;
             staged.publish(path, true)
         })
         .with_context(|| format!("cannot write {}", path.display()))
+}
+/// The content of a file that a command can do without, or `None` if it cannot be read. Fails if the file exceeds its
+/// size limit.
+pub fn if_readable<T>(read: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    match read {
+        Err(error) if checker::history::limits::is_exceeded(error.as_ref()) => Err(error),
+        read => Ok(read.ok()),
+    }
 }

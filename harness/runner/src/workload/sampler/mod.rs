@@ -15,7 +15,7 @@ use scenarios::plan::Plan;
 pub(crate) use self::logs::LogSearch;
 pub(crate) use self::resources::record_held_resources;
 use self::scheduler::SchedulerSampler;
-use crate::run::measurements::limit_settings;
+use crate::judging::measurements::limit_settings;
 use crate::workload::admin::Admin;
 use crate::workload::traffic::Gate;
 

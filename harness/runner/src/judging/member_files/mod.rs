@@ -18,7 +18,7 @@ use scenarios::plan::StoreKind;
 use self::logs::{LogReader, Selection};
 use self::secrets::Values;
 use super::test_record;
-use crate::cluster::open_log;
+use crate::log_lines::open_log;
 
 /// The limit on the log entries of all members together.
 const LOG_BYTES_MAX: usize = 4_000_000;
@@ -29,7 +29,7 @@ pub(super) fn read(dir: &Path, report: &Report<'_>, finding_times: Vec<u64>) -> 
     let mut selection = Selection::new(finding_times, LOG_BYTES_MAX);
     let mut files = MemberFiles::default();
     let values = logged_values(report);
-    let last_sealed = crate::run::segments::summaries(Folder::Dir(dir)).pop();
+    let last_sealed = crate::judging::sealed::summaries(Folder::Dir(dir)).pop();
     for (member, path) in member_dirs(dir) {
         if let Some(values) = values
             && let Some(mut reader) = LogReader::new(report.run, &member, values)

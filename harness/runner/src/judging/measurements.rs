@@ -11,7 +11,6 @@ use measure::limits::Settings;
 use measure::{Measurements, Totals};
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
-use super::judging;
 use crate::system::output::{self, OutputKind};
 
 pub(crate) const FILE: &str = "measurements.json";
@@ -23,7 +22,10 @@ pub fn read(dir: &Path) -> anyhow::Result<Measurements> {
         Ok(text) => {
             serde_json::from_str(&text).with_context(|| format!("{} is malformed", path.display()))
         }
-        Err(error) if error.kind() == ErrorKind::NotFound => judging::measure(dir),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let segment = super::StoredRun::as_stored(dir)?.segment;
+            Ok(segment.measure(&segment.pair()))
+        }
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }
 }

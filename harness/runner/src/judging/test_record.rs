@@ -11,7 +11,7 @@ use reports::Report;
 use reports::test_result::{TestOutcome, TestRecord, TestResult};
 use scenarios::plan::{Plan, about};
 
-use crate::run::run_dir;
+use crate::system::output;
 
 pub const TEST_RECORD: &str = "test.json";
 
@@ -22,7 +22,7 @@ pub const TEST_SCENARIO: &str = "test";
 pub(crate) const VALUES_NOTE: &str = "Values are recorded as";
 
 pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> {
-    run_dir::write_whole(&dir.join(TEST_RECORD), &serde_json::to_vec_pretty(record)?)
+    output::write_own(&dir.join(TEST_RECORD), &serde_json::to_vec_pretty(record)?)
 }
 
 pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>> {

@@ -9,7 +9,7 @@ use reports::test_result::TestResult;
 use reports::{MemberFiles, Report, SealedSegments, Story};
 
 use super::member_files;
-use crate::run::segments::{kept, read_summaries, run_of};
+use crate::judging::sealed::{kept, read_summaries, run_of};
 
 /// Builds the summary of the run in `dir`, and reads the parts of the members' files that its report shows.
 pub(super) fn read(

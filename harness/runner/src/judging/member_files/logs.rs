@@ -9,8 +9,8 @@ use reports::{LogEntry, LogLevel};
 
 use super::line;
 use super::secrets::{Values, redact};
-use crate::cluster::log_time::{self, Stamp};
-use crate::cluster::logs::{is_fatal, zone_of};
+use crate::log_lines::time::{self as log_time, Stamp};
+use crate::log_lines::{is_fatal, zone_of};
 
 /// Further lines without a timestamp start a new entry.
 const ENTRY_BYTES_MAX: usize = 64 << 10;

@@ -17,7 +17,7 @@ use flate2::write::GzEncoder;
 use measure::SegmentSummary;
 use serde::{Deserialize, Serialize};
 
-use crate::run::run_dir::{if_readable, write_whole};
+use crate::system::output::{if_readable, write_own};
 use crate::system::usage::usage;
 
 pub const SEGMENTS_DIR: &str = "segments";
@@ -53,17 +53,17 @@ impl SegmentStart {
         })
     }
 
-    pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, dir: &Path) -> anyhow::Result<()> {
         let mut encoder = BufWriter::new(GzEncoder::new(Vec::new(), Compression::fast()));
         serde_json::to_writer(&mut encoder, self)?;
-        write_whole(
+        write_own(
             &dir.join(START_COMPRESSED),
             &encoder.into_inner()?.finish()?,
         )
     }
 }
 
-pub(super) fn path(run: &Path, number: u32) -> PathBuf {
+pub(crate) fn path(run: &Path, number: u32) -> PathBuf {
     run.join(SEGMENTS_DIR).join(format!("{number:06}"))
 }
 
@@ -128,7 +128,7 @@ pub(crate) fn describe_sealed(run: &Path) -> String {
     )
 }
 
-pub(super) fn append_summary(run: &Path, summary: &SegmentSummary) -> anyhow::Result<()> {
+pub(crate) fn append_summary(run: &Path, summary: &SegmentSummary) -> anyhow::Result<()> {
     let (path, line) = (run.join(SUMMARIES), serde_json::to_string(summary)? + "\n");
     let file = fs::File::options().create(true).append(true).open(&path);
     file.and_then(|mut file| file.write_all(line.as_bytes()))
@@ -136,7 +136,7 @@ pub(super) fn append_summary(run: &Path, summary: &SegmentSummary) -> anyhow::Re
 }
 
 /// Deletes the oldest segments until the rest fits into `budget`. The newest always stays, and so does `pinned`.
-pub(super) fn prune(run: &Path, budget: u64, pinned: Option<u32>) -> anyhow::Result<()> {
+pub(crate) fn prune(run: &Path, budget: u64, pinned: Option<u32>) -> anyhow::Result<()> {
     let mut total = 0;
     for (newer, (number, dir)) in kept(run).iter().rev().enumerate() {
         for entry in fs::read_dir(dir)? {
@@ -156,7 +156,7 @@ fn remove(segment: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot delete {}", segment.display()))
 }
 
-pub(super) fn remove_if_present(file: &Path) -> std::io::Result<()> {
+pub(crate) fn remove_if_present(file: &Path) -> std::io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
@@ -164,7 +164,7 @@ pub(super) fn remove_if_present(file: &Path) -> std::io::Result<()> {
 }
 
 /// Gives a file a second name in `to`, if it exists in `from`. A hard link also works on a full disk.
-pub(super) fn share(name: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(crate) fn share(name: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
     let (from, to) = (from.join(name), to.join(name));
     if !from.exists() {
         return Ok(());

@@ -12,9 +12,9 @@ use measure::{Measurements, SegmentSummary, Totals};
 use scenarios::plan::Plan;
 use tracing::debug;
 
-use super::{Evidence, about, conformance, judge_segment, plan_in};
-use crate::run::measurements::limit_settings;
-use crate::run::segments::{START_COMPRESSED, SegmentStart, kept};
+use super::{Evidence, conformance, judge_segment, plan_in};
+use crate::judging::measurements::limit_settings;
+use crate::judging::sealed::{START_COMPRESSED, SegmentStart, kept};
 use crate::system::usage::usage;
 
 pub(super) struct Segment {
@@ -28,8 +28,9 @@ pub(super) struct Segment {
 }
 
 /// Which verdicts of a long run's sealed segments to use.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sealed {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Sealed {
     /// The verdicts from the time of the run.
     Stored,
     /// New verdicts, for all segments that still have their records.
@@ -129,7 +130,10 @@ impl Segment {
     }
 
     pub(super) fn pair(&self) -> Run<'_> {
-        let mut run = Run::of(&self.recorded, about(&self.plan, &self.recorded));
+        let mut run = Run::of(
+            &self.recorded,
+            conformance::about(&self.plan, &self.recorded),
+        );
         if let Some(start) = &self.start {
             run.continue_from(&start.checker);
         }

@@ -3,7 +3,7 @@
 use reports::{LogEntry, LogEvent, LogLevel};
 use serde_json::{Map, Value};
 
-use crate::cluster::log_time::{self, Stamp};
+use crate::log_lines::time::{self as log_time, Stamp};
 
 /// Parts of etcd's log messages, and the events that they report.
 const EVENTS: [(&str, LogEvent); 19] = [

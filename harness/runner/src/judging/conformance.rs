@@ -1,7 +1,10 @@
-//! Derives from a plan what the checks may assume about its store.
+//! Derives from a plan what the checks may assume about its store and its steps.
 
-use checker::run::Conformance;
-use scenarios::plan::{Plan, StoreKind};
+use checker::run::{About, Conformance, Recorded};
+use failpoints::disk::Effect;
+use failpoints::trace::Act;
+use scenarios::plan::{Action, Plan, StoreKind};
+use scenarios::stores::{Feature, lacks};
 
 pub(super) fn of(plan: &Plan) -> Conformance {
     let mut conformance = Conformance::default();
@@ -26,6 +29,46 @@ fn passed_flags(plan: &Plan) -> Vec<String> {
         .flags()
         .filter(|flag| !left_out.contains(&flag.as_str()));
     passed.cloned().collect()
+}
+
+pub(super) fn about(plan: &Plan, recorded: &Recorded) -> About {
+    let planned = About {
+        foreign_compactions: plan.cluster.parsed_flags().compacts_automatically()
+            || plan.store.endpoints().is_some(),
+        quota: plan.cluster.quota(),
+        election_seconds: plan.cluster.election_ms.div_ceil(1000),
+        no_hashes: lacks(plan, Feature::HashKv),
+        steps: plan.steps.len(),
+        rounds: plan.rounds.clone(),
+        undisturbed: plan.steps.iter().all(|step| step.action.about().quiet),
+        flips: flips(plan),
+        undelaying: undelaying(plan),
+        clients: !plan.traffic.clients.is_empty(),
+        partial: lacks(plan, Feature::Details),
+        differences: dialect::differences(plan),
+        tls: plan.cluster.tls,
+        releases: Vec::new(),
+    };
+    super::test_record::fit_to_command(planned, plan, recorded)
+}
+
+/// The indexes of the steps whose breakpoints only skip or count calls, and so cannot delay a member.
+fn undelaying(plan: &Plan) -> Vec<usize> {
+    let is_undelaying = |action: &Action| matches!(action, Action::Arm(arm) if matches!(arm.act, Act::Skip { .. } | Act::Report));
+    let steps = plan.steps.iter().enumerate();
+    let undelaying = steps.filter(|(_, step)| is_undelaying(&step.action));
+    undelaying.map(|(index, _)| index).collect()
+}
+
+fn flips(plan: &Plan) -> Vec<usize> {
+    let flips = |action: &Action| match action {
+        Action::FlipBit { .. } | Action::CorruptValue { .. } => true,
+        Action::DiskFault(fault) => matches!(fault.rule.kind, Effect::BitFlip { .. }),
+        _ => false,
+    };
+    let steps = plan.steps.iter().enumerate();
+    let flipping = steps.filter(|(_, step)| flips(&step.action));
+    flipping.map(|(index, _)| index).collect()
 }
 
 #[cfg(test)]

@@ -9,10 +9,10 @@ use checker::history::Folder;
 use checker::verdict::Verdict;
 use tokio::sync::watch;
 
-use super::files::{self, SegmentStart};
-use crate::run::judging;
-use crate::run::progress::LongRun;
-use crate::run::run_dir::write_whole;
+use super::LongRun;
+use crate::judging;
+use crate::judging::sealed::{self as files, SegmentStart};
+use crate::system::output::write_own;
 
 enum Status {
     /// The run may go on after this many segments.
@@ -73,7 +73,7 @@ fn check(
     let dir = files::path(run, number);
     let checked = judging::judge_sealed(&dir, SegmentStart::read(Folder::Dir(&dir))?)?;
     let verdict = serde_json::to_vec_pretty(&checked.judgement)?;
-    write_whole(&dir.join("verdict.json"), &verdict)?;
+    write_own(&dir.join("verdict.json"), &verdict)?;
     files::append_summary(run, &checked.summary)?;
     progress.add_checked(checked.summary.requests);
     let Some(next) = checked.next else {

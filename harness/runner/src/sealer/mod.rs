@@ -1,7 +1,7 @@
 //! Splits a long run into segments, and checks each while the next is recorded.
 
-mod files;
 mod policy;
+mod progress;
 mod worker;
 
 use std::path::PathBuf;
@@ -15,15 +15,12 @@ use scenarios::stores::{Feature, lacks};
 use tokio::sync::Mutex;
 use tracing::debug;
 
-pub use self::files::{SEGMENTS_DIR, START, SUMMARIES, kept, run_of, summaries};
-pub(crate) use self::files::{
-    START_COMPRESSED, SegmentStart, describe_sealed, promote_failed, read_summaries,
-};
 use self::policy::OpenSegment;
 pub(crate) use self::policy::{Moment, Policy};
+pub(crate) use self::progress::LongRun;
 use self::worker::Worker;
-use crate::run::progress::LongRun;
-use crate::run::run_dir::write_whole;
+use crate::judging::sealed as files;
+use crate::system::output::write_own;
 use crate::workload::admin::Admin;
 use crate::workload::sampler::{self, LogSearch};
 use crate::workload::traffic::Shared;
@@ -155,10 +152,10 @@ impl Sealer {
         self.admin.cluster().record_fatal_lines().await?;
         std::fs::create_dir_all(&sealed)
             .with_context(|| format!("cannot create {}", sealed.display()))?;
-        write_whole(&sealed.join("plan.toml"), plan.to_toml().as_bytes())?;
-        files::share(START_COMPRESSED, &self.dir, &sealed)?;
+        write_own(&sealed.join("plan.toml"), plan.to_toml().as_bytes())?;
+        files::share(files::START_COMPRESSED, &self.dir, &sealed)?;
         let rotated = recorder.rotate(sealed).await?;
-        files::remove_if_present(&self.dir.join(START_COMPRESSED))?;
+        files::remove_if_present(&self.dir.join(files::START_COMPRESSED))?;
         let (at, mut last) = (rotated.end(), Vec::new());
         // Only now can the list cover every response in the rotated files.
         if let Some(gateway) = self.admin.cluster().gateway()

@@ -1,0 +1,250 @@
+//! Checks a run directory. This needs no cluster and no runtime.
+//!
+//! [`StoredRun::read`] loads the records, and [`StoredRun::judge`] checks them. The result, [`Judged`], has the verdict,
+//! and derives the summary, the measurements and the result files from it. The functions of this module are shorthands
+//! for those steps.
+//!
+//! ```no_run
+//! use std::path::Path;
+//!
+//! use checker::history::Folder;
+//! use runner::judging::{Sealed, StoredRun};
+//!
+//! let dir = Path::new("runs/latest");
+//! let stored = StoredRun::read(dir, Folder::Dir(dir), Sealed::Rechecked)?;
+//! let judged = stored.judge()?;
+//! println!("{}", judged.judgement.summary);
+//! judged.write(false)?;
+//! # Ok::<(), anyhow::Error>(())
+//! ```
+
+mod conformance;
+pub mod expiry;
+mod known_bugs;
+pub mod measurements;
+mod member_files;
+mod results;
+pub(crate) mod sealed;
+mod segment;
+mod story;
+mod test_record;
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::Context as _;
+use checker::history::{Folder, read_text};
+use checker::linearizable;
+use checker::run::{ApiArea, Run};
+use checker::verdict::{Finding, Guarantee, Judgement};
+use measure::Measurements;
+use reports::Story;
+use scenarios::bugs;
+use scenarios::plan::Plan;
+use tracing::debug;
+
+pub use self::results::Judged;
+pub use self::segment::Sealed;
+use self::segment::Segment;
+pub(crate) use self::segment::judge_sealed;
+pub(crate) use self::test_record::VALUES_NOTE;
+pub use self::test_record::{TEST_RECORD, TEST_SCENARIO, read_test_record, write_test_record};
+use crate::BUILD;
+
+/// The records of a run directory or archive. Of a long run, these are the records of the segment that decides its
+/// verdict.
+#[non_exhaustive]
+pub struct StoredRun<'a> {
+    dir: &'a Path,
+    folder: Folder<'a>,
+    segment: Segment,
+    areas: Option<&'a [ApiArea]>,
+}
+
+impl<'a> StoredRun<'a> {
+    /// Reads the files of `folder`, which may be an archive. `dir` is the name to display. Fails if a stream is
+    /// malformed or was written by a newer build.
+    pub fn read(dir: &'a Path, folder: Folder<'a>, sealed: Sealed) -> anyhow::Result<Self> {
+        debug!(dir = %dir.display(), "reading a run");
+        let segment = Segment::decisive(dir, folder, sealed)?;
+        segment.recorded.judgeable()?;
+        Ok(Self {
+            dir,
+            folder,
+            segment,
+            areas: None,
+        })
+    }
+
+    /// Reads a run directory, and trusts the stored verdicts of its sealed segments.
+    pub(crate) fn as_stored(dir: &'a Path) -> anyhow::Result<Self> {
+        Self::read(dir, Folder::Dir(dir), Sealed::Stored)
+    }
+
+    /// Checks the records. Writes nothing.
+    pub fn judge(&self) -> anyhow::Result<Judged<'_>> {
+        let records = self.segment.recorded.history.list.len();
+        debug!(records, "checking the history");
+        let mut run = self.segment.pair();
+        if let Some(areas) = self.areas {
+            run.conformance.areas = areas.to_vec();
+        }
+        let own = judge_segment(&self.segment, &mut run, seen_in(self.folder)?);
+        let judgement = checker::segments::conclude(&run, own);
+        Judged::new(self, run, judgement)
+    }
+
+    /// Takes a stored verdict for these records, and checks nothing.
+    fn with_verdict(&self, judgement: &Judgement) -> anyhow::Result<Judged<'_>> {
+        Judged::new(self, self.segment.pair(), judgement.clone())
+    }
+}
+
+/// Checks a run directory, and returns the verdict with its summary.
+pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
+    judge_in(dir, Folder::Dir(dir))
+}
+
+/// Like [`judge`], but reads the files from `folder`.
+pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
+    let stored = StoredRun::read(dir, folder, Sealed::Rechecked)?;
+    let judged = stored.judge()?;
+    let story = judged.story()?;
+    Ok((judged.judgement, story))
+}
+
+/// Like [`judge_in`], but returns the run's measurements in place of the summary.
+pub fn judge_and_measure(
+    dir: &Path,
+    folder: Folder<'_>,
+) -> anyhow::Result<(Judgement, Measurements)> {
+    let stored = StoredRun::read(dir, folder, Sealed::Rechecked)?;
+    let judged = stored.judge()?;
+    let measurements = judged.measurements();
+    Ok((judged.judgement, measurements))
+}
+
+/// Like [`judge`], and also writes the result files with [`Judged::write`].
+pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, Story)> {
+    let stored = StoredRun::read(dir, Folder::Dir(dir), Sealed::Rechecked)?;
+    stored.judge()?.write(typed)
+}
+
+/// Returns only the verdict of a run directory. Sealed segments of a long run are not checked again.
+pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
+    Ok(StoredRun::as_stored(dir)?.judge()?.judgement)
+}
+
+/// Like [`judgement`], as if the store were declared to conform in exactly these areas.
+pub fn judgement_assuming(dir: &Path, areas: &[ApiArea]) -> anyhow::Result<Judgement> {
+    let mut stored = StoredRun::as_stored(dir)?;
+    stored.areas = Some(areas);
+    Ok(stored.judge()?.judgement)
+}
+
+/// Writes `story.json`, `witness.txt` and `report.html` for a stored verdict.
+pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
+    let stored = StoredRun::as_stored(dir)?;
+    let judged = stored.with_verdict(judgement)?;
+    judged.write_pages(&judged.measurements(), false)
+}
+
+/// Renders the report of a stored verdict from the files in `folder` alone, so without the members' logs. `dir` is the
+/// name to display.
+pub fn render_report(
+    dir: &Path,
+    folder: Folder<'_>,
+    judgement: &Judgement,
+) -> anyhow::Result<String> {
+    let stored = StoredRun::read(dir, folder, Sealed::Stored)?;
+    stored.with_verdict(judgement)?.html_without_logs()
+}
+
+/// The step limit of the linearizability search for a hunt session.
+const HUNT_STEPS_MAX: u64 = 300_000;
+
+/// Violations that `gauntlet hunt` found through its own comparisons, and that the checker cannot derive from the
+/// records.
+pub type Evidence = Vec<(Guarantee, Finding)>;
+
+pub const EVIDENCE: &str = "evidence.json";
+
+fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
+    match folder.read_text(EVIDENCE) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        text => serde_json::from_str(&text.context(EVIDENCE)?).context(EVIDENCE),
+    }
+}
+
+/// Judges one segment, without the verdicts of those before it.
+fn judge_segment(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+    let plan = &segment.plan;
+    run.about.releases = known_bugs::member_releases(plan, run);
+    let seen = expiry::without_expiry_effects(run, seen);
+    let usual = linearizable::Options::default();
+    let steps_max = if plan.is_hunt() {
+        // Hunt sequences are short. A longer search means a store so broken that other checks report it too.
+        HUNT_STEPS_MAX
+    } else if test_record::is_test(plan, run.recorded) {
+        harm::search_steps_max(run)
+    } else {
+        usual.steps_max
+    };
+    let linearizable = linearizable::Options { steps_max, ..usual };
+    let options = checker::judge::Options {
+        linearizable,
+        seen,
+        limits: measurements::check_limits(plan, run, &segment.earlier_totals()),
+        tests: plan.tests.clone(),
+        build: BUILD.to_owned(),
+        planted: plan.planted.iter().map(bugs::describe).collect(),
+        bugs: known_bugs::of_plan(plan),
+        ..Default::default()
+    };
+    let mut judgement = checker::judge::judge(run, &options);
+    count_digested(run, &mut judgement);
+    judgement
+}
+
+/// Adds the preloaded keys that the checks of the members' content judged through their representatives.
+fn count_digested(run: &Run<'_>, judgement: &mut Judgement) {
+    let digested = run.preload().map_or(0, |preload| preload.digested as usize);
+    for check in &mut judgement.checks {
+        if matches!(check.guarantee, Guarantee::Durable | Guarantee::Converges)
+            && !check.coverage.judged.is_empty()
+        {
+            check.coverage.add_judged(digested, "digested key-value");
+        }
+    }
+}
+
+/// Reads `plan.toml`. Fails if it is missing, malformed or cannot be run.
+pub fn read_plan(dir: &Path) -> anyhow::Result<Plan> {
+    plan_in(dir, Folder::Dir(dir))
+}
+
+fn plan_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Plan> {
+    let path = dir.join("plan.toml");
+    let text = folder
+        .read_text("plan.toml")
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(Plan::from_toml(&path.display().to_string(), &text)?)
+}
+
+pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
+    let path = dir.join("verdict.json");
+    let text = read_text(&path).with_context(|| {
+        let advice = if path.exists() {
+            ""
+        } else {
+            ": run gauntlet check --write on the run directory first"
+        };
+        format!("cannot read {}{advice}", path.display())
+    })?;
+    Judgement::read(text.as_bytes()).with_context(|| format!("{} is malformed", path.display()))
+}
+
+/// Whether the member with this number, counted from 1, runs the second of the two stores in a mixed cluster.
+pub fn runs_second_store(number: u32) -> bool {
+    number.is_multiple_of(2)
+}

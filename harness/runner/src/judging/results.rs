@@ -1,0 +1,142 @@
+//! Derives a run's summary, measurements and result files from its verdict.
+
+use checker::run::Run;
+use checker::verdict::{Judgement, Verdict};
+use measure::Measurements;
+use reports::test_result::{self, TestResult};
+use reports::{MemberFiles, Report, SealedSegments, Story};
+
+use super::{StoredRun, measurements, story, test_record};
+use crate::system::output::{self, OutputKind};
+
+const VERDICT: &str = "verdict.json";
+
+const PAGES: [(&str, OutputKind); 3] = [
+    ("story.json", OutputKind::RunStory),
+    ("witness.txt", OutputKind::RunWitness),
+    ("report.html", OutputKind::RunReport),
+];
+
+/// A run with its verdict.
+#[non_exhaustive]
+pub struct Judged<'a> {
+    pub judgement: Judgement,
+    stored: &'a StoredRun<'a>,
+    run: Run<'a>,
+    /// The result of `gauntlet test`, if that command recorded the run.
+    test: Option<TestResult>,
+}
+
+impl<'a> Judged<'a> {
+    pub(super) fn new(
+        stored: &'a StoredRun<'a>,
+        run: Run<'a>,
+        mut judgement: Judgement,
+    ) -> anyhow::Result<Self> {
+        let (files, plan) = ((stored.dir, stored.folder), &stored.segment.plan);
+        let test = test_record::conclude(files, plan, &run, &mut judgement)?;
+        Ok(Self {
+            judgement,
+            stored,
+            run,
+            test,
+        })
+    }
+
+    pub fn measurements(&self) -> Measurements {
+        self.stored.segment.measure(&self.run)
+    }
+
+    /// Summarizes the verdict, as the report does.
+    pub fn story(&self) -> anyhow::Result<Story> {
+        // The members' logs can take longer to read than the history, and add nothing to the summary of a pass.
+        let reads_logs = self.judgement.verdict != Verdict::Holds || self.test.is_some();
+        self.with_story(reads_logs, |_, story, _, _| Ok(story))
+    }
+
+    /// Writes `verdict.json`, `measurements.json`, `story.json`, `witness.txt` and `report.html`. If `typed`, the plan
+    /// came from this user's own input, so the report may show a command to rerun it. Writes nothing if one of the
+    /// files is not gauntlet's own.
+    pub fn write(self, typed: bool) -> anyhow::Result<(Judgement, Story)> {
+        output::check_in(self.stored.dir, &PAGES)?;
+        let story = self.write_pages(&self.write_verdict()?, typed)?;
+        Ok((self.judgement, story))
+    }
+
+    /// Writes only `verdict.json` and `measurements.json`. The summary is based on the verdict alone.
+    pub(crate) fn write_without_report(self) -> anyhow::Result<(Judgement, Story)> {
+        self.write_verdict()?;
+        let story = Story::by_verdict(&self.stored.segment.plan, &self.judgement);
+        Ok((self.judgement, story))
+    }
+
+    fn write_verdict(&self) -> anyhow::Result<Measurements> {
+        let (dir, measured) = (self.stored.dir, self.measurements());
+        output::check_in(dir, &[(VERDICT, OutputKind::RunVerdict)])?;
+        measurements::write(dir, &measured)?;
+        let json = serde_json::to_vec_pretty(&self.judgement)?;
+        output::write(&dir.join(VERDICT), OutputKind::RunVerdict, &json)?;
+        Ok(measured)
+    }
+
+    pub(super) fn write_pages(
+        &self,
+        measured: &Measurements,
+        typed: bool,
+    ) -> anyhow::Result<Story> {
+        let dir = self.stored.dir;
+        output::check_in(dir, &PAGES)?;
+        self.with_story(true, |report, mut story, files, sealed| {
+            if typed {
+                story.command = Some(reports::typed(report.plan));
+            }
+            if let Some(test) = &story.test {
+                let junit = test_result::junit(test);
+                output::write_own(&dir.join(test_result::JUNIT_FILE), junit.as_bytes())?;
+            }
+            let contents = [
+                serde_json::to_string_pretty(&story)?,
+                reports::witness_text(report, &story),
+                reports::html_with_segments(report, &story, files, measured, sealed),
+            ];
+            for ((name, kind), content) in PAGES.into_iter().zip(contents) {
+                output::write(&dir.join(name), kind, content.as_bytes())?;
+            }
+            Ok(story)
+        })
+    }
+
+    pub(super) fn html_without_logs(&self) -> anyhow::Result<String> {
+        self.with_story(false, |report, story, files, sealed| {
+            let measured = self.measurements();
+            Ok(reports::html_with_segments(
+                report, &story, files, &measured, sealed,
+            ))
+        })
+    }
+
+    /// Passes the parts of a report to `render`.
+    fn with_story<T>(
+        &self,
+        reads_logs: bool,
+        render: impl FnOnce(&Report<'_>, Story, &MemberFiles, &SealedSegments) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let report = Report {
+            plan: &self.stored.segment.plan,
+            run: &self.run,
+            judgement: &self.judgement,
+            dir: &self.stored.dir.display().to_string(),
+        };
+        let (mut story, files) = if reads_logs {
+            story::read(self.stored.dir, &report, self.test.as_ref())
+        } else {
+            (Story::of(&report), MemberFiles::default())
+        };
+        let sealed = story::sealed_segments(self.stored.folder)?;
+        story.add_segments(&report, &sealed);
+        if let Some(test) = &self.test {
+            story.lead_with(test.clone());
+        }
+        render(&report, story, &files, &sealed)
+    }
+}

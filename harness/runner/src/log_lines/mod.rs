@@ -1,0 +1,52 @@
+//! The format of a member's log, for the cluster that writes it and for the judge that reads it.
+
+pub(crate) mod time;
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};
+use std::path::Path;
+
+use nix::unistd::{Whence, lseek};
+
+/// The first line of a report by Go's race detector.
+pub(crate) const RACE: &str = "WARNING: DATA RACE";
+
+/// Opens a log at the offset `from` or, if that part was discarded, at the oldest remaining line.
+pub(crate) fn open_log(log: &Path, from: u64) -> io::Result<File> {
+    let mut file = File::open(log)?;
+    let data = lseek(&file, from.cast_signed(), Whence::SeekData).map_or(from, i64::cast_unsigned);
+    file.seek(SeekFrom::Start(data))?;
+    let (mut reader, mut start) = (BufReader::new(&file), data);
+    while let zeros @ 1.. = reader
+        .fill_buf()?
+        .iter()
+        .take_while(|byte| **byte == 0)
+        .count()
+    {
+        reader.consume(zeros);
+        start += zeros as u64;
+    }
+    file.seek(SeekFrom::Start(start))?;
+    Ok(file)
+}
+
+/// Whether a log line reports a fatal error, a panic or a data race. Recognises both of etcd's loggers and the Go
+/// runtime: `"level":"fatal"`, `F | …`, `panic: …`, `fatal error: …`.
+pub(crate) fn is_fatal(line: &str) -> bool {
+    line.starts_with("panic:")
+        || line.starts_with("fatal error:")
+        || line.starts_with(RACE)
+        || line.contains(r#""level":"fatal""#)
+        || line.contains(r#""level":"panic""#)
+        || line.contains(r#""level":"dpanic""#)
+        || line
+            .get(20..)
+            .is_some_and(|rest| rest.contains(" F | ") || rest.contains(" C | "))
+}
+
+/// Estimates the local time zone's offset, rounded to 15 minutes, from a timestamp `local` logged just after `start`.
+pub(crate) fn zone_of(local: u64, start: u64) -> i64 {
+    const QUARTER_NS: i64 = 900_000_000_000;
+    let ahead = i64::try_from(i128::from(local) - i128::from(start)).unwrap_or(0);
+    (ahead + QUARTER_NS / 2).div_euclid(QUARTER_NS) * QUARTER_NS
+}
