@@ -1,6 +1,7 @@
 //! The phases of a run whose members have been started: setup, traffic with faults, and wind-down.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use checker::history::{FaultPhase, Phase};
@@ -17,6 +18,9 @@ use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;
 use crate::workload::traffic::{BudgetPace, Cleanup, ClientPool, Gate, Seen, Shared};
 use crate::workload::{content, hangs, setup, status_poller, wind_down};
+
+/// How much longer traffic may last if no client request has succeeded, which would make the run inconclusive.
+const FIRST_RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
 pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
     let plan = &plan.rewound();
@@ -146,6 +150,11 @@ impl<'a> Traffic<'a> {
                 long_run.add_fault();
             }
         });
+        let steps = async {
+            steps.await?;
+            self.wait_for_first_response().await;
+            anyhow::Ok(())
+        };
         // A step that has begun is not dropped, since its requests must be recorded.
         let stop_at_shortage = async {
             admin.cluster().wait_for_shortage().await;
@@ -158,6 +167,19 @@ impl<'a> Traffic<'a> {
             walked = sampler.during(&self.shared.gate, steps) => walked?,
             hung = sealer.between_boundaries(hangs::wait_for_hang(admin, plan)) => hung,
             never = status_poller::watch(admin), if !plan.has_survey() => match never {},
+        }
+    }
+
+    /// On a busy machine, short traffic can end before any client has a response.
+    async fn wait_for_first_response(&self) {
+        let began = Instant::now();
+        while self.shared.counters.ok.load(Ordering::Relaxed) == 0
+            && !self.plan.traffic.clients.is_empty()
+            && self.shared.gate.is_open()
+            && !*self.stop.borrow()
+            && began.elapsed() < FIRST_RESPONSE_LIMIT
+        {
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
