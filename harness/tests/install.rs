@@ -37,7 +37,10 @@ fn contents(cache: &Path) -> Vec<String> {
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let started = Instant::now();
     while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(20), "never: {what}");
+        assert!(
+            started.elapsed() < Duration::from_secs(120),
+            "never: {what}"
+        );
         thread::sleep(Duration::from_millis(20));
     }
 }

@@ -121,7 +121,7 @@ mod with_models {
     }
 
     fn get(address: &str, path: &str) -> String {
-        let mut stream = (0..100)
+        let mut stream = (0..2400)
             .find_map(|_| {
                 let stream = TcpStream::connect(address).ok();
                 if stream.is_none() {
@@ -131,7 +131,7 @@ mod with_models {
             })
             .expect("it listens");
         stream
-            .set_read_timeout(Some(Duration::from_secs(10)))
+            .set_read_timeout(Some(Duration::from_secs(120)))
             .unwrap();
         write!(
             stream,

@@ -8,7 +8,6 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use flate2::read::GzDecoder;
 use server::Server;
@@ -154,23 +153,30 @@ fn running_and_interrupted_runs_are_shown() {
 }
 
 #[test]
-fn thousands_of_runs_are_listed_quickly() {
+fn thousands_of_runs_are_listed_and_read_only_once() {
     let runs = tempfile::tempdir().unwrap();
     for number in 0..3_000 {
         judged(runs.path(), ["steady", "defrag-crash"][number % 2], number);
     }
     let server = Server::over(runs.path());
-    let mut took = Duration::ZERO;
-    for _ in 0..2 {
-        let began = Instant::now();
-        let page = server.get("/");
-        took = began.elapsed();
-        println!("3,000 runs are listed in {took:.0?}");
-        assert!(page.contains("3,000 runs"));
-    }
-    // The second listing is served from the cache. The limit is generous because tests share the
-    // CPU.
-    assert!(took < Duration::from_secs(5), "{took:?}");
+    let page = server.get("/");
+    assert!(page.contains("3,000 runs"));
+    // A story that changes without its modification time is not read again.
+    let newest = runs
+        .path()
+        .join("defrag-crash/20261217T101112.999Z-999-7/story.json");
+    let modified = newest.metadata().unwrap().modified().unwrap();
+    fs::File::create(&newest)
+        .unwrap()
+        .set_modified(modified)
+        .unwrap();
+    let is_read_again = || server.get("/?q=cannot").contains("cannot read its verdict");
+    assert!(!is_read_again());
+    fs::File::create(&newest)
+        .unwrap()
+        .set_modified(std::time::UNIX_EPOCH)
+        .unwrap();
+    assert!(is_read_again());
 }
 
 #[test]

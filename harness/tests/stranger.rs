@@ -126,7 +126,7 @@ fn pipes_devices_and_endless_lines_are_rejected_without_hanging() {
     let theirs = given.path("work/theirs");
     let refused = |verb: &str, name: &str, says: &str| {
         let mut command = Command::new("timeout");
-        command.args(["20", GAUNTLET, verb, "theirs"]);
+        command.args(["120", GAUNTLET, verb, "theirs"]);
         let output = command.current_dir(given.path("work")).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(64), "{verb} {name}: {printed}");

@@ -132,7 +132,7 @@ async fn request_that_sets_a_panic_gets_a_response_before_the_exit() {
         let port = ports::lease().unwrap();
         let mut child = spawn("beforeCommit=sleep(1)", port.port());
         let gofail = Gofail::new(([127, 0, 0, 1], port.port()).into());
-        let until = Instant::now() + Duration::from_secs(10);
+        let until = Instant::now() + Duration::from_secs(120);
         while gofail.list().await.is_err() {
             assert!(Instant::now() < until, "it does not serve");
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -11,6 +11,8 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 use tokio::time::{sleep, timeout};
 
+use crate::traced::until;
+
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
 const SECOND: Duration = Duration::from_secs(1);
 /// Timeout for events that normally take milliseconds.
@@ -94,12 +96,15 @@ async fn cpu_wait_time_grows_for_contending_processes_but_not_sleeping_ones() {
         sched_setaffinity(Pid::from_raw(busy.pid()), &one).unwrap();
         all.push(busy);
     }
-    sleep(SECOND / 2).await;
+    let asleep = format!("/proc/{}/stat", all[0].pid());
+    until("it sleeps", || {
+        fs::read_to_string(&asleep).unwrap().contains("(sleep) S")
+    })
+    .await;
     let before = [0, 1].map(|at| all[at].waited_for_processor());
-    sleep(SECOND).await;
-    let [sleeping, busy] = [0, 1].map(|at| all[at].waited_for_processor().abs_diff(before[at]));
-    assert!(busy > SECOND / 4, "{busy:?}");
-    assert!(sleeping < SECOND / 4, "{sleeping:?}");
+    let waited = |at: usize| all[at].waited_for_processor().abs_diff(before[at]);
+    until("the busy process has waited", || waited(1) > SECOND / 4).await;
+    assert!(waited(0) < SECOND / 4, "{:?}", waited(0));
 }
 
 #[tokio::test]

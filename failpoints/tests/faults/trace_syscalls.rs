@@ -159,36 +159,36 @@ async fn delayed_write_blocks_only_its_own_thread() {
         subject.ask("tick 3");
         let tracer = subject.tracer().await;
         let mut events = tracer.events();
-        let limit = Duration::from_millis(300);
-        let arm = tracer
-            .arm(on(&["write"], "*.wal", at, Act::Hold { for_ms: 300 }))
-            .await
-            .unwrap();
-        let start = Instant::now();
+        let hold = |for_ms| on(&["write"], "*.wal", at, Act::Hold { for_ms });
+        let arm = tracer.arm(hold(1_000_000)).await.unwrap();
         subject.ask(&format!("writer {}", path.display()));
         assert_eq!(next_hit(&mut events).await, (1, true));
         let ticks = subject.number("ticks");
         until("ticks go on", || subject.number("ticks") > ticks + 20).await;
         let observed = (length(&path), subject.number("passed"));
-        // On a busy machine, the hold may have expired before the observation.
-        if start.elapsed() < limit {
-            assert_eq!(observed, (if at == Entry { 0 } else { 7 }, 0));
-        }
+        assert_eq!(observed, (if at == Entry { 0 } else { 7 }, 0));
+        tracer.release(arm).await.unwrap();
         match next(&mut events).await {
-            Event::Released {
-                why,
-                advanced,
-                held_ns,
-                ..
-            } => {
-                assert_eq!(why, ReleasedBy::Limit);
-                assert!(advanced && held_ns >= 300_000_000);
-            }
+            Event::Released { advanced, .. } => assert!(advanced),
             other => panic!("{other:?}"),
         }
         until("it is written", || subject.number("passed") == 1).await;
         assert_eq!(fs::read(&path).unwrap(), b"written");
-        assert!(start.elapsed() >= limit);
+        tracer.disarm(arm).await.unwrap();
+
+        let arm = tracer.arm(hold(100)).await.unwrap();
+        let start = Instant::now();
+        subject.ask(&format!("writer {}", path.display()));
+        assert_eq!(next_hit(&mut events).await, (1, true));
+        match next(&mut events).await {
+            Event::Released { why, held_ns, .. } => {
+                assert_eq!(why, ReleasedBy::Limit);
+                assert!(held_ns >= 100_000_000);
+            }
+            other => panic!("{other:?}"),
+        }
+        until("it is written again", || subject.number("passed") == 2).await;
+        assert!(start.elapsed() >= Duration::from_millis(100));
         tracer.disarm(arm).await.unwrap();
         subject.assert_untouched();
     }

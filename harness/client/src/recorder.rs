@@ -784,8 +784,9 @@ mod tests {
     #[tokio::test]
     async fn marks_record_in_flight_requests_and_the_line_count() {
         let dir = tempfile::tempdir().unwrap();
-        let (recorder, writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
-        let ask = async |answer: Duration| {
+        let clock = RunClock::start();
+        let (recorder, writer) = Recorder::create(dir.path(), clock, "test").unwrap();
+        let ask = async |answer: Duration, limit: Duration| {
             let put = Request::Put(PutRequest::default());
             let asked = recorder.ask(Purpose::Nemesis, 0, "m1", None, put, async |_| {
                 tokio::time::sleep(answer).await;
@@ -793,11 +794,11 @@ mod tests {
                     response: Response::Put(checker::history::PutResponse::default()),
                 }
             });
-            let two_marks = Duration::from_nanos(2 * MARK_EVERY_NS);
-            tokio::time::timeout(two_marks, asked).await.is_ok()
+            tokio::time::timeout(limit, asked).await.is_ok()
         };
-        assert!(ask(Duration::ZERO).await);
-        assert!(!ask(Duration::MAX).await);
+        assert!(ask(Duration::ZERO, Duration::MAX).await);
+        let two_marks = Duration::from_nanos(2 * MARK_EVERY_NS);
+        assert!(!ask(Duration::MAX, two_marks).await);
         recorder.note("a mark is due").await.unwrap();
         recorder.abandon();
         drop(recorder);
@@ -805,7 +806,9 @@ mod tests {
 
         let path = dir.path().join("observations.jsonl");
         let text = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(text.matches(r#""mark""#).count(), 2, "{text}");
+        let marks = text.matches(r#""mark""#).count() as u64;
+        let due = clock.now() / MARK_EVERY_NS;
+        assert!((2..=due + 1).contains(&marks), "{text}");
         let observations = Recorded::read(dir.path()).unwrap().observations;
         assert_eq!(observations.list.len(), 2);
         let in_flight = observations.mark.unwrap().in_flight;
@@ -814,12 +817,16 @@ mod tests {
             [1]
         );
 
-        let (first, rest) = text.split_once('\n').unwrap();
-        let (_gone, rest) = rest.split_once('\n').unwrap();
-        std::fs::write(&path, format!("{first}\n{rest}")).unwrap();
+        let mut lines = Vec::from_iter(text.lines());
+        let is_header = |line: &&str| line.starts_with(r#"{"type":"header""#);
+        let gone = lines.iter().position(|line| !is_header(line)).unwrap();
+        lines.remove(gone);
+        let next_mark = gone + lines[gone..].iter().position(is_header).unwrap() + 1;
+        std::fs::write(&path, lines.join("\n") + "\n").unwrap();
         let damaged = Recorded::read(dir.path()).unwrap().judgeable();
         let error = damaged.unwrap_err().to_string();
-        assert!(error.starts_with("observations.jsonl line 3, "), "{error}");
+        let place = format!("observations.jsonl line {next_mark}, ");
+        assert!(error.starts_with(&place), "{error}");
     }
 
     #[tokio::test]

@@ -199,6 +199,9 @@ mod tests {
 
     use super::*;
 
+    /// A time limit that only a failing test reaches.
+    const PATIENCE: Duration = Duration::from_secs(120);
+
     fn sh(script: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
@@ -209,7 +212,7 @@ mod tests {
     fn a_failure_carries_the_end_of_stderr() {
         let error = run_ok(
             &mut sh("echo first >&2; echo the reason >&2; exit 7"),
-            Duration::from_secs(5),
+            PATIENCE,
         )
         .unwrap_err();
         let output = error.to_string();
@@ -222,26 +225,25 @@ mod tests {
     #[test]
     fn a_command_that_hangs_is_killed_with_its_children() {
         let started = Instant::now();
-        let error = run(
-            &mut sh("sleep 60 & echo $! >&2; wait"),
-            Duration::from_millis(300),
-        )
-        .unwrap_err();
-        assert!(started.elapsed() < Duration::from_secs(2), "{error}");
-        let CommandError::TimedOut { stderr, .. } = error else {
-            panic!("{error}");
+        let hang = |limit| match run(&mut sh("sleep 600 & echo $! >&2; wait"), limit) {
+            Err(CommandError::TimedOut { stderr, .. }) => stderr,
+            other => panic!("{other:?}"),
         };
+        // On a busy machine, a short limit may pass before the shell has started its child.
+        let limits = [300, 3_000, 30_000].map(Duration::from_millis).into_iter();
+        let stderr = limits.map(hang).find(|pid| !pid.is_empty()).unwrap();
+        assert!(started.elapsed() < PATIENCE);
         let grandchild = format!("/proc/{}/cmdline", stderr.trim());
         let gone = || std::fs::read(&grandchild).unwrap_or_default().is_empty();
         while !gone() {
-            assert!(started.elapsed() < Duration::from_secs(5), "{grandchild}");
+            assert!(started.elapsed() < PATIENCE, "{grandchild}");
             thread::sleep(Duration::from_millis(10));
         }
     }
 
     #[test]
     fn tied_command_reports_its_own_exit_and_dies_with_its_parent() {
-        let bound = |script| run_tied_to_parent(&sh(script), Duration::from_secs(10));
+        let bound = |script| run_tied_to_parent(&sh(script), PATIENCE);
         let started = Instant::now();
         assert_eq!(bound("cat; echo done").unwrap().stdout, "done\n");
         let output = bound("echo the reason >&2; exit 7")
@@ -251,22 +253,24 @@ mod tests {
             output.contains("`sh -c") && output.contains("the reason"),
             "{output}"
         );
-        assert!(
-            started.elapsed() < DRAIN_TIMEOUT,
-            "the watching child holds no stream open"
-        );
 
-        let mut command = Command::new("/bin/sh");
-        command.args([
-            "-c",
-            KILL_WITH_PARENT,
-            "sh",
-            "sh",
-            "-c",
-            "sleep 60 & echo $!; wait",
-        ]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.process_group(0).spawn().unwrap();
+        let spawn_tied = |script| {
+            let mut command = Command::new("/bin/sh");
+            command.args(["-c", KILL_WITH_PARENT, "sh", "sh", "-c", script]);
+            command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped());
+            command.process_group(0).spawn().unwrap()
+        };
+        let mut child = spawn_tied("true");
+        let _input = child.stdin.take();
+        let (send, output) = std::sync::mpsc::channel();
+        thread::spawn(move || send.send(child.wait_with_output().unwrap()));
+        let output = output.recv_timeout(PATIENCE);
+        assert!(output.is_ok(), "the watching child holds a stream open");
+
+        let mut child = spawn_tied("sleep 600 & echo $!; wait");
         let mut grandchild = [0; 16];
         let read = child
             .stdout
@@ -281,14 +285,14 @@ mod tests {
         assert!(!child.wait().unwrap().success());
         let path = format!("/proc/{grandchild}/cmdline");
         while !std::fs::read(&path).unwrap_or_default().is_empty() {
-            assert!(started.elapsed() < Duration::from_secs(5), "{path}");
+            assert!(started.elapsed() < PATIENCE, "{path}");
             thread::sleep(Duration::from_millis(10));
         }
     }
 
     #[test]
     fn endless_output_is_bounded() {
-        let finished = run(&mut sh("yes | head -c 5000000"), Duration::from_secs(10)).unwrap();
+        let finished = run(&mut sh("yes | head -c 5000000"), PATIENCE).unwrap();
         assert!(finished.status.success());
         assert!(finished.stdout.len() <= 2 * TAIL_BYTES);
     }

@@ -122,7 +122,7 @@ fn signals_that_do_not_reach_the_store_are_inconclusive() {
 #[test]
 fn faults_reach_a_store_that_is_a_child_of_its_wrapper() {
     let steps = r#"{ do = "slow_link", target = "leader", delay = "5 ms" },
-        { do = "heal_network", target = "all", after = "500 ms" },
+        { do = "puts", count = 1, prefix = "p/" }, { do = "heal_network", target = "all" },
         { do = "pause", target = "m2" }, { do = "resume", target = "m2" },
         { do = "kill", target = "m3" }, { do = "restart", target = "m3" }"#;
     let store = WrappedStore::new(CHILD);
@@ -163,7 +163,7 @@ fn disk_faults_on_an_unused_disk_are_inconclusive() {
 
 #[test]
 fn a_fault_on_a_removed_member_is_inconclusive() {
-    let steps = r#"{ do = "move_leader", target = "m2" }, { do = "member_remove", target = "leader", after = "1 s" },
+    let steps = r#"{ do = "move_leader", target = "m2" }, { do = "member_remove", target = "leader", when = { leads = "m2" } },
         { do = "cut", target = "m2" }"#;
     let store = WrappedStore::new(CHILD);
     store.run("peer_proxies = true", steps).expect(

@@ -1,6 +1,6 @@
 //! Runs on processes of the embedded store, with and without planted bugs.
 
-use crate::support::{Gauntlet, dir_of, text};
+use crate::support::{CONTENDED, Gauntlet, dir_of, text};
 
 #[test]
 fn the_embedded_store_is_the_default_and_holds() {
@@ -22,7 +22,8 @@ fn the_embedded_store_is_the_default_and_holds() {
 #[test]
 fn planted_bug_is_detected_named_and_reproduced() {
     let gauntlet = Gauntlet::new();
-    let (lines, code) = gauntlet.run(&["steady", "--bug", "prev-kv", "--seed", "1"]);
+    std::fs::write(gauntlet.out.path().join("contended.toml"), CONTENDED).unwrap();
+    let (lines, code) = gauntlet.run(&["contended.toml", "--bug", "prev-kv", "--seed", "1"]);
     assert_eq!(code, 1, "{lines:?}");
     let broken = lines[0]["broken"].as_array().unwrap();
     assert!(broken.contains(&"linearizable".into()), "{broken:?}");
@@ -80,6 +81,31 @@ fn a_fault_at_a_failpoint_is_hit() {
     let (lines, _) = runs.find(|(_, code)| *code == 1).expect("a violation");
     let faults = text(&dir_of(&lines[0]).join("faults.jsonl"));
     assert!(faults.contains("held at put: hit"), "{faults}");
+}
+
+const SLOW_START: &str = r#"
+name = "slow-start"
+title = "The first request times out"
+cluster.members = 1
+step = [
+    { do = "clients_pause", phase = "setup" },
+    { do = "gofail", target = "m1", failpoint = "applyBeforeData", terms = "1*sleep(500)" },
+    { do = "clients_resume" },
+]
+[traffic]
+profile = "writes"
+time = "1 ms"
+clients = 1
+request_timeout = "300 ms"
+weights.put = 1000
+"#;
+
+#[test]
+fn traffic_lasts_until_a_request_succeeds() {
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("slow-start.toml"), SLOW_START).unwrap();
+    let (lines, code) = gauntlet.run(&["slow-start.toml", "--seed", "1"]);
+    assert_eq!(code, 0, "{lines:?}");
 }
 
 const TOO_LATE: &str = r#"

@@ -102,5 +102,6 @@ fn a_signal_between_two_runs_ends_the_process() {
     )
     .unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(2));
-    assert!(start.elapsed() < Duration::from_secs(5));
+    // The download itself would give up after 20 s.
+    assert!(start.elapsed() < Duration::from_secs(20));
 }

@@ -10,10 +10,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use crate::support::{Gauntlet, text};
+use crate::support::{CONTENDED, Gauntlet, text};
 
-const SCENARIO: &str = "name = 'brief'\ntitle = 'Brief traffic'\n[cluster]\nmembers = 1\nheartbeat = '10 ms'\n\
-                        election = '100 ms'\n[traffic]\ntime = '1 s'\nclients = 8\n";
 const REQUESTS: &str = r#"{"members":1,"clients":1}
 {"call":"KV/Put","request":{"key":"YQ==","value":"MQ=="}}
 {"call":"KV/DeleteRange","request":{"key":"YQ=="}}
@@ -118,7 +116,7 @@ fn reproduce_job(file: &str, content: &str, flags: &str) -> Gauntlet {
 
 #[test]
 fn a_failed_suite_is_reproduced_from_its_zip() {
-    reproduce_job("brief.toml", SCENARIO, "");
+    reproduce_job("contended.toml", CONTENDED, "");
 }
 
 #[test]
@@ -170,7 +168,7 @@ fn a_failed_comparison_is_reproduced_from_its_zip_and_the_manual_finds_the_commi
 fn mistakes_and_signals_do_not_mark_a_commit_bad() {
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path();
-    let scenario = scenarios::Scenario::parse("brief.toml", SCENARIO).unwrap();
+    let scenario = scenarios::Scenario::parse("contended.toml", CONTENDED).unwrap();
     let plan = scenarios::plan(&scenario, 1, &scenarios::Overrides::default()).unwrap();
     fs::write(dir.join("plan.toml"), plan.to_toml()).unwrap();
     for args in ["missing.zip", "plan.toml --typo", "plan.toml --rate 0/9"] {

@@ -4,6 +4,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
+/// A scenario that meets the planted bug `prev-kv` at any speed: eight clients overwrite one key a hundred times.
+pub(crate) const CONTENDED: &str = r#"
+name = "contended"
+title = "Concurrent puts of one key"
+cluster.members = 1
+[traffic]
+profile = "writes"
+time = "100 ms"
+clients = 8
+keys = 1
+request_timeout = "30 s"
+weights.put = 1000
+[[step]]
+do = "sleep"
+after = "0 ms"
+when = { revision = 100, within = "2 min" }
+"#;
+
 /// Runs the binary in a temporary directory.
 pub(crate) struct Gauntlet {
     pub(crate) out: tempfile::TempDir,
@@ -80,7 +98,7 @@ pub(crate) fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
         assert!(
-            start.elapsed() < Duration::from_secs(60),
+            start.elapsed() < Duration::from_secs(300),
             "waited too long until {what}"
         );
         std::thread::sleep(Duration::from_millis(20));

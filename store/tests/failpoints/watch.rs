@@ -1,6 +1,9 @@
 //! The watch failpoints.
 
+use std::sync::{Arc, Mutex, mpsc};
+
 use crate::support::hub::{Member, QUIET, Reader, revisions_of};
+use crate::support::raft::eventually;
 use crate::support::serving::{Serving, create_all};
 use fail::FailScenario;
 use store::watch::{Delivery, STREAM_BUFFER};
@@ -49,15 +52,25 @@ async fn watch_failpoints_pause_the_same_stages_as_in_etcd() {
     let serving = Serving::new(member).await;
     let (mut held, mut free) = (serving.open().await, serving.open().await);
     held.create(create_all(0)).await;
-    fail::cfg("beforeSendWatchResponse", "1*pause->off").expect("set");
+    let (release, released) = mpsc::channel::<()>();
+    let first = Arc::new(Mutex::new(Some(released)));
+    let unclaimed = first.clone();
+    let pause_first = move || {
+        let released = first.lock().expect("no panic").take();
+        released.map(|released| released.recv());
+    };
+    fail::cfg_callback("beforeSendWatchResponse", pause_first).expect("set");
     serving.member.put("a", "x");
-    tokio::time::sleep(QUIET).await;
+    eventually("the event is held", || {
+        unclaimed.lock().expect("no panic").is_none()
+    })
+    .await;
     // Only sending is paused; the client's requests are still received.
     held.progress().await;
     free.create(create_all(last + 1)).await;
     assert_eq!(revisions_of(&free.next().await.events), [last + 1]);
     held.nothing().await;
-    fail::remove("beforeSendWatchResponse");
+    drop(release);
     assert_eq!(revisions_of(&held.next().await.events), [last + 1]);
     assert_eq!(held.next().await.watch_id, -1);
     scenario.teardown();

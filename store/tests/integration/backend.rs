@@ -90,7 +90,7 @@ fn a_batch_is_committed_after_the_interval() {
     };
     let backend = Backend::open(&path, options).unwrap();
     put(&backend, "a", "1");
-    let until = Instant::now() + Duration::from_secs(10);
+    let until = Instant::now() + Duration::from_secs(120);
     while get(&after_crash(&path), "a").is_none() {
         assert!(Instant::now() < until, "never committed");
         std::thread::sleep(Duration::from_millis(10));

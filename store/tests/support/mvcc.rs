@@ -88,7 +88,7 @@ impl Member {
 
     /// Waits until the compaction at `rev` has finished.
     pub(crate) fn finished(&self, rev: i64) {
-        let until = Instant::now() + Duration::from_secs(20);
+        let until = Instant::now() + Duration::from_secs(120);
         let name = b"finishedCompactRev";
         while self
             .backend

@@ -26,6 +26,9 @@ pub(crate) const FEW_ENTRIES: [&str; 2] = [
     "--experimental-snapshot-catchup-entries=5",
 ];
 
+/// The time limit for anything that must happen.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+
 pub(crate) struct Cluster {
     dir: tempfile::TempDir,
     pub(crate) members: Vec<Member>,
@@ -39,8 +42,7 @@ pub(crate) struct Member {
 }
 
 impl Cluster {
-    /// Starts `size` members and waits until each serves.
-    pub(crate) async fn start(size: usize, flags: &[&str]) -> Self {
+    fn new(size: usize, flags: &[&str]) -> Self {
         let mut cluster = Self {
             dir: tempfile::tempdir().unwrap(),
             members: Vec::new(),
@@ -49,6 +51,42 @@ impl Cluster {
         for _ in 0..size {
             cluster.enlist();
         }
+        cluster
+    }
+
+    /// Starts a cluster that the first member leads. Its election timeout is so long that a busy machine causes no
+    /// election; `flags` may set another.
+    pub(crate) async fn with_stable_leader(size: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::new(size, &[&["--election-timeout=30000"], flags].concat());
+        // The last member holds the first election early, hands over, and is restarted with the long timeout.
+        let last = size - 1;
+        for at in 0..last {
+            cluster.run(at, "new", &[]);
+        }
+        cluster.run(last, "new", &["--election-timeout=250"]);
+        for at in 0..size {
+            cluster.ready(at).await;
+        }
+        let target_id = cluster.status(0).await.header.unwrap().member_id;
+        let start = Instant::now();
+        while let leader @ 1.. = cluster.leader().await {
+            let mut client = cluster.members[leader].maintenance();
+            let moved = client
+                .move_leader(pb::MoveLeaderRequest { target_id })
+                .await;
+            assert!(start.elapsed() < PATIENCE, "{moved:?}");
+        }
+        cluster.kill(last);
+        cluster.run(last, "new", &[]);
+        for at in 0..size {
+            cluster.ready(at).await;
+        }
+        cluster
+    }
+
+    /// Starts `size` members and waits until each serves. A busy machine may cause an election at any time.
+    pub(crate) async fn start(size: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::new(size, flags);
         for at in 0..size {
             cluster.run(at, "new", &[]);
         }
@@ -102,11 +140,7 @@ impl Cluster {
             if self.get(at, "").await.is_ok() {
                 return;
             }
-            assert!(
-                start.elapsed() < Duration::from_secs(20),
-                "{}",
-                self.log(at)
-            );
+            assert!(start.elapsed() < PATIENCE, "{}", self.log(at));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -119,6 +153,13 @@ impl Cluster {
 
     pub(crate) fn log(&self, at: usize) -> String {
         std::fs::read_to_string(self.log_path(at)).unwrap()
+    }
+
+    pub(crate) fn wal_contains(&self, at: usize, text: &str) -> bool {
+        let data_dir = self.dir.path().join(&self.members[at].config.name);
+        let files = std::fs::read_dir(data_dir.join("member/wal")).unwrap();
+        let mut contents = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
+        contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(text))
     }
 
     pub(crate) fn kill(&mut self, at: usize) {
@@ -139,7 +180,7 @@ impl Cluster {
     pub(crate) async fn keep_putting(&self, at: usize, key: &str, value: &str) {
         let start = Instant::now();
         while let Err(status) = self.put(at, key, value).await {
-            assert!(start.elapsed() < Duration::from_secs(30), "{status}");
+            assert!(start.elapsed() < PATIENCE, "{status}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -173,7 +214,7 @@ impl Cluster {
     /// The index of the leader.
     pub(crate) async fn leader(&self) -> usize {
         let start = Instant::now();
-        while start.elapsed() < Duration::from_secs(10) {
+        while start.elapsed() < PATIENCE {
             for at in 0..self.members.len() {
                 if self.members[at].child.is_none() {
                     continue;
@@ -209,7 +250,7 @@ impl Cluster {
             if agreed || (applied && start.elapsed() > Duration::from_secs(2)) {
                 return agreed;
             }
-            assert!(start.elapsed() < Duration::from_secs(60), "{seen:?}");
+            assert!(start.elapsed() < PATIENCE, "{seen:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -247,8 +288,8 @@ impl Member {
     fn channel(&self) -> Channel {
         Endpoint::from_shared(self.client_url())
             .unwrap()
-            .connect_timeout(Duration::from_secs(1))
-            .timeout(Duration::from_secs(10))
+            .connect_timeout(PATIENCE)
+            .timeout(PATIENCE)
             .connect_lazy()
     }
 
@@ -289,18 +330,28 @@ impl Member {
                 self.child = None;
                 return status;
             }
-            assert!(start.elapsed() < Duration::from_secs(15), "still there");
+            assert!(start.elapsed() < PATIENCE, "still there");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Sets a failpoint, as gofail's endpoint does.
     pub(crate) fn failpoint(&self, name: &str, terms: &str) {
+        self.call_gofail(&format!("PUT /{name}"), terms);
+    }
+
+    /// Whether a failpoint has been hit since it was set.
+    pub(crate) fn has_hit(&self, name: &str) -> bool {
+        self.call_gofail(&format!("GET /{name}/count"), "").trim() != "0"
+    }
+
+    /// Returns the body of the response.
+    fn call_gofail(&self, request: &str, body: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.gofail.port())).unwrap();
-        let length = terms.len();
+        let length = body.len();
         write!(
             stream,
-            "PUT /{name} HTTP/1.1\r\nHost: gofail\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{terms}"
+            "{request} HTTP/1.1\r\nHost: gofail\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
         )
         .unwrap();
         let mut answer = String::new();
@@ -309,6 +360,7 @@ impl Member {
             answer.contains(" 204 ") || answer.contains(" 200 "),
             "{answer}"
         );
+        answer.split_once("\r\n\r\n").unwrap().1.to_owned()
     }
 }
 

@@ -14,7 +14,7 @@ use store::replication::{
 };
 
 /// The timeout for events that must happen.
-const WAIT_LIMIT: Duration = Duration::from_secs(20);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 /// How long [`put`] waits before it proposes again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -231,6 +231,23 @@ impl Cluster {
         Member { node, list }
     }
 
+    /// Starts all members, and makes the first the leader. Only the last has a short election timeout, so a busy
+    /// machine causes no further election.
+    pub(crate) async fn start_with_stable_leader(&self) -> Vec<Member> {
+        let mut members = Vec::new();
+        for peer in &self.peers {
+            let mut options = self.options(peer.id);
+            if members.len() + 1 < self.peers.len() {
+                options.election = WAIT_LIMIT;
+            }
+            members.push(self.start_with(options).await);
+        }
+        while leader(&members).await != 0 {
+            transfer_leadership(&members, 1).await;
+        }
+        members
+    }
+
     pub(crate) async fn start_all(&self) -> Vec<Member> {
         let mut members = Vec::new();
         for peer in &self.peers {
@@ -286,6 +303,18 @@ pub(crate) async fn leader(members: &[Member]) -> usize {
     })
     .await;
     at
+}
+
+/// Makes member `to` the leader. Raft abandons a transfer after an election timeout, so this requests it again.
+pub(crate) async fn transfer_leadership(members: &[Member], to: u64) {
+    for _ in 0..40 {
+        let at = leader(members).await;
+        match members[at].node.transfer_leadership(to).await {
+            Err(store::Error::Timeout) => {}
+            result => return result.unwrap(),
+        }
+    }
+    panic!("member {to} did not become the leader");
 }
 
 /// Stops the last member, and waits until the others have a leader.

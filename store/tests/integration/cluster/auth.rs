@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use crate::support::processes::{Cluster, with_token};
 use api::pb::etcdserverpb as pb;
 
-/// Starts a cluster with auth enabled and a known root password.
-async fn cluster_with_root() -> Cluster {
-    let cluster = Cluster::start(3, &[]).await;
+/// Enables auth, with a known root password.
+async fn with_root(cluster: Cluster) -> Cluster {
     cluster.add_users(&["root"]).await;
     let mut auth = cluster.members[0].auth();
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
@@ -25,7 +24,7 @@ async fn token(cluster: &Cluster, at: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lagging_member_waits_for_the_index_of_a_token() {
-    let cluster = cluster_with_root().await;
+    let cluster = with_root(Cluster::with_stable_leader(3, &[]).await).await;
     let leader = cluster.leader().await;
     let behind = (leader + 1) % 3;
     let first = token(&cluster, leader).await;
@@ -62,7 +61,7 @@ async fn lagging_member_waits_for_the_index_of_a_token() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn token_without_a_matching_log_entry_is_eventually_rejected() {
-    let cluster = cluster_with_root().await;
+    let cluster = with_root(Cluster::start(1, &[]).await).await;
     let own = pb::RangeRequest {
         key: b"k".to_vec(),
         serializable: true,

@@ -2,31 +2,36 @@
 
 use std::time::Duration;
 
-use crate::support::processes::Cluster;
+use crate::support::processes::{Cluster, PATIENCE};
+use crate::support::raft::eventually;
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::request_op::Request as Op;
 
 /// Puts while an earlier put is uncommitted, and kills the member between the second put's consistent index
 /// and its data. Returns the values present after a restart.
 async fn killed_between_index_and_data(flags: &[&str]) -> Vec<String> {
-    let mut cluster = Cluster::start(1, flags).await;
+    let flags = [flags, &["--backend-batch-interval=1h"]].concat();
+    let mut cluster = Cluster::start(1, &flags).await;
     cluster.put(0, "a", "first").await.unwrap();
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    cluster.members[0].failpoint("applyBeforeData", "sleep(2000)");
-    let put = |key: &str| pb::PutRequest {
-        key: key.into(),
-        value: key.into(),
+    cluster.put(0, "b", "b").await.unwrap();
+    let member = &cluster.members[0];
+    member.failpoint("applyBeforeData", "sleep(600000)");
+    let put = pb::PutRequest {
+        key: "c".into(),
+        value: "c".into(),
         ..Default::default()
     };
-    let (mut kv, mut other) = (cluster.members[0].kv(), cluster.members[0].kv());
-    let (one, two) = (put("b"), put("c"));
-    let second = tokio::spawn(async move {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        other.put(two).await
-    });
-    kv.put(one).await.unwrap();
-    // The batch timer commits the first put while the second sleeps in the failpoint.
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let (mut kv, mut maintenance) = (member.kv(), member.maintenance());
+    let second = tokio::spawn(async move { kv.put(put).await });
+    eventually("the put is held", || member.has_hit("applyBeforeData")).await;
+    // A defragmentation commits the earlier puts, unless the correct code makes it wait for the held one.
+    let is_planted = flags.contains(&"--bug=13766");
+    let limit = if is_planted {
+        PATIENCE
+    } else {
+        Duration::from_millis(500)
+    };
+    let _ = tokio::time::timeout(limit, maintenance.defragment(pb::DefragmentRequest {})).await;
     cluster.kill(0);
     second.await.unwrap().unwrap_err();
     cluster.restart(0).await;
@@ -45,7 +50,7 @@ async fn planted_13766_loses_an_entry_in_a_crash() {
 
 /// Sends a transaction with a put and a compacted read to one of three members. Returns whether they agree.
 async fn put_and_compacted_read(flags: &[&str]) -> bool {
-    let cluster = Cluster::start(3, flags).await;
+    let cluster = Cluster::with_stable_leader(3, flags).await;
     for value in ["1", "2", "3"] {
         cluster.put(0, "a", value).await.unwrap();
     }
@@ -85,22 +90,25 @@ async fn planted_18667_makes_members_differ() {
     assert!(!put_and_compacted_read(&["--bug=18667"]).await);
 }
 
-/// Sends a second put while the first is being applied. Returns the second put's previous value.
+/// Proposes a second put while the first waits for a quorum. Returns the second put's previous value.
 async fn previous_of_the_second(flags: &[&str]) -> Vec<u8> {
-    let cluster = Cluster::start(1, flags).await;
-    cluster.put(0, "a", "0").await.unwrap();
-    cluster.members[0].failpoint("applyBeforeData", "sleep(1500)");
-    let put = |value: &str| pb::PutRequest {
-        key: b"a".to_vec(),
-        value: value.into(),
-        prev_kv: true,
-        ..Default::default()
-    };
-    let (mut kv, mut other) = (cluster.members[0].kv(), cluster.members[0].kv());
-    let (_, second) = tokio::join!(kv.put(put("1")), async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        other.put(put("2")).await
-    });
+    let mut cluster = Cluster::with_stable_leader(2, flags).await;
+    cluster.put(0, "a", "initial").await.unwrap();
+    cluster.kill(1);
+    let mut puts = Vec::new();
+    for value in ["first value", "second value"] {
+        let put = pb::PutRequest {
+            key: b"a".to_vec(),
+            value: value.into(),
+            prev_kv: true,
+            ..Default::default()
+        };
+        let mut kv = cluster.members[0].kv();
+        puts.push(tokio::spawn(async move { kv.put(put).await }));
+        eventually("it is proposed", || cluster.wal_contains(0, value)).await;
+    }
+    cluster.restart(1).await;
+    let second = puts.pop().unwrap().await.unwrap();
     second.unwrap().into_inner().prev_kv.unwrap().value
 }
 
@@ -110,8 +118,8 @@ async fn planted_prev_kv_bug_returns_the_value_at_proposal_time() {
         previous_of_the_second(&[]),
         previous_of_the_second(&["--bug=prev-kv"])
     );
-    assert_eq!(sound, b"1");
-    assert_eq!(planted, b"0");
+    assert_eq!(sound, b"first value");
+    assert_eq!(planted, b"initial");
 }
 
 #[tokio::test(flavor = "multi_thread")]

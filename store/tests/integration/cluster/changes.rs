@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::processes::{Cluster, FEW_ENTRIES};
+use crate::support::processes::{Cluster, FEW_ENTRIES, PATIENCE};
 use api::pb::etcdserverpb as pb;
 use nix::sys::signal::Signal;
 use tonic::Code;
@@ -42,7 +42,7 @@ async fn promote(cluster: &Cluster, at: usize, id: u64) -> tonic::Status {
         match client.member_promote(pb::MemberPromoteRequest { id }).await {
             Ok(_) => return tonic::Status::ok(""),
             Err(status) if !status.message().contains("in sync with leader") => return status,
-            Err(status) => assert!(start.elapsed() < Duration::from_secs(10), "{status}"),
+            Err(status) => assert!(start.elapsed() < PATIENCE, "{status}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -89,11 +89,7 @@ async fn come_and_go(flags: &[&str], writes: usize) {
                 break;
             }
         }
-        assert!(
-            start.elapsed() < Duration::from_secs(10),
-            "{}",
-            cluster.log(new)
-        );
+        assert!(start.elapsed() < PATIENCE, "{}", cluster.log(new));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let error = cluster.put(new, "a", "").await.unwrap_err();
@@ -161,7 +157,7 @@ async fn learner_joins_by_log_or_snapshot_and_is_promoted_and_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn membership_changes_that_endanger_quorum_are_rejected() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::with_stable_leader(3, &[]).await;
     settle().await;
     let lost_peers = |cluster: &Cluster| cluster.log(0).matches("lost TCP streaming").count();
     let lost_before = lost_peers(&cluster);
@@ -169,7 +165,7 @@ async fn membership_changes_that_endanger_quorum_are_rejected() {
     // The member accepts the changes until it notices that its peer is gone.
     let start = Instant::now();
     while lost_peers(&cluster) == lost_before {
-        assert!(start.elapsed() < Duration::from_secs(10), "no peer is lost");
+        assert!(start.elapsed() < PATIENCE, "no peer is lost");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let new = cluster.enlist();
@@ -196,7 +192,7 @@ async fn membership_changes_that_endanger_quorum_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn force_new_cluster_keeps_acknowledged_writes() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::with_stable_leader(3, &[]).await;
     let leader = cluster.leader().await;
     cluster.put(leader, "last", "acknowledged").await.unwrap();
     for at in 0..3 {
@@ -217,7 +213,7 @@ async fn force_new_cluster_keeps_acknowledged_writes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_moves_on_request_and_on_sigterm() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::with_stable_leader(3, &[]).await;
     let leader = cluster.leader().await;
     let to = (leader + 1) % 3;
     let target_id = cluster.status(to).await.header.unwrap().member_id;

@@ -177,7 +177,8 @@ async fn kv_requests_get_the_same_responses_as_on_etcd() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lease_expiry_and_revocation_delete_attached_keys() {
-    let cluster = Cluster::start(3, &[]).await;
+    // A longer election timeout would raise the TTL.
+    let cluster = Cluster::with_stable_leader(3, &["--election-timeout=3300"]).await;
     let follower = (cluster.leader().await + 1) % 3;
     let mut lease = cluster.members[follower].lease();
     let grant = |ttl, id| pb::LeaseGrantRequest { ttl, id };
@@ -247,7 +248,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_database_rejects_writes_until_the_alarm_is_disarmed() {
-    let cluster = Cluster::start(3, &["--quota-backend-bytes=2097152"]).await;
+    let cluster = Cluster::with_stable_leader(3, &["--quota-backend-bytes=2097152"]).await;
     let value = "v".repeat(100 << 10);
     let mut refused = None;
     for round in 0..40 {
@@ -337,7 +338,7 @@ async fn a_snapshot_is_sent_with_its_hash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn permissions_are_enforced_across_the_cluster() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::with_stable_leader(3, &[]).await;
     cluster.add_users(&["root", "alice"]).await;
     let mut auth = cluster.members[0].auth();
     let permission = pb::AuthRoleGrantPermissionRequest {

@@ -2,21 +2,10 @@
 
 use crate::support::raft::{
     Cluster, Member, agree, eventually, leader, propose_attempt, put, send_away,
+    transfer_leadership,
 };
 use store::Error;
 use store::replication::{ConfChange, Peer};
-
-/// Makes member `to` the leader. Raft abandons a transfer after an election timeout, so this requests it again.
-async fn transfer_leadership(members: &[Member], to: u64) {
-    for _ in 0..40 {
-        let at = leader(members).await;
-        match members[at].node.transfer_leadership(to).await {
-            Err(Error::Timeout) => {}
-            result => return result.unwrap(),
-        }
-    }
-    panic!("member {to} did not become the leader");
-}
 
 /// Requests a read index, and repeats the request if an election interrupts it.
 async fn read_index(member: &Member) -> u64 {
@@ -113,7 +102,7 @@ async fn put_all(member: &Member, values: &[String]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_of_live_data_directories_has_every_acknowledged_write() {
     let cluster = Cluster::new(3);
-    let members = cluster.start_all().await;
+    let members = cluster.start_with_stable_leader().await;
     let at = leader(&members).await;
     let values = named(0..200);
     put_all(&members[at], &values).await;
@@ -134,8 +123,7 @@ async fn copy_of_live_data_directories_has_every_acknowledged_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_member_catches_up_from_the_log() {
     let cluster = Cluster::new(3);
-    let mut members = cluster.start_all().await;
-    leader(&members).await;
+    let mut members = cluster.start_with_stable_leader().await;
     send_away(&mut members).await;
     let values = named(0..50);
     put_all(&members[0], &values).await;
@@ -148,8 +136,7 @@ async fn restarted_member_catches_up_from_the_log() {
 async fn member_far_behind_catches_up_from_a_snapshot() {
     let mut cluster = Cluster::new(3);
     (cluster.snapshot_count, cluster.catchup_entries) = (20, 5);
-    let mut members = cluster.start_all().await;
-    leader(&members).await;
+    let mut members = cluster.start_with_stable_leader().await;
     send_away(&mut members).await;
     let mut values = named(0..200);
     for values in values.chunks(25) {
@@ -312,8 +299,7 @@ async fn peer_requests_get_responses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_moves_to_another_address() {
     let mut cluster = Cluster::new(3);
-    let mut members = cluster.start_all().await;
-    leader(&members).await;
+    let mut members = cluster.start_with_stable_leader().await;
     put(&members[0], "before").await;
     send_away(&mut members).await;
     let moved = Peer {

@@ -2,10 +2,10 @@
 
 use store::bugs::Bug;
 use store::watch::{Delivery, STREAM_BUFFER};
-use tokio::time::timeout;
 
 use super::restored::pair;
-use crate::support::hub::{Member, QUIET, Reader, revisions_of};
+use crate::support::hub::{Member, Reader, revisions_of};
+use crate::support::raft::eventually;
 
 /// The revisions that a watch receives with one event before a snapshot and one in it.
 async fn around_a_snapshot(follower: Member) -> Vec<i64> {
@@ -57,10 +57,12 @@ async fn behind_a_compaction(member: Member) -> (bool, bool) {
     member.compact(last).await;
     let mut received = revisions_of(&reader.events().await);
     // The pending batch takes the free slot, so the stream is full again.
-    tokio::time::sleep(QUIET).await;
+    eventually("the stream is full", || reader.from.len() == STREAM_BUFFER).await;
+    // The pass that serves another watcher's history also meets the stalled one.
+    Reader::of_all(&member, last).await.events().await;
     let mut canceled = false;
-    while let Ok(Some(delivery)) = timeout(QUIET, reader.from.recv()).await {
-        match delivery {
+    while !canceled && received.last() <= Some(&last) {
+        match reader.next().await {
             Delivery::Events { events, .. } => received.extend(revisions_of(&events)),
             Delivery::Compacted { .. } => canceled = true,
             other => panic!("unexpected: {other:?}"),
@@ -69,6 +71,7 @@ async fn behind_a_compaction(member: Member) -> (bool, bool) {
             member.put("a", "y");
         }
     }
+    reader.nothing().await;
     let gap = received.windows(2).any(|pair| pair[1] != pair[0] + 1);
     (gap, canceled)
 }

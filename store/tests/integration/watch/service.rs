@@ -174,7 +174,9 @@ async fn idle_watches_get_periodic_progress_notifications() {
     };
     client.create(loud).await;
     serving.member.put("b", "x");
-    for _ in 0..3 {
+    // Notifications from before the put.
+    while revision(&client.next().await) == 1 {}
+    for _ in 0..2 {
         let progress = client.next().await;
         assert_eq!((progress.watch_id, revision(&progress)), (5, 2));
         assert!(progress.events.is_empty());
