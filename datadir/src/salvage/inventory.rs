@@ -102,6 +102,16 @@ impl Inventory {
     /// What would be lost if this store were replaced with `other`. `shares_log` means that both are of one cluster,
     /// so that their Raft indexes can be compared.
     pub fn exclusive_data(&self, other: &Self, shares_log: bool) -> ExclusiveData {
+        self.exclusive_data_except(other, shares_log, &BTreeSet::new())
+    }
+
+    /// Like [`Self::exclusive_data`], without the `ignored` keys.
+    pub fn exclusive_data_except(
+        &self,
+        other: &Self,
+        shares_log: bool,
+        ignored: &BTreeSet<Vec<u8>>,
+    ) -> ExclusiveData {
         let order = if self.continues(other, shares_log) {
             Some(Ordering::Greater)
         } else {
@@ -119,7 +129,7 @@ impl Inventory {
                 Some(Ordering::Less) if other.has_changed_since(self, key) => false,
                 _ => !other.has_overwritten(theirs, self, ours),
             };
-            if !is_exclusive {
+            if !is_exclusive || ignored.contains(key) {
                 continue;
             }
             exclusive.keys += 1;
@@ -139,6 +149,11 @@ impl Inventory {
             _ => self.accounts != other.accounts,
         };
         exclusive
+    }
+
+    /// Whether both stores have the same users and roles, and agree on whether auth is enabled.
+    pub fn has_same_accounts(&self, other: &Self) -> bool {
+        self.accounts == other.accounts
     }
 
     /// Whether this store is `earlier` after more entries.

@@ -13,7 +13,7 @@ use super::roster::Node;
 use super::sources::Source;
 use crate::cluster::{Cluster, is_unstarted};
 use crate::member::InspectedMember;
-use crate::replay::{Operations, may_change_data};
+use crate::replay::may_change_data;
 
 /// How a source's data becomes the cluster's, from the least to the most disruptive way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -229,12 +229,10 @@ impl<'m> Outage<'m> {
                 .iter()
                 .filter(|source| source.member.is_restored())
                 .max_by_key(|source| source.member.progress())?;
-            let exclusive = backup.exclusive_data(restored);
-            let wal = restored.member.wal.as_ref()?;
-            exclusive.examples.iter().find(|key| !may_write(wal, key))?;
+            let lost = Some(backup.unrestored_data(restored)).filter(|data| !data.is_empty())?;
             let text = format!(
                 "it has {}, which {} lacks since its restore. Either this backup is older than the restored one, or these writes were lost; --repair-from prints how to restore it",
-                describe_data(&exclusive),
+                describe_data(&lost),
                 restored.member.name()
             );
             Some((backup.member.position, Ruling::Unrestored(text)))
@@ -285,22 +283,6 @@ impl<'m> Outage<'m> {
                 .filter_map(|source| Some((source.member.position, rule(source)?))),
         )
     }
-}
-
-/// Whether an entry of `wal` may have put or deleted a key.
-fn may_write(wal: &datadir::Wal, key: &[u8]) -> bool {
-    let mut requests = wal
-        .entries(0..=wal.last())
-        .flatten()
-        .filter_map(|entry| entry.request());
-    requests.any(|request| {
-        let Operations { puts, deletes, .. } = Operations::of(&request);
-        request.lease_revoke.is_some()
-            || puts.iter().any(|put| put.key == key)
-            || deletes.iter().any(|delete| {
-                delete.key == key || *delete.key < *key && !delete.range_end.is_empty()
-            })
-    })
 }
 
 /// Whether `--force-new-cluster` keeps all of a source's data, and leaves a working cluster.

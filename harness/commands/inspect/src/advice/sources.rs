@@ -7,6 +7,7 @@ use datadir::{Error, ExclusiveData, Inventory, Recovered, Wal};
 use reports::inspection::{FindingKind, Wrong};
 
 use crate::member::InspectedMember;
+use crate::replay::{changes_auth, overwritten_keys};
 use crate::salvage::Inputs;
 
 /// The data that one input recovers.
@@ -88,6 +89,29 @@ impl<'m> Source<'m> {
         }
         self.inventory
             .exclusive_data(&other.inventory, self.shares_log_with(other))
+    }
+
+    /// What this backup has and `restored` lacks, apart from what the entries since the restore have changed. Entries
+    /// that cannot be read excuse nothing.
+    pub(super) fn unrestored_data(&self, restored: &Self) -> ExclusiveData {
+        let exclusive = self.exclusive_data(restored);
+        let files = (&self.member.store, &restored.member.store);
+        let ((Some(backup), Some(database)), Some(wal), false) =
+            (files, &restored.member.wal, exclusive.is_empty())
+        else {
+            return exclusive;
+        };
+        let last = restored.recovered.applied_index;
+        let overwritten = overwritten_keys(backup, database, wal, last).unwrap_or_default();
+        let shares_log = self.shares_log_with(restored);
+        let mut lost =
+            (self.inventory).exclusive_data_except(&restored.inventory, shares_log, &overwritten);
+        let entries = wal.entries(wal.first()..=last).flatten();
+        let mut requests = entries.filter_map(|entry| entry.request());
+        // Leases expire, so only their keys count.
+        lost.has_other_changes &= !self.inventory.has_same_accounts(&restored.inventory)
+            && !requests.any(|request| changes_auth(&request));
+        lost
     }
 
     /// Whether this source differs from `chosen` by more than lag, so that its member needs the chosen data.

@@ -132,6 +132,11 @@ impl StoredAdmission {
         }
     }
 
+    /// Whether the permissions at this entry are known, and do not show that its user may send the request.
+    pub(super) fn lacks_permission(&self, index: u64, request: &InternalRequest) -> bool {
+        index > self.known_after && !self.permits(request)
+    }
+
     fn permits(&self, request: &InternalRequest) -> bool {
         let Some(users) = &self.users else {
             return true;

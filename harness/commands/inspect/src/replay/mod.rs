@@ -9,6 +9,7 @@ mod admission;
 mod contents;
 mod explain;
 mod old_keys;
+mod overwritten;
 mod requests;
 mod run;
 
@@ -22,6 +23,7 @@ use self::admission::{StoredAdmission, TrackedAdmission};
 pub(crate) use self::contents::{abbreviate, digest, key_digest, load_store};
 use self::contents::{put_digest, stored_revisions};
 pub(crate) use self::explain::Divergence;
+pub(crate) use self::overwritten::overwritten_keys;
 use self::requests::abbreviated_request;
 pub(crate) use self::requests::{
     Operations, changes_alarms, changes_auth, may_change_data, may_change_state,

@@ -14,6 +14,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 use crate::{Options, inspect, inspect_with};
 
 mod repair;
+mod restore;
 mod salvage;
 mod startup;
 
@@ -85,7 +86,29 @@ impl Files {
         wal.commit(2, self.logged - self.uncommitted)?;
         wal.finish()?;
 
-        fs::create_dir(dir.join("member/snap"))?;
+        let applied = (1..=self.writes).filter(|index| self.rejected != Some(*index));
+        let rows = applied.zip(2..).map(|(index, revision)| {
+            let PutRequest { key, mut value, .. } = put(index);
+            value.extend((index == self.changed_value).then_some(b'!'));
+            KeyValue {
+                key,
+                value,
+                create_revision: revision,
+                mod_revision: revision,
+                version: 1,
+                lease: 0,
+            }
+        });
+        self.write_database(dir, rows, self.rejected.is_some())
+    }
+
+    fn write_database(
+        self,
+        dir: &Path,
+        rows: impl Iterator<Item = KeyValue>,
+        has_lease: bool,
+    ) -> std::io::Result<()> {
+        fs::create_dir_all(dir.join("member/snap"))?;
         let mut writer = Writer::create(&dir.join("member/snap/db"))?;
         writer.bucket("authUsers")?;
         writer.add(
@@ -99,21 +122,10 @@ impl Files {
         writer.bucket("cluster")?;
         writer.add(b"clusterVersion", b"3.7.0")?;
         writer.bucket("key")?;
-        let applied = (1..=self.writes).filter(|index| self.rejected != Some(*index));
-        for (index, revision) in applied.zip(2..) {
-            let PutRequest { key, mut value, .. } = put(index);
-            value.extend((index == self.changed_value).then_some(b'!'));
-            let kv = KeyValue {
-                key,
-                value,
-                create_revision: revision,
-                mod_revision: revision,
-                version: 1,
-                lease: 0,
-            };
-            writer.add(&revision_key(revision), &kv.encode_to_vec())?;
+        for kv in rows {
+            writer.add(&revision_key(kv.mod_revision), &kv.encode_to_vec())?;
         }
-        if self.rejected.is_some() {
+        if has_lease {
             writer.bucket("lease")?;
             // The protobuf encoding of ID 7 and a TTL of 60 s.
             writer.add(&7_i64.to_be_bytes(), &[0x08, 7, 0x10, 60])?;
