@@ -1,7 +1,7 @@
 //! Measures the resources that members hold once they have settled after traffic, and the growth since its start.
 //! Also measures what they hold for unhelpful clients during a step.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use checker::history::{ObservationRecord, Phase, ResourceSample};
 use checker::run::Run;
@@ -47,49 +47,6 @@ const HELD: [(&str, &str); 3] = [
     ("held_goroutines", "goroutines"),
     ("held_watchers", "watchers"),
 ];
-
-/// The maximum number of metric families that are kept from one response.
-const FAMILIES_MAX: usize = 1_000;
-
-/// Parses Prometheus's text format into one value per family: the sum over all labels, or for a histogram or summary
-/// the number of observations.
-pub fn parse_metrics(text: &str) -> BTreeMap<String, f64> {
-    let mut distributions = BTreeSet::new();
-    let mut families = BTreeMap::new();
-    for line in text.lines() {
-        if let Some(comment) = line.strip_prefix('#') {
-            if let ["TYPE", name, "histogram" | "summary"] =
-                Vec::from_iter(comment.split_whitespace().take(3))[..]
-            {
-                distributions.insert(name);
-            }
-            continue;
-        }
-        let Some((name, value)) = parse_sample(line) else {
-            continue;
-        };
-        let family = match name.rsplit_once('_') {
-            _ if distributions.contains(name) => continue,
-            Some((family, "count")) if distributions.contains(family) => family,
-            Some((family, "bucket" | "sum")) if distributions.contains(family) => continue,
-            _ => name,
-        };
-        if families.len() < FAMILIES_MAX || families.contains_key(family) {
-            *families.entry(family.to_owned()).or_insert(0.0) += value;
-        }
-    }
-    // JSON has no NaN or infinity.
-    families.retain(|_, value: &mut f64| value.is_finite());
-    families
-}
-
-/// Splits `name{labels} value [timestamp]` into name and value.
-fn parse_sample(line: &str) -> Option<(&str, f64)> {
-    let (name, rest) = line.split_at(line.find(['{', ' '])?);
-    let after_labels = rest.rsplit('}').next()?;
-    let value = after_labels.split_whitespace().next()?.parse().ok()?;
-    Some((name, value))
-}
 
 /// Whether a member's metrics show that it has closed the watches of the clients that disconnected.
 pub fn is_settled(sample: &ResourceSample) -> bool {

@@ -110,28 +110,19 @@ pub(super) struct Scrape(BTreeMap<String, Sample>);
 
 impl Scrape {
     pub(super) fn parse(page: &str, names: &StableNames) -> Self {
-        let (mut samples, mut is_gauge) = (BTreeMap::new(), false);
-        for (series, value) in page.lines().filter_map(|line| line.rsplit_once(' ')) {
-            if series.starts_with("# TYPE") {
-                is_gauge = value == "gauge";
-            }
+        let mut samples = BTreeMap::new();
+        for sample in measure::metric_samples(page) {
+            let (series, stability) = (sample.series, stability(sample.series));
             // Every status code of every call has a series, and so have the cluster's earlier versions.
-            let is_unused = value == "0"
+            let is_unused = sample.value == 0.0
                 && (series.starts_with("grpc_") || series.starts_with("etcd_cluster_version"));
-            if series.starts_with('#') || is_unused || series.contains("_bucket{") {
-                continue;
-            }
-            if let (Ok(value), stability) = (value.parse(), stability(series))
-                && stability != Stability::Nothing
-            {
-                samples.insert(
-                    names.replace(series),
-                    Sample {
-                        value,
-                        is_gauge,
-                        stability,
-                    },
-                );
+            if !is_unused && !series.contains("_bucket{") && stability != Stability::Nothing {
+                let sample = Sample {
+                    value: sample.value,
+                    is_gauge: sample.is_gauge,
+                    stability,
+                };
+                samples.insert(names.replace(series), sample);
             }
         }
         Self(samples)
