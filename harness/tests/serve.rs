@@ -210,3 +210,34 @@ fn an_archive_is_served_and_planted_runs_have_their_own_store() {
             .contains("the report")
     );
 }
+
+#[test]
+fn a_failed_comparison_is_shown_as_failed_with_what_it_did_not_check() {
+    let runs = tempfile::tempdir().unwrap();
+    judged(runs.path(), "steady", 1);
+    let store = |name| serde_json::json!({"spec": name, "name": name, "short": name});
+    let results = serde_json::json!({
+        "major": 1, "minor": 3, "build": "", "suite": "smoke", "began": "2026-12-17T19:00:00Z", "took_ms": 1, "exit": 1,
+        "control": reports::suite::Control::default(), "stores": [store("<new>"), store("base")], "cells": [],
+        "comparison": {
+            "differences": [{
+                "id": "log:lost", "kind": "log", "effect": "worse", "status": "confirmed", "summary": "It logs an error.",
+                "new": "", "base": "", "scenario": "steady", "seed": "1", "pairs": 7, "pairs_differing": 7, "command": "",
+            }],
+            "coverage": {"not_checked": [["survey-users", "values of m2"]]},
+        },
+    });
+    fs::write(runs.path().join("results.json"), results.to_string()).unwrap();
+    fs::write(runs.path().join("index.html"), "the summary").unwrap();
+    let server = Server::over(runs.path());
+    let list = server.get("/");
+    for part in [
+        "1 failed job",
+        "href=\"./index.html\">✕ &lt;new&gt; is worse than base",
+        "Worse: It logs an error. Seen in 7 of 7 pairs",
+        "Not checked in survey-users: values of m2.",
+    ] {
+        assert!(list.contains(part), "{part}: {list}");
+    }
+    assert!(server.get("/index.html").contains("the summary"));
+}

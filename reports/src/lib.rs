@@ -43,6 +43,7 @@ pub mod inspection;
 mod long_run;
 mod member_files;
 mod members;
+mod not_checked;
 mod page;
 mod recorded;
 mod story;
@@ -59,6 +60,7 @@ pub use long_run::{SealedSegments, summarize_segment};
 pub use member_files::{
     LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry, StackFrame, StackGroup,
 };
+pub use not_checked::not_checked;
 pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
 pub use story::{Bug, Context, ContextEvent, Part, Proof, Relevance, Request, Story, store_of};
 pub use text::{Text, wrap};

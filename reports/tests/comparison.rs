@@ -184,3 +184,24 @@ fn one_package_does_not_fill_the_list_of_functions() {
     reached.push("go.etcd.io/etcd/server/v3/wal.Open".into());
     assert!(text(&results, "runs").contains("wal.Open, bbolt.f0"));
 }
+
+#[test]
+fn every_summary_says_what_was_allowed_for_and_not_compared() {
+    let mut allowed = difference("response:Downgrade", "changed", "accepted", None);
+    allowed.by_design = true;
+    let mut results = results(vec![allowed], None);
+    results.comparison.allowance = Some("Minor releases may differ.".into());
+    let coverage = &mut results.comparison.coverage;
+    coverage.skipped = vec![("quota".into(), "a run failed".into())];
+    coverage.not_checked = vec![("survey-users".into(), "values of m2".into())];
+    for summary in &all_formats(&results)[..4] {
+        for part in [
+            "Allowed",
+            "Minor releases may differ.",
+            "quota was not compared: a run failed.",
+            "Not checked in survey-users: values of m2.",
+        ] {
+            assert!(summary.contains(part), "{part}: {summary}");
+        }
+    }
+}

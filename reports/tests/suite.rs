@@ -37,6 +37,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         broken: Vec::new(),
         missing: Vec::new(),
         unchecked_limits: false,
+        not_checked: Vec::new(),
         time_to_verdict_ms: 4000,
         planted: None,
         command: Some(format!(
@@ -350,4 +351,37 @@ fn every_store_needs_a_run_unless_other_shards_may_have_one() {
     assert_eq!(exit(&[Outcome::NotRun, Outcome::Passed], 4), Exit::Holds);
     assert_eq!(exit(&[Outcome::NotRun], 4), Exit::Holds);
     assert_eq!(exit(&[], 2), Exit::Holds);
+}
+
+#[test]
+fn every_summary_says_what_was_not_checked() {
+    let mut suite = suite(vec![
+        cell("steady", 0, &[Outcome::Passed, Outcome::Passed]),
+        cell("defrag-crash", 0, &[Outcome::Known]),
+        cell("quota", 0, &[Outcome::Passed]),
+        cell("power-loss", 0, &[Outcome::NotRun]),
+    ]);
+    suite.cells[0].runs[1].not_checked = vec!["2 limits (too old)".into()];
+    suite.cells[1].runs[0].not_checked = vec!["watch (inconclusive)".into()];
+    suite.cells[2].runs[0].unchecked_limits = true;
+    let job = reports::browse::Job::of_suite(&suite, None);
+    let served =
+        reports::browse::list_with_jobs(&[], &[], &[&job], &Default::default(), "runs", false);
+    for summary in [
+        text(&suite, "runs"),
+        html(&suite),
+        github::summary(&suite),
+        junit(&suite),
+        served,
+    ] {
+        for note in [
+            "2 limits (too old)",
+            "watch (inconclusive)",
+            "some limits",
+            "disks that lose power",
+        ] {
+            assert!(summary.contains(note), "{note}: {summary}");
+        }
+    }
+    assert_eq!(html(&suite).matches("✓*").count(), 2);
 }

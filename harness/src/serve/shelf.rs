@@ -19,7 +19,8 @@ use hunter::progress;
 use hunter::progress::Progress;
 use nix::fcntl::OFlag;
 use reports::Story;
-use reports::browse::{self, Entry, Going, Hunt, Search, Side};
+use reports::browse::{self, Entry, Going, Hunt, Job, Search, Side};
+use reports::suite::comparison::Results;
 use reports::suite::{Outcome, Suite};
 use runner::run::run_dir;
 use runner::run::segments::{SEGMENTS_DIR, SUMMARIES};
@@ -44,6 +45,7 @@ struct CachedRuns {
     /// The file's modification time. `None` if the run has no `story.json`.
     modified: Option<SystemTime>,
     runs: Vec<Arc<Entry>>,
+    job: Option<Arc<Job>>,
 }
 
 #[derive(Default)]
@@ -59,6 +61,7 @@ struct Listing {
     runs: Vec<Arc<Entry>>,
     older: bool,
     hunts: Vec<String>,
+    jobs: Vec<Arc<Job>>,
 }
 
 /// A run directory, with the details that its path provides.
@@ -89,10 +92,16 @@ impl RunIndex {
 
     /// Renders a page of the runs that match a search.
     pub(crate) fn list(&self, search: &Search) -> String {
-        let Listing { runs, older, hunts } = self.all();
+        let Listing {
+            runs,
+            older,
+            hunts,
+            jobs,
+        } = self.all();
+        let jobs: Vec<&Job> = jobs.iter().map(AsRef::as_ref).collect();
         let runs: Vec<&Entry> = runs.iter().map(AsRef::as_ref).collect();
         let hunts: Vec<_> = hunts.iter().filter_map(|dir| self.hunt(dir)).collect();
-        browse::list(&runs, &hunts, search, &self.place, older)
+        browse::list_with_jobs(&runs, &hunts, &jobs, search, &self.place, older)
     }
 
     /// Reads a hunt's findings so far.
@@ -229,7 +238,7 @@ impl RunIndex {
         found.runs.truncate(RUNS_MAX);
 
         let mut next_cache = HashMap::new();
-        let mut runs = Vec::new();
+        let (mut runs, mut jobs) = (Vec::new(), Vec::new());
         for place in &found.runs {
             let read = self.of_run(place, known.remove(&place.dir));
             runs.extend(read.runs.iter().cloned());
@@ -252,6 +261,7 @@ impl RunIndex {
                 })),
             });
             runs.extend(gone);
+            jobs.extend(read.job.clone());
             next_cache.insert(path, read);
         }
         *known = next_cache;
@@ -262,6 +272,7 @@ impl RunIndex {
             runs,
             older,
             hunts: found.hunts,
+            jobs,
         }
     }
 
@@ -349,7 +360,11 @@ impl RunIndex {
             [story, _] => Some(self.describe(place, story.as_ref())),
         };
         let runs = run.into_iter().map(Arc::new).collect();
-        CachedRuns { modified, runs }
+        CachedRuns {
+            modified,
+            runs,
+            job: None,
+        }
     }
 
     /// Describes a checked run from its `story.json` or, without one, from its verdict.
@@ -393,7 +408,7 @@ impl RunIndex {
             outcome: Some(outcome),
             bugs,
             took_ms: story.took / 1_000_000,
-            ..place.entry(&story.sentence)
+            ..place.entry(&with_notes(&story.sentence, &story.not_checked))
         }
     }
 
@@ -425,16 +440,31 @@ impl RunIndex {
         Some(entry)
     }
 
-    /// Reads a suite's results. Returns `None` if the directory has none.
+    /// Reads the results of a suite or comparison. Returns `None` if the directory has none.
     fn of_suite(&self, place: &str, path: &str, known: Option<CachedRuns>) -> Option<CachedRuns> {
         let file = self.open(path)?;
         let modified = modified(&file);
         if let Some(known) = known.filter(|known| known.modified == modified) {
             return Some(known);
         }
-        let suite = read_bounded(&file, path).and_then(|text| serde_json::from_slice(&text).ok());
-        let runs = suite.map_or(Vec::new(), |suite| of_suite(place, &suite));
-        Some(CachedRuns { modified, runs })
+        let text = read_bounded(&file, path).unwrap_or_default();
+        let page_dir = self.open(&join_path(place, "index.html")).map(|_| place);
+        let (runs, job) = if let Ok(results) = serde_json::from_slice::<Results>(&text) {
+            (Vec::new(), Some(Job::of_comparison(&results, page_dir)))
+        } else if let Ok(suite) = serde_json::from_slice(&text) {
+            (
+                of_suite(place, &suite),
+                Some(Job::of_suite(&suite, page_dir)),
+            )
+        } else {
+            (Vec::new(), None)
+        };
+        let job = job.map(Arc::new);
+        Some(CachedRuns {
+            modified,
+            runs,
+            job,
+        })
     }
 }
 
@@ -469,7 +499,7 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         store: store_label(store, run.planted.as_deref()),
         seed: truncate_text(&run.seed),
         outcome: Some(run.outcome),
-        sentence: truncate_text(&run.summary),
+        sentence: truncate_text(&with_notes(&run.summary, &run.not_checked)),
         bugs: match run.outcome {
             Outcome::Known => cell
                 .bugs
@@ -481,6 +511,14 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         took_ms: run.time_to_verdict_ms,
     });
     entries.map(Arc::new).collect()
+}
+
+/// Appends what a run did not check to its sentence, unless the sentence already says it.
+fn with_notes(sentence: &str, not_checked: &[String]) -> String {
+    if not_checked.iter().all(|note| sentence.contains(note)) {
+        return sentence.to_owned();
+    }
+    format!("{sentence} Not checked: {}.", not_checked.join("; "))
 }
 
 /// Names a run's store. A store with a planted bug has its own name, so that it is counted apart from the stock release.

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checker::history::words;
 use maud::{Markup, html};
 
-use super::{Entry, Hunt, Search, hunts, page};
+use super::{Entry, Hunt, Job, Search, hunts, jobs, page};
 use crate::clock::{self, grouped};
 use crate::document::url_encode;
 use crate::suite::Outcome;
@@ -24,6 +25,20 @@ const REFRESH_SECONDS: u32 = 5;
 /// Renders the list of runs. `runs` are sorted newest first, `place` is their directory, and `older` is set if older
 /// runs were omitted.
 pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older: bool) -> String {
+    list_with_jobs(runs, hunts, &[], search, place, older)
+}
+
+/// Like [`list()`], with the results of suites and comparisons above the runs.
+pub fn list_with_jobs(
+    runs: &[&Entry],
+    hunts: &[Hunt],
+    jobs: &[&Job],
+    search: &Search,
+    place: &str,
+    older: bool,
+) -> String {
+    let jobs = if search.text.is_empty() { jobs } else { &[] };
+    let failed_jobs = jobs.iter().filter(|job| job.has_failed).count();
     let found: Vec<&Entry> = runs
         .iter()
         .copied()
@@ -55,8 +70,10 @@ pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older
         h1 #counts data-live {
             (title)
             @if new > 0 { ", " span.odd { (grouped(new as u64)) " with new violations" } }
+            @if failed_jobs > 0 { ", " span.odd { (words::count(failed_jobs, "failed job")) } }
             @if !others.is_empty() { small { (others.join(", ")) "." } }
         }
+        (jobs::section(jobs))
         form.search role="search" {
             input type="search" name="q" value=(search.text) aria-label="Search" placeholder="defrag-crash 3.5.1 violated";
             button.go { "Search" }
@@ -76,7 +93,8 @@ pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older
                 h2 #runs-head { "Runs" }
                 @if found.len() > 1 { form #pair { button.quiet { "Show two side by side" } } }
             }
-            @if runs.is_empty() { p { "There are no runs yet. " code { "gauntlet run steady" } " creates one." } }
+            @if runs.is_empty() && !jobs.is_empty() { p { "No run was kept." } }
+            @else if runs.is_empty() { p { "There are no runs yet. " code { "gauntlet run steady" } " creates one." } }
             @else if found.is_empty() { p { "No run matches this search." } }
             @else {
                 table.runs { tbody { @for run in &found[from..until] { (row(run)) } } }

@@ -5,6 +5,7 @@
 
 mod going;
 mod hunts;
+mod jobs;
 mod list;
 mod pair;
 
@@ -13,7 +14,8 @@ use maud::{Markup, html};
 
 pub use going::{Going, going, going_with_segments};
 pub use hunts::{Find, Hunt};
-pub use list::list;
+pub use jobs::Job;
+pub use list::{list, list_with_jobs};
 pub use pair::{Side, pair};
 
 use crate::document::{Document, report, url_encode};

@@ -89,6 +89,9 @@ pub struct Story {
     /// Whether the run passed without checking some of its scenario's limits or expectations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchecked_limits: bool,
+    /// What the verdict does not cover: see [`crate::not_checked()`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_checked: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,6 +159,7 @@ impl Story {
             exit: judgement.exit,
             scenario: plan.scenario.clone(),
             store: store_of(plan),
+            not_checked: crate::not_checked(judgement),
             ..Self::default()
         };
         if judgement.verdict == Verdict::Holds {
@@ -164,7 +168,7 @@ impl Story {
                 StoreKind::Embedded => format!("{}.", capital(&passed)),
                 StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
             };
-            story.about = restrictions(plan, judgement);
+            story.about = restrictions(plan, judgement, &story.not_checked);
             story.unchecked_limits = judgement.checks.iter().any(|check| {
                 check.guarantee == Guarantee::Limits && !check.coverage.not_judged.is_empty()
             });
@@ -216,18 +220,7 @@ fn unimplemented(run: &Run<'_>) -> Option<String> {
 }
 
 /// What a pass does not cover.
-fn restrictions(plan: &Plan, judgement: &Judgement) -> String {
-    let checks = judgement.checks.iter();
-    let limits = checks.filter(|check| check.guarantee == Guarantee::Limits);
-    let not_checked = limits.flat_map(|check| &check.coverage.not_judged);
-    let not_checked = not_checked.map(|cases| {
-        format!(
-            "{} ({})",
-            count(cases.count as usize, &cases.what),
-            cases.why
-        )
-    });
-    let not_checked = Vec::from_iter(not_checked);
+fn restrictions(plan: &Plan, judgement: &Judgement, not_checked: &[String]) -> String {
     let planted = plan
         .planted
         .as_ref()

@@ -72,6 +72,16 @@ fn surprise(suite: &Suite, cell: &Cell) -> String {
     text
 }
 
+/// Renders the sentences about what was not checked.
+pub(super) fn omission_list(omissions: &[String]) -> String {
+    let shown = omissions.iter().take(LISTED_MAX);
+    let mut text = String::from_iter(shown.map(|sentence| format!("\n{}\n", escape(sentence))));
+    if let more @ 1.. = omissions.len().saturating_sub(LISTED_MAX) {
+        let _ = writeln!(text, "\nAnd {more} more.");
+    }
+    text
+}
+
 /// Renders a shell command.
 pub(super) fn code_block(command: &str) -> String {
     fenced("sh", command)
@@ -134,14 +144,7 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
         let bugs = bugs.collect::<Vec<_>>().join(", ");
         let _ = writeln!(text, " {bugs} | {} |", row.holds_from().join(", "));
     }
-    for (why, names) in rows::reasons(suite, Outcome::NotRun) {
-        let _ = writeln!(
-            text,
-            "\nCould not run here: {}. {}",
-            escape(&names),
-            escape(why)
-        );
-    }
+    text += &omission_list(&rows::omissions(suite));
     if !passed.is_empty() {
         let names: Vec<_> = passed.iter().map(|row| escape(row.scenario)).collect();
         let count = count(passed.len(), "scenario");

@@ -100,6 +100,7 @@ fn case(suite: &Suite, cell: &Cell, class: &str) -> Markup {
                     "seed: " (sanitize(&run.seed)) "\n"
                     @if let Some(command) = &run.command { "command: " (sanitize(command)) "\n" }
                     @if cell.outcome == Outcome::Passed { "result: " (sanitize(&run.summary)) "\n" }
+                    @for note in cell.not_checked() { "not checked: " (sanitize(note)) "\n" }
                     @if let Some(often) = cell.often() { "same outcome in: " (often) "\n" }
                 }
             }

@@ -7,10 +7,10 @@ pub mod github;
 pub(crate) mod junit;
 mod page;
 mod reproduce;
-mod rows;
+pub(crate) mod rows;
 mod text;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use checker::verdict::Exit;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub use text::text;
 
 /// The format version of `results.json`. Readers reject a newer `major` and ignore unknown fields.
 pub const MAJOR: u32 = 1;
-pub const MINOR: u32 = 2;
+pub const MINOR: u32 = 3;
 
 /// A suite of runs: `results.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -148,6 +148,9 @@ pub struct Run {
     /// Whether the run passed without checking some of its scenario's limits or expectations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchecked_limits: bool,
+    /// What the run's verdict does not cover: see [`crate::not_checked()`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_checked: Vec<String>,
     pub time_to_verdict_ms: u64,
     /// The ID of the bug that was planted in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -267,6 +270,17 @@ impl Cell {
         (all > 1).then(|| format!("{} of {all} runs", alike.count()))
     }
 
+    /// What any of the runs did not check.
+    fn not_checked(&self) -> BTreeSet<&str> {
+        let notes = self.runs.iter().flat_map(|run| {
+            // Results before version 1.3 have only the flag.
+            let is_unexplained = run.unchecked_limits && run.not_checked.is_empty();
+            let notes = run.not_checked.iter().map(String::as_str);
+            notes.chain(is_unexplained.then_some("some limits or expectations"))
+        });
+        notes.collect()
+    }
+
     fn how_often(&self) -> String {
         self.often()
             .map_or(String::new(), |often| format!(", {often}"))
@@ -300,7 +314,7 @@ impl Suite {
     }
 
     /// All problems, other than the outcomes of runs, that affect the suite's exit code. Every report lists them.
-    fn all_problems(&self) -> Vec<Problem> {
+    pub(crate) fn all_problems(&self) -> Vec<Problem> {
         self.problems_with(self.scope.as_ref().is_some_and(|scope| scope.strict))
     }
 

@@ -36,12 +36,11 @@ pub fn html(suite: &Suite) -> String {
             @for problem in suite.all_problems() { p.note { (problem.message) } }
             @for (title, dir) in suite.findings() { (finding(suite, title, dir)) }
             @for cell in suite.surprises() { (surprise(suite, cell)) }
-            @for outcome in [Outcome::Undecided, Outcome::NotRun] {
-                @for (why, names) in rows::reasons(suite, outcome) {
-                    p.note { (names) " " (outcome.words()) ": " (why) }
-                }
-            }
+            @for sentence in rows::omissions(suite) { p.note { (sentence) } }
             (table(suite, &rows))
+            @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {
+                p.small { "* Partly checked: see the notes above the table." }
+            }
         }
     })
 }
@@ -153,12 +152,18 @@ fn mark(cell: &Cell, store: &str) -> Markup {
         _ => "run",
     };
     let often = cell.how_often();
-    let label = format!("{} on {store} {}{often}", cell.scenario, outcome.words());
+    let mut label = format!("{} on {store} {}{often}", cell.scenario, outcome.words());
+    let mut mark = outcome.mark().to_owned();
+    let not_checked = Vec::from_iter(cell.not_checked());
+    if !not_checked.is_empty() {
+        label += &format!(". Not checked: {}", not_checked.join("; "));
+        mark.push('*');
+    }
     let dir = cell.deciding().and_then(|run| run.dir.as_deref());
     html! {
         @match dir {
-            Some(dir) => { a class=(class) href=(report(dir)) title=(label) aria-label=(label) { (outcome.mark()) } }
-            None => { span class=(class) title=(label) role="img" aria-label=(label) { (outcome.mark()) } }
+            Some(dir) => { a class=(class) href=(report(dir)) title=(label) aria-label=(label) { (mark) } }
+            None => { span class=(class) title=(label) role="img" aria-label=(label) { (mark) } }
         }
     }
 }

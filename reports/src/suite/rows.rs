@@ -1,5 +1,7 @@
 //! The parts that all renderings of a suite share: the headline, and one table row per scenario.
 
+use std::collections::{BTreeSet, HashMap};
+
 use checker::history::words::{and, count};
 use checker::verdict::Exit;
 
@@ -75,7 +77,7 @@ pub(super) fn rows(suite: &Suite) -> Vec<Row<'_>> {
 }
 
 /// The headline's status symbol, its result (such as "No new violations"), and the rest of its sentence.
-pub(super) fn headline(suite: &Suite) -> (char, String, String) {
+pub(crate) fn headline(suite: &Suite) -> (char, String, String) {
     let (all, _) = suite.runs();
     let exit = Exit::of(suite.exit);
     let surprises = suite.surprises().len() + suite.finds.len();
@@ -135,7 +137,7 @@ pub(super) fn others(suite: &Suite) -> String {
     }
 }
 
-pub(super) fn about(suite: &Suite) -> String {
+pub(crate) fn about(suite: &Suite) -> String {
     let names: Vec<_> = suite
         .stores
         .iter()
@@ -164,23 +166,50 @@ pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
     }
 }
 
+/// What a suite did not check, one sentence each: inconclusive and skipped scenarios, and parts of the others.
+pub(crate) fn omissions(suite: &Suite) -> Vec<String> {
+    let whole = [Outcome::Undecided, Outcome::NotRun]
+        .into_iter()
+        .flat_map(|outcome| {
+            let reasons = reasons(suite, outcome).into_iter();
+            reasons.map(move |(why, names)| format!("{names} {}: {why}", outcome.words()))
+        });
+    let parts = suite.cells.iter().flat_map(|cell| {
+        let notes = cell.not_checked().into_iter();
+        notes.map(|note| (cell.scenario.as_str(), note))
+    });
+    whole.chain(not_checked(parts)).collect()
+}
+
+/// Turns pairs of a scenario and a note into one sentence for each distinct note.
+pub(super) fn not_checked<'a>(
+    notes: impl Iterator<Item = (&'a str, &'a str)>,
+) -> impl Iterator<Item = String> {
+    let groups = group_by_reason(notes).into_iter();
+    groups.map(|(note, names)| format!("Not checked in {names}: {note}."))
+}
+
 /// Groups the scenarios with this outcome by reason. Scenarios that were never started are omitted.
 pub(super) fn reasons(suite: &Suite, outcome: Outcome) -> Vec<(&str, String)> {
-    let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
-    for cell in suite.cells.iter().filter(|cell| cell.outcome == outcome) {
-        let Some(run) = cell.deciding() else { continue };
-        let place = reasons.iter().position(|(why, _)| *why == run.summary);
-        let place = place.unwrap_or_else(|| {
-            reasons.push((&run.summary, Vec::new()));
+    let cells = suite.cells.iter().filter(|cell| cell.outcome == outcome);
+    group_by_reason(
+        cells.filter_map(|cell| Some((cell.scenario.as_str(), cell.deciding()?.summary.as_str()))),
+    )
+}
+
+/// Groups pairs of a scenario and a reason. Returns each reason with its scenarios' names, or their number.
+fn group_by_reason<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(&'a str, String)> {
+    let mut reasons: Vec<(&str, BTreeSet<&str>)> = Vec::new();
+    let mut places = HashMap::new();
+    for (scenario, reason) in pairs {
+        let place = *places.entry(reason).or_insert_with(|| {
+            reasons.push((reason, BTreeSet::new()));
             reasons.len() - 1
         });
-        let names = &mut reasons[place].1;
-        if !names.contains(&cell.scenario.as_str()) {
-            names.push(&cell.scenario);
-        }
+        reasons[place].1.insert(scenario);
     }
     let sections = reasons.into_iter().map(|(why, names)| match names.len() {
-        0..=NAMES_MAX => (why, names.join(", ")),
+        0..=NAMES_MAX => (why, Vec::from_iter(names).join(", ")),
         more => (why, count(more, "scenario")),
     });
     sections.collect()

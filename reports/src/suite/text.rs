@@ -9,6 +9,7 @@ use crate::text::Text;
 
 const LINES: usize = 40;
 const WIDTH: usize = 80;
+const OMISSIONS_MAX: usize = 8;
 
 /// Renders the final summary. `place` is the directory of `results.json`.
 pub fn text(suite: &Suite, place: &str) -> String {
@@ -35,7 +36,9 @@ pub fn text(suite: &Suite, place: &str) -> String {
 
     let rows = rows::rows(suite);
     let end = end(suite, &rows, place);
-    let mut room = LINES.saturating_sub(text.lines().count() + end.lines().count());
+    let omissions = rows::omissions(suite);
+    let reserved = end.lines().count() + usize::from(!omissions.is_empty());
+    let mut room = LINES.saturating_sub(text.lines().count() + reserved);
     let surprises = suite.surprises();
     let mut shown = 0;
     for cell in &surprises {
@@ -52,7 +55,12 @@ pub fn text(suite: &Suite, place: &str) -> String {
     if shown < surprises.len() {
         let _ = writeln!(text, "\n  And {} more.", surprises.len() - shown);
     }
-    let (table, not_run) = (table(suite, &rows), not_run(suite));
+    let mut not_run = Text::new(WIDTH);
+    if !omissions.is_empty() {
+        not_run.end();
+        add_omissions(&mut not_run, &omissions);
+    }
+    let (table, not_run) = (table(suite, &rows), not_run.text(false));
     // A pass always says what it skipped.
     let lists_skipped = surprises.is_empty() || not_run.lines().count() <= room;
     if lists_skipped {
@@ -63,6 +71,8 @@ pub fn text(suite: &Suite, place: &str) -> String {
     }
     if lists_skipped {
         text.push_str(&not_run);
+    } else {
+        text.push_str("  Not everything was checked; index.html has the list.\n");
     }
     text.push_str(&end);
     text
@@ -124,30 +134,14 @@ fn table(suite: &Suite, rows: &[Row<'_>]) -> String {
     }
 }
 
-fn not_run(suite: &Suite) -> String {
-    let mut text = Text::new(WIDTH);
-    for outcome in [Outcome::Undecided, Outcome::NotRun] {
-        for (why, names) in rows::reasons(suite, outcome) {
-            text.end();
-            text.paragraph("  ", &format!("{names} {}: {why}", outcome.words()));
-        }
+/// Renders the first sentences about what was not checked, and counts the rest.
+pub(super) fn add_omissions(text: &mut Text<'_>, omissions: &[String]) {
+    for sentence in omissions.iter().take(OMISSIONS_MAX) {
+        text.paragraph("  ", sentence);
     }
-    let partial = suite
-        .cells
-        .iter()
-        .filter(|cell| cell.runs.iter().any(|run| run.unchecked_limits));
-    let names = BTreeSet::from_iter(partial.map(|cell| cell.scenario.as_str()));
-    if !names.is_empty() {
-        let names = Vec::from_iter(names).join(", ");
-        text.end();
-        text.paragraph(
-            "  ",
-            &format!(
-                "Some limits or expectations were not checked in {names}; results.json says why."
-            ),
-        );
+    if let more @ 1.. = omissions.len().saturating_sub(OMISSIONS_MAX) {
+        text.paragraph("  ", &format!("And {more} more, which index.html lists."));
     }
-    text.text(false)
 }
 
 /// Renders the numbers of passed and skipped scenarios, and the path of the full report.

@@ -3,7 +3,7 @@
 use measure::{Measurement, Worse};
 use reports::suite::comparison::{DifferenceKind, Effect};
 
-use crate::observation::METRIC_FAMILY;
+use crate::id::DifferenceId;
 
 /// Metrics that etcd may rename or remove without notice.
 const UNSTABLE_METRICS: [&str; 3] = ["etcd_debugging_", "go_", "promhttp_"];
@@ -17,6 +17,8 @@ const WORK_METRICS: [&str; 7] = [
     "_proposals_",
     "process_",
 ];
+/// Prefixes of the measurements of stored data. Less of it may be a saving or a loss.
+const STORED_DATA: [&str; 4] = ["db_size", "wal_files", "snapshot_files", "data_files"];
 
 /// How serious a regression is, from the least to the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,25 +31,26 @@ pub(crate) enum Severity {
 }
 
 impl Severity {
-    pub(crate) fn of(id: &str, kind: DifferenceKind) -> Self {
-        match kind {
-            DifferenceKind::Violation => Self::Violation,
-            _ if metric(id).is_some() => Self::Telemetry,
-            DifferenceKind::Log => Self::Telemetry,
-            DifferenceKind::Measurement => Self::Measured,
-            DifferenceKind::Response | DifferenceKind::Endpoint | DifferenceKind::Failure => {
+    pub(crate) fn of(id: &DifferenceId) -> Self {
+        match (id, id.kind()) {
+            (DifferenceId::Metric { .. } | DifferenceId::MetricValue(_), _)
+            | (_, DifferenceKind::Log) => Self::Telemetry,
+            (_, DifferenceKind::Violation) => Self::Violation,
+            (_, DifferenceKind::Measurement) => Self::Measured,
+            (_, DifferenceKind::Response | DifferenceKind::Endpoint | DifferenceKind::Failure) => {
                 Self::Behaviour
             }
         }
     }
 }
 
-/// The metric that a difference is about, without its labels.
-pub(crate) fn metric(id: &str) -> Option<&str> {
-    let name = id
-        .strip_prefix(METRIC_FAMILY)
-        .or(id.strip_prefix("measurement:metric:"))?;
-    name.split('{').next()
+/// Whether a run shows by itself that this is a fault. Every other difference is one only if the base build is the
+/// specification, which another minor release is not.
+pub(crate) fn is_fault_in_any_release(id: &DifferenceId) -> bool {
+    matches!(
+        id.kind(),
+        DifferenceKind::Violation | DifferenceKind::Failure
+    )
 }
 
 fn is_stable(metric: &str) -> bool {
@@ -66,52 +69,59 @@ fn worse_if(is_worse: bool, otherwise: Effect) -> Effect {
 
 /// The effect of a different number: a measurement, or how often an event occurred.
 pub(crate) fn effect_of_number(
-    id: &str,
+    id: &DifferenceId,
     measurement: Option<&Measurement>,
     [new, base]: [f64; 2],
 ) -> Effect {
-    let Some(measurement) = measurement else {
-        return match metric(id) {
-            Some(name) => worse_if(new < base && is_stable(name), Effect::Changed),
-            None => worse_if(new > base, Effect::Better),
-        };
-    };
-    let name = measurement.name.as_str();
-    match (metric(id), measurement.worse) {
-        _ if new < 0.0 && base >= 0.0 && !name.ends_with(measure::GROWTH) => Effect::Worse,
-        // Under traffic, a metric is certainly wrong only if it no longer counts.
-        (Some(metric), _) => worse_if(new == 0.0 && has_defined_value(metric), Effect::Changed),
-        _ if name.starts_with("http_status:") => {
-            worse_if(!(200.0..300.0).contains(&new), Effect::Better)
+    let is_newly_negative = new < 0.0 && base >= 0.0;
+    match id {
+        DifferenceId::Metric { name, .. } => {
+            worse_if(new < base && is_stable(name), Effect::Changed)
         }
-        _ if name.starts_with("snapshot_files") => worse_if(new > base, Effect::Changed),
-        (None, Worse::Different) => Effect::Worse,
-        (None, Worse::Lower) => worse_if(new < base, Effect::Better),
-        (None, Worse::Higher) => worse_if(new > base, Effect::Better),
+        // Under traffic, a metric is certainly wrong only if it no longer counts.
+        DifferenceId::MetricValue(name) => worse_if(
+            is_newly_negative || new == 0.0 && has_defined_value(name),
+            Effect::Changed,
+        ),
+        // A path that starts to respond may be a repair, or may have lost its protection.
+        DifferenceId::Endpoint { .. } => worse_if(!(200.0..300.0).contains(&new), Effect::Changed),
+        // An error that is no longer logged may still occur, and an inconclusive check proves no fault of the base.
+        DifferenceId::Log(_) | DifferenceId::CheckFailure(_) => {
+            worse_if(new > base, Effect::Changed)
+        }
+        DifferenceId::Measurement { name, .. } => match measurement.map(|row| row.worse) {
+            _ if is_newly_negative && !name.ends_with(measure::GROWTH) => Effect::Worse,
+            _ if STORED_DATA.iter().any(|prefix| name.starts_with(prefix)) => {
+                worse_if(new > base, Effect::Changed)
+            }
+            Some(Worse::Lower) => worse_if(new < base, Effect::Better),
+            Some(Worse::Higher) => worse_if(new > base, Effect::Better),
+            Some(Worse::Different) | None => Effect::Worse,
+        },
+        DifferenceId::Violation { .. }
+        | DifferenceId::RunFailure
+        | DifferenceId::StepFailure(_) => worse_if(new > base, Effect::Better),
+        DifferenceId::Response { .. } | DifferenceId::FileMode(_) | DifferenceId::ProcessExit => {
+            Effect::Worse
+        }
     }
 }
 
-/// The effect of a different surveyed value. `None` means that a build lacks the value.
-pub(crate) fn effect_of_fact(id: &str, [new, base]: [Option<&str>; 2]) -> Effect {
-    match (metric(id), new, base) {
-        (Some(_), _, None) => Effect::Changed,
-        (Some(name), None, _) => worse_if(
-            is_stable(name) && (has_defined_value(name) || !id.contains('{')),
-            Effect::Changed,
-        ),
-        (Some(name), Some(new), _) => worse_if(
-            has_defined_value(name) || new.starts_with('-'),
-            Effect::Changed,
-        ),
-        _ if id.starts_with("file:") => worse_if(
-            new.is_some() && base.is_some() && id.ends_with(":mode"),
-            Effect::Changed,
-        ),
-        (_, _, Some(base)) if id.starts_with("endpoint:") && base.starts_with("404") => {
-            Effect::Better
+/// The effect of a different surveyed value, which is never known to be better. `None` means that a build lacks the
+/// value.
+pub(crate) fn effect_of_fact(id: &DifferenceId, [new, base]: [Option<&str>; 2]) -> Effect {
+    let is_worse = match (id, new, base) {
+        (DifferenceId::Metric { .. }, _, None) => false,
+        (DifferenceId::Metric { name, labels }, None, _) => {
+            is_stable(name) && (has_defined_value(name) || labels.is_empty())
         }
-        _ => Effect::Worse,
-    }
+        (DifferenceId::Metric { name, .. }, Some(new), _) => {
+            has_defined_value(name) || new.starts_with('-')
+        }
+        (DifferenceId::FileMode(_), ..) => new.is_some() && base.is_some(),
+        _ => true,
+    };
+    worse_if(is_worse, Effect::Changed)
 }
 
 #[cfg(test)]
@@ -158,6 +168,8 @@ mod tests {
                 Some("3"),
                 Changed,
             ),
+            ("endpoint:/debug/pprof/", Some("200 "), Some("404 "), Worse),
+            ("endpoint:/livez", Some("500 "), Some("404 "), Worse),
             ("file:member/snap/db:mode", Some("644"), Some("600"), Worse),
             ("file:member/snap/*.snap:mode", None, Some("600"), Changed),
             (
@@ -167,7 +179,33 @@ mod tests {
                 Worse,
             ),
         ] {
-            assert_eq!(effect_of_fact(id, [new, base]), effect, "{id}");
+            let id = DifferenceId::of_surveyed(id).unwrap();
+            assert_eq!(effect_of_fact(&id, [new, base]), effect, "{id}");
+        }
+    }
+
+    #[test]
+    fn a_number_is_better_only_if_it_has_no_harmful_explanation() {
+        let measurement = |name: &str| DifferenceId::Measurement {
+            name: name.into(),
+            action: None,
+        };
+        let pprof = DifferenceId::of_surveyed("endpoint:/debug/pprof/").unwrap();
+        let check = DifferenceId::CheckFailure(checker::verdict::Guarantee::Live);
+        for (id, values, effect) in [
+            (pprof.clone(), [200.0, 404.0], Effect::Changed),
+            (pprof, [500.0, 404.0], Effect::Worse),
+            (
+                DifferenceId::Log("lost".into()),
+                [0.0, 9.0],
+                Effect::Changed,
+            ),
+            (check, [0.0, 1.0], Effect::Changed),
+            (measurement("db_size_in_use"), [1.0, 9.0], Effect::Changed),
+            (measurement("wal_files"), [9.0, 1.0], Effect::Worse),
+            (DifferenceId::RunFailure, [0.0, 1.0], Effect::Better),
+        ] {
+            assert_eq!(effect_of_number(&id, None, values), effect, "{id}");
         }
     }
 }

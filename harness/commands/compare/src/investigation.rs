@@ -136,7 +136,7 @@ impl Investigation {
         let (input, seed) = (quoted(&input), self.trial.seed);
         let [new_dir, base_dir] = dirs.map(|dir| Some(dir?.display().to_string()));
         Ok(Difference {
-            id: suspect.id.clone(),
+            id: suspect.id.to_string(),
             kind: suspect.kind(),
             effect: suspect.effect,
             status,
@@ -153,6 +153,7 @@ impl Investigation {
             new_dir,
             base_dir,
             reason: None,
+            by_design: false,
             story: self.story.clone().filter(|_| is_violation),
             variations: self.trial.variations.clone(),
             related: None,

@@ -2,7 +2,8 @@
 //!
 //! - `changes` finds the functions and lines that differ, and `relevance` ranks scenarios by them.
 //! - `agenda` chooses each `trial`: a scenario or a request sequence with a seed, which runs once on each build.
-//! - `observation` reduces a run to comparable values, and `suspect` finds those that differ in a pair of runs.
+//! - `observation` reduces a run to values, each with an `id`. `comparable` decides which of them a pair of runs can
+//!   compare, and `suspect` finds those that differ.
 //! - `harm`, `noise` and `violations` say how serious and how credible a suspect is.
 //! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides.
 //! - `scheduler` divides the time between new trials and retests.
@@ -11,9 +12,11 @@
 mod accept;
 mod agenda;
 mod changes;
+mod comparable;
 mod evidence;
 mod function_fault;
 mod harm;
+mod id;
 mod investigation;
 mod logs;
 mod noise;
@@ -106,7 +109,7 @@ pub fn compare(
         on_progress(Progress {
             runs: scheduler.coverage.runs,
             scenario: trial.name(),
-            differences: &scheduler.differences,
+            differences: &scheduler.differences(),
         });
         Ok(None)
     });

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::harm::metric;
+use crate::id::DifferenceId;
 use crate::observation::Observation;
 
 #[derive(Debug, Default)]
 pub(crate) struct Noise {
     /// The ID and context of each surveyed value that differed between two runs of the base build.
-    unstable: BTreeSet<(String, String)>,
-    by_value: BTreeMap<String, Record>,
+    unstable: BTreeSet<(DifferenceId, String)>,
+    by_value: BTreeMap<DifferenceId, Record>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,23 +22,26 @@ struct Record {
 }
 
 /// The labels of a metric are likely to be equally noisy, so they share a record.
-fn key(id: &str) -> &str {
-    metric(id).and(id.split('{').next()).unwrap_or(id)
+fn key(id: &DifferenceId) -> DifferenceId {
+    match id {
+        DifferenceId::Metric { .. } => id.family(),
+        _ => id.clone(),
+    }
 }
 
 impl Noise {
-    fn record(&mut self, id: &str) -> &mut Record {
-        self.by_value.entry(key(id).to_owned()).or_default()
+    fn record(&mut self, id: &DifferenceId) -> &mut Record {
+        self.by_value.entry(key(id)).or_default()
     }
 
     /// Learns from two runs of one trial on the base build.
     pub(crate) fn compare_base_runs(&mut self, first: &Observation, later: &Observation) {
         for (id, context) in first.differing_facts(later) {
-            self.unstable.insert((id.to_owned(), context.to_owned()));
+            self.unstable.insert((id.clone(), context.to_owned()));
             self.record(id).spread = 1.0;
         }
         for (id, signal) in &first.signals {
-            if let Some(value) = later.value(id, signal.kind) {
+            if let Some(value) = later.value(id) {
                 let excess = signal.excess(signal.value, value);
                 let record = self.record(id);
                 record.spread = record.spread.max(excess);
@@ -46,21 +49,25 @@ impl Noise {
         }
     }
 
-    pub(crate) fn is_stable(&self, id: &str, context: &str) -> bool {
-        !self.unstable.contains(&(id.to_owned(), context.to_owned()))
+    pub(crate) fn is_stable(&self, id: &DifferenceId, context: &str) -> bool {
+        !self.unstable.contains(&(id.clone(), context.to_owned()))
     }
 
-    pub(crate) fn add_sighting(&mut self, id: &str, new_is_higher: bool) {
+    pub(crate) fn count_unstable(&self) -> usize {
+        self.unstable.len()
+    }
+
+    pub(crate) fn add_sighting(&mut self, id: &DifferenceId, new_is_higher: bool) {
         self.record(id).sightings[usize::from(new_is_higher)] += 1;
     }
 
-    pub(crate) fn add_dismissal(&mut self, id: &str) {
+    pub(crate) fn add_dismissal(&mut self, id: &DifferenceId) {
         self.record(id).dismissals += 1;
     }
 
     /// How far a difference in this direction can be trusted. It is at least 1 if nothing speaks against it.
-    pub(crate) fn credibility(&self, id: &str, new_is_higher: bool) -> f64 {
-        let record = self.by_value.get(key(id)).copied().unwrap_or_default();
+    pub(crate) fn credibility(&self, id: &DifferenceId, new_is_higher: bool) -> f64 {
+        let record = self.by_value.get(&key(id)).copied().unwrap_or_default();
         let [agreeing, opposite] =
             [new_is_higher, !new_is_higher].map(|side| record.sightings[usize::from(side)]);
         // Noise in other scenarios must not rule out the retest of a large difference in one.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use checker::history::{FaultPhase, FaultRecord};
 use checker::known::{Failure, Symptom};
 use checker::run::Recorded;
@@ -14,17 +15,13 @@ use measure::{Measurement, Tolerance, Unit, Worse};
 use reports::suite::comparison::DifferenceKind;
 use runner::campaign::Outcome;
 use runner::run::{judging, measurements};
+use runner::survey::Surveyed;
 
+use crate::id::DifferenceId;
 use crate::logs;
 
-const RUN_FAILED: &str = "failure:run";
-/// The ID prefix of the compared values that record which metrics a build exports.
-pub(crate) const METRIC_FAMILY: &str = "endpoint:/metrics:";
-
-/// The prefix of the signals for broken limits and unmet expectations.
-pub(crate) const LIMIT_VIOLATION: &str = "violation:limits:";
 /// The prefix of etcd's counters of health checks, which count only gauntlet's own probes.
-const HEALTH_COUNTERS: &str = "metric:etcd_server_health";
+const HEALTH_COUNTERS: &str = "etcd_server_health";
 
 /// The tolerance for counts. An event counts as a difference if only one build has it, and a count of log lines does if
 /// it is more than ten times that of the other build.
@@ -37,26 +34,21 @@ const EXCESS_MAX: f64 = 30.0;
 /// One value on which runs are compared: an event, a count of logged errors or a measurement.
 #[derive(Clone, Debug)]
 pub(crate) struct Signal {
-    pub(crate) kind: DifferenceKind,
     /// 1 for an event, the number of lines for a logged error, or a measured value.
     pub(crate) value: f64,
     /// What happened, or what was measured.
     pub(crate) text: String,
     pub(crate) measurement: Option<Measurement>,
-    /// For a violation: an ID shared by all violations of the same guarantee, and the known bug that explains it, if
-    /// any.
-    pub(crate) guarantee: Option<String>,
+    /// For a violation, the known bug that explains it, if any.
     pub(crate) known_bug: Option<String>,
 }
 
 impl Signal {
-    pub(crate) fn event(kind: DifferenceKind, text: &str) -> Self {
+    pub(crate) fn event(text: &str) -> Self {
         Self {
-            kind,
             value: 1.0,
             text: format!("{text:.600}"),
             measurement: None,
-            guarantee: None,
             known_bug: None,
         }
     }
@@ -92,9 +84,15 @@ pub(crate) enum RunStatus {
 pub(crate) struct Observation {
     pub(crate) status: RunStatus,
     /// The run's compared values, keyed by the ID under which a difference in them would be reported.
-    pub(crate) signals: BTreeMap<String, Signal>,
+    pub(crate) signals: BTreeMap<DifferenceId, Signal>,
     /// The surveyed values, by context and ID.
-    pub(crate) facts: BTreeMap<String, BTreeMap<String, String>>,
+    pub(crate) facts: BTreeMap<String, BTreeMap<DifferenceId, String>>,
+    /// The member and state of each survey that was discarded or stopped early, with the reason.
+    pub(crate) incomplete_surveys: Vec<(String, String)>,
+    /// The guarantees whose checks neither held nor found a violation.
+    pub(crate) undecided: Vec<Guarantee>,
+    /// What the verdict does not cover.
+    pub(crate) not_checked: Vec<String>,
     pub(crate) transcript: Option<Transcript>,
     pub(crate) took: Duration,
     /// The number of steps whose expectations were skipped after an earlier step failed.
@@ -108,10 +106,10 @@ pub(crate) struct Observation {
 
 impl Observation {
     pub(crate) fn failed(why: String) -> Self {
-        let signal = Signal::event(DifferenceKind::Failure, &format!("The run fails: {why}"));
+        let signal = Signal::event(&format!("The run fails: {why}"));
         Self {
             status: RunStatus::Failed(why),
-            signals: [(RUN_FAILED.to_owned(), signal)].into(),
+            signals: [(DifferenceId::RunFailure, signal)].into(),
             ..Self::default()
         }
     }
@@ -159,17 +157,11 @@ impl Observation {
                 observation.add_failures(dir, &judgement)?;
             }
             observation.add_logs(dir);
-            for fact in runner::survey::read(dir)? {
-                observation
-                    .facts
-                    .entry(fact.context)
-                    .or_default()
-                    .insert(fact.id, fact.value);
-            }
+            observation.add_surveys(Surveyed::read(dir)?)?;
             let measurements = measurements::read(dir)?;
             observation.starved = measurements.starved;
             // A survey sends too few requests for its speed to mean anything.
-            let has_traffic = observation.facts.is_empty();
+            let has_traffic = !observation.has_survey();
             let is_comparable = |row: &Measurement| {
                 has_traffic
                     || !matches!(row.unit, Unit::Seconds | Unit::PerSecond)
@@ -192,6 +184,11 @@ impl Observation {
         if judgement.verdict == Verdict::Inconclusive {
             observation.status = RunStatus::Inconclusive;
         }
+        observation.not_checked = reports::not_checked(judgement);
+        let checks = judgement.checks.iter();
+        let undecided =
+            checks.filter(|check| matches!(check.verdict, Verdict::Inconclusive | Verdict::NotRun));
+        observation.undecided = undecided.map(|check| check.guarantee).collect();
         let checks = judgement.checks.iter();
         let limits = checks.filter(|check| check.guarantee == Guarantee::Limits);
         let skipped = limits.flat_map(|check| &check.coverage.not_judged);
@@ -205,10 +202,7 @@ impl Observation {
     }
 
     pub(crate) fn add_violation(&mut self, symptom: &Symptom, title: &str, known: Option<String>) {
-        let guarantee = format!("violation:{}", symptom.by);
-        let function = symptom.site.split(" < ").next().unwrap_or_default();
-        let parts = [&guarantee, &symptom.call, &symptom.what, function];
-        let id = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(":");
+        let id = DifferenceId::of_symptom(symptom);
         // A known bug must not hide an unexplained violation of the same kind.
         if self
             .signals
@@ -216,9 +210,8 @@ impl Observation {
             .is_none_or(|first| first.known_bug.is_some() && known.is_none())
         {
             let signal = Signal {
-                guarantee: Some(guarantee),
                 known_bug: known,
-                ..Signal::event(DifferenceKind::Violation, title)
+                ..Signal::event(title)
             };
             self.signals.insert(id, signal);
         }
@@ -235,7 +228,7 @@ impl Observation {
                 detail,
                 ..
             } => Some((
-                format!("failure:step:{action}"),
+                DifferenceId::StepFailure(action.clone()),
                 format!("The step {action} fails: {detail}"),
             )),
             _ => None,
@@ -246,14 +239,29 @@ impl Observation {
             let (guarantee, finding) = (check.guarantee, check.findings.first());
             let why = finding.map_or(&check.summary, |finding| &finding.title);
             (
-                format!("failure:check:{guarantee}"),
+                DifferenceId::CheckFailure(guarantee),
                 format!("The check of {guarantee} is inconclusive: {why}"),
             )
         });
         for (id, text) in failed_step.map_or_else(|| inconclusive.collect(), |step| vec![step]) {
-            let signal = Signal::event(DifferenceKind::Failure, &text);
+            let signal = Signal::event(&text);
             self.signals.insert(id, signal);
         }
+        Ok(())
+    }
+
+    fn add_surveys(&mut self, surveyed: Surveyed) -> anyhow::Result<()> {
+        for (context, values) in surveyed.contexts {
+            let facts = self.facts.entry(context).or_default();
+            for (id, value) in values {
+                let parsed = DifferenceId::of_surveyed(&id);
+                facts.insert(
+                    parsed.with_context(|| format!("a survey has the unknown ID {id}"))?,
+                    value,
+                );
+            }
+        }
+        self.incomplete_surveys = surveyed.gaps;
         Ok(())
     }
 
@@ -261,43 +269,32 @@ impl Observation {
         for (message, (lines, example)) in logs::errors(dir) {
             let signal = Signal {
                 value: lines.into(),
-                ..Signal::event(DifferenceKind::Log, &example)
+                ..Signal::event(&example)
             };
-            self.signals.insert(format!("log:{message}"), signal);
+            self.signals.insert(DifferenceId::Log(message), signal);
         }
     }
 
     /// Adds a measurement. If it was taken for several steps with the same action, the worst value is kept.
     pub(crate) fn add_measurement(&mut self, measurement: Measurement) {
         let (name, value) = (&measurement.name, measurement.value);
-        if let Some(family) = name.strip_prefix("metric_family:") {
-            let signal = Signal::event(DifferenceKind::Endpoint, family);
-            self.signals
-                .insert(format!("{METRIC_FAMILY}{family}"), signal);
-            return;
-        }
-        if name.starts_with(HEALTH_COUNTERS) {
-            return;
-        }
-        let description = measure::describe(name).filter(|_| !name.starts_with("metric:"));
-        let description = description.map(|text| format!(" ({text})"));
-        let description = description.unwrap_or_default();
-        let (kind, id, text) = match (name.strip_prefix("http_status:"), &measurement.action) {
-            (Some(path), _) => (
-                DifferenceKind::Endpoint,
-                format!("endpoint:{path}"),
-                path.to_owned(),
-            ),
-            (None, Some(action)) => (
-                DifferenceKind::Measurement,
-                format!("measurement:{name}:{action}"),
-                format!("{name}{description} during the step {action}"),
-            ),
-            (None, None) => (
-                DifferenceKind::Measurement,
-                format!("measurement:{name}"),
-                format!("{name}{description}"),
-            ),
+        let id = DifferenceId::of_measurement(&measurement);
+        let text = match &id {
+            DifferenceId::Metric { name, .. } => {
+                let signal = Signal::event(name);
+                self.signals.insert(id, signal);
+                return;
+            }
+            DifferenceId::MetricValue(name) if name.starts_with(HEALTH_COUNTERS) => return,
+            DifferenceId::Endpoint { path, .. } => path.clone(),
+            DifferenceId::Measurement { action, .. } => {
+                let description = measure::describe(name).map(|text| format!(" ({text})"));
+                let step = action
+                    .iter()
+                    .map(|action| format!(" during the step {action}"));
+                name.clone() + &String::from_iter(description.into_iter().chain(step))
+            }
+            _ => name.clone(),
         };
         let lower_is_worse = measurement.worse == Worse::Lower;
         let is_worse = |other: &Signal| (value < other.value) == lower_is_worse;
@@ -305,14 +302,14 @@ impl Observation {
             let signal = Signal {
                 value,
                 measurement: Some(measurement),
-                ..Signal::event(kind, &text)
+                ..Signal::event(&text)
             };
             self.signals.insert(id, signal);
         }
     }
 
     /// A surveyed value. `None` if it is absent, or the context was not surveyed.
-    pub(crate) fn fact(&self, id: &str, context: &str) -> Option<&str> {
+    pub(crate) fn fact(&self, id: &DifferenceId, context: &str) -> Option<&str> {
         self.facts.get(context)?.get(id).map(String::as_str)
     }
 
@@ -320,7 +317,7 @@ impl Observation {
     pub(crate) fn differing_facts<'a>(
         &'a self,
         other: &'a Self,
-    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+    ) -> impl Iterator<Item = (&'a DifferenceId, &'a str)> {
         let shared = self
             .facts
             .iter()
@@ -330,7 +327,7 @@ impl Observation {
             .flat_map(|(context, own, others)| {
                 let ids = BTreeSet::from_iter(own.keys().chain(others.keys())).into_iter();
                 ids.filter(|id| own.get(*id) != others.get(*id))
-                    .map(|id| (id.as_str(), context.as_str()))
+                    .map(|id| (id, context.as_str()))
             })
     }
 
@@ -341,35 +338,51 @@ impl Observation {
     /// The first broken limit or unmet expectation that no known bug explains.
     pub(crate) fn unexplained_limit(&self) -> Option<&Signal> {
         let signals = self.signals.iter();
-        let limits = signals.filter(|(id, _)| id.starts_with(LIMIT_VIOLATION));
+        let limits = signals.filter(|(id, _)| id.is_violation_of(Guarantee::Limits));
         let mut limits = limits.map(|(_, signal)| signal);
         limits.find(|signal| signal.known_bug.is_none())
     }
 
     pub(crate) fn has_kind(&self, kind: DifferenceKind) -> bool {
-        self.signals.values().any(|signal| signal.kind == kind)
+        self.signals.keys().any(|id| id.kind() == kind)
+    }
+
+    /// Whether the run had a violation or a failure.
+    pub(crate) fn has_deviated(&self) -> bool {
+        self.has_kind(DifferenceKind::Violation) || self.has_kind(DifferenceKind::Failure)
+    }
+
+    pub(crate) fn has_survey(&self) -> bool {
+        !self.facts.is_empty() || !self.incomplete_surveys.is_empty()
+    }
+
+    pub(crate) fn violations(&self) -> impl Iterator<Item = &DifferenceId> {
+        let ids = self.signals.keys();
+        ids.filter(|id| id.kind() == DifferenceKind::Violation)
+    }
+
+    /// The metrics that the build exported.
+    pub(crate) fn metrics(&self) -> impl Iterator<Item = &DifferenceId> {
+        let ids = self.signals.keys();
+        ids.filter(|id| matches!(id, DifferenceId::Metric { .. }))
     }
 
     /// The run's value for a difference ID, such as 1 if it had that violation. `None` if the run does not show it
     /// either way.
-    pub(crate) fn value(&self, id: &str, kind: DifferenceKind) -> Option<f64> {
+    pub(crate) fn value(&self, id: &DifferenceId) -> Option<f64> {
         if let Some(signal) = self.signals.get(id) {
             return Some(signal.value);
         }
-        let is_absent = match kind {
-            DifferenceKind::Failure if id == RUN_FAILED => self.has_verdict(),
-            DifferenceKind::Violation => {
-                let mut signals = self.signals.values();
-                if signals.any(|signal| signal.guarantee.as_deref() == Some(id)) {
-                    return Some(1.0);
-                }
+        let is_absent = match id.kind() {
+            DifferenceKind::Violation if self.violations().any(|own| own.family() == *id) => {
+                return Some(1.0);
+            }
+            DifferenceKind::Violation | DifferenceKind::Failure | DifferenceKind::Log => {
                 self.has_verdict()
             }
-            DifferenceKind::Failure | DifferenceKind::Log => self.has_verdict(),
             // A metric is absent only if the others could be read.
             DifferenceKind::Endpoint => {
-                let is_family = |id: &str| id.starts_with(METRIC_FAMILY);
-                is_family(id) && self.signals.keys().any(|id| is_family(id))
+                matches!(id, DifferenceId::Metric { .. }) && self.metrics().next().is_some()
             }
             DifferenceKind::Response | DifferenceKind::Measurement => false,
         };

@@ -3,21 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::count;
+use checker::verdict::Guarantee;
 use hunter::sequence::Sequence;
 use hunter::transcript::ResponseDifference;
 use measure::Unit;
 use reports::suite::comparison::{DifferenceKind, Effect};
 use serde_json::Value;
 
+use crate::comparable;
 use crate::evidence::{ErrorBudget, PairResult, SequentialTest};
 use crate::harm::{self, Severity};
+use crate::id::DifferenceId;
 use crate::logs::without_numbers;
 use crate::noise::Noise;
-use crate::observation::{LIMIT_VIOLATION, METRIC_FAMILY, Observation, Signal};
+use crate::observation::{Observation, Signal};
 
 /// The index of the new build's run in a pair of runs, one per build.
 pub(crate) const NEW: usize = 0;
 pub(crate) const BASE: usize = 1;
+pub(crate) const BUILD_NAMES: [&str; 2] = ["new", "base"];
 
 /// The maximum number of pairs of runs that retest a suspected difference.
 const PAIRS_MAX: u32 = 40;
@@ -30,13 +34,13 @@ const EVIDENCE_MIN: f64 = 0.1;
 /// A difference between the builds that one pair of runs showed, and that retests must confirm.
 #[derive(Clone, Debug)]
 pub(crate) struct Suspect {
-    pub(crate) id: String,
+    pub(crate) id: DifferenceId,
     pub(crate) effect: Effect,
     /// The value that differs, from the build that has the event or the higher value.
     pub(crate) signal: Signal,
     /// The ID of the difference to look for in retests. If the other build did not violate the guarantee at all, any
     /// violation of it counts, since a timing-dependent bug looks different in each run.
-    retested_id: String,
+    retested_id: DifferenceId,
     /// The request that differs, and each build's first response.
     response: Option<Box<(ResponseDifference, [Value; 2])>>,
     /// For a surveyed value, the contexts in which it differs. The statistical test uses the first.
@@ -61,7 +65,7 @@ struct FactDifference {
 
 impl FactDifference {
     /// The build whose value the run has, if any.
-    fn build_of(&self, id: &str, run: &Observation) -> Option<usize> {
+    fn build_of(&self, id: &DifferenceId, run: &Observation) -> Option<usize> {
         let value = run.facts.get(&self.context)?.get(id);
         self.values.iter().position(|first| first.as_ref() == value)
     }
@@ -81,42 +85,12 @@ fn find_in_facts(pair: &[Observation; 2], noise: &Noise) -> Vec<Suspect> {
                 values: values.map(|value| value.map(str::to_owned)),
             });
     }
-    let suspects = groups.into_iter().map(|((id, effect), facts)| {
-        let (kind, subject) = match id.split_once(':') {
-            _ if id.starts_with(METRIC_FAMILY) => (
-                DifferenceKind::Endpoint,
-                format!("The metric {}", &id[METRIC_FAMILY.len()..]),
-            ),
-            Some(("response", call)) => (
-                DifferenceKind::Response,
-                format!("The response to {}", with_field(call)),
-            ),
-            Some((noun, name)) => (
-                DifferenceKind::Endpoint,
-                format!("The {noun} {}", with_field(name)),
-            ),
-            None => (DifferenceKind::Endpoint, id.to_owned()),
-        };
-        Suspect {
-            new_is_higher: facts[0].values[NEW] > facts[0].values[BASE],
-            facts,
-            ..Suspect::new(
-                id.to_owned(),
-                effect,
-                Signal::event(kind, &subject),
-                [1.0, 0.0],
-            )
-        }
+    let suspects = groups.into_iter().map(|((id, effect), facts)| Suspect {
+        new_is_higher: facts[0].values[NEW] > facts[0].values[BASE],
+        facts,
+        ..Suspect::new(id.clone(), effect, Signal::event(&id.subject()), [1.0, 0.0])
     });
     suspects.collect()
-}
-
-/// Rewrites `NAME:FIELD` as `NAME (FIELD)`.
-fn with_field(text: &str) -> String {
-    text.split_once(':').map_or_else(
-        || text.to_owned(),
-        |(name, field)| format!("{name} ({field})"),
-    )
 }
 
 /// The differences in a pair of runs. `sequence` has the requests, if they were generated.
@@ -130,15 +104,12 @@ pub(crate) fn find(
         ids.into_iter()
             .filter_map(|id| Suspect::of_signal(id, pair)),
     );
-    // After a violation or a failed step, gauntlet sends other requests and waits for other times, which counters reflect.
-    let has_deviated = |run: &Observation| {
-        run.has_kind(DifferenceKind::Violation) || run.has_kind(DifferenceKind::Failure)
-    };
-    if pair.iter().any(has_deviated) {
-        suspects.retain(|suspect| !suspect.id.starts_with("measurement:metric:"));
+    if !comparable::has_comparable_metrics(pair) {
+        suspects.retain(|suspect| !matches!(suspect.id, DifferenceId::MetricValue(_)));
     }
+    suspects.retain(|suspect| suspect.can_be_shown_by(pair));
     // A cluster that has failed uses fewer resources, which is not an improvement.
-    if has_deviated(&pair[NEW]) {
+    if pair[NEW].has_deviated() {
         suspects.retain(|suspect| {
             suspect.effect == Effect::Worse || suspect.severity() > Severity::Measured
         });
@@ -146,22 +117,15 @@ pub(crate) fn find(
     // A resource and its growth are one difference. A second test would only use up the false-alarm budget.
     let differing = BTreeSet::from_iter(suspects.iter().map(|suspect| suspect.id.clone()));
     suspects.retain(|suspect| {
-        let resource = suspect.id.strip_suffix(measure::GROWTH);
-        resource.is_none_or(|resource| !differing.contains(resource))
+        let resource = suspect.id.grown_resource();
+        resource.is_none_or(|resource| !differing.contains(&resource))
     });
-    // If only the base build violated a guarantee, its wrong responses are the likely reason for different ones.
-    let is_fix = |suspect: &Suspect| {
-        (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Better)
-    };
-    if suspects.iter().any(is_fix) {
-        return suspects;
-    }
-    // After a failed step, the members are not in the states that the survey names.
-    if !pair.iter().any(|run| run.has_kind(DifferenceKind::Failure)) {
+    if comparable::has_comparable_surveys(pair) {
         suspects.extend(find_in_facts(pair, noise));
     }
     if let (Some(sequence), Some(new), Some(base)) =
         (sequence, &pair[NEW].transcript, &pair[BASE].transcript)
+        && comparable::has_comparable_responses(pair)
     {
         for difference in new.differences(base, sequence) {
             let responses = [new, base].map(|transcript| transcript.response(difference.line));
@@ -172,7 +136,7 @@ pub(crate) fn find(
 }
 
 impl Suspect {
-    fn new(id: String, effect: Effect, signal: Signal, values: [f64; 2]) -> Self {
+    fn new(id: DifferenceId, effect: Effect, signal: Signal, values: [f64; 2]) -> Self {
         Self {
             retested_id: id.clone(),
             id,
@@ -188,36 +152,34 @@ impl Suspect {
         }
     }
 
-    pub(crate) fn of_signal(id: &str, pair: &[Observation; 2]) -> Option<Self> {
+    pub(crate) fn of_signal(id: &DifferenceId, pair: &[Observation; 2]) -> Option<Self> {
         let signal = pair.iter().find_map(|run| run.signals.get(id))?;
-        let new = pair[NEW].value(id, signal.kind)?;
+        let is_violation = id.kind() == DifferenceKind::Violation;
+        let new = pair[NEW].value(id)?;
         // A violation counts even if the base build's run has no verdict.
-        let base = pair[BASE]
-            .value(id, signal.kind)
-            .or(signal.guarantee.as_ref().map(|_| 0.0))?;
+        let base = pair[BASE].value(id).or(is_violation.then_some(0.0))?;
         if !signal.tolerance().is_exceeded(new, base) {
             return None;
         }
         let effect = harm::effect_of_number(id, signal.measurement.as_ref(), [new, base]);
-        let mut suspect = Self::new(id.to_owned(), effect, signal.clone(), [new, base]);
-        if let Some(guarantee) = &signal.guarantee
-            && pair
-                .iter()
-                .any(|run| run.value(guarantee, signal.kind) == Some(0.0))
-        {
-            suspect.retested_id.clone_from(guarantee);
+        let mut suspect = Self::new(id.clone(), effect, signal.clone(), [new, base]);
+        if is_violation && pair.iter().any(|run| run.value(&id.family()) == Some(0.0)) {
+            suspect.retested_id = id.family();
         }
         Some(suspect)
     }
 
     fn of_response(difference: ResponseDifference, responses: [Value; 2]) -> Self {
         let ResponseDifference { call, field, .. } = &difference;
-        let id = format!("response:{call}:{}", without_numbers(field));
+        let id = DifferenceId::Response {
+            call: call.to_string(),
+            field: without_numbers(field),
+        };
         let text = format!(
             "The response to {call} differs ({field}). The request is {:.300}",
             difference.request
         );
-        let signal = Signal::event(DifferenceKind::Response, &text);
+        let signal = Signal::event(&text);
         Self {
             response: Some(Box::new((difference, responses))),
             ..Self::new(id, Effect::Worse, signal, [1.0, 0.0])
@@ -225,11 +187,15 @@ impl Suspect {
     }
 
     pub(crate) fn kind(&self) -> DifferenceKind {
-        self.signal.kind
+        self.id.kind()
+    }
+
+    fn can_be_shown_by(&self, pair: &[Observation; 2]) -> bool {
+        self.effect != Effect::Better || comparable::can_show_improvement(&self.id, pair)
     }
 
     pub(crate) fn severity(&self) -> Severity {
-        Severity::of(&self.id, self.kind())
+        Severity::of(&self.id)
     }
 
     /// Whether the value is compared without a tolerance.
@@ -245,9 +211,8 @@ impl Suspect {
     }
 
     /// Whether a difference with this ID counts as a repetition of the suspect.
-    pub(crate) fn is_retested_by(&self, id: &str) -> bool {
-        id.strip_prefix(&self.retested_id)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+    pub(crate) fn is_retested_by(&self, id: &DifferenceId) -> bool {
+        *id == self.retested_id || id.family() == self.retested_id
     }
 
     /// Whether two suspected differences are the same, so that retesting one also retests the other.
@@ -260,12 +225,12 @@ impl Suspect {
     /// retests.
     pub(crate) fn strength(&self, starved: bool) -> f64 {
         let Some(measurement) = &self.signal.measurement else {
-            return match self.kind() {
-                DifferenceKind::Log => self.signal.value.sqrt().min(4.0) / 2.0,
+            return match &self.id {
+                DifferenceId::Log(_) => self.signal.value.sqrt().min(4.0) / 2.0,
                 // A metric with labels appears at its first event, which may depend on timing.
-                DifferenceKind::Endpoint if self.facts.is_empty() => 2.0,
+                DifferenceId::Metric { .. } if self.facts.is_empty() => 2.0,
                 // If only one build rejects a request, all other fields differ too.
-                DifferenceKind::Response if self.id.ends_with(":error") => 15.0,
+                DifferenceId::Response { field, .. } if field == "error" => 15.0,
                 _ => 10.0,
             };
         };
@@ -275,14 +240,14 @@ impl Suspect {
         match measurement.unit {
             Unit::Seconds | Unit::PerSecond if starved => excess / 2.0,
             // There are hundreds of metrics, and many count events that depend on timing.
-            _ if measurement.name.starts_with("metric:") => excess.min(2.0) / 2.0,
+            _ if matches!(self.id, DifferenceId::MetricValue(_)) => excess.min(2.0) / 2.0,
             _ => excess,
         }
     }
 
     fn value_in(&self, run: &Observation) -> Option<f64> {
         let Some((difference, responses)) = self.response.as_deref() else {
-            return run.value(&self.retested_id, self.kind());
+            return run.value(&self.retested_id);
         };
         let response = run.transcript.as_ref()?.response(difference.line);
         let build = responses.iter().position(|first| *first == response)?;
@@ -350,7 +315,9 @@ impl Suspect {
 
     /// Records a fresh pair of runs.
     pub(crate) fn retest(&mut self, pair: &[Observation; 2], budget: &mut ErrorBudget) {
-        let result = if self.facts.is_empty() {
+        let result = if !self.can_be_shown_by(pair) {
+            PairResult::Tie
+        } else if self.facts.is_empty() {
             self.compare_values(pair)
         } else {
             self.compare_facts(pair)
@@ -360,7 +327,7 @@ impl Suspect {
         match &mut self.test {
             Some(test) => test.record(result),
             None if result == PairResult::Match => {
-                self.test = Some(budget.start_test(self.signal.kind, self.effect));
+                self.test = Some(budget.start_test(self.kind(), self.effect));
             }
             None => {}
         }
@@ -420,34 +387,35 @@ impl Suspect {
                 others.unwrap_or_default()
             );
         }
-        let build = if self.new_is_higher { "new" } else { "base" };
+        let build = BUILD_NAMES[if self.new_is_higher { NEW } else { BASE }];
         let [new, base] = [NEW, BASE].map(|build| match &self.signal.measurement {
             Some(measurement) => measurement.unit.format(self.median(build)),
             None => String::new(),
         });
-        match self.kind() {
-            DifferenceKind::Violation => {
-                let guarantee = self.id.split(':').nth(1).unwrap_or_default();
-                let fault = match self.id.strip_prefix(LIMIT_VIOLATION) {
-                    Some(kind) if kind.starts_with("expectation") => "fails an expectation".into(),
-                    Some(_) => "breaks a limit".into(),
-                    None => format!("violates {guarantee}"),
+        match (&self.id, self.kind()) {
+            (DifferenceId::Violation { guarantee, detail }, _) => {
+                let fault = if !self.id.is_violation_of(Guarantee::Limits) {
+                    format!("violates {guarantee}")
+                } else if detail.starts_with("expectation") {
+                    "fails an expectation".into()
+                } else {
+                    "breaks a limit".into()
                 };
                 let known = self.signal.known_bug.iter();
                 let known = String::from_iter(known.map(|bug| format!(" This is {bug}.")));
                 format!("The {build} build {fault}: {text}.{known}")
             }
-            DifferenceKind::Response => format!("{text}."),
-            DifferenceKind::Endpoint if self.id.starts_with(METRIC_FAMILY) => {
+            (DifferenceId::Metric { .. }, _) => {
                 format!("Only the {build} build exports the metric {text}.")
             }
-            DifferenceKind::Endpoint => format!("{text} returns {new} instead of {base}."),
-            DifferenceKind::Failure => format!("{text}. This happens on the {build} build."),
-            DifferenceKind::Measurement if self.new_is_higher => {
-                format!("{text} rose from {base} to {new}.")
+            (_, DifferenceKind::Violation | DifferenceKind::Response) => format!("{text}."),
+            (_, DifferenceKind::Endpoint) => format!("{text} returns {new} instead of {base}."),
+            (_, DifferenceKind::Failure) => format!("{text}. This happens on the {build} build."),
+            (_, DifferenceKind::Measurement) => {
+                let change = if self.new_is_higher { "rose" } else { "fell" };
+                format!("{text} {change} from {base} to {new}.")
             }
-            DifferenceKind::Measurement => format!("{text} fell from {base} to {new}."),
-            DifferenceKind::Log => format!("The {build} build logs an error: {text}."),
+            (_, DifferenceKind::Log) => format!("The {build} build logs an error: {text}."),
         }
     }
 

@@ -78,6 +78,15 @@ pub(crate) struct Builds<'a> {
 }
 
 impl Builds<'_> {
+    /// The builds' minor releases, such as `3.7`, if both are etcd and these differ.
+    pub(crate) fn different_minor_releases(&self) -> Option<[String; 2]> {
+        let [new, base] = self.subjects.each_ref().map(|subject| {
+            let release = subject.pin.release()?;
+            Some(format!("{}.{}", release.major, release.minor))
+        });
+        Some([new?, base?]).filter(|[new, base]| new != base)
+    }
+
     /// Fails if the bug cannot be planted in the new build.
     pub(crate) fn check_bug(&self) -> anyhow::Result<()> {
         let sequence = Sequence {

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use reports::suite::comparison::DifferenceKind;
 use scenarios::plan::StorePin;
 
+use crate::id::DifferenceId;
 use crate::observation::{Observation, Signal};
-
-/// The guarantees that depend on time limits, so that a single violation may be due to load.
-const TIMED: [&str; 2] = ["violation:live", "violation:limits"];
 
 /// What the base build is known to get wrong.
 #[derive(Debug, Default)]
@@ -15,9 +14,9 @@ pub(crate) struct BaseViolations {
     /// The names of the known bugs of its release.
     bugs: BTreeSet<String>,
     /// The IDs of its violations that no known bug explains.
-    unexplained: BTreeSet<String>,
+    unexplained: BTreeSet<DifferenceId>,
     /// Each scenario with the IDs of its violations.
-    by_scenario: BTreeSet<(String, String)>,
+    by_scenario: BTreeSet<(String, DifferenceId)>,
 }
 
 impl BaseViolations {
@@ -32,12 +31,9 @@ impl BaseViolations {
     }
 
     pub(crate) fn record(&mut self, scenario: &str, run: &Observation) {
-        for (id, signal) in &run.signals {
-            if signal.guarantee.is_none() {
-                continue;
-            }
+        for id in run.violations() {
             self.by_scenario.insert((scenario.to_owned(), id.clone()));
-            if let Some(bug) = &signal.known_bug {
+            if let Some(bug) = &run.signals[id].known_bug {
                 self.bugs.insert(bug.clone());
             } else {
                 self.unexplained.insert(id.clone());
@@ -46,11 +42,11 @@ impl BaseViolations {
     }
 
     /// Whether this is a violation that the base build never had, and that none of its known bugs explains.
-    pub(crate) fn is_new(&self, scenario: &str, id: &str, signal: &Signal) -> bool {
-        signal.guarantee.is_some()
+    pub(crate) fn is_new(&self, scenario: &str, id: &DifferenceId, signal: &Signal) -> bool {
+        id.kind() == DifferenceKind::Violation
             && !self
                 .by_scenario
-                .contains(&(scenario.to_owned(), id.to_owned()))
+                .contains(&(scenario.to_owned(), id.clone()))
             && !self.unexplained.contains(id)
             && signal
                 .known_bug
@@ -59,12 +55,12 @@ impl BaseViolations {
     }
 
     /// Whether this is a new violation of a safety guarantee.
-    pub(crate) fn rules_out_pass(&self, scenario: &str, id: &str, signal: &Signal) -> bool {
-        self.is_new(scenario, id, signal) && !is_timed(id)
+    pub(crate) fn rules_out_pass(
+        &self,
+        scenario: &str,
+        id: &DifferenceId,
+        signal: &Signal,
+    ) -> bool {
+        self.is_new(scenario, id, signal) && !id.is_timed()
     }
-}
-
-/// Whether this is the ID of a violation that depends on a time limit.
-pub(crate) fn is_timed(id: &str) -> bool {
-    TIMED.iter().any(|guarantee| id.starts_with(guarantee))
 }

@@ -118,11 +118,22 @@ impl Transcript {
         response.unwrap_or_else(|| json!({ ERROR: NO_RESPONSE }))
     }
 
-    /// The responses that differ from those of `base`. Stops at the first difference after which the two stores' data
-    /// may differ.
+    /// The number of leading lines whose responses can be compared with those of `base`. After a write with different
+    /// outcomes, the two stores' data may differ.
+    pub fn comparable_lines(&self, base: &Self, sequence: &Sequence) -> usize {
+        let diverges = |(index, line): (usize, &Line)| {
+            let is_accepted = |run: &Self| run.response(index)[ERROR].is_null();
+            line.call().is_some_and(|call| !is_read(call)) && is_accepted(self) != is_accepted(base)
+        };
+        let first = sequence.lines.iter().enumerate().position(diverges);
+        first.map_or(sequence.lines.len(), |index| index + 1)
+    }
+
+    /// The responses to the [comparable lines](Self::comparable_lines) that differ from those of `base`.
     pub fn differences(&self, base: &Self, sequence: &Sequence) -> Vec<ResponseDifference> {
         let mut differences = Vec::new();
-        for (index, line) in sequence.lines.iter().enumerate() {
+        let lines = &sequence.lines[..self.comparable_lines(base, sequence)];
+        for (index, line) in lines.iter().enumerate() {
             let Some(call) = line.call() else { continue };
             let (new_response, base_response) = (self.response(index), base.response(index));
             if new_response == base_response {
@@ -140,10 +151,6 @@ impl Transcript {
                     new,
                     base,
                 });
-            }
-            let outcome_differs = new_response[ERROR].is_null() != base_response[ERROR].is_null();
-            if outcome_differs && !is_read(call) {
-                break;
             }
         }
         differences
@@ -249,5 +256,6 @@ mod tests {
         ];
         assert_eq!(Vec::from_iter(found), expected);
         assert_eq!(base.differences(&base, &sequence), []);
+        assert_eq!(base.comparable_lines(&base, &sequence), 4);
     }
 }

@@ -39,10 +39,40 @@ impl Observation {
     }
 }
 
-pub(super) fn append(dir: &Path, observations: &[Observation]) -> anyhow::Result<()> {
+/// A line of the file. One with `gap` marks a survey that was discarded or stopped early, and has no values.
+#[derive(Serialize, Deserialize)]
+struct Line {
+    #[serde(flatten)]
+    observation: Observation,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    gap: Option<String>,
+}
+
+/// What the surveys of a run recorded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Surveyed {
+    /// The values by context and ID. A context may have none. If it was observed repeatedly, the first observation counts.
+    pub contexts: BTreeMap<String, BTreeMap<String, String>>,
+    /// The member and state of each survey that is incomplete, with the reason.
+    pub gaps: Vec<(String, String)>,
+}
+
+/// Appends the observations of the survey of `context`, and the reason why it is incomplete, if it is.
+pub(super) fn append(
+    dir: &Path,
+    context: &str,
+    observations: Vec<Observation>,
+    gap: Option<String>,
+) -> anyhow::Result<()> {
+    let gap = gap.map(|gap| {
+        let (context, values) = (context.to_owned(), Values::new());
+        (Observation { context, values }, Some(gap))
+    });
+    let observations = observations.into_iter().map(|found| (found, None));
     let mut lines = Vec::new();
-    for observation in observations {
-        serde_json::to_writer(&mut lines, observation)?;
+    for (observation, gap) in observations.chain(gap) {
+        serde_json::to_writer(&mut lines, &Line { observation, gap })?;
         lines.push(b'\n');
     }
     let path = dir.join(FILE);
@@ -54,25 +84,36 @@ pub(super) fn append(dir: &Path, observations: &[Observation]) -> anyhow::Result
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Reads the facts of a run directory, which has none without `survey` steps. If a context was observed repeatedly,
-/// the first observation counts.
+impl Surveyed {
+    /// Reads a run directory's surveys. It has none without `survey` steps.
+    pub fn read(dir: &Path) -> anyhow::Result<Self> {
+        let (path, mut surveyed) = (dir.join(FILE), Self::default());
+        if !path.exists() {
+            return Ok(surveyed);
+        }
+        let text = checker::history::read_text(&path)
+            .with_context(|| format!("cannot read {}", path.display()))?;
+        // An interrupted run may have an incomplete last line.
+        let lines = text
+            .split_inclusive('\n')
+            .filter(|line| line.ends_with('\n'));
+        for (line, number) in lines.zip(1..) {
+            let Line { observation, gap } = serde_json::from_str(line).with_context(|| {
+                format!("{}:{number} is damaged; repeat the run", path.display())
+            })?;
+            let Observation { context, values } = observation;
+            match gap {
+                Some(why) => surveyed.gaps.push((context, why)),
+                None => _ = surveyed.contexts.entry(context).or_insert(values),
+            }
+        }
+        Ok(surveyed)
+    }
+}
+
+/// Reads the values of [`Surveyed`] as a list.
 pub fn read(dir: &Path) -> anyhow::Result<Vec<Fact>> {
-    let path = dir.join(FILE);
-    if !path.exists() {
-        return Ok(Vec::new());
-    }
-    let text = checker::history::read_text(&path)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    let mut contexts = BTreeMap::new();
-    // An interrupted run may have an incomplete last line.
-    let lines = text
-        .split_inclusive('\n')
-        .filter(|line| line.ends_with('\n'));
-    for (line, number) in lines.zip(1..) {
-        let Observation { context, values } = serde_json::from_str(line)
-            .with_context(|| format!("{}:{number} is damaged; repeat the run", path.display()))?;
-        contexts.entry(context).or_insert(values);
-    }
+    let contexts = Surveyed::read(dir)?.contexts;
     let facts = contexts.into_iter().flat_map(|(context, values)| {
         values.into_iter().map(move |(id, value)| Fact {
             id,
@@ -88,15 +129,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_observation_without_values_and_an_incomplete_survey_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let (context, values) = ("m1, in its metrics".to_owned(), Values::new());
+        let empty = Observation { context, values };
+        append(dir.path(), "m1", vec![empty], Some("an election".into())).unwrap();
+        let Surveyed { contexts, gaps } = Surveyed::read(dir.path()).unwrap();
+        assert_eq!(Vec::from_iter(contexts.keys()), ["m1, in its metrics"]);
+        assert_eq!(gaps, [("m1".into(), "an election".into())]);
+    }
+
+    #[test]
     fn facts_are_unique_and_only_the_last_line_may_be_incomplete() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(read(dir.path()).unwrap(), []);
         for value in ["first", "second"] {
-            append(
-                dir.path(),
-                &[Observation::single("m1".into(), "id".into(), value.into())],
-            )
-            .unwrap();
+            let observation = Observation::single("m1".into(), "id".into(), value.into());
+            append(dir.path(), "m1", vec![observation], None).unwrap();
         }
         let mut file = std::fs::File::options()
             .append(true)

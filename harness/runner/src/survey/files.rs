@@ -1,13 +1,15 @@
 //! Lists the names and modes of a member's data files.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use super::facts::Values;
 
-/// The mode of every file and directory below `dir`. A name's index becomes `*`, as in `member/wal/*.wal`.
+/// The mode of every file and directory below `dir`. A name's index becomes `*`, as in `member/wal/*.wal`. If
+/// the files of one pattern have different modes, all are listed.
 pub(super) fn list(dir: &Path) -> Values {
-    let mut values = Values::new();
+    let mut modes = BTreeMap::<_, BTreeSet<_>>::new();
     let mut pending = vec![(dir.to_owned(), String::new())];
     while let Some((dir, prefix)) = pending.pop() {
         for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -17,15 +19,15 @@ pub(super) fn list(dir: &Path) -> Values {
             };
             let path = format!("{prefix}{}", pattern(&entry.file_name().to_string_lossy()));
             let mode = format!("{:04o}", metadata.permissions().mode() & 0o7777);
-            // Of the files that match one pattern, the most permissive counts.
-            let widest = values.entry(format!("file:{path}:mode")).or_default();
-            *widest = mode.max(std::mem::take(widest));
+            let id = format!("file:{path}:mode");
+            modes.entry(id).or_default().insert(mode);
             if metadata.is_dir() {
                 pending.push((entry.path(), format!("{path}/")));
             }
         }
     }
-    values
+    let join = |(id, modes)| (id, Vec::from_iter(modes).join(", "));
+    modes.into_iter().map(join).collect()
 }
 
 fn pattern(name: &str) -> String {
@@ -44,10 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbered_files_share_a_name_and_show_the_most_permissive_mode() {
+    fn numbered_files_share_a_name_and_no_mode_hides_another() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("wal")).unwrap();
-        for (name, mode) in [("wal/00-0a.wal", 0o644), ("wal/01-ff.wal", 0o600)] {
+        for (name, mode) in [
+            ("wal/00-0a.wal", 0o700),
+            ("wal/01-ff.wal", 0o666),
+            ("wal/02-ff.wal", 0o700),
+        ] {
             let file = std::fs::File::create(dir.path().join(name)).unwrap();
             file.set_permissions(std::fs::Permissions::from_mode(mode))
                 .unwrap();
@@ -55,7 +61,7 @@ mod tests {
         let values = list(dir.path());
         assert_eq!(
             (values.len(), values["file:wal/*.wal:mode"].as_str()),
-            (2, "0644")
+            (2, "0666, 0700")
         );
     }
 }

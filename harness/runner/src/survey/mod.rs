@@ -1,6 +1,6 @@
 //! The `survey` step: records what a member responds and exports, in a form that is equal in two runs of one build.
 //!
-//! A survey judges nothing. A comparison of two builds [`read`]s the values of both. Requests that can change the store
+//! A survey judges nothing. A comparison of two builds reads the values of both as [`Surveyed`]. Requests that can change the store
 //! are also recorded in the history, and are checked like any client's.
 
 mod caller;
@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 use self::caller::UnknownOutcome;
 pub(crate) use self::facts::FILE;
 use self::facts::Observation;
-pub use self::facts::{Fact, read};
+pub use self::facts::{Fact, Surveyed, read};
 use self::normalise::StableNames;
 use crate::workload::admin::Admin;
 
@@ -45,6 +45,11 @@ const SERVING_LIMIT: Duration = Duration::from_secs(1);
 
 const NO_RESPONSE: &str = "no response";
 const CONNECTION_FAILED: &str = "the connection failed";
+
+/// An election changes responses and metrics, so the survey is discarded.
+#[derive(Debug, thiserror::Error)]
+#[error("an election interrupted the survey")]
+struct Election;
 
 /// The survey of one member in one state.
 struct Survey<'a> {
@@ -84,15 +89,19 @@ pub(crate) fn run<'a>(
         );
         let mut survey = Survey::new(admin, member, state).await?;
         let mut observed = Vec::new();
-        let remark = match survey.observe(scope, &mut observed).await {
-            Ok(()) => String::new(),
-            Err(error) => format!(", until {}", error.downcast::<UnknownOutcome>()?),
+        let gap = match survey.observe(scope, &mut observed).await {
+            Ok(()) => None,
+            Err(error) if error.is::<UnknownOutcome>() || error.is::<Election>() => {
+                Some(error.to_string())
+            }
+            Err(error) => return Err(error),
         };
-        facts::append(&cluster.options().dir, &observed)?;
+        let remark = String::from_iter(gap.iter().map(|gap| format!(", until {gap}")));
         let count: usize = observed
             .iter()
             .map(|observation| observation.values.len())
             .sum();
+        facts::append(&cluster.options().dir, &survey.context, observed, gap)?;
         Ok(format!(
             "recorded {count} values of {}{remark}",
             survey.context
@@ -167,10 +176,16 @@ impl<'a> Survey<'a> {
             self.observe_with_quorum(scope == SurveyScope::All, observed)
                 .await
         };
-        // An election changes responses and metrics.
         let leadership = |status: StatusResponse| (status.leader, status.header.raft_term);
         if before.map(leadership) != self.status().await?.map(leadership) {
             observed.clear();
+            if result
+                .as_ref()
+                .err()
+                .is_none_or(anyhow::Error::is::<UnknownOutcome>)
+            {
+                return Err(Election.into());
+            }
         }
         result
     }

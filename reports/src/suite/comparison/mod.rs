@@ -40,6 +40,9 @@ pub struct Results {
 pub struct Comparison {
     /// The highest probability that a whole comparison of two equal builds reports a regression.
     pub false_alarm_rate: f64,
+    /// For builds of different minor releases, sentences that say which differences do not count as regressions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowance: Option<String>,
     /// The differences between the two builds, with regressions first.
     pub differences: Vec<Difference>,
     pub functions: ChangedFunctions,
@@ -78,6 +81,9 @@ pub struct Difference {
     /// The reason in the `--known` file, if the difference is accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Whether the difference is accepted because minor releases may differ by design.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_design: bool,
     /// For a violation, the summary of the new build's run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<crate::Story>,
@@ -123,7 +129,7 @@ pub enum DifferenceKind {
 pub enum Effect {
     Worse,
     Better,
-    /// The difference harms neither clients nor operators.
+    /// The difference is not known to help or to harm clients or operators.
     Changed,
 }
 
@@ -132,7 +138,7 @@ pub enum Effect {
 pub enum Status {
     /// The difference repeated often enough to pass the statistical test.
     Confirmed,
-    /// The `--known` file accepts the difference, so it was not retested.
+    /// The `--known` file accepts the difference, or the builds are of different minor releases. It was not retested.
     Accepted,
     /// The comparison ended before the statistical test could confirm the difference, or a violation did not repeat.
     Unconfirmed,
@@ -171,6 +177,8 @@ pub struct Coverage {
     pub probed: Vec<String>,
     /// Scenarios that could not be compared, each with the reason.
     pub skipped: Vec<(String, String)>,
+    /// What was not checked or compared in the other scenarios: pairs of a scenario and a note.
+    pub not_checked: Vec<(String, String)>,
     /// The numbers of generated request sequences, and of responses, that were compared.
     pub sequences: u64,
     pub responses: u64,
@@ -184,6 +192,19 @@ pub struct Coverage {
     pub incomplete: Vec<(String, String)>,
     /// Sentences about probable mistakes in the input, such as a limit that the base build breaks.
     pub warnings: Vec<String>,
+}
+
+impl Coverage {
+    /// What the comparison did not check, one sentence each: whole scenarios, and parts of the others.
+    pub(crate) fn omissions(&self) -> Vec<String> {
+        let skipped = self.skipped.iter();
+        let skipped = skipped
+            .map(|(name, why)| format!("{name} was not compared: {}.", why.trim_end_matches('.')));
+        let parts = self.not_checked.iter();
+        let parts =
+            super::rows::not_checked(parts.map(|(name, note)| (name.as_str(), note.as_str())));
+        skipped.chain(parts).collect()
+    }
 }
 
 impl Difference {
@@ -254,13 +275,14 @@ impl Difference {
             (Status::Confirmed, Effect::Worse) => "Worse",
             (Status::Confirmed, Effect::Better) => "Better",
             (Status::Confirmed, Effect::Changed) => "Changed",
+            (Status::Accepted, _) if self.by_design => "Allowed",
             (Status::Accepted, _) => "Accepted",
             (Status::Unconfirmed, _) => "Unconfirmed",
         }
     }
 
-    /// The labelled values that every report lists under the summary.
-    fn facts(&self) -> Vec<(&'static str, String)> {
+    /// How often the difference was seen.
+    fn frequency(&self) -> String {
         let pairs = count(self.pairs as usize, "pair");
         let (differing, scenario) = (self.pairs_differing, &self.scenario);
         let is_unconfirmed = self.status == Status::Unconfirmed;
@@ -269,6 +291,11 @@ impl Difference {
         } else {
             ""
         };
+        format!("in {differing} of {pairs} of runs of {scenario}{cause}")
+    }
+
+    /// The labelled values that every report lists under the summary.
+    fn facts(&self) -> Vec<(&'static str, String)> {
         let stories = self.story.iter();
         let mut facts = Vec::from_iter(
             stories
@@ -278,10 +305,7 @@ impl Difference {
         facts.extend([
             ("New", self.new.clone()),
             ("Base", self.base.clone()),
-            (
-                "Seen",
-                format!("in {differing} of {pairs} of runs of {scenario}{cause}"),
-            ),
+            ("Seen", self.frequency()),
             ("ID", self.id.clone()),
         ]);
         facts.extend(
@@ -344,11 +368,30 @@ impl Results {
         )
     }
 
+    /// The sentences that follow the headline: reasons for the exit code, and what was allowed for.
+    pub(crate) fn remarks(&self) -> impl Iterator<Item = &String> {
+        let problems = self.suite.problems.iter().map(|problem| &problem.message);
+        problems.chain(&self.comparison.allowance)
+    }
+
+    /// A sentence for each violation and regression that reports lead with.
+    pub(crate) fn findings(&self) -> impl Iterator<Item = String> {
+        let findings = outline::Outline::new(&self.comparison.differences).findings;
+        findings.into_iter().map(|outline::Finding { main, .. }| {
+            format!(
+                "{}: {} Seen {}.",
+                main.label(),
+                main.title(),
+                main.frequency()
+            )
+        })
+    }
+
     fn store_name(&self, index: usize) -> &str {
         self.suite.stores.get(index).map_or("", |store| &store.name)
     }
 
-    fn headline(&self) -> String {
+    pub(crate) fn headline(&self) -> String {
         let (new, base) = (self.store_name(0), self.store_name(1));
         let has_violation = self
             .comparison

@@ -16,8 +16,6 @@ const EXPANDED_MAX: usize = 20;
 pub fn html(results: &Results) -> String {
     let (suite, comparison) = (&results.suite, &results.comparison);
     let (headline, coverage) = (results.headline(), &comparison.coverage);
-    let skipped = coverage.skipped.iter();
-    let skipped = Vec::from_iter(skipped.map(|(name, why)| format!("{name}: {why}")));
     let outline = Outline::new(&comparison.differences);
     let lines = |reached| {
         Vec::from_iter(
@@ -37,7 +35,7 @@ pub fn html(results: &Results) -> String {
         main {
             p.small { "gauntlet compared two builds, " (suite.began) }
             h1 { span.odd[suite.exit != 0] { (headline) } }
-            @for problem in &suite.problems { p.note { (problem.message) } }
+            @for remark in results.remarks() { p.note { (remark) } }
             @for finding in &outline.findings {
                 section.surprise {
                     h2 { span.odd { (finding.main.label()) ": " } (finding.main.title()) }
@@ -64,7 +62,7 @@ pub fn html(results: &Results) -> String {
                 (list("Scenarios", &coverage.scenarios))
                 (list("Variations", &coverage.variations))
                 (list("Reached no changed function", &coverage.probed))
-                (list("Not compared", &skipped))
+                (list("Not checked", &coverage.omissions()))
                 (folded_list(results, "Unconfirmed differences", &outline.unconfirmed, false))
             }
         }

@@ -7,7 +7,8 @@ use maud::{PreEscaped, html};
 use super::outline::{Finding, Outline};
 use super::{ACCEPT_HINT, ChangedLines, Difference, Results, Status};
 use crate::suite::github::{
-    ANNOTATIONS_MAX, LISTED_MAX, code_block, command, command_with, escape, fenced, truncate,
+    ANNOTATIONS_MAX, LISTED_MAX, code_block, command, command_with, escape, fenced, omission_list,
+    truncate,
 };
 use crate::suite::junit::{sanitize, seconds};
 
@@ -93,6 +94,7 @@ pub fn junit(results: &Results) -> String {
                 "\n"
                 system-out {
                     (sanitize(&results.coverage())) " " (sanitize(&comparison.reach_summary()))
+                    @for sentence in comparison.allowance.iter().chain(&coverage.omissions()) { "\n" (sanitize(sentence)) }
                     @for lines in &comparison.lines {
                         @if lines.reached { "\nReached: " } @else { "\nNot reached: " }
                         (sanitize(&lines.describe()))
@@ -109,8 +111,8 @@ pub fn github_summary(results: &Results) -> String {
     let comparison = &results.comparison;
     let outline = Outline::new(&comparison.differences);
     let mut text = format!("## {}\n\n", escape(&results.headline()));
-    for problem in results.suite.problems.iter().take(LISTED_MAX) {
-        let _ = writeln!(text, "**{}**\n", escape(&problem.message));
+    for remark in results.remarks().take(LISTED_MAX) {
+        let _ = writeln!(text, "**{}**\n", escape(remark));
     }
     for finding in outline.findings.iter().take(DETAILED_MAX) {
         text += &finding_section(results, finding);
@@ -124,7 +126,8 @@ pub fn github_summary(results: &Results) -> String {
         names.extend((all.len() > LISTED_MAX).then(|| "…".into()));
         let _ = writeln!(text, "* **{label}:** {}", names.join(", "));
     }
-    let _ = writeln!(text, "\n{}\n", escape(&results.coverage()));
+    let _ = writeln!(text, "\n{}", escape(&results.coverage()));
+    let _ = writeln!(text, "{}", omission_list(&comparison.coverage.omissions()));
     text += &folded_list("Unconfirmed differences", &outline.unconfirmed);
     text + "The full report is `index.html` in this job's artifacts.\n"
 }

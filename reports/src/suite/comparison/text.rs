@@ -5,6 +5,7 @@ use checker::verdict::Exit;
 
 use super::outline::{Finding, Outline};
 use super::{ACCEPT_HINT, Difference, Results};
+use crate::suite::text::add_omissions;
 use crate::text::Text;
 
 const WIDTH: usize = 80;
@@ -21,9 +22,9 @@ pub fn text(results: &Results, place: &str) -> String {
     let comparison = &results.comparison;
     let mut text = Text::new(WIDTH).whole();
     text.paragraph("", &format!("{}.", results.headline()));
-    for problem in &results.suite.problems {
+    for remark in results.remarks() {
         text.end();
-        text.paragraph("  ", &problem.message);
+        text.paragraph("  ", remark);
     }
     let mut outline = Outline::new(&comparison.differences);
     for finding in outline.findings.iter().take(DETAILED_MAX) {
@@ -53,11 +54,7 @@ pub fn text(results: &Results, place: &str) -> String {
         let number = count(outline.unconfirmed.len(), "unconfirmed difference");
         text.paragraph("  ", &format!("The summary page also lists {number}."));
     }
-    if !comparison.coverage.skipped.is_empty() {
-        let skipped = comparison.coverage.skipped.iter();
-        let names = first_names(skipped.map(|(name, _)| name.as_str()).collect());
-        text.paragraph(&label("Not compared"), &names);
-    }
+    add_omissions(&mut text, &comparison.coverage.omissions());
     text.line(&format!("{}{place}/index.html", label("Summary")));
     text.text(false)
 }

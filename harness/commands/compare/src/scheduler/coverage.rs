@@ -1,12 +1,89 @@
 //! Records what a pair of runs compared, and what it could not.
 
+use std::collections::BTreeMap;
+
 use checker::history::words::count;
 use reports::suite::comparison::DifferenceKind;
 
 use super::Scheduler;
+use crate::comparable;
 use crate::observation::{Observation, RunStatus};
 use crate::suspect::{BASE, NEW};
-use crate::trial::{Trial, Workload};
+use crate::trial::{REQUESTS, Trial, Workload};
+
+/// What was left out of the scenarios and request sequences that were compared.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    /// For each scenario, the gaps of its most complete pair of runs.
+    by_scenario: BTreeMap<String, Vec<String>>,
+    responses: usize,
+}
+
+impl Gaps {
+    fn add(&mut self, scenario: &str, gaps: Vec<String>) {
+        let known = self.by_scenario.get(scenario);
+        if known.is_none_or(|known| gaps.len() < known.len()) {
+            self.by_scenario.insert(scenario.to_owned(), gaps);
+        }
+    }
+
+    /// Lists each gap with its scenario. `unstable` counts the surveyed values on which the base build's runs disagree.
+    pub(super) fn into_notes(self, unstable: usize) -> Vec<(String, String)> {
+        let by_scenario = self.by_scenario.into_iter();
+        let mut notes = Vec::from_iter(by_scenario.flat_map(|(name, gaps)| {
+            gaps.into_iter()
+                .map(move |gap| (name.clone(), format!("{gap:.600}")))
+        }));
+        for (name, number, noun, why) in [
+            (
+                REQUESTS,
+                self.responses,
+                "response",
+                "a write had different outcomes, or only the base build violated a guarantee",
+            ),
+            ("surveys", unstable, "value", "not stable on the base build"),
+        ] {
+            notes.extend(
+                (number > 0).then(|| (name.into(), format!("{} ({why})", count(number, noun)))),
+            );
+        }
+        notes
+    }
+}
+
+/// Why a pair of runs that both have a verdict does not compare their scenario, if it does not.
+fn why_incomplete(pair: &[Observation; 2]) -> Option<String> {
+    let has_survey = pair.iter().any(Observation::has_survey);
+    let failures = pair.each_ref().map(|run| {
+        let mut signals = run.signals.iter();
+        let failure = signals.find(|(id, _)| id.kind() == DifferenceKind::Failure);
+        failure.map(|(_, failure)| format!(". {}", failure.text))
+    });
+    let why = failures.iter().flatten().next().map_or("", String::as_str);
+    let shares_context = || {
+        pair[NEW]
+            .facts
+            .keys()
+            .any(|context| pair[BASE].facts.contains_key(context))
+    };
+    Some(
+        match pair
+            .each_ref()
+            .map(|run| run.status == RunStatus::Inconclusive)
+        {
+            [true, true] => format!("the runs of both builds were inconclusive{why}"),
+            [true, false] => format!("the new build's run was inconclusive{why}"),
+            _ if !has_survey => return None,
+            [false, true] => format!("the base build's run was inconclusive{why}"),
+            _ if !why.is_empty() => format!("the surveyed values were not compared{why}"),
+            _ if shares_context() => return None,
+            _ => format!(
+                "no case was surveyed on both builds. Missing: {}",
+                comparable::gaps(pair).join("; ")
+            ),
+        },
+    )
+}
 
 impl Scheduler<'_> {
     /// Records a limit or expectation that the base build fails, and the expectations that a failure kept from being checked.
@@ -52,21 +129,17 @@ impl Scheduler<'_> {
                 self.agenda.retry(trial);
                 Some(format!("a run failed: {why}"))
             }
-            (RunStatus::Inconclusive, _) if !trial.has_added_fault() => {
-                self.agenda.retry(trial);
-                let mut signals = pair[NEW].signals.values();
-                let failure = signals.find(|signal| signal.kind == DifferenceKind::Failure);
-                let why = String::from_iter(failure.map(|failure| format!(". {}", failure.text)));
-                Some(if pair[BASE].status == RunStatus::Inconclusive {
-                    format!("the runs of both builds were inconclusive{why}")
-                } else {
-                    format!("the new build's run was inconclusive{why}")
-                })
+            _ if trial.has_added_fault() => None,
+            _ => {
+                let reason = why_incomplete(pair);
+                if reason.is_some() || pair.iter().any(|run| !run.incomplete_surveys.is_empty()) {
+                    self.agenda.retry(trial);
+                }
+                reason
             }
-            _ => None,
         };
         let coverage = &mut self.coverage;
-        if reason.is_none() {
+        if reason.is_none() && comparable::has_comparable_surveys(pair) {
             let shared = pair[BASE]
                 .facts
                 .iter()
@@ -76,6 +149,8 @@ impl Scheduler<'_> {
                     .filter(|(id, value)| new.get(*id) == Some(value))
             });
             coverage.values += equal.count() as u64;
+        }
+        if reason.is_none() {
             coverage.variations.extend(trial.variations.iter().cloned());
             coverage.variations.sort();
             coverage.variations.dedup();
@@ -87,16 +162,17 @@ impl Scheduler<'_> {
             (Workload::FunctionFault(_), reason) => {
                 coverage.function_faults += u64::from(reason.is_none())
             }
-            (Workload::Requests(_), None) => {
-                let transcripts = pair.iter().filter_map(|run| run.transcript.as_ref());
-                let responses = transcripts
-                    .map(|transcript| transcript.responses.len())
-                    .min();
-                coverage.responses += responses.unwrap_or(0) as u64;
+            (Workload::Requests(sequence), None) => {
+                let [compared, left_out] = comparable::count_responses(pair, sequence);
+                coverage.responses += compared as u64;
                 coverage.sequences += 1;
+                self.gaps.responses += left_out;
             }
-            (Workload::Scenario(_), None) if !coverage.scenarios.contains(&name) => {
-                coverage.scenarios.push(name)
+            (Workload::Scenario(_), None) => {
+                self.gaps.add(&name, comparable::gaps(pair));
+                if !coverage.scenarios.contains(&name) {
+                    coverage.scenarios.push(name);
+                }
             }
             (_, Some(why)) if coverage.skipped.iter().all(|(other, _)| *other != name) => {
                 coverage.skipped.push((name, format!("{why:.600}")));

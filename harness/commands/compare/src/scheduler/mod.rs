@@ -16,17 +16,19 @@ use reports::suite::comparison::{
 use scenarios::stream::Stream;
 
 use self::clock::Clock;
+use self::coverage::Gaps;
 use crate::Options;
 use crate::agenda::Agenda;
 use crate::changes::Changes;
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
-use crate::harm::Severity;
+use crate::harm::{self, Severity};
+use crate::id::DifferenceId;
 use crate::investigation::Investigation;
 use crate::noise::Noise;
-use crate::observation::{METRIC_FAMILY, Observation, RunStatus};
+use crate::observation::{Observation, RunStatus};
 use crate::suspect::{self, BASE, NEW, Suspect};
 use crate::trial::{Builds, Trial, Workload};
-use crate::violations::{BaseViolations, is_timed};
+use crate::violations::BaseViolations;
 
 /// The maximum number of suspected differences kept per trial, and of trials that wait for retests. The weakest are
 /// dropped.
@@ -79,8 +81,11 @@ pub(crate) struct Scheduler<'a> {
     noise: Noise,
     base_violations: BaseViolations,
     /// The IDs of the metrics that each build exported in any run.
-    exported: [BTreeSet<String>; 2],
-    pub(crate) differences: Vec<Difference>,
+    exported: [BTreeSet<DifferenceId>; 2],
+    /// The builds' minor releases, if they differ.
+    minor_releases: Option<[String; 2]>,
+    differences: Vec<(DifferenceId, Difference)>,
+    gaps: Gaps,
     pub(crate) coverage: Coverage,
 }
 
@@ -101,19 +106,27 @@ impl<'a> Scheduler<'a> {
             noise: Noise::default(),
             base_violations: BaseViolations::new(&builds.subjects[BASE].pin),
             exported: Default::default(),
+            minor_releases: builds.different_minor_releases(),
             differences: Vec::new(),
+            gaps: Gaps::default(),
             coverage: Coverage::default(),
         }
+    }
+
+    fn reported(&self) -> impl Iterator<Item = &Difference> {
+        self.differences.iter().map(|(_, found)| found)
+    }
+
+    pub(crate) fn differences(&self) -> Vec<Difference> {
+        self.reported().cloned().collect()
     }
 
     fn worst_regression(&self) -> Option<Severity> {
         let regressions = self
             .differences
             .iter()
-            .filter(|found| found.is_regression());
-        regressions
-            .map(|found| Severity::of(&found.id, found.kind))
-            .max()
+            .filter(|(_, found)| found.is_regression());
+        regressions.map(|(id, _)| Severity::of(id)).max()
     }
 
     /// Whether a regression is confirmed that ends the search.
@@ -202,8 +215,7 @@ impl<'a> Scheduler<'a> {
         if let Some(reached) = &run.reached {
             self.changes.record(&job.trial.label, job.build, reached);
         }
-        let ids = run.signals.keys();
-        self.exported[job.build].extend(ids.filter(|id| id.starts_with(METRIC_FAMILY)).cloned());
+        self.exported[job.build].extend(run.metrics().cloned());
         if job.build == BASE {
             self.base_violations.record(job.trial.name(), &run);
         }
@@ -256,10 +268,17 @@ impl<'a> Scheduler<'a> {
         suspects.retain(|suspect| {
             suspect.is_surveyed() || !self.exported.iter().all(|ids| ids.contains(&suspect.id))
         });
-        for suspect in &suspects {
+        for suspect in &mut suspects {
+            if suspect.effect == Effect::Worse && self.may_differ_by_design(suspect) {
+                suspect.effect = Effect::Changed;
+            }
             self.noise.add_sighting(&suspect.id, suspect.new_is_higher);
         }
         self.investigate(id, Investigation::new(trial, pair), suspects)
+    }
+
+    fn may_differ_by_design(&self, suspect: &Suspect) -> bool {
+        self.minor_releases.is_some() && !harm::is_fault_in_any_release(&suspect.id)
     }
 
     /// Starts to investigate a violation that first occurs in the retest of another difference.
@@ -269,7 +288,7 @@ impl<'a> Scheduler<'a> {
         trial: Arc<Trial>,
         pair: &mut [Observation; 2],
     ) -> anyhow::Result<()> {
-        let is_covered = |id: &str| {
+        let is_covered = |id: &DifferenceId| {
             self.investigations.values().any(|found| {
                 found
                     .suspects
@@ -304,8 +323,12 @@ impl<'a> Scheduler<'a> {
         let priority = |suspect: &Suspect| self.priority(&investigation, suspect);
         suspects.sort_by(|left, right| priority(right).total_cmp(&priority(left)));
         for suspect in suspects {
-            if let Some(reason) = self.options.accepted.reason(&suspect.id, trial.name()) {
-                self.report(&mut investigation, &suspect, Status::Accepted, Some(reason))?;
+            let reason = (self.options.accepted).reason(&suspect.id.to_string(), trial.name());
+            // Retests could not change the result, and only tolerances need them to tell a difference from noise.
+            let is_allowed =
+                self.may_differ_by_design(&suspect) && suspect.is_exact() && !self.options.strict;
+            if reason.is_some() || is_allowed {
+                self.report(&mut investigation, &suspect, Status::Accepted, reason)?;
                 continue;
             }
             let others = self
@@ -318,8 +341,13 @@ impl<'a> Scheduler<'a> {
                 .chain(&investigation.suspects)
                 .any(|other| other.is_same(&suspect))
                 || self.is_confirmed(&suspect);
-            if !is_duplicate && investigation.suspects.len() < SUSPECTS_MAX {
+            if is_duplicate {
+                continue;
+            }
+            if investigation.suspects.len() < SUSPECTS_MAX {
                 investigation.suspects.push(suspect);
+            } else {
+                self.coverage.not_retested += 1;
             }
         }
         let suspects = Vec::from_iter(
@@ -349,9 +377,8 @@ impl<'a> Scheduler<'a> {
     }
 
     fn is_confirmed(&self, suspect: &Suspect) -> bool {
-        self.differences.iter().any(|found| {
-            (&found.id, found.effect, found.status)
-                == (&suspect.id, suspect.effect, Status::Confirmed)
+        self.differences.iter().any(|(id, found)| {
+            (id, found.effect, found.status) == (&suspect.id, suspect.effect, Status::Confirmed)
         })
     }
 
@@ -376,7 +403,7 @@ impl<'a> Scheduler<'a> {
             pursued.contains(&suspect.id)
         }) {
             tracing::debug!(
-                suspect.id,
+                %suspect.id,
                 suspect.retests,
                 suspect.matches,
                 "decided a suspect"
@@ -409,22 +436,25 @@ impl<'a> Scheduler<'a> {
         status: Status,
         reason: Option<&str>,
     ) -> anyhow::Result<()> {
-        let is_same = |found: &Difference| found.id == suspect.id && found.effect == suspect.effect;
+        let is_same = |(id, found): &(DifferenceId, Difference)| {
+            *id == suspect.id && found.effect == suspect.effect
+        };
         if self
             .differences
             .iter()
-            .any(|found| is_same(found) && found.status <= status)
+            .any(|found| is_same(found) && found.1.status <= status)
         {
             return Ok(());
         }
         let mut difference =
             investigation.report(suspect, status, self.builds, self.options.shown_out)?;
         difference.reason = reason.map(str::to_owned);
+        difference.by_design = status == Status::Accepted && reason.is_none();
         if let Some(file) = &self.options.accepted.file {
             difference.command += &format!(" --known {}", quoted(file));
         }
         self.differences.retain(|found| !is_same(found));
-        self.differences.push(difference);
+        self.differences.push((suspect.id.clone(), difference));
         arrange(&mut self.differences);
         Ok(())
     }
@@ -452,10 +482,10 @@ impl<'a> Scheduler<'a> {
         for investigation in self.investigations.values() {
             for suspect in &investigation.suspects {
                 if self.is_pursued(investigation, suspect) {
-                    unresolved.violations.insert(suspect.id.clone());
+                    unresolved.violations.insert(suspect.id.to_string());
                 } else if suspect.effect == Effect::Worse && suspect.evidence() >= OPEN_EVIDENCE_MIN
                 {
-                    unresolved.tests.insert(suspect.id.clone());
+                    unresolved.tests.insert(suspect.id.to_string());
                 }
             }
         }
@@ -481,7 +511,9 @@ impl<'a> Scheduler<'a> {
                 .flatten()
                 .try_for_each(Observation::remove_dir)?;
         }
-        let (mut coverage, differences) = (self.coverage, self.differences);
+        let differences = self.differences();
+        let mut coverage = self.coverage;
+        coverage.not_checked = self.gaps.into_notes(self.noise.count_unstable());
         let (compared, sequences) = (coverage.scenarios.clone(), coverage.sequences);
         let is_compared = |name: &String| {
             compared.contains(name) || name == crate::trial::REQUESTS && sequences > 0
@@ -497,6 +529,12 @@ impl<'a> Scheduler<'a> {
 
         let comparison = Comparison {
             false_alarm_rate: FALSE_ALARM_RATE,
+            allowance: self.minor_releases.map(|[new, base]| {
+                format!(
+                    "{new} and {base} are different minor releases, which may differ by design. Only violations and failed runs count as regressions. \
+                     To also fail on responses, endpoints, files, logs and measurements, pass --against a build of {new}."
+                )
+            }),
             differences,
             functions: self.changes.report(),
             lines: self.changes.lines(),
@@ -508,22 +546,22 @@ impl<'a> Scheduler<'a> {
 
 /// Puts the most serious differences first, and relates each to the first one in its scenario. Improvements
 /// are kept apart.
-fn arrange(differences: &mut [Difference]) {
-    differences.sort_by_key(|found| {
+fn arrange(differences: &mut [(DifferenceId, Difference)]) {
+    differences.sort_by_key(|(id, found)| {
         (
             found.status,
             found.effect,
-            std::cmp::Reverse(Severity::of(&found.id, found.kind)),
+            std::cmp::Reverse(Severity::of(id)),
             found.kind,
-            is_timed(&found.id),
+            id.is_timed(),
         )
     });
     let mut leading = BTreeMap::new();
-    for found in differences
+    for (id, found) in differences
         .iter_mut()
-        .filter(|found| found.status != Status::Accepted)
+        .filter(|(_, found)| found.status != Status::Accepted)
     {
-        let severity = Severity::of(&found.id, found.kind);
+        let severity = Severity::of(id);
         let key = (found.scenario.clone(), found.effect == Effect::Better);
         let (id, leading) = leading.entry(key).or_insert((found.id.clone(), severity));
         found.related = (*id != found.id && severity <= *leading).then(|| id.clone());

@@ -101,8 +101,7 @@ impl Scheduler<'_> {
 
     fn adds_to_result(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
         let mut confirmed = self
-            .differences
-            .iter()
+            .reported()
             .filter(|found| (found.status, found.effect) == (Status::Confirmed, suspect.effect));
         match (suspect.effect, suspect.severity()) {
             (Effect::Better, _) => false,

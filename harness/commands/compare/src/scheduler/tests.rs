@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use checker::known::Symptom;
+use checker::verdict::Guarantee;
 use measure::{Measurement, Tolerance, Unit, Worse};
 use runner::campaign::Jobs;
 use runner::subject::Subject;
@@ -16,7 +17,8 @@ use crate::observation::Signal;
 /// Simulates comparisons in which each run takes one second.
 struct Simulation {
     scenarios: Vec<Scenario>,
-    subject: Subject,
+    subjects: [Subject; 2],
+    strict: bool,
     accepted: AcceptedDifferences,
     time: Duration,
 }
@@ -49,10 +51,20 @@ impl Simulation {
         };
         Self {
             scenarios: Vec::from_iter((1..=4).map(scenario)),
-            subject,
+            subjects: [subject.clone(), subject],
+            strict: false,
             accepted: AcceptedDifferences::parse("known.toml", known).unwrap(),
             time: Duration::from_secs(120),
         }
+    }
+
+    fn of_releases(versions: [&str; 2]) -> Self {
+        let mut simulation = Self::new("");
+        for (subject, version) in simulation.subjects.iter_mut().zip(versions) {
+            subject.pin.kind = scenarios::plan::StoreKind::Etcd;
+            subject.pin.version = version.into();
+        }
+        simulation
     }
 
     fn compare(&self, run: impl FnMut(&str, usize) -> Observation) -> Comparison {
@@ -74,14 +86,14 @@ impl Simulation {
             seed: 1,
             jobs: Jobs::These(1),
             shard: None,
-            strict: false,
+            strict: self.strict,
             bug: None,
             accepted: &self.accepted,
             out: Path::new("runs"),
             shown_out: Path::new("runs"),
         };
         let builds = Builds {
-            subjects: [self.subject.clone(), self.subject.clone()],
+            subjects: self.subjects.clone(),
             bug: None,
             out: options.out,
         };
@@ -184,8 +196,8 @@ fn a_metric_is_gone_only_if_no_run_exports_it() {
             ("lazy", build == BASE || new_runs == 1),
             ("removed", build == BASE && new_runs > 4),
         ] {
-            let signal = Signal::event(DifferenceKind::Endpoint, family);
-            let entry = (format!("{METRIC_FAMILY}{family}"), signal);
+            let id = DifferenceId::of_surveyed(&format!("endpoint:/metrics:{family}"));
+            let entry = (id.unwrap(), Signal::event(family));
             run.signals.extend(is_exported.then_some(entry));
         }
         run
@@ -213,8 +225,9 @@ fn an_expectation_that_both_builds_fail_is_listed_with_what_it_hides() {
             // A counter that differs because of the failure.
             let pause = write_pause([9.0, 1.0][build])
                 .signals
-                .remove(PAUSE)
-                .unwrap();
+                .pop_first()
+                .unwrap()
+                .1;
             run.add_measurement(Measurement {
                 name: "metric:reads".into(),
                 ..pause.measurement.unwrap()
@@ -241,7 +254,7 @@ fn a_resource_and_its_growth_are_one_difference() {
     let comparison = Simulation::new("").compare(|_, build| {
         let mut run = Observation::default();
         for (name, before) in [("open_files", 20.0), ("open_files_growth", 0.0)] {
-            let pause = write_pause(0.0).signals.remove(PAUSE).unwrap();
+            let pause = write_pause(0.0).signals.pop_first().unwrap().1;
             run.add_measurement(Measurement {
                 name: name.into(),
                 action: None,
@@ -406,7 +419,7 @@ fn survey(facts: &[(&str, &str, u64)]) -> Observation {
         run.facts
             .entry(context.to_string())
             .or_default()
-            .insert(id.to_string(), value.to_string());
+            .insert(DifferenceId::of_surveyed(id).unwrap(), value.to_string());
     }
     run
 }
@@ -438,7 +451,7 @@ fn a_different_metric_does_not_end_the_search() {
         ("etcd_debugging_keys", Effect::Changed),
         ("etcd_server_is_leader", Effect::Worse),
     ] {
-        let (id, mut runs) = (format!("{METRIC_FAMILY}{name}"), 0);
+        let (id, mut runs) = (format!("endpoint:/metrics:{name}"), 0);
         let comparison = Simulation::new("").compare(|_, build| {
             runs += 1;
             let mut run = survey(&[("m1", &id, build as u64)]);
@@ -465,4 +478,143 @@ fn noise_gets_at_most_a_fifth_of_the_runs_and_no_extra_time() {
             "{retests} of {runs}"
         );
     }
+}
+
+const DOWNGRADE: &str = "response:Maintenance/Downgrade:error";
+
+/// A run whose response, file mode and pause depend on the build.
+fn run_that_differs(build: usize) -> Observation {
+    let value = build as u64;
+    Observation {
+        signals: write_pause([3.0, 0.1][build]).signals,
+        ..survey(&[("m1", DOWNGRADE, value), ("m1", "file:db:mode", value)])
+    }
+}
+
+#[test]
+fn only_another_minor_release_may_differ_by_design() {
+    let mut simulation = Simulation::of_releases(["3.8.0-alpha.0", "3.7.4"]);
+    let comparison = simulation.compare(|_, build| run_that_differs(build));
+    let expected = [
+        (PAUSE, Effect::Changed, Status::Confirmed),
+        (DOWNGRADE, Effect::Changed, Status::Accepted),
+        ("file:db:mode", Effect::Changed, Status::Accepted),
+    ];
+    assert_eq!(results(&comparison), expected);
+    assert!(comparison.differences[1].by_design);
+    assert!(comparison.allowance.unwrap().starts_with("3.8 and 3.7 are"));
+
+    simulation.strict = true;
+    let comparison = simulation.compare(|_, build| run_that_differs(build));
+    assert!(results(&comparison).contains(&(DOWNGRADE, Effect::Changed, Status::Confirmed)));
+
+    let comparison = Simulation::of_releases(["3.7.5-rc.0", "3.7.4"])
+        .compare(|_, build| run_that_differs(build));
+    assert!(results(&comparison).contains(&(DOWNGRADE, Effect::Worse, Status::Confirmed)));
+    assert_eq!(comparison.allowance, None);
+}
+
+#[test]
+fn a_violation_or_failure_of_another_minor_release_is_a_regression() {
+    for (fault, id) in [
+        (violation_if(true, "lost"), "violation:durable:lost"),
+        (Observation::failed("m1 exited".into()), "failure:run"),
+    ] {
+        let comparison =
+            Simulation::of_releases(["3.6.17", "3.5.37"]).compare(|scenario, build| {
+                match (scenario, build) {
+                    ("scenario-4", NEW) => fault.clone(),
+                    _ => run_that_differs(build),
+                }
+            });
+        assert_eq!(
+            results(&comparison)[0],
+            (id, Effect::Worse, Status::Confirmed)
+        );
+    }
+}
+
+fn inconclusive(mut run: Observation) -> Observation {
+    run.status = RunStatus::Inconclusive;
+    let id = DifferenceId::StepFailure("restart".into());
+    run.signals
+        .insert(id, Signal::event("The step restart fails"));
+    run
+}
+
+#[test]
+fn a_violation_is_fixed_only_if_the_new_build_was_checked_for_it() {
+    let unchecked = Observation {
+        undecided: vec![Guarantee::Durable],
+        ..Observation::default()
+    };
+    for (case, new, is_better) in [
+        ("holds", Observation::default(), true),
+        ("not checked", unchecked, false),
+        ("stops earlier", inconclusive(Observation::default()), false),
+        ("fails differently", violation_if(true, "phantom"), false),
+    ] {
+        let comparison = Simulation::new("").compare(|_, build| match build {
+            NEW => new.clone(),
+            _ => violation_if(true, "lost"),
+        });
+        let mut effects = comparison.differences.iter().map(|found| found.effect);
+        assert_eq!(
+            effects.any(|effect| effect == Effect::Better),
+            is_better,
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn surveyed_values_that_were_not_compared_are_reported() {
+    let whole = || survey(&[("m1", DOWNGRADE, 1), ("m2", DOWNGRADE, 1)]);
+    let discarded = |run: Observation| Observation {
+        incomplete_surveys: vec![("m2".into(), "an election".into())],
+        ..run
+    };
+    let Coverage {
+        scenarios,
+        skipped,
+        not_checked,
+        ..
+    } = Simulation::new("")
+        .compare(|scenario, build| match (scenario, build) {
+            ("scenario-1", BASE) => inconclusive(whole()),
+            ("scenario-2", _) => discarded(survey(&[])),
+            ("scenario-3", NEW) => discarded(survey(&[("m1", DOWNGRADE, 1)])),
+            ("scenario-4", BASE) => Observation {
+                signals: violation_if(true, "lost").signals,
+                ..whole()
+            },
+            _ => whole(),
+        })
+        .coverage;
+    assert_eq!(scenarios, ["scenario-3", "scenario-4"]);
+    let lines = |list: Vec<(String, String)>| {
+        let lines = BTreeSet::from_iter(list.iter().map(|(name, why)| format!("{name}: {why}")));
+        Vec::from_iter(lines)
+    };
+    let expected = [
+        "scenario-1: the base build's run was inconclusive. The step restart fails",
+        "scenario-2: no case was surveyed on both builds. Missing: values of m2 (an election on the new build); values of m2 (an election on the base build)",
+    ];
+    assert_eq!(lines(skipped), expected);
+    let expected = [
+        "scenario-3: 1 surveyed case that only one build has (such as m2)",
+        "scenario-3: values of m2 (an election on the new build)",
+        "scenario-4: surveyed values (only the base build violated a guarantee)",
+    ];
+    assert_eq!(lines(not_checked), expected);
+}
+
+#[test]
+fn a_gap_is_not_reported_if_another_pair_of_runs_is_complete() {
+    let mut is_first = true;
+    let comparison = Simulation::new("").compare(|_, _| {
+        let contexts = [("m1", DOWNGRADE, 1), ("m2", DOWNGRADE, 1)];
+        survey(&contexts[usize::from(std::mem::take(&mut is_first))..])
+    });
+    assert_eq!(comparison.coverage.not_checked, []);
 }

@@ -388,6 +388,9 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
             .story
             .as_ref()
             .is_some_and(|story| story.unchecked_limits),
+        not_checked: (outcome.story.iter())
+            .flat_map(|story| story.not_checked.clone())
+            .collect(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
         planted: cell.bug.map(str::to_owned),

@@ -1,0 +1,87 @@
+//! Decides which values of a pair of runs can be compared, and describes those that cannot.
+
+use std::collections::BTreeSet;
+
+use checker::history::words::count;
+use hunter::sequence::Sequence;
+use reports::suite::comparison::DifferenceKind;
+
+use crate::id::DifferenceId;
+use crate::observation::{Observation, RunStatus};
+use crate::suspect::{BASE, BUILD_NAMES, NEW};
+
+/// After a violation or a failed step, gauntlet sends other requests and waits for other times, which counters reflect.
+pub(crate) fn has_comparable_metrics(pair: &[Observation; 2]) -> bool {
+    !pair.iter().any(Observation::has_deviated)
+}
+
+/// If only the base build violated a guarantee, its wrong responses are the likely reason for different ones.
+pub(crate) fn has_comparable_responses(pair: &[Observation; 2]) -> bool {
+    !pair[BASE]
+        .violations()
+        .any(|id| pair[NEW].value(id) == Some(0.0))
+}
+
+/// After a failed step, the members are not in the states that a survey names.
+pub(crate) fn has_comparable_surveys(pair: &[Observation; 2]) -> bool {
+    has_comparable_responses(pair) && !pair.iter().any(|run| run.has_kind(DifferenceKind::Failure))
+}
+
+/// Whether the pair can show that the new build is better in `id`. A run that fails earlier or differently also lacks
+/// the base build's violation, and so does one whose check did not conclude.
+pub(crate) fn can_show_improvement(id: &DifferenceId, [new, base]: &[Observation; 2]) -> bool {
+    new.status == RunStatus::Decided
+        && !new.has_kind(DifferenceKind::Failure)
+        && new.violations().all(|id| base.signals.contains_key(id))
+        && !new
+            .undecided
+            .iter()
+            .any(|guarantee| id.is_violation_of(*guarantee))
+}
+
+/// The numbers of the base build's responses to generated requests that can be compared, and that cannot.
+pub(crate) fn count_responses(pair: &[Observation; 2], sequence: &Sequence) -> [usize; 2] {
+    let (Some(new), Some(base)) = (&pair[NEW].transcript, &pair[BASE].transcript) else {
+        return [0, 0];
+    };
+    let lines = if has_comparable_responses(pair) {
+        new.comparable_lines(base, sequence)
+    } else {
+        0
+    };
+    let compared = base.responses.range(..lines).count();
+    [compared, base.responses.len() - compared]
+}
+
+/// What a pair of runs of a scenario did not check or compare, each with the reason.
+pub(crate) fn gaps(pair: &[Observation; 2]) -> Vec<String> {
+    let mut gaps = pair[NEW].not_checked.clone();
+    if pair[BASE].status == RunStatus::Inconclusive {
+        gaps.push("the base build's guarantees (its run was inconclusive)".into());
+    }
+    let mut ids = pair.iter().flat_map(|run| run.signals.keys());
+    if !has_comparable_metrics(pair) && ids.any(|id| matches!(id, DifferenceId::MetricValue(_))) {
+        gaps.push("values from /metrics (a run had a violation or a failure)".into());
+    }
+    if !pair.iter().any(Observation::has_survey) {
+        return gaps;
+    }
+    if !has_comparable_responses(pair) {
+        gaps.push("surveyed values (only the base build violated a guarantee)".into());
+        return gaps;
+    }
+    for (run, name) in pair.iter().zip(BUILD_NAMES) {
+        for (context, why) in &run.incomplete_surveys {
+            gaps.push(format!("values of {context} ({why} on the {name} build)"));
+        }
+    }
+    let [new, base] = pair
+        .each_ref()
+        .map(|run| BTreeSet::from_iter(run.facts.keys()));
+    let lone = Vec::from_iter(new.symmetric_difference(&base));
+    gaps.extend(lone.first().map(|example| {
+        let cases = count(lone.len(), "surveyed case");
+        format!("{cases} that only one build has (such as {example})")
+    }));
+    gaps
+}

@@ -1,0 +1,51 @@
+//! Says what a verdict does not cover. The summaries of runs, suites and comparisons all take their notes from here.
+
+use checker::history::words::count;
+use checker::verdict::{Guarantee, Judgement, Verdict};
+
+/// What a run with a conclusive verdict did not check, each with the reason: `2 limits (only for other releases or
+/// stores)`. Equal notes of different runs are listed once, so they should not name members or times.
+pub fn not_checked(judgement: &Judgement) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !matches!(judgement.verdict, Verdict::Holds | Verdict::Violated) {
+        return notes;
+    }
+    for check in &judgement.checks {
+        if check.verdict == Verdict::Inconclusive {
+            notes.push(format!("{} (inconclusive)", check.guarantee));
+        } else if check.guarantee == Guarantee::Limits {
+            notes.extend(check.coverage.not_judged.iter().map(|cases| {
+                format!(
+                    "{} ({})",
+                    count(cases.count as usize, &cases.what),
+                    cases.why
+                )
+            }));
+        }
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_violation_does_not_hide_what_else_was_not_checked() {
+        let skipped = json!({"not_judged": [{"count": 2, "what": "limit", "why": "too old"}]});
+        let checks = [("durable", "violated"), ("watch", "inconclusive"), ("limits", "holds")].map(|(guarantee, verdict)| {
+            json!({"guarantee": guarantee, "verdict": verdict, "engine": "", "summary": "", "findings": [], "coverage": skipped})
+        });
+        let judgement = json!({
+            "major": 1, "minor": 9, "build": "", "options": [], "complete": true, "verdict": "violated", "exit": 5,
+            "new": 0, "guarantee": null, "operations": [], "checks": checks,
+        });
+        let judgement = Judgement::read(judgement.to_string().as_bytes()).unwrap();
+        assert_eq!(
+            not_checked(&judgement),
+            ["watch (inconclusive)", "2 limits (too old)"]
+        );
+    }
+}
