@@ -4,7 +4,14 @@ use serde::{Deserialize, Serialize};
 
 const SIGINT: i32 = 2;
 const SIGKILL: i32 = 9;
+const SIGSEGV: i32 = 11;
 const SIGTERM: i32 = 15;
+
+/// SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE and SIGSEGV.
+const CRASH_SIGNALS: [i32; 6] = [4, 5, 6, 7, 8, SIGSEGV];
+
+/// The exit statuses of Go's and Rust's runtimes after a panic.
+const PANIC_STATUSES: [i32; 2] = [2, 101];
 
 /// An action of the plan or the harness that can cause a process to exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +21,16 @@ pub struct Cause {
     pub how: How,
     /// The name of the fault or of the action.
     pub by: String,
+}
+
+impl Cause {
+    /// The [`by`](Self::by) of a process whose tracer has died. Breakpoints that are left behind can crash it in any way.
+    pub const TRACER_EXIT: &str = "the exit of its tracer";
+
+    /// Whether this cause can make a process log this line and exit.
+    pub fn explains(&self, line: &str) -> bool {
+        self.by == Self::TRACER_EXIT || self.how.explains(line)
+    }
 }
 
 /// The way in which an action can cause a process to exit.
@@ -62,6 +79,48 @@ const PROGRAMMING_ERRORS: [&str; 21] = [
 /// The fatal line of etcd's assertions on its data directory.
 const VERIFICATION_FAILED: &str = r#""msg":"Verification failed""#;
 
+/// The line prefixes with which Go's runtime starts a crash report. The embedded store imitates it.
+const PANIC_PREFIXES: [&str; 8] = [
+    "panic:",
+    "fatal error:",
+    "runtime: failed",
+    "SIGABRT",
+    "SIGBUS",
+    "SIGFPE",
+    "SIGILL",
+    "SIGSEGV",
+];
+
+/// Fatal errors with which a sound store may end a shutdown. etcd's `main` can see its listeners fail before it sees
+/// the server stop (server/etcdmain/etcd.go), and older releases of kine report their canceled context.
+const SHUTDOWN_ERRORS: [&str; 2] = [r#""msg":"listener failed""#, "context canceled"];
+
+/// Whether a log line reports a fatal error, a panic or a data race. Recognises both of etcd's loggers and the Go
+/// runtime: `"level":"fatal"`, `F | …`, `panic: …`, `fatal error: …`.
+pub fn is_fatal_line(line: &str) -> bool {
+    line.starts_with("panic:")
+        || line.starts_with("fatal error:")
+        || line.starts_with("WARNING: DATA RACE")
+        || line.contains(r#""level":"fatal""#)
+        || line.contains(r#""level":"panic""#)
+        || line.contains(r#""level":"dpanic""#)
+        || line
+            .get(20..)
+            .is_some_and(|rest| rest.contains(" F | ") || rest.contains(" C | "))
+}
+
+/// Whether a log line starts the report of a panic or a fatal signal, unlike an error that a program exits with.
+pub fn is_panic_line(line: &str) -> bool {
+    PANIC_PREFIXES.iter().any(|prefix| line.starts_with(prefix))
+        || line.starts_with("thread '") && line.contains("panicked at")
+        || line.contains(r#""level":"panic""#)
+}
+
+/// Whether a fatal line can be part of an orderly shutdown.
+fn is_orderly(line: &str) -> bool {
+    !is_panic_line(line) && SHUTDOWN_ERRORS.iter().any(|error| line.contains(error))
+}
+
 /// Whether the log shows a programming error, such as a nil pointer or an index out of range.
 fn is_programming_error(says: impl Fn(&str) -> bool) -> bool {
     !says("[signal SIGBUS") && PROGRAMMING_ERRORS.into_iter().any(says)
@@ -70,15 +129,17 @@ fn is_programming_error(says: impl Fn(&str) -> bool) -> bool {
 impl How {
     /// Whether this cause can make a process log this message and exit.
     pub fn explains(self, words: &str) -> bool {
-        self.fits(|some| words.contains(some))
+        match self {
+            Self::Stopped | Self::Removed => is_orderly(words),
+            _ => self.fits(|some| words.contains(some)),
+        }
     }
 
+    /// Whether this cause can make a process fail with the log that `says` searches.
     fn fits(self, says: impl Fn(&str) -> bool) -> bool {
         match self {
-            Self::Killed => false,
-            // etcd verifies its files during a graceful shutdown if its assertions are enabled.
-            Self::Stopped => !says(VERIFICATION_FAILED),
-            Self::Removed | Self::Failed | Self::Damaged => !is_programming_error(says),
+            Self::Killed | Self::Stopped | Self::Removed => false,
+            Self::Failed | Self::Damaged => !is_programming_error(says),
             // The messages of etcd's `ValidateClusterAndAssignIDs` and its caller. With assertions enabled, etcd exits
             // before it logs them, because it has no WAL to verify yet.
             Self::Unheard => {
@@ -103,6 +164,47 @@ impl ProcessEvent {
         )
     }
 
+    /// The signal that ended the process. A shell that wraps the store reports it in its own status.
+    fn signal(&self) -> Option<i32> {
+        match self.event {
+            ProcessEventKind::Signalled { signal } => Some(signal),
+            ProcessEventKind::Exited { code } if code > 128 => Some(code - 128),
+            _ => None,
+        }
+    }
+
+    fn has_crash_signal(&self) -> bool {
+        (self.signal()).is_some_and(|signal| CRASH_SIGNALS.contains(&signal))
+    }
+
+    /// Whether the status is that of a graceful shutdown. etcd raises SIGTERM again once it has shut down, and exits with
+    /// 0 after its removal.
+    pub fn is_clean(&self) -> bool {
+        self.event == ProcessEventKind::Exited { code: 0 } || self.signal() == Some(SIGTERM)
+    }
+
+    /// Whether the process died of a panic or a fatal signal, which a wrong command line does not explain.
+    pub fn has_panicked(&self) -> bool {
+        self.has_crash_signal() || self.last_lines.iter().any(|line| is_panic_line(line))
+    }
+
+    /// Whether the process ended in a way that no request to shut down explains: with a fatal line, a panic or a fatal
+    /// signal. An exit without last lines was forced by the harness, or recorded by a release that kept none.
+    pub fn is_crash(&self) -> bool {
+        if self.is_clean() || self.last_lines.is_empty() {
+            return false;
+        }
+        let lines = self.last_lines.iter();
+        let mut fatal = lines
+            .filter(|line| is_fatal_line(line) || is_panic_line(line))
+            .peekable();
+        if fatal.peek().is_some() {
+            return !fatal.all(|line| is_orderly(line));
+        }
+        self.has_crash_signal()
+            || matches!(self.event, ProcessEventKind::Exited { code } if PANIC_STATUSES.contains(&code))
+    }
+
     /// Whether the plan or the harness caused this event.
     pub fn is_planned(&self) -> bool {
         match self.causes.as_slice() {
@@ -116,13 +218,14 @@ impl ProcessEvent {
     pub fn excuse(&self) -> Option<&Cause> {
         let killed = self.event == ProcessEventKind::Signalled { signal: SIGKILL };
         let says = |words: &str| self.last_lines.iter().any(|line| line.contains(words));
-        let explains = |how| match (how, killed) {
-            (How::Killed, killed) => killed,
-            (How::Stopped, _) => true,
-            (how, killed) => !killed && how.fits(says),
+        let explains = |cause: &&Cause| match cause.how {
+            How::Killed => killed,
+            How::Stopped => killed || cause.by == Cause::TRACER_EXIT || !self.is_crash(),
+            How::Removed => !killed && !self.is_crash(),
+            how => !killed && self.signal() != Some(SIGSEGV) && how.fits(says),
         };
         let mut causes = self.causes.iter().rev();
-        causes.find(|cause| self.event != ProcessEventKind::Started && explains(cause.how))
+        causes.find(|cause| self.event != ProcessEventKind::Started && explains(cause))
     }
 
     /// Whether a problem of the machine can explain this exit: it was not planned, no fault had injected errors,
@@ -152,7 +255,8 @@ pub struct ProcessEvent {
     /// For an exit: the earlier planned actions that can have caused it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
-    /// For an exit that no signal explains: the last log lines, starting at the last fatal line if there is one.
+    /// The last log lines of an exit, starting at the last fatal line if there is one. Empty if the harness forced the
+    /// exit, or the process shut down cleanly after SIGTERM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_lines: Vec<String>,
 }
@@ -227,6 +331,46 @@ mod tests {
     }
 
     #[test]
+    fn a_shutdown_is_judged_by_how_the_process_ended() {
+        let code = |code| ProcessEventKind::Exited { code };
+        let signal = |signal| ProcessEventKind::Signalled { signal };
+        let fatal = |message| format!(r#"{{"level":"fatal","msg":"{message}"}}"#);
+        for (event, line, is_planned) in [
+            (code(0), "closed etcd server", true),
+            (signal(SIGTERM), "closed etcd server", true),
+            (code(143), "Terminated", true),
+            (code(255), "Connection closed", true),
+            (code(1), &fatal("listener failed"), true),
+            (code(1), &fatal("context canceled"), true),
+            (code(1), r#"level=fatal msg="context canceled""#, true),
+            (code(1), &fatal("failed to close the WAL"), false),
+            (code(2), "panic: context canceled", false),
+            (code(2), "panic: failed to find local ID", false),
+            (code(2), "SIGSEGV: segmentation violation", false),
+            (code(1), "thread 'main' panicked at a.rs:1:1:", false),
+            (code(2), "closing", false),
+            (code(101), "closing", false),
+            (code(139), "closing", false),
+            (signal(6), "closing", false),
+        ] {
+            for how in [How::Stopped, How::Removed] {
+                let exit = end(event, &[how], line);
+                assert_eq!(exit.is_planned(), is_planned, "{exit:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_exit_that_the_harness_forced_is_not_a_crash() {
+        let mut quit = end(ProcessEventKind::Exited { code: 2 }, &[How::Stopped], "");
+        let mut trapped = quit.clone();
+        quit.last_lines.clear();
+        trapped.causes[0].by = Cause::TRACER_EXIT.into();
+        assert!(quit.is_planned() && trapped.is_planned());
+        assert!(trapped.causes[0].explains("fatal error: unexpected signal"));
+    }
+
+    #[test]
     fn exit_is_planned_only_if_a_cause_explains_it() {
         let killed = ProcessEventKind::Signalled { signal: SIGKILL };
         let exited = ProcessEventKind::Exited { code: 2 };
@@ -245,7 +389,8 @@ mod tests {
             !excused(killed, &[How::Failed], ""),
             "somebody else killed it"
         );
-        assert!(excused(exited, &[How::Failed, How::Stopped], nil));
+        assert!(excused(exited, &[How::Failed, How::Stopped], io));
+        assert!(!excused(exited, &[How::Failed, How::Stopped], nil));
         assert!(!excused(exited, &[How::Unheard], io));
         assert!(excused(
             exited,

@@ -30,6 +30,8 @@ fault_actions! {
     Hit "hit",
     /// An optional fault had nothing to act on. See [`FaultAction::no_effect_detail`].
     NoEffect "no_effect",
+    /// A member exited at its first start, and its command or flags may be the reason.
+    FailedStart "failed_start",
     BlackholeMember "blackhole_member",
     CompactPastWatches "compact_past_watches",
     Cut "cut",
@@ -103,6 +105,16 @@ impl FaultRecord {
         match self {
             Self::Fault { action, .. } => FaultAction::from_name(action),
             Self::Header(_) | Self::Footer(_) => None,
+        }
+    }
+
+    /// The reason, if this is a [`FaultAction::FailedStart`].
+    pub fn failed_start(&self) -> Option<&str> {
+        match self {
+            Self::Fault { action, detail, .. } if action == FaultAction::FailedStart.name() => {
+                Some(detail)
+            }
+            _ => None,
         }
     }
 }

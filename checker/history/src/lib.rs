@@ -37,7 +37,9 @@ pub use archive::is_tar;
 pub use bytes::Bytes;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
 pub use duration::parse_duration;
-pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind};
+pub use ended::{
+    Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind, is_fatal_line, is_panic_line,
+};
 pub use fault_action::FaultAction;
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
 pub use large::{KeySpan, Modelled, Page, Preload, time_allowance};

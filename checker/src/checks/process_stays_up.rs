@@ -3,8 +3,8 @@
 //! Evidence: process events, fatal log lines, membership and phases. The guarantee holds only if the run reached
 //! [`Phase::Stop`] or the end of a segment; before that, an
 //! exit may have gone unrecorded. An exit or fatal line is planned if a fault had
-//! acted on that process and explains it. Exits of removed members are expected. A failure that the test machine
-//! caused, such as a full disk, makes the check inconclusive.
+//! acted on that process and explains it. SIGTERM and a removal explain an exit, but not a crash. A failure that the
+//! test machine caused, such as a full disk, or that a wrong command line may have caused makes the check inconclusive.
 //!
 //! Recordings from older gauntlet versions do not say which faults acted on a process. In those, a fatal line is
 //! planned if the member was terminated shortly before or after logging it.
@@ -12,8 +12,8 @@
 use super::findings::{Findings, Rule};
 use crate::history::words::{count, moment, quote};
 use crate::history::{
-    Cause, ExitObstacle, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
-    ProcessEventKind,
+    Cause, ExitObstacle, FaultRecord, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
+    ProcessEventKind, is_panic_line,
 };
 use crate::run::{Roster, Run};
 use crate::verdict::{Finding, FindingKind};
@@ -44,20 +44,26 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     if let Some(first) = exhaustion.first() {
         findings.inconclusive(Finding::of_exhaustion(first));
     }
+    if let Some(why) = run
+        .recorded
+        .faults
+        .list
+        .iter()
+        .find_map(FaultRecord::failed_start)
+    {
+        findings.inconclusive(Finding::new(why, vec![]));
+        return findings.finish(String::new(), &[]);
+    }
     let mut ends = 0;
     for event in run
         .new_processes()
         .filter(|event| event.event != ProcessEventKind::Started)
     {
         ends += 1;
-        if event.is_planned() {
-            let excuse = event.excuse();
-            if let Some(crash) = excuse.and_then(|cause| excused(event, cause)) {
-                findings.remark(crash);
-            }
-        } else if was_removed(&roster, &event.member, event.at) {
-            if event.event != (ProcessEventKind::Exited { code: 0 }) {
-                findings.remark(crashed_after_removal(event));
+        if event.is_planned() || was_removed(&roster, &event.member, event.at) && !event.is_crash()
+        {
+            if let Some(remark) = event.excuse().and_then(|cause| excused(event, cause)) {
+                findings.remark(remark);
             }
         } else if run.has_external_clients() && event.is_termination_request() {
             let (member, how) = (&event.member, how_it_ended(event));
@@ -74,7 +80,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     // trace.
     let mut panicking = Vec::new();
     for line in &lines {
-        if was_removed(&roster, &line.member, line.at)
+        if was_removed(&roster, &line.member, line.at) && How::Removed.explains(&line.line)
             || reported_with_an_exit(line, &events)
             || line.pid.is_some_and(is_exhausted)
         {
@@ -166,14 +172,6 @@ fn did_not_exit(no_exit: &NoExit) -> Finding {
     finding.accusing(&[member]).seen(*at)
 }
 
-fn crashed_after_removal(event: &ProcessEvent) -> Finding {
-    let (member, how) = (&event.member, how_it_ended(event));
-    let title = format!("{member} {how} at {}, after its removal", moment(event.at));
-    let lines = event.last_lines.iter().take(LINES_MAX).cloned();
-    let finding = Finding::new(title, lines.collect());
-    finding.about(&[member]).seen(event.at)
-}
-
 fn was_removed(roster: &Roster<'_>, member: &str, at: u64) -> bool {
     roster
         .removed
@@ -228,8 +226,8 @@ fn in_planned_end(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     }
     end_of(line, events).is_some_and(|end| {
         let mut causes = end.causes.iter();
-        end.is_planned() && end.logged(&line.line)
-            || causes.any(|cause| cause.at <= line.at + CLOCKS_NS && cause.how.explains(&line.line))
+        end.is_planned() && end.logged(&line.line) && !end.excuse().is_some_and(is_shutdown)
+            || causes.any(|cause| cause.at <= line.at + CLOCKS_NS && cause.explains(&line.line))
     })
 }
 
@@ -262,12 +260,16 @@ fn how_it_ended(event: &ProcessEvent) -> String {
     }
 }
 
-/// Describes the injected fault that explains a process's crash. `None` if the plan simply killed, stopped or removed
-/// the member.
+fn is_shutdown(cause: &Cause) -> bool {
+    matches!(cause.how, How::Stopped | How::Removed)
+}
+
+/// Describes what the plan did to a process. `None` if it simply killed it.
 fn describe(cause: &Cause) -> Option<String> {
     let by = &cause.by;
     let what = match cause.how {
-        How::Killed | How::Stopped | How::Removed => return None,
+        How::Killed => return None,
+        How::Stopped | How::Removed => format!("made it shut down ({by})"),
         How::Failed => format!("made its system calls fail ({by})"),
         How::Damaged => format!("flipped bits in data that it read ({by})"),
         How::Unheard => "started it before every member had applied its MemberAdd".to_owned(),
@@ -278,6 +280,9 @@ fn describe(cause: &Cause) -> Option<String> {
 
 /// A remark that explains why a crash is not a violation.
 fn excused(event: &ProcessEvent, cause: &Cause) -> Option<Finding> {
+    if is_shutdown(cause) && (event.is_clean() || event.last_lines.is_empty()) {
+        return None;
+    }
     let title = format!(
         "{} {} at {}, as the plan {}",
         event.member,
@@ -298,10 +303,9 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
         .filter(|line| line.pid.is_none_or(|pid| pid == event.pid))
         .map(|line| line.line.as_str())
         .collect();
-    let cause = fatal
-        .first()
-        .copied()
-        .or(event.last_lines.last().map(String::as_str));
+    let panic = event.last_lines.iter().find(|line| is_panic_line(line));
+    let logged = panic.or(event.last_lines.last()).map(String::as_str);
+    let cause = fatal.first().copied().or(logged);
     let mut title = format!(
         "{} {how} at {}, which the plan did not cause",
         event.member,
@@ -310,10 +314,12 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
     if let Some(cause) = cause {
         title = format!("{title}: {}", quote(&fatal_message(cause)));
     }
-    let mut explanation = vec![format!(
-        "Process {} of {} exited unexpectedly: the plan neither killed nor terminated it then.",
-        event.pid, event.member
-    )];
+    let what = if event.causes.iter().any(is_shutdown) {
+        "crashed instead of shutting down"
+    } else {
+        "exited unexpectedly: the plan neither killed nor terminated it then"
+    };
+    let mut explanation = vec![format!("Process {} of {} {what}.", event.pid, event.member)];
     explanation.extend(event.causes.iter().filter_map(|cause| {
         let cause_text = describe(cause)?;
         Some(format!(

@@ -150,24 +150,44 @@ fn exit_is_expected_only_if_an_injected_fault_explains_it() {
 
 #[test]
 fn fatal_log_line_is_expected_only_after_a_fault_that_explains_it() {
-    let judged = |line: &str, at, since| {
+    let judged = |how, event, line: &str, at| {
         let mut sim = Sim::new();
         sim.now = 9_000_000_000;
-        after(&mut sim, EXITED, &[(5_000_000_000, How::Stopped)], "bye");
+        after(&mut sim, event, &[(5_000_000_000, how)], "bye");
         sim.process("m1", ProcessEventKind::Started, true);
         sim.observations.push(ObservationRecord::FatalLog(LogLine {
             at,
-            since,
+            since: None,
             pid: Some(100),
             member: "m1".to_owned(),
             line: line.to_owned(),
         }));
         sim.finish()
     };
-    expect(&judged(IO, 6_000_000_000, None), ProcessStaysUp, Holds);
-    let between = Some(3_000_000_000);
-    expect(&judged(NIL, 6_000_000_000, between), ProcessStaysUp, Holds);
-    expect(&judged(IO, 3_000_000_000, None), ProcessStaysUp, Violated);
+    let clean = ProcessEventKind::Exited { code: 0 };
+    let closed = r#"{"level":"fatal","msg":"listener failed"}"#;
+    for (how, event, line, second, verdict) in [
+        (How::Failed, EXITED, IO, 6, Holds),
+        (How::Failed, EXITED, IO, 3, Violated),
+        (How::Stopped, clean, closed, 6, Holds),
+        (How::Stopped, clean, closed, 3, Violated),
+        (How::Stopped, clean, IO, 6, Violated),
+        (How::Stopped, clean, NIL, 6, Violated),
+        (How::Removed, clean, NIL, 6, Violated),
+    ] {
+        let run = judged(how, event, line, second * 1_000_000_000);
+        expect(&run, ProcessStaysUp, verdict);
+    }
+}
+
+#[test]
+fn removed_member_may_not_crash() {
+    let mut sim = Sim::new();
+    sim.stores.remove("m1");
+    sim.membership();
+    after(&mut sim, EXITED, &[(1, How::Removed)], NIL);
+    let report = expect(&sim.finish(), ProcessStaysUp, Violated);
+    says(&report, &["m1 exited with status 2", "nil pointer"]);
 }
 
 #[test]

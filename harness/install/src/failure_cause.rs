@@ -1,20 +1,10 @@
 //! Finds the lines of a process's output that say why it failed.
 
+use checker::history::is_panic_line;
 use checker::history::words::printable;
 use serde_json::Value;
 
 const LINE_CHARS_MAX: usize = 600;
-
-/// The line prefixes with which Go's runtime, Rust's runtime and the dynamic loader start a crash report.
-const CRASH_PREFIXES: [&str; 7] = [
-    "panic:",
-    "fatal error:",
-    "runtime: failed",
-    "SIGSEGV",
-    "SIGILL",
-    "SIGABRT",
-    "SIGBUS",
-];
 
 /// The messages with which Go's `flag` package and etcd reject a command line.
 const FLAG_ERRORS: [&str; 7] = [
@@ -47,7 +37,7 @@ const ERROR_WORDS: [&str; 12] = [
 ];
 
 /// Whether the line rejects a flag or its value.
-pub(crate) fn is_flag_error(line: &str) -> bool {
+pub fn is_flag_error(line: &str) -> bool {
     !is_indented(line) && FLAG_ERRORS.iter().any(|text| line.contains(text))
 }
 
@@ -124,9 +114,7 @@ fn is_crash(line: &str, level: Option<&str>) -> bool {
     match level {
         Some(level) => ["fatal", "panic", "dpanic"].contains(&level),
         // The second form is that of etcd 3.4's default logger.
-        None => {
-            CRASH_PREFIXES.iter().any(|prefix| line.starts_with(prefix)) || line.contains(" C | ")
-        }
+        None => is_panic_line(line) || line.contains(" C | "),
     }
 }
 

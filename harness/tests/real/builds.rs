@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use crate::support::{Gauntlet, dir_of, text};
 
 /// Writes the script `./etcd`, which rejects the flags that match a shell pattern and then runs `body`.
-fn wrapper(gauntlet: &Gauntlet, version: &str, rejected: &str, body: &str) {
+pub(crate) fn wrapper(gauntlet: &Gauntlet, version: &str, rejected: &str, body: &str) {
     let script = format!(
         r#"#!/bin/sh
 for flag; do
@@ -23,7 +23,7 @@ done
 }
 
 /// The exit code and all output of a command.
-fn call(gauntlet: &Gauntlet, command: &str) -> (i32, String) {
+pub(crate) fn call(gauntlet: &Gauntlet, command: &str) -> (i32, String) {
     let output = gauntlet.call(&Vec::from_iter(command.split(' ')));
     let printed = [output.stdout, output.stderr].concat();
     let printed = String::from_utf8_lossy(&printed).into_owned();
@@ -31,7 +31,7 @@ fn call(gauntlet: &Gauntlet, command: &str) -> (i32, String) {
 }
 
 /// A script body that runs the embedded store in place of etcd.
-fn embedded_store() -> String {
+pub(crate) fn embedded_store() -> String {
     format!("exec '{}' store \"$@\"", env!("CARGO_BIN_EXE_gauntlet"))
 }
 

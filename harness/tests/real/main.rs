@@ -20,6 +20,7 @@ mod disk;
 mod doctor;
 mod effects;
 mod embedded;
+mod exits;
 mod expectations;
 mod hunt;
 mod inspect;

@@ -275,7 +275,10 @@ mod tests {
     #[test]
     fn recorded_actions_match_the_table() {
         for action in FaultAction::ALL {
-            let is_step = !matches!(action, FaultAction::Hit | FaultAction::NoEffect);
+            let is_step = !matches!(
+                action,
+                FaultAction::Hit | FaultAction::NoEffect | FaultAction::FailedStart
+            );
             assert_eq!(about(action.name()).is_some(), is_step, "{action:?}");
         }
         for name in ACTIONS.iter().map(|row| row.name) {

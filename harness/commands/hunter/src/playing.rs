@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use runner::nemesis::Nemesis;
 use runner::run::judging::{Evidence, runs_second_store};
 use runner::workload::admin::Admin;
-use runner::workload::setup::set_up;
+use runner::workload::setup::{set_up, wait_for_members};
 use runner::workload::traffic::Gate;
 use runner::workload::wind_down::enter;
 use scenarios::plan::Plan;
@@ -141,7 +141,11 @@ impl<'a> LiveSession<'a> {
         enter(self.admin, Phase::Setup).await?;
         let members = self.admin.cluster().names().await;
         for member in &members {
-            anyhow::ensure!(self.serves(member).await?, "{member} does not serve");
+            if !self.serves(member).await? {
+                // Fails with the crash or hang.
+                wait_for_members(self.admin).await?;
+                anyhow::bail!("{member} was too slow to start");
+            }
         }
         if lacks(plan, Feature::EmptyStart) {
             // The checker needs the store's initial state. The sequence creates its own users.

@@ -11,7 +11,7 @@ use failpoints::process::Temporary;
 use runner::cluster::launcher::launcher;
 use runner::run::judging::{EVIDENCE, Evidence};
 use runner::run::progress::Progress;
-use runner::run::{Driven, Interrupted, RunOptions, judging, record, run_dir};
+use runner::run::{Driven, Interrupted, RunOptions, judging, record, run_dir, unless_store_fails};
 use runner::subject;
 use runner::subject::Subject;
 use runner::workload::admin::Admin;
@@ -226,13 +226,15 @@ impl HuntRunner {
     ) -> anyhow::Result<PlayResult> {
         let plan = self.plan(sequence, seed)?;
         let phases = async |admin: &Admin| {
-            LiveSession::new(admin, &plan, sequence, mode, self.support(&sequence.setup))?
-                .play(&plan, sequence)
-                .await
+            let session =
+                LiveSession::new(admin, &plan, sequence, mode, self.support(&sequence.setup))?;
+            unless_store_fails(admin, &plan, Box::pin(session.play(&plan, sequence))).await
         };
         let Driven {
             dir, result: ended, ..
-        } = self.record(&plan, phases)?;
+        } = self
+            .record(&plan, phases)?
+            .or_store_failed(&self.options())?;
         let lines = ended.sent.iter().map(|at| sequence.lines[*at].clone());
         let mut played = PlayResult {
             dir,
@@ -252,12 +254,8 @@ impl HuntRunner {
         Ok(played)
     }
 
-    pub fn record<T>(
-        &self,
-        plan: &Plan,
-        phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
-    ) -> anyhow::Result<Driven<T>> {
-        let options = RunOptions {
+    fn options(&self) -> RunOptions {
+        RunOptions {
             program: self.subject.program.clone(),
             swaps: self
                 .others
@@ -270,7 +268,15 @@ impl HuntRunner {
             typed: false,
             private: false,
             first_port: None,
-        };
+        }
+    }
+
+    pub fn record<T>(
+        &self,
+        plan: &Plan,
+        phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+    ) -> anyhow::Result<Driven<T>> {
+        let options = self.options();
         // Sessions already run in parallel. A second thread per session would only add a wake-up to every request.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

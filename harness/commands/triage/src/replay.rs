@@ -8,7 +8,7 @@ use hunter::sequence::Sequence;
 use hunter::session::{HuntRunner, PlayResult};
 use runner::campaign::Outcome;
 use runner::campaign::exit_code::exit_of;
-use runner::run::judging;
+use runner::run::{StoreFailed, judging};
 use runner::system::console::causes;
 use runner::system::usage::usage;
 
@@ -50,6 +50,10 @@ pub(crate) fn outcome(
     let plan = runner.plan(sequence, seed)?;
     let played = match runner.play(sequence, seed) {
         Ok(played) => played,
+        // A build that does not start shows nothing about the sequence.
+        Err(error) if error.is::<StoreFailed>() => {
+            return Ok(Outcome::without(&plan, Exit::Inconclusive, causes(&error)));
+        }
         Err(error) if exit_of(&error) == Exit::Inconclusive => return Err(error),
         // An old release may lack a flag.
         Err(error) => return Ok(Outcome::without(&plan, exit_of(&error), causes(&error))),

@@ -8,12 +8,16 @@ use failpoints::ports::PortError;
 use install::InstallError;
 
 use crate::cluster::MemberEnded;
-use crate::run::Interrupted;
+use crate::run::{Interrupted, StoreFailed};
 use crate::system::output::BadDestination;
 use crate::system::usage::Usage;
 
-/// Returns 64 for an error that the user can fix, 2 for an interruption, and 70 for anything else.
+/// Returns 64 for an error that the user can fix, 2 for an interruption, the verdict's code if the store failed, and
+/// 70 for anything else.
 pub fn exit_of(error: &anyhow::Error) -> Exit {
+    if let Some(StoreFailed { exit, .. }) = error.downcast_ref() {
+        return *exit;
+    }
     let user = error.chain().any(|cause| {
         cause.is::<Usage>()
             || limits::is_exceeded(cause)

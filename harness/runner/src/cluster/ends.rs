@@ -40,6 +40,7 @@ pub(super) struct InjectedFaults {
     injecting: AsyncMutex<()>,
     has_armed_fault: AtomicBool,
     has_fatal_fault: AtomicBool,
+    was_quit: AtomicBool,
     end: watch::Sender<Option<ProcessEvent>>,
 }
 
@@ -65,6 +66,7 @@ impl InjectedFaults {
             injecting: AsyncMutex::default(),
             has_armed_fault: AtomicBool::default(),
             has_fatal_fault: AtomicBool::default(),
+            was_quit: AtomicBool::default(),
             end: watch::Sender::new(None),
         }
     }
@@ -77,6 +79,12 @@ impl InjectedFaults {
         let at = self.recorder.clock().now();
         let by = by.to_owned();
         self.list().push(Injection::Done(Cause { at, how, by }));
+    }
+
+    /// Records that the process is about to get SIGQUIT, after which it exits as if it had panicked.
+    pub(super) fn record_quit(&self, by: &str) {
+        self.was_quit.store(true, Ordering::Relaxed);
+        self.record(How::Stopped, by);
     }
 
     /// Hold this guard from before arming a fault until it is registered. The fault may kill the process in between,
@@ -109,6 +117,11 @@ impl InjectedFaults {
     pub(super) fn may_be_fatal(&self) -> bool {
         let is_fault = |injection: &Injection| !matches!(injection, Injection::Done(cause) if matches!(cause.how, How::Unheard | How::Stopped));
         self.has_fatal_fault.load(Ordering::Relaxed) || self.list().iter().any(is_fault)
+    }
+
+    pub(super) fn expects_removal(&self) -> bool {
+        let is_removal = |injection: &Injection| matches!(injection, Injection::Done(cause) if cause.how == How::Removed);
+        self.list().iter().any(is_removal)
     }
 
     pub(super) fn has_armed_fault(&self) -> bool {
@@ -190,7 +203,7 @@ impl InjectedFaults {
         let status = process.exit().await;
         let at = self.recorder.clock().now();
         if tracers.forget(&process).await {
-            self.record(How::Stopped, "the exit of its tracer");
+            self.record(How::Stopped, Cause::TRACER_EXIT);
         }
         let mut end = ProcessEvent {
             at,
@@ -204,9 +217,11 @@ impl InjectedFaults {
             causes: self.causes().await,
             last_lines: Vec::new(),
         };
-        let signalled = |cause: &Cause| matches!(cause.how, How::Killed | How::Stopped);
+        let is_signalled = |cause: &Cause| matches!(cause.how, How::Killed | How::Stopped);
+        let is_as_planned = end.excuse().is_some_and(is_signalled)
+            && (end.is_clean() || end.is_termination_request());
         let (path, from) = log;
-        if !end.excuse().is_some_and(signalled) {
+        if !is_as_planned && !self.was_quit.load(Ordering::Relaxed) {
             end.last_lines = logs::final_lines(&path, from, LAST_LINES);
         }
         end.planned = end.excuse().is_some();
@@ -224,8 +239,12 @@ impl InjectedFaults {
         }
         // Releases tracers and disks.
         self.list().clear();
-        self.end.send_replace(Some(end.clone()));
+        self.set_end(end.clone());
         let _ = self.recorder.observe(ObservationRecord::Process(end)).await;
+    }
+
+    pub(super) fn set_end(&self, end: ProcessEvent) {
+        self.end.send_replace(Some(end));
     }
 
     pub(super) async fn end(&self, process: &Handle) -> Option<ProcessEvent> {
@@ -233,6 +252,11 @@ impl InjectedFaults {
         let mut events = self.end.subscribe();
         let end = events.wait_for(Option::is_some).await.ok()?;
         end.clone()
+    }
+
+    /// The exit, if it has been recorded.
+    pub(super) fn recorded_end(&self) -> Option<ProcessEvent> {
+        self.end.borrow().clone()
     }
 
     pub(super) fn ended_at(&self) -> Option<u64> {

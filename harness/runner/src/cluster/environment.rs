@@ -213,12 +213,15 @@ impl Cluster {
             members.iter().for_each(|name| self.announce(name));
             return self.record_membership().await;
         }
+        // These commands come from the user's store file.
+        let as_usage = |error: anyhow::Error| usage(format!("{error:#}"));
         if self.is_remote() {
             let started = join_all(members.iter().map(|name| self.start_remote(name)));
-            return started.await.into_iter().collect();
+            let mut started = started.await.into_iter();
+            return started.try_for_each(|started| started.map_err(as_usage));
         }
         for service in self.services() {
-            self.start_service(&service).await?;
+            self.start_service(&service).await.map_err(as_usage)?;
         }
         let have_peers = self.inner.options.program.arguments.uses("initial_cluster");
         for (index, name) in members.iter().enumerate() {

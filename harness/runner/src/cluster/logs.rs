@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::Path;
 
-use checker::history::LogLine;
+use checker::history::{LogLine, is_panic_line};
 use install::failure_cause::{UsageText, failure_cause};
 
 use crate::log_lines::{RACE, is_fatal, open_log, time as log_time, zone_of};
@@ -156,7 +156,7 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
         for line in BufReader::new(log).split(b'\n') {
             let line = line?;
             let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]);
-            let is_last = is_fatal(&line) && !line.starts_with(RACE);
+            let is_last = is_panic_line(&line) || is_fatal(&line) && !line.starts_with(RACE);
             if is_last && !in_fatal_block {
                 fatal.clear();
             }

@@ -142,6 +142,16 @@ impl Cluster {
         Ok(())
     }
 
+    /// The running members whose removal has not been requested.
+    pub(crate) async fn staying(&self) -> Vec<String> {
+        self.names_where(|member| {
+            let running = member.running.as_ref();
+            let is_leaving = running.is_some_and(|running| running.injected.expects_removal());
+            member.is_present() && member.is_running() && !is_leaving
+        })
+        .await
+    }
+
     /// Records that a member has left the cluster, and kills it without waiting for its own exit.
     pub async fn removed(&self, name: &str) -> anyhow::Result<()> {
         if self.is_running(name).await {

@@ -1,4 +1,4 @@
-//! Starts, signals and waits for members' processes, and diagnoses their exits.
+//! Starts, signals and waits for members' processes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,25 +29,6 @@ const STARVED_LIMITS_MAX: u32 = 4;
 
 /// How long it may take until the exit of a process is noticed.
 const EXIT_GRACE: Duration = Duration::from_secs(1);
-
-#[derive(Debug, thiserror::Error)]
-pub enum MemberEnded {
-    /// The member rejected a flag from the scenario or the user.
-    #[error("{member} rejected a flag: {why}")]
-    FlagRefused { member: String, why: String },
-    /// A new member exited because it contacted a peer that had not applied its MemberAdd yet.
-    #[error(
-        "{member} could not join: it exited after contacting a member that does not know about it"
-    )]
-    Unheard { member: String },
-    #[error("{member} exited unexpectedly ({status}):\n    {lines}")]
-    ByItself {
-        member: String,
-        status: String,
-        /// The lines of the member's log that name the cause of the exit.
-        lines: String,
-    },
-}
 
 /// A member did not exit after SIGTERM, and neither a fault nor the machine explains it.
 #[derive(Debug, thiserror::Error)]
@@ -211,6 +192,7 @@ impl Cluster {
         let has_quit = self.quit_if_hung(name, "kill").await;
         let signalled = handle.kill();
         if signalled.is_err() && !has_quit && !self.exited_after_disk_error(name).await? {
+            self.ensure_alive(name).await?;
             signalled?;
         }
         handle.exit().await;
@@ -239,7 +221,10 @@ impl Cluster {
                 .map(|()| 0);
         }
         let handle = self.plan_end(name, How::Stopped, "terminate").await?;
-        handle.terminate()?;
+        if let Err(error) = handle.terminate() {
+            self.ensure_alive(name).await?;
+            return Err(error.into());
+        }
         if self.is_paused(name).await {
             self.resume(name).await?;
         }
@@ -478,7 +463,11 @@ impl Cluster {
                     running.injected.record(How::Killed, "the end of the run");
                     // Use SIGKILL: the final state has been read by now, and a graceful stop of three members adds a
                     // second to each run.
-                    running.process.kill()?;
+                    if let Err(error) = running.process.kill()
+                        && running.ended().is_none()
+                    {
+                        return Err(error.into());
+                    }
                     ends.push(running.process.handle());
                 }
             }
@@ -503,40 +492,5 @@ impl Cluster {
             (running.injected.clone(), running.process.handle())
         };
         Ok(injected.runs_on(&process).await)
-    }
-
-    /// Describes the member's exit if it was unexpected. Returns `None` while it is running.
-    pub async fn unexpected_end(&self, name: &str) -> Option<MemberEnded> {
-        if self.is_remote() {
-            return self.detect_remote_exit(name).await.ok()?;
-        }
-        let members = self.inner.members.lock().await;
-        let member = members.get(name)?;
-        let running = member.running.as_ref()?;
-        let status = running.ended()?;
-        if member.life != Life::Up {
-            return None;
-        }
-        let end = running.end().await?;
-        let log = member.log();
-        let member = name.to_owned();
-        match end.excuse().map(|cause| cause.how) {
-            Some(How::Unheard) => return Some(MemberEnded::Unheard { member }),
-            Some(_) => return None,
-            None => {}
-        }
-        let given = &self.inner.options.plan.flags;
-        if let Some(why) = logs::rejected_flag(&log, running.log_from, given) {
-            return Some(MemberEnded::FlagRefused { member, why });
-        }
-        let mut cause = logs::exit_cause(&log, running.log_from);
-        if cause.is_empty() {
-            cause.push(format!("no error message in {}", log.display()));
-        }
-        Some(MemberEnded::ByItself {
-            member,
-            status: status.to_string(),
-            lines: cause.join("\n    "),
-        })
     }
 }

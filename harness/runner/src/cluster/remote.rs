@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use checker::history::{
     Cause, How, ObservationRecord, ProcessEvent, ProcessEventKind, RangeRequest, Request,
+    is_fatal_line, is_panic_line,
 };
 use client::rpc::Session;
 use deploy::{Host, LinkFault, LinkFaults, Site};
@@ -21,13 +22,13 @@ use tokio::task::JoinSet;
 use super::ends::InjectedFaults;
 use super::environment::POLL;
 use super::member::{Control, Life, Member};
-use super::{Cluster, MemberEnded, find, find_mut, logs};
+use super::{Cluster, find, find_mut, logs};
 
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 
 /// The exit status that is recorded if a member exits by itself. Its real status is unknown.
-const UNKNOWN_STATUS: i32 = -1;
+const UNKNOWN_EXIT: ProcessEventKind = ProcessEventKind::Exited { code: -1 };
 
 const LAST_LINES: usize = 10;
 
@@ -138,11 +139,16 @@ impl Cluster {
             (command, member.log(), log_from, number)
         };
         let at = recorder.clock().now();
-        if let Err(error) = self.site()?.start(name, command).await {
+        let started = self.site()?.start(name, command).await;
+        if let Err(error) = &started {
             self.fetch_log(name).await?;
-            let mut lines = vec![format!("{error:#}")];
-            lines.extend(logs::exit_cause(&log, log_from));
-            bail!(lines.join("\n    "));
+            // A crash shows that the command did start the store.
+            let first = logs::final_lines(&log, log_from, 1).pop();
+            if !first.is_some_and(|line| is_fatal_line(&line) || is_panic_line(&line)) {
+                let mut lines = vec![format!("{error:#}")];
+                lines.extend(logs::exit_cause(&log, log_from));
+                bail!(lines.join("\n    "));
+            }
         }
         self.update(name, |member| {
             member.set_running(true);
@@ -160,6 +166,10 @@ impl Cluster {
         };
         recorder.observe(ObservationRecord::Process(start)).await?;
         self.announce(name);
+        if started.is_err() {
+            self.record_remote_exit(name, UNKNOWN_EXIT, Vec::new())
+                .await?;
+        }
         Ok(())
     }
 
@@ -192,33 +202,22 @@ impl Cluster {
         stopped
     }
 
-    /// Records and describes the exit of a member that should be running, if its port refuses connections.
-    pub(super) async fn detect_remote_exit(
-        &self,
-        name: &str,
-    ) -> anyhow::Result<Option<MemberEnded>> {
+    /// Records the exit of a member that should be running, if its port refuses connections.
+    pub(super) async fn detect_remote_exit(&self, name: &str) -> anyhow::Result<()> {
         let running_process = |member: &mut Member| {
             (member.life == Life::Up && member.is_running()).then(|| member.latest_process())
         };
         let Some(process) = self.update(name, running_process).await? else {
-            return Ok(None);
+            return Ok(());
         };
         // A step in the background may stop the member meanwhile.
         if !self.site()?.has_exited(name).await?
             || self.update(name, running_process).await? != Some(process)
         {
-            return Ok(None);
+            return Ok(());
         }
-        let event = ProcessEventKind::Exited {
-            code: UNKNOWN_STATUS,
-        };
-        self.record_remote_exit(name, event, Vec::new()).await?;
-        let log = self.update(name, |member| member.log()).await?;
-        Ok(Some(MemberEnded::ByItself {
-            member: name.to_owned(),
-            status: "its port refuses connections".into(),
-            lines: logs::exit_cause(&log, process.0).join("\n    "),
-        }))
+        self.record_remote_exit(name, UNKNOWN_EXIT, Vec::new())
+            .await
     }
 
     async fn record_remote_exit(
@@ -231,9 +230,10 @@ impl Cluster {
         let at = recorder.clock().now();
         let exited = |member: &mut Member| {
             member.set_running(false);
-            (member.log(), member.latest_process())
+            let process = member.processes.last().map(|(_, process)| process.clone());
+            (member.log(), member.latest_process(), process)
         };
-        let (log, (log_from, number)) = self.update(name, exited).await?;
+        let (log, (log_from, number), process) = self.update(name, exited).await?;
         self.fetch_log(name).await?;
         // A fatal line before a kill is not explained by it.
         let is_killed = causes.iter().any(|cause| cause.how == How::Killed);
@@ -251,6 +251,9 @@ impl Cluster {
             causes,
             last_lines,
         };
+        if let Some(process) = process {
+            process.set_end(exit.clone());
+        }
         Ok(recorder.observe(ObservationRecord::Process(exit)).await?)
     }
 

@@ -8,7 +8,6 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use std::time::Duration;
 
-use checker::history::How;
 use failpoints::process::{Handle, descendants};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -62,7 +61,7 @@ impl Cluster {
             return false;
         };
         let from = std::fs::metadata(&log).map_or(0, |log| log.len());
-        injected.record(How::Stopped, by);
+        injected.record_quit(by);
         // The process may exit by itself before either signal.
         let _ = kill(pid, Signal::SIGQUIT);
         if timeout(DUMP_LIMIT, process.exit()).await.is_err() {

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};
 use std::path::Path;
 
+pub(crate) use checker::history::is_fatal_line as is_fatal;
 use nix::unistd::{Whence, lseek};
 
 /// The first line of a report by Go's race detector.
@@ -28,20 +29,6 @@ pub(crate) fn open_log(log: &Path, from: u64) -> io::Result<File> {
     }
     file.seek(SeekFrom::Start(start))?;
     Ok(file)
-}
-
-/// Whether a log line reports a fatal error, a panic or a data race. Recognises both of etcd's loggers and the Go
-/// runtime: `"level":"fatal"`, `F | …`, `panic: …`, `fatal error: …`.
-pub(crate) fn is_fatal(line: &str) -> bool {
-    line.starts_with("panic:")
-        || line.starts_with("fatal error:")
-        || line.starts_with(RACE)
-        || line.contains(r#""level":"fatal""#)
-        || line.contains(r#""level":"panic""#)
-        || line.contains(r#""level":"dpanic""#)
-        || line
-            .get(20..)
-            .is_some_and(|rest| rest.contains(" F | ") || rest.contains(" C | "))
 }
 
 /// Estimates the local time zone's offset, rounded to 15 minutes, from a timestamp `local` logged just after `start`.

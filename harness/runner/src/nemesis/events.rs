@@ -16,6 +16,8 @@ const LOCAL_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Polling interval for conditions that need a request to a member.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+const CRASH_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
 /// The actions in progress, each with its target member.
 #[derive(Clone, Default)]
 pub(super) struct InFlight(Arc<Mutex<BTreeSet<(&'static str, String)>>>);
@@ -55,13 +57,42 @@ impl Drop for InFlightGuard {
 impl Nemesis {
     pub async fn wait(&self, when: &When) -> anyhow::Result<()> {
         let limit = Duration::from_millis(when.within_ms);
-        match tokio::time::timeout(limit, self.happens(&when.event)).await {
+        let happens = async {
+            tokio::select! {
+                biased;
+                happened = self.happens(&when.event) => happened,
+                Err(crash) = self.wait_for_crash(&when.event) => Err(crash),
+            }
+        };
+        match tokio::time::timeout(limit, Box::pin(happens)).await {
             Ok(happened) => happened,
             Err(_) => bail!(
                 "the event that the step waits for did not occur within {} ms: {}",
                 when.within_ms,
                 describe_event(&when.event)
             ),
+        }
+    }
+
+    /// Fails with the reason once the members that an event depends on have crashed.
+    async fn wait_for_crash(&self, event: &Event) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        let member = match event {
+            Event::Log { target, .. } | Event::Leads { target } | Event::Follows { target } => {
+                Some(self.resolve_one(target).await?)
+            }
+            Event::Revision { .. } | Event::Alarm { .. } | Event::NeedsSnapshot { .. } => None,
+            // Other steps cause these, and a member without a quorum can still reach a fault.
+            Event::Hit { .. } | Event::InFlight { .. } => return Ok(()),
+        };
+        loop {
+            let alive = match &member {
+                Some(member) => cluster.ensure_alive(member).await,
+                None => cluster.ensure_quorum_alive().await,
+            };
+            // The event may be the member's last log line.
+            tokio::time::sleep(CRASH_POLL_INTERVAL).await;
+            alive?;
         }
     }
 

@@ -113,7 +113,7 @@ impl Nemesis {
         Ok(String::new())
     }
 
-    pub(super) async fn undo_faults(&self) -> anyhow::Result<()> {
+    pub(crate) async fn undo_faults(&self) -> anyhow::Result<()> {
         self.client_faults.interrupt().await;
         self.clear_all_faults().await?;
         wind_down::heal(&self.admin).await
@@ -130,6 +130,7 @@ impl Nemesis {
         let limit = limit + self.admin.cluster().time_allowance();
         let caught_up = self.admin.wait_caught_up(Purpose::Nemesis, member, limit);
         if !caught_up.await? {
+            self.admin.cluster().ensure_alive(member).await?;
             bail!("{member} had not caught up after {} ms", limit.as_millis());
         }
         Ok(String::new())

@@ -73,6 +73,7 @@ impl Nemesis {
                 if storage == to.to_string() {
                     break;
                 }
+                cluster.ensure_alive(&member).await?;
                 if start.elapsed() > VERSION_LIMIT {
                     bail!(
                         "{member} still has storage version {storage:?}, {VERSION_LIMIT:?} after the downgrade to {to} was enabled"
@@ -121,6 +122,7 @@ impl Nemesis {
                 if known && status.is_some_and(|status| status.downgrade_to.is_empty()) {
                     break;
                 }
+                cluster.ensure_alive(&member).await?;
                 if start.elapsed() > VERSION_LIMIT {
                     bail!("{member} did not report cluster version {version}");
                 }

@@ -3,6 +3,7 @@
 
 pub mod archive;
 pub mod capabilities;
+mod failure;
 pub(crate) mod footprint;
 mod phases;
 pub mod progress;
@@ -27,8 +28,9 @@ use reports::Story;
 use scenarios::plan::{Action, Plan};
 use tracing::debug;
 
-pub(crate) use self::phases::come_to_rest;
+pub use self::failure::{StoreFailed, unless_store_fails};
 pub use self::phases::phases;
+pub(crate) use self::phases::{come_to_rest, set_up};
 use crate::BUILD;
 use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;

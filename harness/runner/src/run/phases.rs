@@ -10,6 +10,7 @@ use scenarios::plan::{Plan, StepPhase, about};
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 
+use super::failure::{retry_after_healing, unless_store_fails};
 use super::progress::Progress;
 use crate::nemesis::{Nemesis, Schedule, Tally};
 use crate::sealer::Sealer;
@@ -24,12 +25,17 @@ const FIRST_RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
 pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
     let plan = &plan.rewound();
+    let phases = Box::pin(run_phases(plan, admin, progress));
+    Ok(unless_store_fails(admin, plan, phases)
+        .await?
+        .unwrap_or_default())
+}
+
+async fn run_phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
     content::track_stray_keys(admin, plan);
     let gate = Gate::default();
     let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());
-    let Some(mut faults) = set_up(plan, admin, progress, &nemesis).await? else {
-        return Ok(Tally::default());
-    };
+    let mut faults = set_up(plan, admin, progress, &nemesis).await?;
     let sampler = Sampler::start(admin, plan).await?;
 
     progress.now("traffic");
@@ -48,7 +54,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     let mut schedule = Schedule::new(plan, admin.cluster(), Some(clients.clone()));
     let walked = tokio::select! {
         failed = sealer.wait_for_failure() => failed,
-        walked = traffic.inject_faults(&nemesis, &mut schedule, &sampler, &sealer) => walked,
+        walked = Box::pin(traffic.inject_faults(&nemesis, &mut schedule, &sampler, &sealer)) => walked,
     };
     traffic.stop.send_replace(true);
     progress.long_run().set_traffic_end(None);
@@ -73,29 +79,30 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     Ok(faults)
 }
 
-/// Prepares the store, and runs the setup's steps. `None` if the store crashed or hung.
-async fn set_up(
+/// Prepares the store, and runs the setup's steps.
+pub(crate) async fn set_up(
     plan: &Plan,
     admin: &Admin,
     progress: &Progress,
     nemesis: &Nemesis,
-) -> anyhow::Result<Option<Tally>> {
+) -> anyhow::Result<Tally> {
     wind_down::enter(admin, Phase::Setup).await?;
-    let waits = admin.cluster().waits().await;
     let steps = nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| {
         progress.now(step)
     });
     let on_progress = |text: &str| progress.now(text);
     let prepared = tokio::select! {
-        prepared = try_join(steps, setup::set_up_with_progress(admin, plan, &on_progress)) => prepared,
+        prepared = try_join(Box::pin(steps), setup::set_up_with_progress(admin, plan, &on_progress)) => prepared,
         why = admin.cluster().wait_for_shortage() => return Err(usage(format!("the setup was stopped, since {why}"))),
     };
+    let mut steps = plan.steps.iter();
+    let has_fault = steps.any(|step| step.phase == StepPhase::Setup && !step.action.about().quiet);
     match prepared {
-        Ok((faults, ())) => Ok(Some(faults)),
-        Err(error) => {
-            hangs::record_failed_start(admin, plan, &waits, error).await?;
-            Ok(None)
+        Ok((faults, ())) => Ok(faults),
+        Err(error) if has_fault && error.is::<setup::Unresponsive>() => {
+            Err(retry_after_healing(admin, nemesis).await)
         }
+        Err(error) => Err(error),
     }
 }
 
@@ -155,6 +162,8 @@ impl<'a> Traffic<'a> {
             self.wait_for_first_response().await;
             anyhow::Ok(())
         };
+        // Unoptimized builds copy a future several times on the stack.
+        let steps = Box::pin(steps);
         // A step that has begun is not dropped, since its requests must be recorded.
         let stop_at_shortage = async {
             admin.cluster().wait_for_shortage().await;

@@ -1,22 +1,22 @@
 //! Takes a run through its phases while external clients send the traffic.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use checker::history::Phase;
 use checker::verdict::Guarantee;
 use futures_util::future::LocalBoxFuture;
-use scenarios::plan::{Plan, StepPhase};
+use scenarios::plan::Plan;
 
 use crate::judging::VALUES_NOTE;
 use crate::nemesis::Nemesis;
 use crate::run::progress::Progress;
-use crate::run::{Driven, RunOptions, come_to_rest, record};
+use crate::run::{self, Driven, RunOptions, come_to_rest, record, unless_store_fails};
 use crate::tap::{Attachment, Tap};
 use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;
 use crate::workload::traffic::Gate;
-use crate::workload::{setup, wind_down};
+use crate::workload::wind_down;
 
 /// How long recording continues after the clients exit, to capture data still in flight.
 const DRAIN_TIME: Duration = Duration::from_millis(50);
@@ -80,7 +80,10 @@ pub async fn drive<T>(
         finish(plan, &cluster, &progress, &sampler).await?;
         Ok(result)
     };
-    record(plan, options, &progress, phases).await
+    let judged =
+        async |admin: &Admin| unless_store_fails(admin, plan, Box::pin(phases(admin))).await;
+    let driven = record(plan, options, &progress, judged).await?;
+    driven.or_store_failed(options)
 }
 
 /// Boxed, like [`finish`], because every crate that calls the generic [`drive`] would otherwise compile it again.
@@ -117,13 +120,9 @@ async fn set_up(plan: &Plan, admin: &Admin, record_values: bool) -> anyhow::Resu
         .recorder()
         .note(format!("{VALUES_NOTE} {how}."))
         .await?;
-    wind_down::enter(admin, Phase::Setup).await?;
     let nemesis = Nemesis::new(plan, admin.clone(), Gate::default());
     nemesis.expect_external_clients();
-    tokio::try_join!(
-        nemesis.walk(plan, StepPhase::Setup, Instant::now(), |_| ()),
-        setup::set_up(admin, plan)
-    )?;
+    run::set_up(plan, admin, &Progress::new("", true), &nemesis).await?;
     let attachment = tap.attach(admin).await;
     wind_down::enter(admin, Phase::Traffic).await?;
     Ok(TestCluster {

@@ -1,17 +1,13 @@
-//! Notices a store that hangs or fails to start, so that its run ends soon and with a verdict.
+//! Notices a store that hangs during traffic, so that its run ends soon and with a verdict.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use checker::history::{
-    Bytes, FaultPhase, Hang, HangStage, ObservationRecord, Purpose, RangeRequest, Request,
-};
+use checker::history::{Bytes, FaultPhase, Purpose, RangeRequest, Request};
 use futures_util::future::try_join_all;
-use scenarios::plan::{Act, Action, Plan, StepPhase, StoreKind};
+use scenarios::plan::{Act, Action, Plan};
 
-use crate::cluster::{MemberEnded, Waits};
 use crate::workload::admin::{ASK_LIMIT, Admin};
-use crate::workload::setup::Unresponsive;
 
 /// How long traffic runs before members are first probed for hangs. Shorter runs are not probed at all.
 const FIRST_PROBE: Duration = Duration::from_secs(5);
@@ -20,9 +16,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A member hangs if this many linearizable reads in a row time out, each after 5 s. On large data it takes more, since
 /// a defragmentation or a snapshot blocks reads.
 const TIMEOUTS_MAX: u32 = 3;
-
-/// Text with which the Go and Rust runtimes report a crash.
-const CRASH_MESSAGES: [&str; 3] = ["panic", "fatal error:", "SIGSEGV"];
 
 /// Whether a failed read that was sent at `sent` took long enough to count as a timeout rather than a rejection.
 pub(crate) fn has_timed_out(sent: Instant) -> bool {
@@ -93,44 +86,4 @@ async fn times_out(admin: &Admin, member: &str) -> anyhow::Result<bool> {
     let sent = Instant::now();
     let outcome = admin.ask(Purpose::Watchdog, 0, member, read).await?;
     Ok(outcome.response().is_none() && has_timed_out(sent))
-}
-
-/// Handles an error of the setup. If the store crashed or hung, the records say so and the run can be checked.
-/// Otherwise the error is returned: the cause may be the command line, the machine or the harness.
-pub(crate) async fn record_failed_start(
-    admin: &Admin,
-    plan: &Plan,
-    waits: &Waits,
-    error: anyhow::Error,
-) -> anyhow::Result<()> {
-    if let Some(Unresponsive { member, .. }) = error.downcast_ref() {
-        admin.cluster().mark_hung(member).await;
-        admin.cluster().mark_unserved_hung().await;
-    }
-    // A store given as a command more often has a wrong command than a bug.
-    if plan.store.kind == StoreKind::Command {
-        return Err(error);
-    }
-    if let Some(MemberEnded::ByItself { lines, .. }) = error.downcast_ref()
-        && CRASH_MESSAGES.iter().any(|message| lines.contains(message))
-    {
-        // The exit has already been recorded.
-        return Ok(());
-    }
-    let mut steps = plan.steps.iter();
-    let had_fault = steps.any(|step| step.phase == StepPhase::Setup && !step.action.about().quiet);
-    match error.downcast_ref::<Unresponsive>() {
-        Some(Unresponsive { member, since }) if !had_fault && !waits.blames_machine() => {
-            admin.cluster().record_exhaustion().await?;
-            let clock = admin.recorder().clock();
-            let hang = ObservationRecord::Hang(Hang {
-                since: clock.at(*since),
-                at: clock.now(),
-                member: member.clone(),
-                during: HangStage::Startup,
-            });
-            Ok(admin.recorder().observe(hang).await?)
-        }
-        _ => Err(error),
-    }
 }

@@ -7,6 +7,7 @@ use client::rpc::Credentials;
 use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 
+use crate::cluster::ExitAfterFault;
 use crate::workload::admin::Admin;
 use crate::workload::preload;
 
@@ -27,7 +28,7 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member of the new cluster did not serve in time.
 #[derive(Debug, thiserror::Error)]
-#[error("{member} did not serve within {} s; see members/{member}/log", START_LIMIT.as_secs())]
+#[error("{member} did not serve within {} s; see members/{member}/log", since.elapsed().as_secs())]
 pub(crate) struct Unresponsive {
     pub(crate) member: String,
     pub(crate) since: Instant,
@@ -115,13 +116,13 @@ pub(crate) async fn set_up_with_progress(
     change(AuthRequest::Enable).await
 }
 
-/// Waits until every member serves. Fails as soon as any has exited, since the others may be waiting for it.
-async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
+/// Waits until every member serves. Fails as soon as any has crashed, since the others may be waiting for it.
+pub async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
     let members = admin.cluster().names().await;
     let all_ready = async {
         let start = Instant::now();
         for member in &members {
-            in_time(member, start, admin.wait_ready(member, RETRY_LIMIT)).await?;
+            in_time(member, start, wait_ready_despite_faults(admin, member)).await?;
         }
         Ok(())
     };
@@ -138,6 +139,18 @@ async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
     tokio::select! {
         ready = all_ready => ready,
         exit = first_exit => Err(exit.into()),
+    }
+}
+
+/// If a step of the setup makes the member exit, a later step may restart it.
+async fn wait_ready_despite_faults(admin: &Admin, member: &str) -> anyhow::Result<()> {
+    loop {
+        match admin.wait_ready(member, RETRY_LIMIT).await {
+            Err(error) if error.is::<ExitAfterFault>() => {
+                tokio::time::sleep(EXIT_POLL_INTERVAL).await
+            }
+            ready => return ready,
+        }
     }
 }
 

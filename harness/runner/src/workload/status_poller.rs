@@ -27,8 +27,9 @@ pub(crate) async fn watch(admin: &Admin) -> Infallible {
         while let Some(finished) = tasks.try_join_next() {
             in_flight.remove(&finished.unwrap_or_default());
         }
-        for member in admin.cluster().names().await {
-            if in_flight.contains(&member) || !admin.cluster().is_running(&member).await {
+        // A Status request can crash an etcd member that has applied its own removal (PR 22188).
+        for member in admin.cluster().staying().await {
+            if in_flight.contains(&member) {
                 continue;
             }
             in_flight.insert(member.clone());

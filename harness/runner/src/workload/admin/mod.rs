@@ -396,6 +396,7 @@ impl Admin {
                     }
                 }
             }
+            self.cluster.ensure_quorum_alive().await?;
             if start.elapsed() > limit {
                 break;
             }
@@ -406,7 +407,7 @@ impl Admin {
 
     /// Waits up to `limit` until a member serves requests. A voter must respond to a linearizable read, or reject it
     /// with an auth error, which happens after the read index is confirmed. A learner must respond to Status. The limit
-    /// grows with the data.
+    /// grows with the data. Fails at once, with the reason, if the member crashes.
     pub async fn wait_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
         let limit = limit + self.cluster.time_allowance();
         self.poll_until_ready(member, limit).await?;
@@ -449,6 +450,7 @@ impl Admin {
             if let Some(end) = self.cluster.unexpected_end(member).await {
                 return Err(end.into());
             }
+            self.cluster.ensure_alive(member).await?;
             if start.elapsed() > limit {
                 self.cluster.mark_hung(member).await;
                 bail!(
@@ -496,6 +498,7 @@ impl Admin {
                     return Ok(name);
                 }
             }
+            self.cluster.ensure_quorum_alive().await?;
             if start.elapsed() > limit {
                 break;
             }
@@ -516,7 +519,8 @@ impl Admin {
         self.leader(limit).await
     }
 
-    /// Waits until a member's applied index reaches the highest that another voter had when the wait began.
+    /// Waits until a member's applied index reaches the highest that another voter had when the wait began, or
+    /// it crashes.
     pub async fn wait_caught_up(
         &self,
         purpose: Purpose,
@@ -542,7 +546,7 @@ impl Admin {
                 (None, Some(_)) if alone => return Ok(true),
                 _ => {}
             }
-            if start.elapsed() > limit {
+            if start.elapsed() > limit || self.cluster.ensure_alive(member).await.is_err() {
                 return Ok(false);
             }
             tokio::time::sleep(POLL).await;
