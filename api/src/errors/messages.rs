@@ -52,6 +52,10 @@ pub fn is_stale_token(message: &str) -> bool {
     errors.iter().any(|error| message.ends_with(error))
 }
 
+pub fn is_timeout(message: &str) -> bool {
+    message.contains("timed out")
+}
+
 /// Whether the member seems unable to serve any request.
 pub fn is_unavailable(message: &str) -> bool {
     if is_election_without_leader(message)
@@ -62,7 +66,7 @@ pub fn is_unavailable(message: &str) -> bool {
     }
     !is_from_etcd(message)
         || is_no_leader(message)
-        || message.contains("timed out")
+        || is_timeout(message)
         || message.contains("leader changed")
 }
 

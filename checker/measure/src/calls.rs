@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::machine::MachineDelays;
 use crate::readings::Readings;
-use crate::traffic::{Call, add_percentile};
+use crate::seconds;
+use crate::traffic::{Call, add_percentile, percentile};
 use crate::windows::{Window, Windows};
 
 /// The kinds of call that are measured. Lock, Campaign and Observe are not, since they wait by design.
@@ -65,11 +66,23 @@ fn read_window(
     let ratio = (unserved as f64, calls.len() as f64);
     readings.add_ratio(&format!("call_error_ratio:{kind}"), window, None, ratio);
     let timed = calls.iter().filter(|call| call.succeeded || call.timed_out);
-    let intervals = Vec::from_iter(timed.map(|call| call.interval));
+    let intervals = Vec::from_iter(timed.clone().map(|call| call.interval));
+    // A call that timed out could have taken any time.
+    let mut highest = Vec::from_iter(timed.map(|call| {
+        if call.timed_out {
+            u64::MAX
+        } else {
+            call.interval.length()
+        }
+    }));
     for (percent, calls_min) in PERCENTILES {
         if intervals.len() >= calls_min {
             let name = format!("call_latency_p{percent}:{kind}");
-            add_percentile((&name, percent), &intervals, window, delays, readings);
+            if let Some(reading) =
+                add_percentile((&name, percent), &intervals, window, delays, readings)
+            {
+                reading.ceiling = percentile(&mut highest, percent).map_or(0.0, seconds);
+            }
         }
     }
 }

@@ -68,12 +68,20 @@ fn requested_exit(event: &ProcessEvent) -> Option<Exit> {
     if event.causes.iter().any(|cause| cause.how == How::Killed) {
         return None;
     }
-    let requests = event.causes.iter().filter(|cause| {
-        cause.how == How::Removed || cause.how == How::Stopped && cause.by == "terminate"
-    });
-    let requested = requests.map(|cause| cause.at).max()?;
+    let times = |how, by| {
+        let causes = event.causes.iter();
+        causes
+            .filter(move |cause| cause.how == how && cause.by == by)
+            .map(|cause| cause.at)
+    };
+    let mut signals = times(How::Stopped, "terminate");
+    let requested = signals
+        .next()
+        .or_else(|| times(How::Removed, "member_remove").max())?;
+    // The step's second signal is the SIGQUIT that takes a hung member's stacks.
+    let was_quit = signals.next().is_some();
     Some(Exit {
         interval: Interval::new(requested, event.at),
-        was_forced: event.event == ProcessEventKind::Signalled { signal: SIGKILL },
+        was_forced: was_quit || event.event == ProcessEventKind::Signalled { signal: SIGKILL },
     })
 }

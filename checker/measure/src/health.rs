@@ -15,6 +15,33 @@ pub const HEALTH_PATHS: [(&str, &str); 3] = [
     ("/livez", "livez_ok"),
 ];
 
+/// The actions that leave a member in a new state. Probes count from the end of such a step. Other steps, such as
+/// `defragment`, have their effect while they run.
+const SWITCHES: [&str; 22] = [
+    "alarm_clear",
+    "alarm_raise",
+    "arm",
+    "corrupt_value",
+    "cut",
+    "disarm",
+    "disk_fault",
+    "disk_heal",
+    "force_new_cluster",
+    "gofail",
+    "heal",
+    "heal_network",
+    "member_add",
+    "member_promote",
+    "member_remove",
+    "move_leader",
+    "pause",
+    "release",
+    "repair_value",
+    "restart",
+    "resume",
+    "slow_link",
+];
+
 pub(crate) fn read(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings) {
     let mut series: BTreeMap<_, Vec<&HealthProbe>> = BTreeMap::new();
     for record in &run.recorded.observations.list {
@@ -39,18 +66,32 @@ pub(crate) fn read(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings
             !stops.iter().any(explains)
         });
         for window in windows.all() {
-            // Only a probe that was sent after the step took effect says something about that effect.
-            let from = window.done.unwrap_or(window.interval.from);
-            let later = &probes[probes.partition_point(|probe| probe.at < from)..];
-            let within = later
-                .iter()
-                .take_while(|probe| probe.until <= window.interval.until);
+            let is_switch = window
+                .step
+                .is_some_and(|(_, action)| SWITCHES.contains(&action));
+            let from = window
+                .done
+                .filter(|_| is_switch)
+                .unwrap_or(window.interval.from);
+            let period = Interval::new(from, window.interval.until);
+            let later = &probes[probes.partition_point(|probe| probe.until < from)..];
+            let overlapping = later.iter().take_while(|probe| probe.at <= period.until);
+            let within = overlapping.filter(|probe| is_about(probe, period));
             let count = within.clone().count();
             let ok = within.filter(|probe| probe.status == Some(200)).count();
             if count > 0 {
                 readings.add_ratio(name, window, Some(member), (ok as f64, count as f64));
             }
         }
+    }
+}
+
+/// Whether a probe says something about a period. A response may be from any moment of the wait. A probe without one
+/// belongs to the period in which it mostly waited.
+fn is_about(probe: &HealthProbe, period: Interval) -> bool {
+    match probe.status {
+        Some(_) => period.from <= probe.at && probe.until <= period.until,
+        None => period.contains(probe.at.midpoint(probe.until)),
     }
 }
 

@@ -12,6 +12,7 @@ mod leadership;
 pub mod limits;
 mod machine;
 mod measurement;
+mod pauses;
 mod prometheus;
 mod readings;
 mod resources;

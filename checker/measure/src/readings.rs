@@ -17,6 +17,9 @@ pub(crate) struct Reading {
     pub(crate) measurement: Measurement,
     /// The value after discounting all delays that the test machine's load may have caused.
     pub(crate) undelayed: f64,
+    /// How high the true value may be, if requests that timed out or were not sent hide it. Otherwise 0.
+    #[serde(default)]
+    pub(crate) ceiling: f64,
     /// The period in which the value was observed.
     pub(crate) interval: Interval,
     pub(crate) aggregate: Aggregate,
@@ -63,6 +66,7 @@ impl Readings {
                 tolerance: definition.tolerance,
             },
             undelayed: value,
+            ceiling: 0.0,
             interval: window.interval,
             aggregate: Aggregate::Sum,
             has_stalled: false,
@@ -89,10 +93,8 @@ impl Readings {
         member: Option<&str>,
         intervals: impl Iterator<Item = Interval> + Clone,
         delays: &MachineDelays,
-    ) {
-        let Some(longest) = intervals.clone().max_by_key(|interval| interval.length()) else {
-            return;
-        };
+    ) -> Option<&mut Reading> {
+        let longest = intervals.clone().max_by_key(|interval| interval.length())?;
         let mut undelayed = delays.undelayed(longest);
         for interval in intervals {
             if interval.length() > undelayed {
@@ -102,6 +104,7 @@ impl Readings {
         let reading = self.add(name, window, member, seconds(longest.length()));
         (reading.undelayed, reading.interval) = (seconds(undelayed), longest);
         reading.aggregate = Aggregate::Max;
+        Some(reading)
     }
 
     /// Like [`Self::into_list`], with the values of the traffic extended by those of earlier segments.

@@ -155,6 +155,7 @@ impl Histogram {
 impl Reading {
     /// Extends this reading by the same measurement of an earlier period.
     pub(crate) fn include(&mut self, earlier: &Self) {
+        self.ceiling = self.ceiling.max(earlier.ceiling);
         let (value, before) = (&mut self.measurement.value, earlier.measurement.value);
         match (&mut self.aggregate, &earlier.aggregate) {
             (Aggregate::Sum, _) => {

@@ -52,6 +52,25 @@ fn success_of_a_request_expected_to_fail_is_a_violation() {
 }
 
 #[test]
+fn a_response_after_within_does_not_meet_it() {
+    let steps = r#"step = [{ do = "clients_pause", after = "300 ms" },
+        { do = "gofail", target = "m1", failpoint = "raftBeforeSave", terms = "1*sleep(2000)" },
+        { do = "request", target = "m1", send = ["put"], within = "1 ms" }]"#;
+    let (head, _) = REQUESTS.split_once("[[step]]").unwrap();
+    let gauntlet = Gauntlet::new();
+    std::fs::write(
+        gauntlet.out.path().join("late.toml"),
+        [steps, head].concat(),
+    )
+    .unwrap();
+    let (lines, code) = gauntlet.run(&["./late.toml", "--store", "embedded", "--seed", "1"]);
+    // On a busy machine, the lateness proves nothing.
+    assert!(matches!(code, 1 | 2), "{lines:?}");
+    let verdict = text(&dir_of(&lines[0]).join("verdict.json"));
+    assert!(verdict.contains("success only after"), "{verdict}");
+}
+
+#[test]
 #[ignore = "needs etcd releases and ptrace"]
 fn auth_admin_detects_a_missing_permission_check() {
     let skip = "[[step]]\ndo = \"arm\"\ntarget = \"m1\"\nfault = \"unchecked\"\nact = \"skip\"\nreturns = \"zero\"\n\

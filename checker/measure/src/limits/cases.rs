@@ -36,6 +36,7 @@ pub(super) struct Case<'a> {
 pub(super) struct Observed<'a> {
     pub(super) value: f64,
     pub(super) undelayed: f64,
+    pub(super) ceiling: f64,
     /// Whether a stall of the machine in an earlier segment may explain the value.
     pub(super) has_stalled: bool,
     pub(super) interval: Interval,
@@ -128,6 +129,7 @@ impl<'a> Evidence<'a> {
                 observed: reading.map(|reading| Observed {
                     value: reading.measurement.value,
                     undelayed: reading.undelayed,
+                    ceiling: reading.ceiling,
                     has_stalled: reading.has_stalled,
                     interval: reading.interval,
                     line: None,
@@ -159,6 +161,7 @@ impl<'a> Evidence<'a> {
                 observed: end.map(|end| Observed {
                     value: count,
                     undelayed: count,
+                    ceiling: count,
                     has_stalled: false,
                     interval: Interval::new(0, end),
                     line: selected.find(|log| log.count > 0),

@@ -298,9 +298,10 @@ impl LimitChecker {
         }
         self.check_prefix(limit, case);
         self.coverage.add_not_judged(1, "measurement", CUT_SHORT);
-        let is_met =
-            |observed: &Observed<'_>| breach(limit, observed.value, self.election_ms).is_none();
-        case.observed.as_ref().is_some_and(is_met) && self.short_window(limit, case).is_none()
+        case.observed.as_ref().is_some_and(|observed| {
+            breach(limit, observed.value, self.election_ms).is_none()
+                && self.doubt_about_pass(limit, case, observed).is_none()
+        })
     }
 
     /// Checks a value whose period has not ended. It is a violation only if no continuation can meet the limit.
@@ -326,7 +327,9 @@ impl LimitChecker {
 
     fn check_value(&mut self, limit: &Limit, case: &Case<'_>, observed: &Observed<'_>) {
         let Some(breach) = breach(limit, observed.value, self.election_ms) else {
-            return self.doubts.extend(self.short_window(limit, case));
+            return self
+                .doubts
+                .extend(self.doubt_about_pass(limit, case, observed));
         };
         let mut finding = self.describe(limit, case, observed, breach);
         if let Some(excuse) = self.excuse(limit, observed, breach) {
@@ -347,6 +350,26 @@ impl LimitChecker {
         let says = [Some(case.label.as_str()), limit.why.as_deref()];
         let says = Vec::from_iter(says.into_iter().flatten()).join(": ");
         self.add_violation(kind, says, finding);
+    }
+
+    /// Why a value within its limit does not show that the limit was met.
+    fn doubt_about_pass(
+        &self,
+        limit: &Limit,
+        case: &Case<'_>,
+        observed: &Observed<'_>,
+    ) -> Option<Finding> {
+        let max = limit.max?;
+        if observed.ceiling <= max.value(self.election_ms) {
+            return self.short_window(limit, case);
+        }
+        let title = format!(
+            "{} may have exceeded its limit of {}, since requests that timed out or were not sent hide the true value",
+            case.label,
+            max.describe(self.election_ms),
+        );
+        let remedy = "Raise `traffic.request_timeout` for a latency. For a pause, lower it or raise `traffic.rate`.";
+        Some(Finding::new(title, vec![remedy.into()]))
     }
 
     /// A limit is inconclusive if its step was measured for less time than the limit's maximum, so that the maximum

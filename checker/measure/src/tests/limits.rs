@@ -65,6 +65,31 @@ fn slow_handover() -> Script {
 }
 
 #[test]
+fn a_maximum_is_not_met_by_requests_that_timed_out_or_were_not_sent() {
+    let mut script = Script::new();
+    script.write("m1", [0, 10]);
+    script.request(
+        "m1",
+        [1_000, 7_000],
+        Request::Range(Default::default()),
+        timeout(),
+    );
+    script.write("m1", [7_000, 7_010]);
+    for at in 0..10 {
+        script.request(
+            "m1",
+            [at, at + 300],
+            Request::LeaseKeepAlive { id: 1 },
+            timeout(),
+        );
+    }
+    script.expect(at_most("write_pause", "7 s"), Holds, "met 1 limit");
+    for name in ["write_pause", "call_latency_p50:lease_keep_alive"] {
+        script.expect(at_most(name, "1 s"), Inconclusive, "may have exceeded");
+    }
+}
+
+#[test]
 fn a_limit_applies_to_the_selected_steps_and_members() {
     let script = slow_handover();
     let pause = |member, max| during("terminate", member, at_most("write_pause", max));

@@ -16,6 +16,12 @@ fn a_pause_lasts_from_the_first_waiting_request_to_the_next_success() {
     // Nobody writes for 3 s. Then m2 is unavailable until 7 s, and m1 until 4.5 s.
     script.request("m2", [3_000, 4_000], put(), timeout());
     script.write("m1", [3_500, 4_500]);
+    script.request(
+        "m2",
+        [4_100, 6_900],
+        Request::Range(RangeRequest::default()),
+        timeout(),
+    );
     script.write("m2", [6_990, 7_000]);
     let serializable = Request::Range(RangeRequest {
         serializable: true,
@@ -33,7 +39,7 @@ fn a_pause_lasts_from_the_first_waiting_request_to_the_next_success() {
         ("write_pause of m2 during step 3 (heal_network)", Some(1.0)),
         ("write_pause of m1 during step 3 (heal_network)", None),
         ("step_time during step 1 (cut)", Some(0.05)),
-        ("read_pause", None),
+        ("read_pause of m1", None),
     ] {
         assert_eq!(script.value(label), seconds, "{label}");
     }
@@ -66,6 +72,30 @@ fn failed_reads_extend_a_pause_but_invalid_requests_and_paused_clients_do_not() 
     let read = Request::Range(RangeRequest::default());
     script.request("m1", [8_700, 9_600], read, timeout());
     assert_eq!(script.value("write_pause"), Some(1.5));
+}
+
+#[test]
+fn a_pause_needs_requests_of_its_kind() {
+    let read = || Request::Range(RangeRequest::default());
+    let mut script = Script::new();
+    script.write("m1", [0, 10]);
+    for second in 1..9 {
+        script.request(
+            "m1",
+            [second * 1_000, second * 1_000 + 900],
+            read(),
+            timeout(),
+        );
+    }
+    script.write("m1", [9_000, 9_020]);
+    assert_eq!(script.value("write_pause"), Some(0.02));
+    assert_eq!(script.value("read_pause"), Some(7.9));
+
+    // No request is outstanding between the failure and the success.
+    let mut script = Script::new();
+    script.request("m1", [1_000, 1_300], put(), timeout());
+    script.write("m1", [9_000, 9_020]);
+    assert_eq!(script.value("write_pause"), Some(0.3));
 }
 
 #[test]
@@ -143,6 +173,18 @@ fn exits_are_timed_unless_a_fault_decides_them() {
         ),
         ("m2", 9_000, killed, vec![terminate()]),
         (
+            "m6",
+            8_000,
+            ProcessEventKind::Exited { code: 2 },
+            vec![
+                terminate(),
+                Cause {
+                    at: 7_990 * MS,
+                    ..terminate()
+                },
+            ],
+        ),
+        (
             "m3",
             2_000,
             killed,
@@ -170,7 +212,8 @@ fn exits_are_timed_unless_a_fault_decides_them() {
     let times = [1, 2, 3, 4, 5].map(|number| script.value(&format!("exit_time of m{number}")));
     assert_eq!(times, [Some(0.25), Some(8.0), None, Some(5.0), None]);
     assert_eq!(script.value("exit_time"), Some(8.0));
-    assert_eq!(script.value("forced_exits"), Some(2.0));
+    assert_eq!(script.value("exit_time of m6"), Some(7.0));
+    assert_eq!(script.value("forced_exits"), Some(3.0));
 }
 
 #[test]
@@ -240,6 +283,32 @@ fn health_during_a_step_counts_probes_after_it_took_effect() {
         Some(0.0)
     );
     assert_eq!(script.value("health_ok"), None);
+}
+
+#[test]
+fn health_counts_timeouts_while_a_step_runs_and_at_the_edge_of_its_window() {
+    let mut script = Script::new();
+    for (at, until, status) in [
+        (900, 2_900, None),
+        (3_400, 3_410, Some(200)),
+        (3_900, 5_900, None),
+        (6_400, 6_410, Some(200)),
+    ] {
+        script.observe(ObservationRecord::Health(HealthProbe {
+            at: at * MS,
+            until: until * MS,
+            member: "m1".into(),
+            path: "/livez".into(),
+            status,
+        }));
+    }
+    script.step("defragment", "m1", [1_000, 5_500]);
+    script.step("compact", "", [5_500, 5_600]);
+    assert_eq!(
+        script.value("livez_ok during step 1 (defragment)"),
+        Some(1.0 / 3.0)
+    );
+    assert_eq!(script.value("livez_ok during step 2 (compact)"), Some(1.0));
 }
 
 #[test]

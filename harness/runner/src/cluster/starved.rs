@@ -14,6 +14,9 @@ const STARVED: f64 = 0.75;
 /// spins waits for a CPU on any busy machine.
 const SUFFICIENT: f64 = 0.125;
 
+/// How often [`Waits::with_delay`] looks for a stalled disk or harness.
+const TICK: Duration = Duration::from_millis(50);
+
 /// A snapshot of each member's total time spent running and waiting for a CPU.
 pub struct Waits {
     at: Instant,
@@ -68,11 +71,36 @@ impl Waits {
         starved.map(|(name, ..)| name.clone()).collect()
     }
 
+    /// Runs `future`, and estimates from above how long the machine has delayed it: the time in which a member waited for
+    /// a CPU or its disk, or the harness itself was late.
+    pub(crate) async fn with_delay<T>(&self, future: impl Future<Output = T>) -> (T, Duration) {
+        let (mut future, mut delay) = (std::pin::pin!(future), Duration::ZERO);
+        let output = loop {
+            let start = Instant::now();
+            let output = tokio::time::timeout(TICK, &mut future).await;
+            delay += start.elapsed().saturating_sub(TICK);
+            match output {
+                Ok(output) => break output,
+                Err(_) if self.waits_for_io() => delay += TICK,
+                Err(_) => {}
+            }
+        };
+        let members = self.members.iter();
+        let waited = members.map(|(_, process, before)| {
+            CpuTimes::of(process).waiting.saturating_sub(before.waiting)
+        });
+        (output, delay + waited.max().unwrap_or_default())
+    }
+
+    fn waits_for_io(&self) -> bool {
+        let mut members = self.members.iter();
+        members.any(|(_, process, _)| process.waits_for_io())
+    }
+
     /// Whether the machine can explain a lack of progress: a member has been starved since this snapshot, or is
     /// waiting for its disk now.
     pub(crate) fn blames_machine(&self) -> bool {
-        let mut members = self.members.iter();
-        members.any(|(_, process, _)| process.waits_for_io()) || !self.starved().is_empty()
+        self.waits_for_io() || !self.starved().is_empty()
     }
 }
 

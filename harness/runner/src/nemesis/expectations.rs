@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use checker::history::{
     Expectation, ExpectationOutcome, MaintenanceRequest, ObservationRecord, Purpose, Request,
 };
@@ -18,6 +18,13 @@ use scenarios::plan::{Condition, ExpectStep, FirstReleases};
 use super::{Nemesis, STEP_LIMIT};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A response may be this late, or a quarter of `within`, without proving that the store missed the deadline. The time
+/// includes polling, connecting and logging in.
+const MARGIN_MIN: Duration = Duration::from_millis(250);
+
+/// An attempt without a response that took this long has timed out. A refused connection takes less.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 const NOT_FOUND: u16 = 404;
 
@@ -76,6 +83,14 @@ impl Reading {
     }
 }
 
+/// The attempt that ends the verification of a [`Claim`].
+struct LastAttempt {
+    reading: Reading,
+    took: Duration,
+    /// Whether it followed a wait for a commit, during which the member was not observed.
+    follows_commit: bool,
+}
+
 impl Nemesis {
     pub(super) async fn reason_to_skip(&self, since: &FirstReleases) -> Option<String> {
         // An expectation relies on the state that the earlier steps were meant to create.
@@ -87,44 +102,98 @@ impl Nemesis {
         (!applies).then(|| format!("{NOT_CHECKED}only for etcd {since} and later"))
     }
 
-    /// Repeats `read` until the expectation is met or `within` has passed, and records the result.
-    ///
-    /// To rule out a stalled machine, a timeout first waits for a Raft commit, and then allows another `within / 4`.
+    /// Repeats `read` until the expectation is met or `within` has passed, and records the result. A later response does
+    /// not meet it. If the machine may be why a response is late, the step fails instead. A `within` of 0 is no deadline.
     pub(super) async fn verify_claim<F>(
         &self,
-        claim: Claim<'_>,
+        mut claim: Claim<'_>,
         within: Duration,
         read: impl Fn() -> F,
     ) -> anyhow::Result<String>
     where
         F: Future<Output = anyhow::Result<Reading>>,
     {
-        let waits = self.admin.cluster().waits().await;
+        let cluster = self.admin.cluster();
+        let waits = cluster.waits().await;
+        let start = Instant::now();
+        let attempts = async {
+            (
+                self.repeat(claim.member, within, read).await,
+                start.elapsed(),
+            )
+        };
+        let ((last, elapsed), delay) = waits.with_delay(Box::pin(attempts)).await;
+        let (last, subject, member) = (last?, &claim.subject, claim.member);
+        let is_overdue = !within.is_zero() && is_overdue(elapsed, delay, within);
+        let late = match last.reading {
+            Reading::Met(observed) if within.is_zero() || elapsed <= within => {
+                return self.record_claim(claim, observed, true).await;
+            }
+            Reading::Missing(observed) => return self.record_claim(claim, observed, false).await,
+            Reading::Unmet(observed) => {
+                ensure!(
+                    within.is_zero() || waits.starved().is_empty(),
+                    "{subject}: observed {observed}, but the machine starved members of CPU"
+                );
+                return self.record_claim(claim, observed, false).await;
+            }
+            Reading::Met(observed) => {
+                let late = format!("{observed} only after {elapsed:.2?}");
+                ensure!(
+                    is_overdue && !last.follows_commit,
+                    "{subject} on {member}: observed {late}, not within {within:?}, but the machine may have delayed it"
+                );
+                late
+            }
+            Reading::Unknown(why) => {
+                let is_up = cluster.serving().await.iter().any(|name| name == member);
+                ensure!(
+                    is_overdue && is_up && last.took >= TIMEOUT_MIN,
+                    "{subject} on {member}: {why}"
+                );
+                format!("only timeouts for {elapsed:.0?}")
+            }
+        };
+        claim.expected = format!("{} within {within:?}", claim.expected);
+        self.record_claim(claim, Observed::other(late), false).await
+    }
+
+    /// Repeats `read` until its result is final. To rule out a stalled machine, an expectation that is unmet after
+    /// `within` first waits for a Raft commit, and then gets another `within / 4`.
+    async fn repeat<F>(
+        &self,
+        member: &str,
+        within: Duration,
+        read: impl Fn() -> F,
+    ) -> anyhow::Result<LastAttempt>
+    where
+        F: Future<Output = anyhow::Result<Reading>>,
+    {
         let mut deadline = Instant::now() + within;
-        let mut is_final = within.is_zero();
+        let mut follows_commit = false;
         loop {
-            let is_late = Instant::now() >= deadline;
-            match read().await? {
-                Reading::Met(observed) => return self.record_claim(claim, observed, true).await,
-                Reading::Missing(observed) => {
-                    return self.record_claim(claim, observed, false).await;
-                }
-                Reading::Unmet(observed) if is_late && is_final => {
-                    ensure!(
-                        within.is_zero() || waits.starved().is_empty(),
-                        "{}: observed {observed}, but the machine starved members of CPU",
-                        claim.subject
-                    );
-                    return self.record_claim(claim, observed, false).await;
-                }
-                Reading::Unmet(_) if is_late => {
+            let start = Instant::now();
+            let reading = read().await?;
+            let is_final = match reading {
+                Reading::Met(_) | Reading::Missing(_) => true,
+                Reading::Unmet(_) if start < deadline => false,
+                Reading::Unmet(_) if follows_commit || within.is_zero() => true,
+                Reading::Unmet(_) => {
                     self.wait_for_commit().await?;
-                    (deadline, is_final) = (Instant::now() + within / 4, true);
+                    (deadline, follows_commit) = (Instant::now() + within / 4, true);
+                    false
                 }
-                Reading::Unknown(why) if Instant::now() > deadline + STEP_LIMIT => {
-                    bail!("{} on {}: {why}", claim.subject, claim.member);
+                Reading::Unknown(_) => {
+                    self.admin.cluster().ensure_alive(member).await?;
+                    Instant::now() > deadline + STEP_LIMIT
                 }
-                Reading::Unmet(_) | Reading::Unknown(_) => {}
+            };
+            if is_final {
+                return Ok(LastAttempt {
+                    reading,
+                    took: start.elapsed(),
+                    follows_commit,
+                });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -206,25 +275,38 @@ impl Nemesis {
                     .await
             }
             Condition::NoLog { text } => {
-                let cluster = self.admin.cluster();
-                ensure!(
-                    cluster.is_running(member).await && !cluster.is_paused(member).await,
-                    "{member} is not running, so it cannot log anything"
-                );
+                self.ensure_can_log(member).await?;
                 let mut log = self.admin.cluster().log_tail(member).await?;
                 log.each_line(|_| {})?;
                 tokio::time::sleep(within).await;
                 let is_logged = log.finds(text)?;
+                if !is_logged {
+                    self.ensure_can_log(member).await?;
+                }
                 self.record_claim(claim, log_result(is_logged), !is_logged)
                     .await
             }
         }
     }
 
+    async fn ensure_can_log(&self, member: &str) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        ensure!(
+            cluster.is_running(member).await && !cluster.is_paused(member).await,
+            "{member} is not running, so it cannot log anything"
+        );
+        Ok(())
+    }
+
     async fn read_log(&self, member: &str, text: &str) -> anyhow::Result<Reading> {
         let is_logged = self.admin.cluster().log_tail(member).await?.finds(text)?;
         Ok(Reading::of(is_logged, log_result(is_logged)))
     }
+}
+
+/// Whether a response after `elapsed` missed its deadline even without the machine's `delay`.
+fn is_overdue(elapsed: Duration, delay: Duration, within: Duration) -> bool {
+    elapsed.saturating_sub(delay) > within + MARGIN_MIN.max(within / 4)
 }
 
 fn log_result(is_logged: bool) -> Observed {
@@ -308,4 +390,22 @@ async fn read_metric(
     let hint = nearest.map(|nearest| format!(" (the nearest name is {nearest})"));
     let observed = format!("no such metric in /metrics{}", hint.unwrap_or_default());
     Ok(Reading::Unmet(Observed::other(observed)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lateness_is_proven_only_beyond_the_margin_and_the_machines_delay() {
+        for (elapsed, delay, within, expected) in [
+            (6_000, 3_000, 1_000, true),
+            (6_000, 5_000, 1_000, false),
+            (12_000, 0, 10_000, false),
+            (200, 0, 1, false),
+        ] {
+            let [elapsed, delay, within] = [elapsed, delay, within].map(Duration::from_millis);
+            assert_eq!(is_overdue(elapsed, delay, within), expected, "{elapsed:?}");
+        }
+    }
 }

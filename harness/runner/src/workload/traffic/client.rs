@@ -27,8 +27,30 @@ pub struct Client {
     renewals: RenewalStream,
     /// The client authenticates with its TLS certificate and needs no token.
     by_certificate: bool,
+    /// Whether the client keeps trying writes while its member is unavailable.
+    pub(super) retries_writes: bool,
     recorder: Recorder,
     shared: Shared,
+}
+
+/// What a client sends next. Each write with an unknown outcome makes the check more expensive, so an outage gets few.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Next {
+    Any,
+    /// A read has failed, which does not show whether writes would.
+    Write,
+    /// A write has failed. Reads follow until one gets a response.
+    Read,
+}
+
+impl Next {
+    fn after_failure(self, was_write: bool, retries_writes: bool) -> Self {
+        if was_write || self == Self::Read && !retries_writes {
+            Self::Read
+        } else {
+            Self::Write
+        }
+    }
 }
 
 impl Client {
@@ -56,6 +78,7 @@ impl Client {
             session,
             renewals: RenewalStream::default(),
             by_certificate,
+            retries_writes: false,
             recorder,
             shared,
         })
@@ -70,7 +93,7 @@ impl Client {
             pace
         });
         let mut backoff = BACKOFF.0;
-        let mut available = true;
+        let mut next = Next::Any;
         while !self.shared.stopped() {
             if let Some(pace) = &mut pace {
                 pace.tick().await;
@@ -81,10 +104,10 @@ impl Client {
                 self.pause(&mut backoff).await;
                 continue;
             }
-            let request = if available {
-                self.draw.next().await
-            } else {
-                self.draw.probe()
+            let request = match next {
+                Next::Any => self.draw.next().await,
+                Next::Write => self.draw.probe_write().await,
+                Next::Read => self.draw.probe(),
             };
             if let Request::Watch(request) = request {
                 if watches.len() < self.watches_max {
@@ -122,13 +145,14 @@ impl Client {
                 sending = self.shared.gate.pass() => sending,
                 () = self.shared.wait_stopped() => break,
             };
+            let is_write = request.writes();
             let outcome = self.call(request).await?;
             drop(sending);
-            available = !is_unavailable(&outcome);
-            if available {
-                backoff = BACKOFF.0;
-            } else {
+            if is_unavailable(&outcome) {
+                next = next.after_failure(is_write, self.retries_writes);
                 self.pause(&mut backoff).await;
+            } else {
+                (next, backoff) = (Next::Any, BACKOFF.0);
             }
         }
         while let Some(end) = watches.join_next().await {
@@ -207,7 +231,7 @@ impl Client {
     }
 }
 
-/// Whether the member seems unavailable. If so, the client sends only reads until one gets a response.
+/// Whether the member seems unavailable.
 fn is_unavailable(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { .. } => false,
@@ -217,5 +241,22 @@ fn is_unavailable(outcome: &Outcome) -> bool {
             ..
         } => api::errors::messages::is_unavailable(message),
         Outcome::Error { .. } => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Next::{self, Any, Read, Write};
+
+    #[test]
+    fn an_outage_gets_one_write_unless_writes_are_retried() {
+        let sent = |starts_with_write, retries| {
+            let first = Any.after_failure(starts_with_write, retries);
+            let fail = |sent: &Next| Some(sent.after_failure(*sent == Write, retries));
+            Vec::from_iter(std::iter::successors(Some(first), fail).take(4))
+        };
+        assert_eq!(sent(true, false), [Read; 4]);
+        assert_eq!(sent(false, false), [Write, Read, Read, Read]);
+        assert_eq!(sent(true, true), [Read, Write, Read, Write]);
     }
 }

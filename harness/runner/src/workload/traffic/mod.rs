@@ -1,9 +1,9 @@
 //! Recorded client traffic: many concurrent clients, each pinned to one member.
 //!
 //! A client sends one unary request at a time, optionally rate-limited. Requests are generated from the client's own
-//! seed and the responses it has seen, and are recorded before they are sent. A client never retries. After an
-//! unknown outcome it only reads until a read succeeds, so an outage causes at most one indeterminate write per
-//! client.
+//! seed and the responses it has seen, and are recorded before they are sent. A client never retries. After a
+//! write has failed it only reads until a read succeeds, so an outage causes at most one indeterminate write per
+//! client, unless a limit names `write_pause`.
 
 mod budget_pace;
 mod cleanup;

@@ -22,6 +22,7 @@ pub(crate) struct ClientPool {
     admin: Admin,
     shared: Shared,
     has_filters: bool,
+    limits_write_pause: bool,
     tasks: Mutex<JoinSet<anyhow::Result<()>>>,
 }
 
@@ -31,6 +32,8 @@ impl ClientPool {
             admin: admin.clone(),
             shared: shared.clone(),
             has_filters: !lacks(plan, Feature::WatchOptions),
+            limits_write_pause: (plan.limits.iter())
+                .any(|limit| limit.measure.as_deref() == Some("write_pause")),
             tasks: Mutex::default(),
         }
     }
@@ -52,10 +55,12 @@ impl ClientPool {
             let member = watcher.member.clone();
             tasks.spawn(while_present(admin.clone(), shared.clone(), member, run));
         }
+        let retries_writes = self.limits_write_pause;
         for client in &traffic.clients {
             let (plan, traffic) = (client.clone(), traffic.clone());
             let run = async move |endpoint: Endpoint, recorder, shared| {
-                let client = Client::new(&plan, &traffic, &endpoint, recorder, shared)?;
+                let mut client = Client::new(&plan, &traffic, &endpoint, recorder, shared)?;
+                client.retries_writes = retries_writes;
                 Ok(client.run().await?)
             };
             let member = client.member.clone();

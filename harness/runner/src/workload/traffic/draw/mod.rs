@@ -115,6 +115,17 @@ impl Draw {
         })
     }
 
+    /// A put or, if the profile has none, its next request.
+    pub(super) async fn probe_write(&mut self) -> Request {
+        let is_put =
+            |(operation, weight): &(Operation, u32)| *operation == Operation::Put && *weight > 0;
+        if self.weights.iter().any(is_put) {
+            self.request(Operation::Put)
+        } else {
+            self.next().await
+        }
+    }
+
     pub(super) fn renews_next(&self) -> bool {
         self.renewal.is_some()
     }
