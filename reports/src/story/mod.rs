@@ -168,7 +168,7 @@ impl Story {
                 StoreKind::Embedded => format!("{}.", capital(&passed)),
                 StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
             };
-            story.about = restrictions(plan, judgement, &story.not_checked);
+            story.about = restrictions(plan, &story.not_checked);
             story.unchecked_limits = judgement.checks.iter().any(|check| {
                 check.guarantee == Guarantee::Limits && !check.coverage.not_judged.is_empty()
             });
@@ -220,17 +220,11 @@ fn unimplemented(run: &Run<'_>) -> Option<String> {
 }
 
 /// What a pass does not cover.
-fn restrictions(plan: &Plan, judgement: &Judgement, not_checked: &[String]) -> String {
+fn restrictions(plan: &Plan, not_checked: &[String]) -> String {
     let planted = plan
         .planted
         .as_ref()
         .map(|bug| scenarios::bugs::named(&bug.issue));
-    let ran = judgement
-        .checks
-        .iter()
-        .filter(|check| check.verdict != Verdict::NotRun);
-    let rules_off: usize = ran.map(|check| check.coverage.rules_off.len()).sum();
-    let rules_off = (rules_off > 0).then(|| format!("{rules_off}, which the report lists"));
     let lists = [
         (
             "Planted, but not reproduced",
@@ -242,10 +236,6 @@ fn restrictions(plan: &Plan, judgement: &Judgement, not_checked: &[String]) -> S
         ),
         ("Avoided because of known bugs", plan.avoided()),
         ("Flags omitted", plan.omitted_flags()),
-        (
-            "Rules off for this store and its flags",
-            Vec::from_iter(rules_off.as_deref()),
-        ),
         ("Left out", plan.left_out()),
     ];
     let lists = lists.iter().filter(|(_, items)| !items.is_empty());
