@@ -134,7 +134,12 @@ mod tests {
         // No socket is connected to itself, and the kernel's fallback to the listener must be ignored.
         assert_eq!(inode(remote, remote).unwrap(), None);
         drop(stream);
-        assert_eq!(inode(local, remote).unwrap(), None, "closed: no owner");
+        // A child of another test keeps the socket open between its fork and its exec.
+        let is_closed = (0..60_000).any(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+            inode(local, remote).unwrap().is_none()
+        });
+        assert!(is_closed, "a closed socket has no owner");
         drop(accepted);
     }
 }

@@ -36,7 +36,10 @@ fn junit_says_what_a_pass_did_not_check() {
     let junit = text(&out.join("runs/junit_gauntlet.xml"));
     assert_eq!(junit.matches("Not checked: 1 limit").count(), 1, "{junit}");
     let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(printed.contains("were not checked in"), "{printed}");
+    assert!(
+        printed.contains("Not checked in other-release: 1 limit"),
+        "{printed}"
+    );
 }
 
 #[test]
