@@ -256,6 +256,12 @@ impl RangeRequest {
             && !keys_only
             && !count_only
     }
+
+    /// Whether the range has a bound on the mod or create revision.
+    pub fn is_filtered(&self) -> bool {
+        let mod_bounds = [self.min_mod_revision, self.max_mod_revision];
+        mod_bounds != [0; 2] || [self.min_create_revision, self.max_create_revision] != [0; 2]
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

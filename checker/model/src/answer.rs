@@ -102,6 +102,20 @@ fn differ<T>(kind: DifferenceKind, expected: Side, answered: Side) -> Result<T, 
     Err(Difference::of(kind, expected, answered))
 }
 
+/// The first difference that is not [minor](Difference::is_minor), or else the first.
+fn most_serious(
+    results: impl IntoIterator<Item = Result<(), Difference>>,
+) -> Result<(), Difference> {
+    let mut minor = Ok(());
+    for result in results {
+        match result {
+            Err(difference) if difference.is_minor() => minor = minor.and(Err(difference)),
+            other => other?,
+        }
+    }
+    minor
+}
+
 fn shape() -> Difference {
     let expected = Side::Words("a response to the request");
     Difference::of(
@@ -176,17 +190,22 @@ fn txn_agrees(
     if answers.len() != response.responses.len() {
         return Err(shape());
     }
-    let mut pairs = answers.iter().zip(&response.responses);
-    pairs.try_for_each(|(answer, op)| answer.agrees_with_op(op, partial))
+    let pairs = answers.iter().zip(&response.responses);
+    most_serious(pairs.map(|(answer, op)| answer.agrees_with_op(op, partial)))
 }
 
 impl RangeAnswer {
     /// Whether the model's result matches a recorded range response.
     pub fn agrees_with(&self, response: &RangeResponse) -> Result<(), Difference> {
-        if !self.agrees_one_by_one(response) {
-            self.find_difference(response)
-                .map_err(|difference| self.classify(difference, response))?;
+        if self.agrees_one_by_one(response) {
+            return self.counts_agree(response);
         }
+        let keys = self.find_difference(response);
+        let keys = keys.map_err(|difference| self.classify(difference, response));
+        most_serious([keys, self.counts_agree(response)])
+    }
+
+    fn counts_agree(&self, response: &RangeResponse) -> Result<(), Difference> {
         if response.count != self.count {
             let answered = Side::Number(response.count);
             return differ(DifferenceKind::Count, Side::Number(self.count), answered);
@@ -253,47 +272,43 @@ impl RangeAnswer {
             );
         }
         // Key-values with equal sort values may come in any order, so compare them as groups.
-        let mut start = 0;
-        while start < self.kept {
-            let first = &self.kvs[start];
-            let equal = |kv: &&Rc<KeyValue>| self.compare(first, kv).is_eq();
-            let end = start + self.kvs[start..].iter().take_while(equal).count();
-            let answered = &response.kvs[start..end.min(self.kept)];
-            self.group_agrees(start, &self.kvs[start..end], answered)?;
-            start = end;
-        }
-        Ok(())
+        let groups = self.kvs.chunk_by(|a, b| self.compare(a, b).is_eq());
+        let groups = groups.flat_map(|group| (0..group.len()).map(move |place| (group, place)));
+        most_serious(
+            groups
+                .take(self.kept)
+                .enumerate()
+                .map(|(index, (group, place))| {
+                    let (kv, earlier) = (&response.kvs[index], &response.kvs[index - place..index]);
+                    let own = group.iter().find(|own| own.key == kv.key);
+                    match own.filter(|_| earlier.iter().all(|other| other.key != kv.key)) {
+                        Some(own) => self.content_agrees(own, kv),
+                        None => Err(Difference::of_key(
+                            DifferenceKind::Order,
+                            Some(&group[place]),
+                            Some(kv),
+                        )),
+                    }
+                }),
+        )
     }
 
-    fn group_agrees(
-        &self,
-        start: usize,
-        group: &[Rc<KeyValue>],
-        answered: &[KeyValue],
-    ) -> Result<(), Difference> {
-        for (i, kv) in answered.iter().enumerate() {
-            let twice = answered[..i].iter().any(|other| other.key == kv.key);
-            let own = group
-                .iter()
-                .find(|own| own.key == kv.key)
-                .filter(|_| !twice);
-            let Some(own) = own else {
-                let expected = Some(&*self.kvs[start + i]);
-                return Err(Difference::of_key(
-                    DifferenceKind::Order,
-                    expected,
-                    Some(kv),
-                ));
-            };
-            if !self.same(own, kv) {
-                return Err(Difference::of_key(
-                    DifferenceKind::Content,
-                    Some(own),
-                    Some(kv),
-                ));
-            }
+    fn content_agrees(&self, own: &KeyValue, answered: &KeyValue) -> Result<(), Difference> {
+        if self.same(own, answered) {
+            return Ok(());
         }
-        Ok(())
+        // An omitted lease must not be taken for the wrong field if there is another.
+        let unleased = KeyValue {
+            lease: 0,
+            ..own.clone()
+        };
+        let has_other = self.keys_only && answered.lease == 0 && !self.same(&unleased, answered);
+        let expected = if has_other { &unleased } else { own };
+        Err(Difference::of_key(
+            DifferenceKind::Content,
+            Some(expected),
+            Some(answered),
+        ))
     }
 
     fn same(&self, own: &KeyValue, answered: &KeyValue) -> bool {

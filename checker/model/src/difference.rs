@@ -110,6 +110,18 @@ impl Difference {
         .unwrap_or("value")
     }
 
+    /// Whether this is one of etcd's harmless deviations: a key without its value and lease, or a limit that was applied
+    /// before the sort. A response is reported for such a difference only if it has no other.
+    pub fn is_minor(&self) -> bool {
+        let is_bare = |kv: &KeyValue| kv.lease == 0 && kv.value.is_empty();
+        match self.kind {
+            DifferenceKind::Content => {
+                self.field() == "lease" && self.answered.key_value().is_some_and(is_bare)
+            }
+            kind => kind == DifferenceKind::LimitBeforeSort,
+        }
+    }
+
     pub(crate) fn of_key(
         kind: DifferenceKind,
         expected: Option<&KeyValue>,

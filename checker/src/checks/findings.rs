@@ -1,6 +1,6 @@
 //! Collects the findings and the coverage of a check, and derives its verdict.
 
-use crate::history::Request;
+use crate::history::{EventKind, Request};
 use crate::run::{Judged, Op, Run};
 use crate::verdict::{
     Assumption, CheckReport, Coverage, Finding, FindingKind, Guarantee, Kind, Verdict, sort_by_harm,
@@ -17,6 +17,7 @@ pub(super) struct Rule {
     assumes: Option<Assumption>,
     request: &'static str,
     case: &'static str,
+    skipped: Option<EventKind>,
 }
 
 impl Rule {
@@ -28,6 +29,7 @@ impl Rule {
             assumes: None,
             request: "",
             case: "",
+            skipped: None,
         }
     }
 
@@ -48,6 +50,11 @@ impl Rule {
     /// The rule for one case, whose violations are a finding of their own.
     pub(super) fn in_case(self, case: &'static str) -> Self {
         Self { case, ..self }
+    }
+
+    /// The rule for a watch that skipped an event of this kind, or none.
+    pub(super) fn for_skipped(self, skipped: Option<EventKind>) -> Self {
+        Self { skipped, ..self }
     }
 
     fn classify(self, mut finding: Finding) -> Finding {
@@ -195,10 +202,10 @@ impl Findings {
             .sort_by_key(|violation| violation.finding.at);
     }
 
-    pub(super) fn violations(&self) -> impl Iterator<Item = (FindingKind, &Finding)> {
+    pub(super) fn violations(&self) -> impl Iterator<Item = (Rule, &Finding)> {
         self.violations
             .iter()
-            .map(|violation| (violation.rule.kind, &violation.finding))
+            .map(|violation| (violation.rule, &violation.finding))
     }
 
     pub(super) fn has_violation(&self) -> bool {

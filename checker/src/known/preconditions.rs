@@ -57,7 +57,7 @@ macro_rules! preconditions {
 preconditions! {
     CompactedRewrite "compacted-rewrite" "a compaction at the revision of a transaction that deleted a key and put it again"
         = compacted_rewrite;
-    CompactedDelete "compacted-delete" "a compaction at the revision of a delete, which is one of the finding's revisions"
+    CompactedDelete "compacted-delete" "a compaction at the revision of a delete, which is one of the finding's revisions; for a skipped event, its own"
         = compacted_delete;
     RejectedReadInTxn "refused-read-in-txn" "a faulty member rejected a transaction with a write while applying it, and its read was forbidden or named a revision"
         = rejected_read_in_txn;
@@ -599,6 +599,12 @@ fn deletes(request: &Request) -> bool {
 }
 
 fn compacted_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    // The other revision of a skipped event is merely how far its watch went.
+    let is_skipped = finding.facts.missing.is_some() && !finding.facts.watch.is_empty();
+    let own = finding
+        .revisions
+        .iter()
+        .take(if is_skipped { 1 } else { usize::MAX });
     let deleted = |revision: i64| {
         run.all_ops().find(|op| {
             deletes(op.request) && op.class == Class::Ok && op.revision() == Some(revision)
@@ -608,7 +614,7 @@ fn compacted_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trig
         let Request::Compact { revision, .. } = op.request else {
             return None;
         };
-        let concerns = may_have_acted(op) && finding.revisions.contains(revision);
+        let concerns = may_have_acted(op) && own.clone().any(|own| own == revision);
         let delete = deleted(*revision).filter(|_| concerns)?;
         Some(Trigger {
             at: op.call,

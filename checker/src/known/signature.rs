@@ -114,7 +114,14 @@ impl Signature {
     /// Whether the finding has the signature's kind, crash message and crash site. Preconditions are not evaluated.
     pub fn describes(&self, finding: &Finding) -> bool {
         let site = finding.facts.site.as_str();
-        finding.kinds().any(|kind| self.matches_kind(kind))
+        // A signature that lists a harmless form of a kind matches no other such form.
+        let form = finding.finding_kind().and_then(FindingKind::harmful_form);
+        let mut listed = FindingKind::ALL
+            .iter()
+            .filter(|kind| self.what.iter().any(|name| name == kind.name()));
+        let is_exact = form.is_some() && listed.any(|kind| kind.harmful_form() == form);
+        let mut kinds = finding.kinds().take(if is_exact { 1 } else { 2 });
+        kinds.any(|kind| self.matches_kind(kind))
             && (self.missing.is_empty()
                 || finding
                     .facts

@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use super::facts::{Facts, event_is_put};
 use super::operation::{Op, Operations, Role};
 use crate::history::{Bytes, EventKind, PutRequest, Request, TxnOp};
+use crate::model::in_range;
 
 /// An indeterminate write or lease expiry that may have produced a revision gap (a revision that no acknowledged write
 /// has). Lower ranks are tried first.
@@ -43,10 +44,7 @@ impl Candidate {
         revision: i64,
         keys: &BTreeSet<Bytes>,
     ) -> Self {
-        let events = operations
-            .events
-            .get(&revision)
-            .map_or(&[][..], Vec::as_slice);
+        let events = operations.events_at(revision);
         let has_event = events
             .iter()
             .any(|e| e.kind == EventKind::Delete && keys.contains(&e.kv.key));
@@ -119,10 +117,7 @@ impl MaybeWrites {
             .gap_values
             .get(&revision)
             .map_or(&[][..], Vec::as_slice);
-        let events = operations
-            .events
-            .get(&revision)
-            .map_or(&[][..], Vec::as_slice);
+        let events = operations.events_at(revision);
         for index in &self.maybe[..self.called_by(operations, deadline)] {
             let op = &operations.all[*index];
             if self.tied.get(index).is_some_and(|gap| *gap != revision)
@@ -156,7 +151,7 @@ impl MaybeWrites {
             if let Request::Delete(delete) = op.request {
                 has_event |= events.iter().any(|event| {
                     event.kind == EventKind::Delete
-                        && covers(&delete.key, &delete.range_end, &event.kv.key)
+                        && in_range(&event.kv.key, &delete.key, &delete.range_end)
                 });
             }
             let rank = if op.call < operations.start.at {
@@ -211,11 +206,6 @@ fn cannot_put(put: &PutRequest, facts: &Facts, revision: i64) -> bool {
         || facts
             .span(&put.key, revision)
             .is_some_and(|span| span.missing <= 0)
-}
-
-pub(super) fn covers(start: &Bytes, end: &Bytes, key: &Bytes) -> bool {
-    use std::ops::RangeBounds as _;
-    crate::model::bounds(start, end).is_some_and(|bounds| bounds.contains(&key))
 }
 
 /// One step of the linearization.

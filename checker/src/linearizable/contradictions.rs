@@ -391,7 +391,7 @@ impl DirectChecks<'_, '_> {
             match revisions.writer[revisions.slot(revision)] {
                 Some(writer) if self.blamed[writer] => {}
                 Some(writer) => {
-                    let (mut agrees, mut leased) = (false, false);
+                    let (mut agrees, mut leased, mut lease) = (false, false, 0);
                     operations.all[writer].each_put(|put| {
                         if put.key == kv.key {
                             agrees |=
@@ -399,6 +399,7 @@ impl DirectChecks<'_, '_> {
                             let is_unknown =
                                 operations.partial && (kv.create_revision, kv.lease) == (0, 0);
                             leased |= is_unknown || put.ignore_lease || put.lease == kv.lease;
+                            lease = put.lease;
                         }
                     });
                     if !agrees {
@@ -406,6 +407,15 @@ impl DirectChecks<'_, '_> {
                             t.not_written(*shown, writer)
                         });
                     } else if !leased {
+                        let is_omitted = !shown.with_value && kv.lease == 0;
+                        if is_omitted {
+                            self.out.leases.insert((kv.key.clone(), revision), lease);
+                            let id = operations.all[shown.op].id;
+                            if self.out.answers.contains_key(&id) {
+                                continue;
+                            }
+                            self.out.answer(id, ExcludedPart::Leases);
+                        }
                         let kind = Kind::WrongLease;
                         let named = self.explainer.kind(
                             kind.finding_kind(),
@@ -414,7 +424,12 @@ impl DirectChecks<'_, '_> {
                             Some(kv),
                             "lease",
                         );
-                        self.add_named(kind, &[shown.op], named, |t| t.wrong_lease(*shown, writer));
+                        self.add_named(kind, &[shown.op], named, |t| {
+                            t.wrong_lease(*shown, writer, lease)
+                        });
+                        if is_omitted {
+                            continue;
+                        }
                     } else {
                         continue;
                     }

@@ -4,13 +4,12 @@
 //! it can follow from such a revision; all others remain violations.
 
 use super::calls::{Calls, ranges};
-use super::candidates::covers;
 use super::facts::Facts;
 use super::operation::{Operations, Role};
 use super::revisions::Revisions;
 use super::search::{Mismatch, Reason, SearchOutcome};
 use crate::history::{Bytes, DroppedWrites, Event, EventKind, KeyValue, Request, TxnOp};
-use crate::model::{DifferenceKind, Refusal};
+use crate::model::{DifferenceKind, Refusal, in_range};
 use crate::run::{Run, deletes};
 
 pub(crate) const WHY: &str =
@@ -77,7 +76,7 @@ impl<'a, 's> OpenGaps<'a, 's> {
         let dropped = &operations.start.dropped;
         let is_open = |gap: &i64| {
             let mut shown = facts.gap_values.get(gap).into_iter().flatten();
-            let mut events = operations.events.get(gap).into_iter().flatten();
+            let mut events = operations.events_at(*gap).iter();
             dropped.count > 0
                 && shown.all(|shown| may_put(dropped, shown.kv))
                 && events.all(|event| match event.kind {
@@ -172,16 +171,13 @@ impl<'a, 's> OpenGaps<'a, 's> {
                             .any(|put| put.lease != 0 && put.key == *key)
                 })
         };
-        let mut events = gaps
-            .iter()
-            .filter_map(|gap| operations.events.get(gap))
-            .flatten();
+        let mut events = gaps.iter().flat_map(|gap| operations.events_at(*gap));
         events.any(|event| !is_explained(event))
     }
 }
 
 fn may_delete(request: &Request, key: &Bytes) -> bool {
-    deletes(request).any(|delete| covers(&delete.key, &delete.range_end, key))
+    deletes(request).any(|delete| in_range(key, &delete.key, &delete.range_end))
 }
 
 /// Whether a request reads, compares or writes a key in any branch.
@@ -197,10 +193,10 @@ pub(super) fn touches(request: &Request, key: &Bytes) -> bool {
     }
     request.puts().any(|put| put.key == *key)
         || may_delete(request, key)
-        || ranges(request).any(|range| covers(&range.key, &range.range_end, key))
+        || ranges(request).any(|range| in_range(key, &range.key, &range.range_end))
         || compares
             .iter()
-            .any(|compare| covers(&compare.key, &compare.range_end, key))
+            .any(|compare| in_range(key, &compare.key, &compare.range_end))
 }
 
 /// Whether a watch delivered an event that only a dropped write can have caused.

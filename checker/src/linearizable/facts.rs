@@ -42,6 +42,7 @@ pub(super) struct Span {
     pub missing: i64,
 }
 
+#[derive(Default)]
 pub(super) struct Facts<'a> {
     pub keys: HashMap<&'a Bytes, KeyFacts<'a>>,
     /// The key-values of all responses, in operation order. Used to find contradictions without searching for an order.
@@ -59,14 +60,7 @@ pub(super) struct Facts<'a> {
 
 impl<'a> Facts<'a> {
     pub(super) fn of(operations: &Operations<'a>, is_gap: impl Fn(i64) -> bool) -> Self {
-        let mut this = Self {
-            keys: HashMap::new(),
-            shown: Vec::new(),
-            maybe_puts: HashMap::new(),
-            maybe_ignore_value: HashSet::new(),
-            refused_puts: HashMap::new(),
-            gap_values: HashMap::new(),
-        };
+        let mut this = Self::default();
         for (index, op) in operations.all.iter().enumerate() {
             show(op, index, &mut |shown| this.shown.push(shown));
             let refused = matches!(
@@ -139,6 +133,10 @@ impl<'a> Facts<'a> {
         let older = shown.partition_point(|shown| shown.kv.mod_revision < revision);
         let last = shown[..older].last()?;
         (last.current_at >= revision).then_some(*last)
+    }
+
+    pub(super) fn shown_of(&self, key: &Bytes) -> &[ObservedKv<'a>] {
+        self.keys.get(key).map_or(&[], |facts| &facts.shown)
     }
 
     /// The latest revision at which the key's exact state is known from the responses that the replay checks before

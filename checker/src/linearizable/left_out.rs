@@ -5,8 +5,8 @@
 
 use super::operation::{Op, Operation, OperationId, Operations, Role};
 use crate::history::{
-    Asked, DeleteResponse, ErrorOrigin, ObservationRecord, Outcome, PutResponse, Record, Request,
-    Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    Asked, DeleteResponse, ErrorOrigin, ObservationRecord, Outcome, PutResponse, RangeResponse,
+    Record, Request, Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::run::{ExcludedPart, LeftOut};
 
@@ -21,8 +21,8 @@ const PHANTOMS_MAX: usize = 2;
 impl LeftOut {
     /// A count that grows with every excluded response, used to tell whether a pass of the check excluded anything new.
     pub(super) fn size(&self) -> usize {
-        let whole = |part: &&ExcludedPart| **part != ExcludedPart::ReturnedData;
-        self.answers.len() + self.answers.values().filter(whole).count() + self.beyond.len()
+        let parts = self.answers.values().map(|part| *part as usize + 1);
+        parts.sum::<usize>() + self.leases.len() + self.beyond.len()
     }
 
     pub(super) fn answer(&mut self, id: OperationId, part: ExcludedPart) {
@@ -106,6 +106,22 @@ impl LeftOut {
                 || self.beyond.contains(&id)
                 || self.is_unchecked(returned)
         };
+        let trim = |id, outcome: &mut Outcome| match (self.answers.get(&id), outcome) {
+            (Some(ExcludedPart::ReturnedData), outcome) => strip_response(outcome),
+            (
+                Some(_),
+                Outcome::Ok {
+                    response: Response::Range(range),
+                },
+            ) => self.restore_leases(range),
+            (
+                Some(_),
+                Outcome::Ok {
+                    response: Response::Txn(txn),
+                },
+            ) => self.restore_txn_leases(txn),
+            _ => {}
+        };
         let keep = |record: &Record| {
             let mut record = record.clone();
             match &mut record {
@@ -123,9 +139,7 @@ impl LeftOut {
                     if wholly(id, end.at) {
                         return None;
                     }
-                    if partly(id) {
-                        strip_response(&mut end.outcome);
-                    }
+                    trim(id, &mut end.outcome);
                 }
                 Record::Watch(message) if self.is_unchecked(message.at) => return None,
                 _ => {}
@@ -143,8 +157,8 @@ impl LeftOut {
                     make_unknown(asked);
                 } else if partly(id) {
                     strip_request(&mut asked.request);
-                    strip_response(&mut asked.outcome);
                 }
+                trim(id, &mut asked.outcome);
             }
             Some(record)
         };
@@ -152,6 +166,25 @@ impl LeftOut {
             history.iter().filter_map(keep).collect(),
             observations.iter().filter_map(keep_observed).collect(),
         )
+    }
+
+    fn restore_leases(&self, range: &mut RangeResponse) {
+        for kv in range.kvs.iter_mut().filter(|kv| kv.lease == 0) {
+            kv.lease = *self
+                .leases
+                .get(&(kv.key.clone(), kv.mod_revision))
+                .unwrap_or(&0);
+        }
+    }
+
+    fn restore_txn_leases(&self, txn: &mut TxnResponse) {
+        for response in &mut txn.responses {
+            match response {
+                TxnOpResponse::Range(range) => self.restore_leases(range),
+                TxnOpResponse::Txn(inner) => self.restore_txn_leases(inner),
+                TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) => {}
+            }
+        }
     }
 }
 

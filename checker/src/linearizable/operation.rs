@@ -99,6 +99,10 @@ pub(super) struct Operations<'a> {
 }
 
 impl<'a> Operations<'a> {
+    pub(super) fn events_at(&self, revision: i64) -> &[&'a Event] {
+        self.events.get(&revision).map_or(&[], Vec::as_slice)
+    }
+
     pub(super) fn read(calls: &Calls<'a>) -> Self {
         let mut this = Self::of(calls.start, calls.all());
         this.implied = calls.implied_revisions();

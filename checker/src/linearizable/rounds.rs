@@ -42,13 +42,6 @@ enum Round {
     },
 }
 
-/// The client history and the harness's observations, either complete or without the responses found invalid.
-#[derive(Clone, Copy)]
-struct Streams<'a> {
-    history: &'a [Record],
-    observations: &'a [ObservationRecord],
-}
-
 pub(super) fn judge(
     history: &[Record],
     observations: &[ObservationRecord],
@@ -67,14 +60,8 @@ pub(super) fn judge(
     ));
     for _ in 0..ROUNDS_MAX {
         let result = match &rest {
-            Some((history, observations)) => Streams {
-                history,
-                observations,
-            },
-            None => Streams {
-                history,
-                observations,
-            },
+            Some((history, observations)) => (&history[..], &observations[..]),
+            None => (history, observations),
         };
         let options = Options {
             steps_max: options.steps_max.saturating_sub(progress.steps),
@@ -198,31 +185,25 @@ fn append_count(finding: &mut Finding) {
 
 /// Checks a history once, and excludes the responses that were found invalid.
 fn round<'a>(
-    result: Streams<'a>,
+    (history, observations): (&'a [Record], &'a [ObservationRecord]),
     declared: &Declared<'a>,
     options: &Options,
     progress: &mut Progress,
     out: &mut LeftOut,
     wrong_writes: &mut Vec<WrongWrite>,
 ) -> Round {
-    let mut placed = Vec::with_capacity(result.history.len() / 2);
-    let start = StartState::of(result.observations);
-    let mut hints = RevisionHints::new(start.revision, result.history.len());
+    let mut placed = Vec::with_capacity(history.len() / 2);
+    let start = StartState::of(observations);
+    let mut hints = RevisionHints::new(start.revision, history.len());
     let mut is_sound = true;
     let ignores_leases = declared.differences.expiry_by_key;
-    let calls = Calls::read(
-        result.history,
-        result.observations,
-        ignores_leases,
-        |call| {
-            let (op, malformed) = Operation::of(&call);
-            is_sound &=
-                malformed.is_none() && op.stray_revision().is_none() && call.at <= call.until;
-            hints.answer(&op);
-            placed.push(OrderedOp::of(&op, start.revision));
-            progress.operations += u64::from(!start::is_carried(start, &op));
-        },
-    );
+    let calls = Calls::read(history, observations, ignores_leases, |call| {
+        let (op, malformed) = Operation::of(&call);
+        is_sound &= malformed.is_none() && op.stray_revision().is_none() && call.at <= call.until;
+        hints.answer(&op);
+        placed.push(OrderedOp::of(&op, start.revision));
+        progress.operations += u64::from(!start::is_carried(start, &op));
+    });
     calls.events().for_each(|event| hints.event(event));
     progress.unknown_past_reads = start::count_unknown_past_reads(&calls);
     if options.fast_path

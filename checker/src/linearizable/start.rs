@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::calls::{Call, Calls};
-use super::candidates::covers;
 use super::content::Checks;
 use super::operation::{Operation, Operations, Role};
 use super::search::{Mismatch, Reason};
 use crate::history::{Bytes, RangeRequest, Request, StartState};
-use crate::model::Store;
+use crate::model::{Store, in_range};
 use crate::verdict::FindingKind;
 
 pub(super) fn store(start: &StartState) -> Store {
@@ -120,7 +119,8 @@ pub(super) fn count_unknown_past_reads(calls: &Calls<'_>) -> usize {
 
 /// The keys at an earlier revision: those in `range`, or else all.
 fn past_store(start: &StartState, revision: i64, range: Option<&RangeRequest>) -> Store {
-    let is_read = |key: &Bytes| range.is_none_or(|range| covers(&range.key, &range.range_end, key));
+    let is_read =
+        |key: &Bytes| range.is_none_or(|range| in_range(key, &range.key, &range.range_end));
     let below = range.map_or(0, |range| {
         start.keys.partition_point(|kv| kv.key < range.key)
     });

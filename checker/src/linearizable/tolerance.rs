@@ -8,7 +8,6 @@
 
 use hashbrown::{HashMap, HashSet};
 
-use super::candidates::covers;
 use super::content::Check;
 use super::facts::{Facts, ObservedKv};
 use super::leases::lease_of;
@@ -18,7 +17,7 @@ use crate::history::{
     Bytes, CompareResult, CompareTarget, KeyValue, ObservationRecord, Record, Request, Response,
     StartState, TxnOp, TxnRequest,
 };
-use crate::model::{Difference, DifferenceKind, Side, Store, bounds};
+use crate::model::{Difference, DifferenceKind, Side, Store, bounds, in_range};
 use crate::run::{InitialData, LeasedPut, Paired, StoreDifferences, deletes, leased_puts};
 
 /// The maximum number of skipped revisions (those that change no key) in a history. The check needs memory for each.
@@ -179,7 +178,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         let initial = &self.declared.initial;
         let was_read = |key: &Bytes| {
             let mut ranges = initial.ranges.iter();
-            ranges.any(|range| covers(&range.key, &range.range_end, key))
+            ranges.any(|range| in_range(key, &range.key, &range.range_end))
         };
         let shown = self.facts.shown.iter().filter(|shown| {
             (shown.kv.mod_revision..=shown.current_at).contains(&initial.revision)
@@ -281,7 +280,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         let may_delete = |op: &Operation<'_>| {
             op.role == Role::MaybeWrite
                 && op.call <= self.deadline(gap)
-                && deletes(op.request).any(|delete| covers(&delete.key, &delete.range_end, key))
+                && deletes(op.request).any(|delete| in_range(key, &delete.key, &delete.range_end))
         };
         let is_suspect = last.current_at < revision && !is_replaced && !self.is_confirmed(key, gap);
         (is_suspect && (self.is_due(last.kv, gap) || operations.all.iter().any(may_delete)))
@@ -417,11 +416,7 @@ impl<'a, 's> Tolerance<'a, 's> {
         let fits = agrees && store.revision() == next;
         store.roll_back(before);
         let is_recreated = |key: &Bytes| {
-            let shown = self
-                .facts
-                .keys
-                .get(key)
-                .map_or(&[][..], |facts| &facts.shown);
+            let shown = self.facts.shown_of(key);
             let later = shown.get(shown.partition_point(|shown| shown.kv.mod_revision < next));
             later.is_some_and(|shown| shown.kv.create_revision == next)
         };

@@ -7,8 +7,8 @@ use hashbrown::HashMap;
 
 use super::{Class, Op, OperationId, Run, rule_of};
 use crate::history::{
-    Bytes, ErrorOrigin, EventKind, KeyValue, ObservationRecord, Outcome, Purpose, RangeRequest,
-    Record, Request, Response, StartState, TxnOp, TxnOpResponse,
+    Bytes, EventKind, KeyValue, ObservationRecord, Outcome, Purpose, RangeRequest, Record, Request,
+    Response, StartState, TxnOp, TxnOpResponse,
 };
 
 const SECOND: u64 = 1_000_000_000;
@@ -255,20 +255,13 @@ impl<'a> Run<'a> {
 }
 
 fn is_unimplemented(op: &Op<'_>) -> bool {
-    let Some(
-        outcome @ Outcome::Error {
-            code,
-            message,
-            origin: ErrorOrigin::Server,
-        },
-    ) = op.outcome
-    else {
+    let Some(((code, message), outcome)) = op.server_error().zip(op.outcome) else {
         return false;
     };
     let phrases = ["not implemented", "not supported", "unsupported"];
     let is_etcd_error =
         rule_of(op.request, outcome).is_some() || message.starts_with("etcdserver:");
     let says_so = !is_etcd_error && phrases.iter().any(|phrase| message.contains(phrase));
-    (*code == UNIMPLEMENTED || says_so)
+    (code == UNIMPLEMENTED || says_so)
         && !matches!(op.request, Request::Range(range) if range.stream)
 }

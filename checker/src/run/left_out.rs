@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::Op;
-use crate::history::OperationId;
+use crate::history::{Bytes, OperationId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ExcludedPart {
+    /// Only the leases that a keys-only range omitted. The rest of the response is checked, and is evidence.
+    Leases,
     /// Only the data that a write returned is excluded: previous key-values, and the range results of its transaction.
     /// The write keeps its position in the order and its effect.
     ReturnedData,
@@ -20,6 +22,8 @@ pub(crate) enum ExcludedPart {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeftOut {
     pub(crate) answers: BTreeMap<OperationId, ExcludedPart>,
+    /// The lease of each key and mod revision that a keys-only range returned without it.
+    pub(crate) leases: BTreeMap<(Bytes, i64), i64>,
     /// The number of write responses that were excluded because their revisions contradict each other.
     pub(crate) writes: usize,
     pub(crate) phantoms: usize,
@@ -42,16 +46,14 @@ impl LeftOut {
         self.answers.len()
     }
 
-    /// Whether an operation's response was wholly or partly excluded.
+    /// Whether an operation's response was wholly or partly excluded, apart from leases that it omitted.
     pub fn contains(&self, id: OperationId) -> bool {
-        self.answers.contains_key(&id)
+        self.answers.get(&id) > Some(&ExcludedPart::Leases)
     }
 
     /// Whether an operation's success or header revision may be what is wrong with its response.
     pub(crate) fn doubts(&self, id: OperationId) -> bool {
-        self.answers
-            .get(&id)
-            .is_some_and(|part| *part != ExcludedPart::ReadData)
+        self.contains(id) && self.answers[&id] != ExcludedPart::ReadData
     }
 
     /// Whether the key-values that an operation returned were found wrong, or were left unchecked after a violation.

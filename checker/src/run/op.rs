@@ -2,7 +2,8 @@
 
 use super::Class;
 use crate::history::{
-    DeleteRequest, LockRequest, OperationId, Outcome, Purpose, Request, Response, TxnOp, TxnRequest,
+    DeleteRequest, ErrorOrigin, LockRequest, OperationId, Outcome, Purpose, Request, Response,
+    TxnOp, TxnRequest,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -44,6 +45,18 @@ impl<'a> Op<'a> {
     /// Whether this request was not recorded, but derived from a Lock or Election call.
     pub(crate) fn is_implied(&self) -> bool {
         self.purpose == Some(Purpose::Implied)
+    }
+
+    /// The code and message of the error with which a member responded.
+    pub(crate) fn server_error(&self) -> Option<(i32, &'a str)> {
+        match self.outcome? {
+            Outcome::Error {
+                code,
+                message,
+                origin: ErrorOrigin::Server,
+            } => Some((*code, message)),
+            _ => None,
+        }
     }
 
     /// Whether the request failed with an error that `is_error`, a function of `api::errors`, recognises.

@@ -43,6 +43,8 @@ pub(crate) struct LockKey<'a> {
     absences: Vec<Absence<'a>>,
     /// The values that requests may have put.
     pub values: HashSet<&'a [u8]>,
+    /// The key-value at the start of the run or segment.
+    pub initial: Option<&'a KeyValue>,
     /// The lease in the key's name.
     pub lease: i64,
     /// Whether the key may have been put without a Lock or Campaign, or with another lease.
@@ -182,6 +184,7 @@ impl<'a> Locks<'a> {
         for (name, kv) in run.initial_data().keys {
             locks.update(name, |key| {
                 key.has_other_writers |= !created.contains(name);
+                key.initial = Some(kv);
                 key.values.insert(kv.value.as_slice());
             });
         }

@@ -4,45 +4,42 @@ use super::{Anomaly, Dependency, Names, Step};
 
 impl Anomaly {
     pub fn title(&self, names: &Names<'_>) -> String {
-        let t = names.transaction;
+        let (t, k, e) = (names.transaction, names.key, names.element);
         let what = match self {
-            Self::Internal { transaction, key } => format!(
-                "{} contradicts itself about {}",
-                t(*transaction),
-                (names.key)(*key)
-            ),
+            Self::Internal { transaction, key } => {
+                format!("{} contradicts itself about {}", t(*transaction), k(*key))
+            }
             Self::DuplicateElements { key, element, .. } => format!(
                 "{} appears twice in {}, though it was appended once",
-                (names.element)(*element),
-                (names.key)(*key)
+                e(*element),
+                k(*key)
             ),
             Self::UnwrittenRead { key, element, .. } => format!(
                 "{} is in {}, though no transaction appended it",
-                (names.element)(*element),
-                (names.key)(*key)
+                e(*element),
+                k(*key)
             ),
             Self::AbortedRead { key, element, .. } => format!(
                 "{} is in {}, though its transaction aborted",
-                (names.element)(*element),
-                (names.key)(*key)
+                e(*element),
+                k(*key)
             ),
             Self::IntermediateRead { key, .. } => {
-                format!("a read of {} saw half a transaction", (names.key)(*key))
+                format!("a read of {} saw half a transaction", k(*key))
             }
             Self::OutOfOrder { key, .. } => format!(
                 "{} holds a transaction's appends in the wrong order",
-                (names.key)(*key)
+                k(*key)
             ),
-            Self::DirtyUpdate { key, .. } => format!(
-                "an append to {} followed an aborted append",
-                (names.key)(*key)
-            ),
+            Self::DirtyUpdate { key, .. } => {
+                format!("an append to {} followed an aborted append", k(*key))
+            }
             Self::IncompatibleOrder { key, .. } => {
-                format!("two reads of {} cannot both be right", (names.key)(*key))
+                format!("two reads of {} cannot both be right", k(*key))
             }
             Self::LostUpdate { key, .. } => format!(
                 "two transactions appended to the same version of {}",
-                (names.key)(*key)
+                k(*key)
             ),
             Self::Cycle { steps, .. } => format!(
                 "{} transactions must each come before the next, and the last before the first",

@@ -334,13 +334,7 @@ impl<'a> Projector<'a> {
                 });
             }
         }
-        let filtered = [
-            range.min_mod_revision,
-            range.max_mod_revision,
-            range.min_create_revision,
-            range.max_create_revision,
-        ];
-        let absent = answer.kvs.is_empty() && range.range_end.is_empty() && filtered == [0; 4];
+        let absent = answer.kvs.is_empty() && range.range_end.is_empty() && !range.is_filtered();
         if now
             && absent
             && let Some(number) = self.numbers.get(&range.key)

@@ -218,13 +218,7 @@ impl<'a> Projector<'a> {
             return;
         }
         self.previous(asked, &answer.kvs);
-        let filtered = [
-            range.min_mod_revision,
-            range.max_mod_revision,
-            range.min_create_revision,
-            range.max_create_revision,
-        ];
-        if answer.kvs.is_empty() && range.range_end.is_empty() && filtered == [0; 4] {
+        if answer.kvs.is_empty() && range.range_end.is_empty() && !range.is_filtered() {
             if self.vanishes.get(&range.key).copied().unwrap_or(false) {
                 self.projection.counts.absences += 1;
             } else {

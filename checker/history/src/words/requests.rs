@@ -76,10 +76,7 @@ fn get(asked: &RangeRequest, detail: Detail) -> String {
     if asked.limit > 0 {
         text.push_str(&format!(", limit {}", asked.limit));
     }
-    let bounded = asked.min_mod_revision != 0
-        || asked.max_mod_revision != 0
-        || asked.min_create_revision != 0
-        || asked.max_create_revision != 0;
+    let bounded = asked.is_filtered();
     let options = [
         (asked.serializable, "serializable"),
         (asked.keys_only && !asked.values_dropped, "keys only"),

@@ -94,7 +94,7 @@ pub(super) fn diverged_members(run: &Run<'_>) -> BTreeSet<String> {
     check(run, &(), &mut findings);
     let of_data = findings
         .violations()
-        .filter(|(kind, _)| matches!(kind, FindingKind::Revision | FindingKind::Content));
+        .filter(|(rule, _)| matches!(rule.kind, FindingKind::Revision | FindingKind::Content));
     of_data
         .flat_map(|(_, finding)| &finding.odd)
         .cloned()

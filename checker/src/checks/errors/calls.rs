@@ -3,7 +3,7 @@
 use api::errors::{RULES, RequestKind, Rule, is_final};
 
 use super::validation::{Defect, Limits};
-use crate::history::{ErrorOrigin, MaintenanceRequest, Outcome, PutRequest, Request, TxnOp};
+use crate::history::{MaintenanceRequest, PutRequest, Request, TxnOp};
 use crate::run::{Op, kind_of};
 
 /// What an error says about the request or the store.
@@ -28,14 +28,7 @@ pub(super) struct Rejection<'a> {
 
 impl<'a> Rejection<'a> {
     pub(super) fn of(op: &'a Op<'a>) -> Option<Self> {
-        let Outcome::Error {
-            message,
-            origin: ErrorOrigin::Server,
-            ..
-        } = op.outcome?
-        else {
-            return None;
-        };
+        let (_, message) = op.server_error()?;
         let rule = RULES.iter().find(|rule| rule.message == message)?;
         let claim = match rule.id {
             "empty-key" => Claim::Invalid(Defect::EmptyKey),

@@ -3,6 +3,8 @@
 //! Source: `downgradeValidate`, `downgradeEnable` and `downgradeCancel` in `v3_server.go` and, from 3.6,
 //! `version.Manager`. From 3.6, a cancellation reports success even if it failed.
 
+use std::fmt::Arguments;
+
 use api::errors::{is_downgrade_in_progress, is_no_downgrade};
 use api::release::Release;
 
@@ -35,21 +37,18 @@ pub(super) fn check(run: &Run<'_>, findings: &mut Findings) {
         if is_recorded(op) {
             check_progress(op, &targets, findings);
         }
+        let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, op.latest(), claim);
         if let (Some(Response::Downgrade { version, .. }), Some(newest)) = (op.response(), newest) {
             if minor_version(version).is_none_or(|version| version > newest) {
-                findings.wrong(
+                wrong(
                     VERSION,
-                    op,
-                    op.latest(),
                     format_args!("the impossible cluster version {}", quote(version)),
                 );
             }
             if let Some(target) = target(op).filter(|target| minor_version(target) >= Some(newest))
             {
-                findings.wrong(
+                wrong(
                     VERSION,
-                    op,
-                    op.latest(),
                     format_args!("{} as a valid target of a downgrade", quote(target)),
                 );
             }
@@ -97,15 +96,14 @@ fn targets(run: &Run<'_>) -> Register<Option<Release>> {
 fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, findings: &mut Findings) {
     let window = Window::linearizable(op);
     let at = window.until;
+    let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, at, claim);
     if let Some(Response::Status(status)) = op.response() {
         let reported = &status.downgrade_to;
         let is_reported =
             |target: &Option<Release>| target.is_some_and(|target| *reported == target.to_string());
         if !reported.is_empty() && !targets.may(Window::between(0, at), is_reported) {
-            findings.wrong(
+            wrong(
                 TARGET,
-                op,
-                at,
                 format_args!(
                     "a downgrade to {}, which was never enabled",
                     quote(reported)
@@ -113,20 +111,16 @@ fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, findings: &m
             );
         }
     } else if failed_with(op, is_downgrade_in_progress) && !targets.may(window, Option::is_some) {
-        findings.wrong(
+        wrong(
             IN_PROGRESS,
-            op,
-            at,
-            "a downgrade in progress, although none was enabled",
+            format_args!("a downgrade in progress, although none was enabled"),
         );
     } else if (failed_with(op, is_no_downgrade) || op.class == Class::Ok && target(op).is_some())
         && !targets.may(window, Option::is_none)
     {
-        findings.wrong(
+        wrong(
             IN_PROGRESS,
-            op,
-            at,
-            "no downgrade in progress, although one was enabled",
+            format_args!("no downgrade in progress, although one was enabled"),
         );
     }
 }

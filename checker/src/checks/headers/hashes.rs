@@ -5,6 +5,7 @@
 //! with the previous compact revision.
 
 use std::collections::BTreeMap;
+use std::fmt::Arguments;
 
 use api::errors::{is_compacted, is_future_revision};
 
@@ -38,24 +39,15 @@ pub(super) fn check(run: &Run<'_>, logs: &[RaftLog<'_>], findings: &mut Findings
         let (at, compactions) = (op.ret.unwrap_or(u64::MAX), known_compactions(op));
         if let Some(Response::HashKv(hash)) = op.response() {
             check_response(op, wanted, hash, compactions, findings);
-        } else if failed_with(op, is_compacted)
+        }
+        let mut wrong =
+            |why| findings.wrong(REJECTED, op, at, format_args!("revision {wanted} as {why}"));
+        if failed_with(op, is_compacted)
             && (wanted <= 0 || compactions.is_some_and(|known| !known.may_reach(wanted, at)))
         {
-            findings.wrong(
-                REJECTED,
-                op,
-                at,
-                format_args!(
-                    "revision {wanted} as compacted, although no compaction can have removed it"
-                ),
-            );
+            wrong("compacted, although no compaction can have removed it");
         } else if failed_with(op, is_future_revision) && wanted <= 1 {
-            findings.wrong(
-                REJECTED,
-                op,
-                at,
-                format_args!("revision {wanted} as a future revision"),
-            );
+            wrong("a future revision");
         }
     }
     let mut too_early = requests;
@@ -135,40 +127,33 @@ fn check_response(
     findings: &mut Findings,
 ) {
     let (at, current, compacted) = (op.latest(), hash.header.revision, hash.compact_revision);
+    let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, at, claim);
     let hashed = if wanted == 0 { current } else { wanted };
     // While a snapshot is being installed, a cached hash comes with revision 1.
     let may_be_restoring =
         current == 1 && compactions.is_none_or(|known| known.may_be_at(wanted, at));
     // Releases before 3.6 do not report the hashed revision.
     if ![0, hashed].contains(&hash.hash_revision) {
-        findings.wrong(
+        wrong(
             HASHED,
-            op,
-            at,
             format_args!(
                 "a hash of revision {} instead of {hashed}",
                 hash.hash_revision
             ),
         );
     } else if hashed > current && !may_be_restoring {
-        findings.wrong(
+        wrong(
             HASHED,
-            op,
-            at,
             format_args!("a hash of revision {hashed} while at revision {current}"),
         );
     } else if (1..compacted).contains(&hashed) {
-        findings.wrong(
+        wrong(
             HASHED,
-            op,
-            at,
             format_args!("a hash of revision {hashed} while compacted up to revision {compacted}"),
         );
     } else if compactions.is_some_and(|known| !known.may_be_at(compacted, at)) {
-        findings.wrong(
+        wrong(
             COMPACTED,
-            op,
-            at,
             format_args!("compact revision {compacted}, which no compaction can have set"),
         );
     }

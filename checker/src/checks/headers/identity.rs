@@ -4,6 +4,7 @@
 //! `watch.go`, and the applier's `newHeader`. All use the IDs with which the process started.
 
 use std::collections::BTreeMap;
+use std::fmt::Arguments;
 
 use super::{Findings, rules};
 use crate::history::{MemberInfo, Response, ResponseHeader, TxnOpResponse, TxnResponse};
@@ -42,13 +43,12 @@ pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
             member_id,
             ..
         } = *header;
+        let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, at, claim);
         if cluster_id == 0 {
-            findings.wrong(CLUSTER, op, at, "no cluster ID");
+            wrong(CLUSTER, format_args!("no cluster ID"));
         } else if cluster_id != cluster {
-            findings.wrong(
+            wrong(
                 CLUSTER,
-                op,
-                at,
                 format_args!("cluster ID {cluster_id:x} instead of {cluster:x}"),
             );
         }
@@ -57,22 +57,18 @@ pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
             vec![most_common(own.map(|reading| reading.header.member_id))]
         });
         if member_id == 0 {
-            findings.wrong(MEMBER, op, at, "no member ID");
+            wrong(MEMBER, format_args!("no member ID"));
         } else if !own.contains(&member_id) {
-            findings.wrong(
+            wrong(
                 MEMBER,
-                op,
-                at,
                 format_args!("member ID {member_id:x} instead of {:x}", own[0]),
             );
         }
         if let Some(Response::Txn(txn)) = op.response()
             && let Some(field) = differing_field(txn, header)
         {
-            findings.wrong(
+            wrong(
                 NESTED,
-                op,
-                at,
                 format_args!("two different {field}s in one transaction"),
             );
         }

@@ -14,7 +14,7 @@ mod terms;
 
 use super::findings::{Findings, Rule, rules};
 use crate::history::words::count;
-use crate::history::{ClientEventKind, ErrorOrigin, Outcome, Phase, UnmodelledEffect};
+use crate::history::{ClientEventKind, Phase, UnmodelledEffect};
 use crate::run::{Op, OptionalRule, Run};
 use crate::state::counters::RaftLog;
 
@@ -93,5 +93,6 @@ fn follows_recorded_changes(run: &Run<'_>) -> impl Fn(&Op<'_>) -> bool + use<> {
 
 /// Whether the member rejected a request with the error that `is_error` recognises.
 fn failed_with(op: &Op<'_>, is_error: fn(i32, &str) -> bool) -> bool {
-    matches!(op.outcome, Some(Outcome::Error { code, message, origin: ErrorOrigin::Server }) if is_error(*code, message))
+    op.server_error()
+        .is_some_and(|(code, message)| is_error(code, message))
 }

@@ -4,6 +4,7 @@
 //! index may exceed the same response's commit index, and the size in use may exceed its size.
 
 use std::collections::BTreeSet;
+use std::fmt::Arguments;
 
 use api::release::Release;
 
@@ -93,11 +94,10 @@ fn check_versions(
         return;
     };
     let Reading { op, at, .. } = *reading;
+    let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, at, claim);
     if !Release::parse(&status.version).is_some_and(|version| releases.contains(&version)) {
-        findings.wrong(
+        wrong(
             VERSION,
-            op,
-            at,
             format_args!("version {}, which no member runs", quote(&status.version)),
         );
     }
@@ -106,10 +106,8 @@ fn check_versions(
         .is_some_and(|version| (OLDEST_STORAGE..=newest).contains(&version))
         && storage.splitn(3, '.').nth(2) == Some("0");
     if !storage.is_empty() && !is_possible {
-        findings.wrong(
+        wrong(
             STORAGE,
-            op,
-            at,
             format_args!("the impossible storage version {}", quote(storage)),
         );
     }
@@ -124,21 +122,18 @@ fn check_sizes(
     findings: &mut Findings,
 ) {
     let Reading { op, at, .. } = *reading;
+    let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, at, claim);
     let is_impossible =
         |size: &i64| *size < 0 || is_etcd(run) && (*size == 0 || size % PAGE_BYTES != 0);
     if is_impossible(&status.db_size) {
-        findings.wrong(
+        wrong(
             SIZE,
-            op,
-            at,
             format_args!("an impossible database size of {} bytes", status.db_size),
         );
     }
     if let Some(size) = status.db_size_in_use.filter(is_impossible) {
-        findings.wrong(
+        wrong(
             IN_USE,
-            op,
-            at,
             format_args!("an impossible size in use of {size} bytes"),
         );
     }
@@ -147,10 +142,8 @@ fn check_sizes(
         .filter(|quota| ![0, DEFAULT_QUOTA].contains(quota))
         && planned_quota.is_some_and(|planned| planned != quota)
     {
-        findings.wrong(
+        wrong(
             QUOTA,
-            op,
-            at,
             format_args!("a quota of {quota} bytes, which no flag sets"),
         );
     }

@@ -102,23 +102,15 @@ pub(super) fn check_leaders(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Fin
         };
         let (leader, term) = (status.leader, reading.header.raft_term);
         if let Some(second) = status.raft_term.filter(|second| *second < term) {
-            findings.wrong(
-                MONOTONIC,
-                reading.op,
-                reading.at,
-                format_args!("term {second} in a Status response whose header has term {term}"),
-            );
+            let claim = format!("term {second} in a Status response whose header has term {term}");
+            findings.wrong(MONOTONIC, reading.op, reading.at, claim);
         }
         if leader == 0 {
             continue;
         }
         if knows_members && !members.contains(&leader) {
-            findings.wrong(
-                MEMBER,
-                reading.op,
-                reading.at,
-                format_args!("leader {leader:x}, which was never a member"),
-            );
+            let claim = format!("leader {leader:x}, which was never a member");
+            findings.wrong(MEMBER, reading.op, reading.at, claim);
         } else if confirmed
             .get(&term)
             .is_some_and(|until| reading.at < *until)

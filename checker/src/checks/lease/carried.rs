@@ -15,6 +15,8 @@ pub(crate) struct CarriedLeases {
     pub(super) by_key: LeasedKeys,
     #[serde(default)]
     pub(super) checkpoints: Checkpoints,
+    /// Since when no write has timed out, if checkpoints are judged.
+    pub(super) quiet_since: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -10,10 +10,10 @@ use api::release::Release;
 use serde::{Deserialize, Serialize};
 
 use super::expiry::Deadlines;
-use super::{WrongResponse, response_time};
+use super::{CarriedLeases, WrongResponse, response_time};
 use crate::history::Response;
 use crate::history::words::timestamp;
-use crate::run::{Class, OptionalRule, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::leases::{Lease, Leases, SECOND, granted_seconds};
 
 /// `defaultLeaseCheckpointInterval`, in seconds.
@@ -34,18 +34,21 @@ pub(super) struct Checkpoint {
 /// The last checkpoint of each lease.
 pub(super) type Checkpoints = BTreeMap<i64, Checkpoint>;
 
-/// Adds the TimeToLive responses that exceed a checkpoint to `wrong`, and returns the checkpoints at the end of the run.
+/// Adds the TimeToLive responses that exceed a checkpoint to `wrong`, and the checkpoints at the end of the run to `next`.
 pub(super) fn judge<'a>(
     run: &Run<'_>,
-    earlier: &Checkpoints,
+    (earlier, next): (&CarriedLeases, &mut CarriedLeases),
     leases: &Leases<'a>,
     deadlines: &Deadlines,
     wrong: &mut Vec<WrongResponse<'a>>,
-) -> Checkpoints {
-    let (flags, mut next) = (run.flags(), Checkpoints::new());
+) {
+    let flags = run.flags();
     if !flags.checkpoints_leases() || !run.applies(OptionalRule::Checkpoints) {
-        return next;
+        return;
     }
+    let quiet_since = earlier.quiet_since.unwrap_or(run.segment_start());
+    let ends = run.ops.iter().filter(is_timeout).filter_map(|op| op.ret);
+    next.quiet_since = ends.chain([quiet_since]).max();
     let oldest = run.releases().into_iter().flatten().min();
     let is_since = |firsts: &[Release]| oldest.is_some_and(|oldest| oldest.is_since(firsts));
     let is_persisted =
@@ -56,7 +59,8 @@ pub(super) fn judge<'a>(
         "unpersisted_checkpoint"
     };
     for (&id, lease) in leases {
-        let checkpoints = derive(run, lease, earlier.get(&id), deadlines);
+        let last = earlier.checkpoints.get(&id);
+        let checkpoints = derive(run, lease, last, quiet_since, deadlines);
         for op in &lease.asked {
             if let Some(Response::LeaseTimeToLive { ttl, granted_ttl, .. }) = op.response()
                 && let Some(last) = checkpoints.iter().rfind(|last| last.since < op.call)
@@ -75,9 +79,12 @@ pub(super) fn judge<'a>(
         let last = checkpoints
             .last()
             .filter(|last| !may_be_renewed(lease, last.scheduled, u64::MAX));
-        next.extend(last.map(|last| (id, *last)));
+        next.checkpoints.extend(last.map(|last| (id, *last)));
     }
-    next
+}
+
+fn is_timeout(op: &&Op<'_>) -> bool {
+    op.class == Class::Unknown && op.request.writes()
 }
 
 fn may_be_renewed(lease: &Lease<'_>, from: u64, until: u64) -> bool {
@@ -94,6 +101,7 @@ fn derive(
     run: &Run<'_>,
     lease: &Lease<'_>,
     earlier: Option<&Checkpoint>,
+    quiet_since: u64,
     deadlines: &Deadlines,
 ) -> Vec<Checkpoint> {
     let mut checkpoints = Vec::from_iter(earlier.copied());
@@ -131,10 +139,7 @@ fn derive(
             let Some(since) = deadlines.committed_by(due, period.end) else {
                 break;
             };
-            let mut failures = run
-                .ops
-                .iter()
-                .filter(|op| op.class == Class::Unknown && op.request.writes());
+            let mut failures = run.ops.iter().filter(is_timeout);
             if failures.any(|op| op.call <= since && earliest <= response_time(op)) {
                 break;
             }
@@ -144,7 +149,7 @@ fn derive(
             let is_known = checkpoints
                 .last()
                 .is_some_and(|last| last.scheduled == scheduled && last.left <= left);
-            if earliest >= run.segment_start() && !is_known {
+            if earliest >= quiet_since && !is_known {
                 checkpoints.push(Checkpoint {
                     scheduled,
                     since,

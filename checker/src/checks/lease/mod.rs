@@ -166,8 +166,7 @@ fn judge<'a>(
         findings.add_response(wrong.rule(), wrong.op, || wrong.describe());
     }
     let judged = claims::judge(run, leases, deadlines).map(|(mut claims, too_old)| {
-        next.checkpoints =
-            checkpoints::judge(run, &carried.checkpoints, leases, deadlines, &mut claims);
+        checkpoints::judge(run, (carried, next), leases, deadlines, &mut claims);
         for wrong in claims.into_iter().filter(is_open) {
             findings.add_response(
                 wrong.rule().assuming(Assumption::IntactData),

@@ -6,7 +6,7 @@ use api::errors::messages as errors;
 
 use super::{CarriedLocks, Findings, messages, report, short};
 use crate::history::words::timestamp;
-use crate::history::{Bytes, ErrorOrigin, LockRequest, Outcome};
+use crate::history::{Bytes, LockRequest};
 use crate::run::{Op, Run};
 use crate::state::locks::Locks;
 use crate::verdict::FindingKind;
@@ -159,14 +159,7 @@ fn false_error<'a>(
     tenures: &BTreeMap<&Bytes, Vec<Tenure<'a>>>,
     op: &Op<'_>,
 ) -> Option<(String, Option<&'a Op<'a>>)> {
-    let Outcome::Error {
-        message,
-        origin: ErrorOrigin::Server,
-        ..
-    } = op.outcome?
-    else {
-        return None;
-    };
+    let (_, message) = op.server_error()?;
     let holder_of = |name: &Bytes| {
         let tenures = tenures.get(name)?;
         let earlier = &tenures[..tenures.partition_point(|tenure| tenure.from < op.call)];

@@ -97,7 +97,11 @@ fn check_key(locks: &Locks<'_>, name: &Bytes, key: &LockKey<'_>, findings: &mut 
                 &[put.op, op],
                 format!("was returned at revision {at} without its update at revision {modified}"),
             );
-        } else if same.kv.is_some_and(|other| other != kv) {
+        } else if [same.kv, key.initial]
+            .into_iter()
+            .flatten()
+            .any(|other| other.mod_revision == kv.mod_revision && other != kv)
+        {
             wrong(
                 &[same.op, op],
                 format!(

@@ -36,7 +36,7 @@ use self::delivered::Deliveries;
 use self::known_events::{EventIndex, MemberRevisions};
 use self::messages::MessageRules;
 use self::prompt::{WatchActivity, next_due, prompt};
-use self::properties::content;
+use self::properties::{COMPACTED_DELETE, content};
 use self::unseen_deletes::VanishedKeys;
 use super::converges::diverged_members;
 use super::findings::Findings;
@@ -102,18 +102,20 @@ pub(super) fn check(
             if let Some(vanished) = &vanished {
                 vanished.judge(watch, &mut delivered, &known_events);
             }
-            if !delivered.breaches.has_wrong_events() {
-                rules.judge(watch, earlier, &mut delivered.breaches);
-            }
-            if is_exact && !delivered.breaches.has_wrong_events() {
+            let has_right_events = !delivered.breaches.has_wrong_events();
+            rules.judge(watch, earlier, &mut delivered.breaches);
+            if is_exact && has_right_events {
                 rules.judge_order(watch, &known_events, &mut delivered.breaches);
+            }
+            if is_exact {
+                let batches = fills_batches && has_right_events;
                 headers::judge(
                     watch,
                     earlier,
                     &mut delivered,
                     &known_events,
                     &reached,
-                    fills_batches,
+                    batches,
                 );
             }
             if watch.op.ret.is_some() || boundary.is_some() {
@@ -421,6 +423,9 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: 
             .of_revisions(&[revision, high])
             .of_key(key);
         found.facts.missing = Some(fact.kind);
-        delivered.breaches.add(property, found);
+        let is_compacted =
+            known_events.compaction_at(revision).is_some() && fact.kind == EventKind::Delete;
+        let case = if is_compacted { COMPACTED_DELETE } else { "" };
+        delivered.breaches.add(property.in_case(case), found);
     }
 }

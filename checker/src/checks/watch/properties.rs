@@ -40,24 +40,25 @@ rules! {
         MESSAGE WatchMessage;
 }
 
+/// The case of a skipped delete at a compaction's revision. Known bugs cause it, so it must stand for no other violation.
+pub(super) const COMPACTED_DELETE: &str = "compacted delete";
+
 /// Each watch has a collector of its own, in which a title is a phrase that follows the watch's name.
 impl Findings {
     /// Skipped puts, skipped deletes and other violations are separate findings, since known bugs cause only some. One
     /// that cites another operation is the better example.
     pub(super) fn add(&mut self, rule: Rule, found: Finding) {
-        let case = match found.facts.missing {
-            None => "",
-            Some(EventKind::Delete) => "delete",
-            Some(EventKind::Put) => "put",
-        };
         let rank = (found.cited().next().is_none(), found.at.unwrap_or(0));
-        self.add_ranked(rule.in_case(case), rank, || found);
+        self.add_ranked(rule.for_skipped(found.facts.missing), rank, || found);
     }
 
-    /// Whether the watch skipped, repeated or misplaced events. Its messages and headers are then wrong as a consequence.
+    /// Whether the watch skipped, repeated or misplaced events. Its batches and their order are then wrong as a consequence.
     pub(super) fn has_wrong_events(&self) -> bool {
-        self.violations()
-            .any(|(kind, _)| !matches!(kind, K::PrevKv | K::IsCreate | K::WatchHeader))
+        self.violations().any(|(rule, found)| match rule.kind {
+            K::PrevKv | K::IsCreate | K::WatchHeader | K::LateProgress => false,
+            K::Bookmarkable if found.facts.missing.is_none() => false,
+            _ => rule != rule.in_case(COMPACTED_DELETE),
+        })
     }
 
     pub(super) fn add_watch(&mut self, watch: &Watch<'_>, of_watch: Self) {

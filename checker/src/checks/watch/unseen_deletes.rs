@@ -277,7 +277,7 @@ impl<'o, 'a> Listing<'o, 'a> {
                 ),
                 Response::Range(response),
             ) if !response.more
-                && is_unfiltered(range)
+                && !range.is_filtered()
                 && response.count == response.kvs.len() as i64
                 && response.kvs.is_sorted_by_key(|kv| &kv.key) =>
             {
@@ -297,15 +297,6 @@ impl<'o, 'a> Listing<'o, 'a> {
             kvs,
         })
     }
-}
-
-fn is_unfiltered(range: &RangeRequest) -> bool {
-    [
-        range.min_mod_revision,
-        range.max_mod_revision,
-        range.min_create_revision,
-        range.max_create_revision,
-    ] == [0; 4]
 }
 
 /// Marks the keys that reads and deletes show to be gone.

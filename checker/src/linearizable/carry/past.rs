@@ -181,11 +181,7 @@ impl<'a> Sealed<'a, '_> {
 
     /// Whether responses determine the key's state at a revision from `since` up to just before `changed`.
     fn is_observed(&self, key: &Bytes, since: i64, changed: i64) -> bool {
-        let shown = self
-            .facts
-            .keys
-            .get(key)
-            .map_or(&[][..], |facts| &facts.shown);
+        let shown = self.facts.shown_of(key);
         let (older, newer) =
             shown.split_at(shown.partition_point(|shown| shown.kv.mod_revision < changed));
         self.facts.settled(key, changed) >= since

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 
 use hashbrown::{HashMap, HashSet};
 
-use super::super::candidates::covers;
 use super::super::dropped;
 use super::super::operation::{CallResult, Operation, OperationId, Role};
 use super::super::tolerance::required_versions;
 use super::Sealed;
 use crate::history::{Bytes, EventKind, Request, StartState, TxnOp};
+use crate::model::in_range;
 use crate::run::Op;
 
 /// The maximum number of writes carried into a segment. Each is a candidate for its revision gaps.
@@ -93,7 +93,7 @@ fn can_take_effect(op: &Operation<'_>, next: &StartState) -> bool {
             && next
                 .ranges
                 .iter()
-                .any(|range| covers(&range.key, &range.range_end, key))
+                .any(|range| in_range(key, &range.key, &range.range_end))
             && next.get(key).is_none_or(|kv| kv.mod_revision > modified)
     };
     match (op.role, op.request) {

@@ -152,14 +152,8 @@ impl Explainer<'_, '_> {
     }
 
     /// Explains a response that contains a key with a different lease from the one that it was put with.
-    pub(in super::super) fn wrong_lease(&self, shown: ObservedKv, writer: Op) -> Finding {
+    pub(in super::super) fn wrong_lease(&self, shown: ObservedKv, writer: Op, put: i64) -> Finding {
         let (revision, key) = (shown.kv.mod_revision, &shown.kv.key);
-        let mut put = 0;
-        self.op(writer).each_put(|request| {
-            if request.key == *key {
-                put = request.lease;
-            }
-        });
         let named = |lease: i64| match lease {
             0 => "no lease".to_owned(),
             lease => format!("lease {lease}"),

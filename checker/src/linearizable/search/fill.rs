@@ -365,7 +365,7 @@ impl<'a> Search<'a, '_> {
         if self.store.revision() != revision {
             return fail(differs.map_or(Reason::NoEffect, Reason::Answer));
         }
-        if let Some(difference) = differs.filter(|_| !self.noted_ops.contains(&index)) {
+        if let Some(difference) = differs {
             let only_shown = is_data_only(difference.kind);
             let mismatch = Mismatch {
                 revision,
@@ -399,9 +399,6 @@ impl<'a> Search<'a, '_> {
         let checks = self.checks;
         for check in checks.at(revision) {
             self.steps += 1;
-            if self.noted_ops.contains(&check.op) {
-                continue;
-            }
             let op = &self.operations.all[check.op];
             if let Err(difference) = self.tolerance.judge(check, op, &mut self.store) {
                 self.note_ambiguity(check.op);

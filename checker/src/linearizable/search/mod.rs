@@ -162,7 +162,8 @@ pub(super) struct Search<'a, 's> {
     /// Whether to backtrack to the latest choice instead of jumping to the one that a contradiction depends on.
     step_by_step: bool,
     noted: Vec<Mismatch<'a>>,
-    noted_ops: HashSet<Op>,
+    /// The operations in `noted`, and whether their difference is minor, so that another is still noted.
+    noted_ops: HashSet<(Option<Op>, bool)>,
 }
 
 #[derive(Clone, Copy)]
@@ -179,39 +180,29 @@ pub(super) struct SearchInput<'a, 's> {
 
 impl<'a, 's> Search<'a, 's> {
     pub(super) fn new(known: SearchInput<'a, 's>) -> Self {
-        let SearchInput {
-            operations,
-            revisions,
-            facts,
-            domains,
-            footprints,
-            leases,
-            checks,
-            tolerance,
-        } = known;
         let mut grants: HashMap<i64, Vec<Op>> = HashMap::new();
-        for (index, op) in operations.all.iter().enumerate() {
+        for (index, op) in known.operations.all.iter().enumerate() {
             if let (Role::Read(revision), Request::LeaseGrant { .. }) = (op.role, op.request) {
                 grants.entry(revision).or_default().push(index);
             }
         }
         Self {
-            operations,
-            revisions,
-            facts,
-            domains,
-            footprints,
-            leases,
-            checks,
-            tolerance,
+            operations: known.operations,
+            revisions: known.revisions,
+            facts: known.facts,
+            domains: known.domains,
+            footprints: known.footprints,
+            leases: known.leases,
+            checks: known.checks,
+            tolerance: known.tolerance,
             grants,
             gaps: HashMap::new(),
-            store: tolerance.new_store(),
+            store: known.tolerance.new_store(),
             used: HashMap::new(),
             used_print: 0,
             granted_by: HashMap::new(),
             supplied: HashMap::new(),
-            writes: vec![None; revisions.writer.len()],
+            writes: vec![None; known.revisions.writer.len()],
             between: Vec::new(),
             fills: Vec::new(),
             undo: Vec::new(),
@@ -246,14 +237,16 @@ impl<'a, 's> Search<'a, 's> {
     /// Records a mismatch that no earlier choice can have caused, and continues so that it hides no other violation.
     /// Returns the mismatch as an error if a different choice might fix it.
     fn note(&mut self, mismatch: Mismatch<'a>) -> Result<(), Mismatch<'a>> {
-        let certain = !self.step_by_step && self.lossy.is_none();
-        let Some(op) = mismatch.op.filter(|_| certain) else {
-            return Err(mismatch);
-        };
-        if !self.conflict(&mismatch).is_empty() {
+        let is_minor = matches!(&mismatch.why, Reason::Answer(difference) if difference.is_minor());
+        let entry = (mismatch.op, is_minor);
+        if self.noted_ops.contains(&entry) {
+            return Ok(());
+        }
+        let certain = !self.step_by_step && self.lossy.is_none() && mismatch.op.is_some();
+        if !certain || !self.conflict(&mismatch).is_empty() {
             return Err(mismatch);
         }
-        self.noted_ops.insert(op);
+        self.noted_ops.insert(entry);
         self.noted.push(mismatch);
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! Recognises the errors of etcd's auth store.
 
-use crate::history::{ErrorOrigin, Outcome};
 use crate::run::Op;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,14 +25,7 @@ pub(crate) enum AuthError {
 
 impl AuthError {
     pub(crate) fn of(op: &Op<'_>) -> Option<Self> {
-        match op.outcome? {
-            Outcome::Error {
-                message,
-                origin: ErrorOrigin::Server,
-                ..
-            } => Self::parse(message),
-            _ => None,
-        }
+        Self::parse(op.server_error()?.1)
     }
 
     /// Some calls return the internal error of `auth/store.go` instead of its counterpart in `rpctypes/error.go`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{MaintenanceRequest, Request};
+use crate::history::{MaintenanceRequest, Request, Response};
 use crate::run::{Class, Run};
 use crate::run::{REMEMBERED, Selection};
 use crate::state::counters::{RaftLog, Reading};
@@ -63,6 +63,7 @@ pub(crate) fn select_counters(run: &Run<'_>, selection: &mut Selection<'_>) {
                 }),
         );
     selection.keep(compactions.into_values().rev().take(REMEMBERED));
+    selection.keep_last(1, |op| matches!(op.response(), Some(Response::HashKv(_))));
     for class in [Class::Ok, Class::Refused, Class::Unknown] {
         use MaintenanceRequest::{DowngradeCancel, DowngradeEnable};
         selection.keep_examples(|op| {
