@@ -4,6 +4,7 @@
 
 mod output_files;
 mod public_paths;
+mod release_0cc2ca4a;
 mod release_214c2cc5;
 mod release_6a309f8;
 use crate::server;
@@ -18,7 +19,7 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 4] = ["3e0c0f3", "d33d18f", "6a309f8", "214c2cc5"];
+const MAINS: [&str; 5] = ["3e0c0f3", "d33d18f", "6a309f8", "214c2cc5", "0cc2ca4a"];
 
 fn released(path: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -146,6 +147,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
         "nights/of/the/year/2026/12/24/copied from there",
         "short/20261226T190235.476Z-6-1",
         "short/20261228T102411.909Z-6-1",
+        "short/20261229T094600.000Z-6-1",
     ];
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));
@@ -170,7 +172,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     };
     let list = get("/");
     assert!(
-        list.contains("6 runs") && !list.contains("was interrupted"),
+        list.contains("7 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");

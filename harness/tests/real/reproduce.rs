@@ -207,3 +207,14 @@ fn mistakes_and_signals_do_not_mark_a_commit_bad() {
         (true, Some(130))
     );
 }
+
+#[test]
+#[ignore = "needs etcd 3.6.17"]
+fn a_long_run_and_a_comparison_of_an_earlier_release_are_reproduced() {
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0cc2ca4a");
+    for (name, store) in [("long", "etcd@3.6.17"), ("comparison", "embedded")] {
+        let archive = format!("{released}/{name}.tar.gz");
+        let output = Gauntlet::new().call(&["reproduce", &archive, "--store", store]);
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+    }
+}
