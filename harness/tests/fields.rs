@@ -32,7 +32,7 @@ const RECORDED_NAMES: &[(&str, &str)] = &[
 ];
 
 /// The paths to all scalar fields. A message is not entered again from within itself.
-fn field_paths(
+pub(crate) fn field_paths(
     message: &MessageDescriptor,
     parents: &[FieldDescriptor],
 ) -> Vec<Vec<FieldDescriptor>> {
@@ -58,20 +58,24 @@ fn recorded_name(field: &FieldDescriptor) -> String {
     field.name().to_owned()
 }
 
-/// Edits the first occurrence of a field in a recorded message. Returns false if there is none.
-fn edit(message: &mut Value, path: &[FieldDescriptor]) -> bool {
+/// Edits one occurrence of a field in a recorded message, searching lists from index `start`, modulo their length.
+/// Returns false if there is none.
+pub(crate) fn edit(message: &mut Value, path: &[FieldDescriptor], start: usize) -> bool {
     let (field, rest) = path.split_first().unwrap();
     let name = recorded_name(field);
     match message {
         Value::Null => false,
-        Value::Array(elements) => elements.iter_mut().any(|element| edit(element, path)),
+        Value::Array(elements) => {
+            let count = elements.len();
+            (start..start + count).any(|index| edit(&mut elements[index % count], path, start))
+        }
         Value::String(text) => {
             *text = edit_text(text, field);
             true
         }
-        _ if name.is_empty() => edit(message, rest),
+        _ if name.is_empty() => edit(message, rest, start),
         _ if field.containing_oneof().is_some() => {
-            name.split('_').nth(1) == message["op"].as_str() && edit(message, rest)
+            name.split('_').nth(1) == message["op"].as_str() && edit(message, rest, start)
         }
         _ if rest.is_empty() => {
             message[&name] = impossible_value(&message[&name], field);
@@ -79,13 +83,13 @@ fn edit(message: &mut Value, path: &[FieldDescriptor]) -> bool {
         }
         _ => message
             .get_mut(&name)
-            .is_some_and(|inner| edit(inner, rest)),
+            .is_some_and(|inner| edit(inner, rest, start)),
     }
 }
 
 /// Edits a field of an alarm, a permission or a listed lease, each of which is recorded as one string.
 fn edit_text(text: &str, field: &FieldDescriptor) -> String {
-    let edited = match field.name() {
+    match field.name() {
         "id" => "2a".to_owned(),
         "member_id" => "2a: NOSPACE".to_owned(),
         "alarm" => text.replace("Nospace", "Corrupt"),
@@ -93,9 +97,7 @@ fn edit_text(text: &str, field: &FieldDescriptor) -> String {
         "key" => checker::history::Access::ReadWrite.list_entry(&"b".into(), &"c".into()),
         "range_end" => checker::history::Access::ReadWrite.list_entry(&"a".into(), &"b".into()),
         name => panic!("no edit for {name} in {text:?}"),
-    };
-    assert_ne!(edited, text);
-    edited
+    }
 }
 
 fn impossible_value(old: &Value, field: &FieldDescriptor) -> Value {
@@ -109,12 +111,13 @@ fn impossible_value(old: &Value, field: &FieldDescriptor) -> Value {
         (Value::Number(number), _) => json!(number.as_i64().unwrap() ^ OFFSET as i64),
         (_, Kind::Bytes | Kind::String) => json!("invented"),
         (Value::String(number), _) => json!((number.parse::<u64>().unwrap() ^ OFFSET).to_string()),
+        _ if field.name() == "lease" => json!(OFFSET.to_string()),
         _ => json!(OFFSET),
     }
 }
 
 /// The fields that identify the call of a recorded request.
-fn tags(request: &Value) -> Value {
+pub(crate) fn tags(request: &Value) -> Value {
     json!([
         request["op"],
         request["call"],
@@ -123,7 +126,7 @@ fn tags(request: &Value) -> Value {
     ])
 }
 
-fn tags_of_call(call: Call) -> Value {
+pub(crate) fn tags_of_call(call: Call) -> Value {
     let lines = include_str!("fields/requests.jsonl").lines();
     let mut lines = lines.map(|line| {
         let line = line.replace("$member", "").replace("$added", "1");
@@ -138,6 +141,15 @@ fn tags_of_call(call: Call) -> Value {
     ))
 }
 
+/// The position of the call's response in a record.
+pub(crate) fn response_pointer(call: Call) -> &'static str {
+    match call {
+        Call::Watch => "/response",
+        Call::Observe => "/outcome/response/messages",
+        _ => "/outcome/response",
+    }
+}
+
 /// A copy of the history in which the field is edited in the call's first response that has it.
 fn edited_history(history: &[Value], call: Call, path: &[FieldDescriptor]) -> Option<Vec<Value>> {
     let wanted = tags_of_call(call);
@@ -145,18 +157,13 @@ fn edited_history(history: &[Value], call: Call, path: &[FieldDescriptor]) -> Op
         .iter()
         .filter(|record| tags(&record["request"]) == wanted);
     let ids: Vec<_> = requests.map(|record| &record["id"]).collect();
-    let pointer = match call {
-        Call::Watch => "/response",
-        Call::Observe => "/outcome/response/messages",
-        _ => "/outcome/response",
-    };
     let mut edited = history.to_vec();
     let records = edited
         .iter_mut()
         .filter(|record| ids.contains(&&record["id"]));
-    let mut responses = records.filter_map(|record| record.pointer_mut(pointer));
+    let mut responses = records.filter_map(|record| record.pointer_mut(response_pointer(call)));
     responses
-        .any(|response| edit(response, path))
+        .any(|response| edit(response, path, 0))
         .then_some(edited)
 }
 

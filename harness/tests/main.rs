@@ -8,6 +8,7 @@ mod fields;
 mod install;
 mod model;
 mod recorded;
+mod relations;
 mod released;
 mod serve;
 mod server;

@@ -1,10 +1,62 @@
 //! Splits a run's records at their boundaries, and judges the segments one after another.
 
-use checker::history::{ObservationRecord, Record};
+use checker::history::{
+    Asked, Boundary, KeyValue, ObservationRecord, Outcome, Purpose, RangeResponse, Record, Request,
+    Response, ResponseHeader,
+};
 use checker::judge::{Options, judge};
 use checker::run::{About, Recorded, Records, Run};
 use checker::segments::Carryover;
 use checker::verdict::Judgement;
+
+use crate::cluster::everything;
+
+/// How long a [`boundary`] takes.
+pub const BOUNDARY_NS: u64 = 4;
+
+/// The records of a boundary at which m1 has these keys and leases.
+pub fn boundary(
+    since: u64,
+    header: ResponseHeader,
+    kvs: Vec<KeyValue>,
+    leases: &[i64],
+) -> [ObservationRecord; 3] {
+    let asked = |at, request, response| {
+        ObservationRecord::Asked(Asked {
+            id: at,
+            at,
+            until: at + 1,
+            purpose: Purpose::Boundary,
+            round: 0,
+            member: "m1".into(),
+            user: None,
+            request,
+            outcome: Outcome::Ok { response },
+        })
+    };
+    let end = Boundary {
+        since,
+        at: since + BOUNDARY_NS,
+        revision: Some(header.revision),
+        healed: true,
+    };
+    let keys = RangeResponse {
+        header: header.clone(),
+        count: kvs.len() as i64,
+        kvs,
+        more: false,
+    };
+    let leases = leases.iter().map(|id| format!("{id:x}")).collect();
+    [
+        asked(since, everything(false), Response::Range(keys)),
+        asked(
+            since + 2,
+            Request::LeaseList,
+            Response::Leases { header, leases },
+        ),
+        ObservationRecord::Boundary(end),
+    ]
+}
 
 pub(crate) fn time_of(record: &Record) -> u64 {
     match record {

@@ -1,15 +1,18 @@
 //! Each excuse for a finding, in a run in which it applies and in one in which it must not.
 
-use checker::history::{Exhaustion, FaultPhase, FaultRecord, MachineProblem, ObservationRecord};
+use checker::history::{
+    ClientEvent, ClientEventKind, Exhaustion, FaultPhase, FaultRecord, MachineProblem,
+    ObservationRecord, UnmodelledEffect,
+};
 use checker::judge::{Options, judge};
 use checker::known::{Frequency, KnownBug, Signature};
 use checker::run::{About, Recorded, Run};
 use checker::verdict::Assumption::{IntactAccounts, IntactData};
 use checker::verdict::FindingKind as K;
 use checker::verdict::Guarantee as G;
-use checker::verdict::Verdict::{self, Inconclusive, Violated};
+use checker::verdict::Verdict::{self, Inconclusive, NotRun, Violated};
 use checker::verdict::{Assumption, Exit, Finding, Judgement, Kind};
-use testkit::cluster::Sim;
+use testkit::cluster::{ALL, End, Sim, get, put};
 
 fn sound_run() -> Recorded {
     let mut sim = Sim::new();
@@ -24,7 +27,7 @@ fn violation(kind: K, member: &str, at: u64, assumes: Option<Assumption>) -> Fin
     finding
 }
 
-fn judged(
+pub(super) fn judged(
     records: &Recorded,
     about: About,
     seen: Vec<(G, Finding)>,
@@ -48,7 +51,7 @@ fn verdict(judgement: &Judgement, guarantee: G) -> Verdict {
         .verdict
 }
 
-fn bug(kind: K, breaks: &[G]) -> KnownBug {
+pub(super) fn bug(kind: K, breaks: &[G]) -> KnownBug {
     KnownBug {
         name: "ours".into(),
         title: String::new(),
@@ -202,6 +205,39 @@ fn an_exhausted_machine_excuses_only_liveness() {
                 guarantee
             ),
             expected
+        );
+    }
+}
+
+#[test]
+fn an_unmodelled_request_excuses_only_later_findings_that_it_can_cause() {
+    use UnmodelledEffect::{Anything, Availability, Keys, Nothing, Renewals};
+    for (affects, is_earlier, linearizable) in [
+        (Keys, true, NotRun),
+        (Anything, true, NotRun),
+        (Anything, false, Violated),
+        (Nothing, true, Violated),
+        (Renewals, true, Violated),
+        (Availability, true, Violated),
+    ] {
+        let mut sim = Sim::new();
+        sim.put("m1", "k", "v");
+        let before = sim.tick();
+        sim.apply(&put("k", "unrecorded"), ALL);
+        sim.client("m1", None, get("k"), &[], End::Ok);
+        let (at, what) = (
+            if is_earlier { before } else { sim.tick() },
+            "a call".into(),
+        );
+        let event = ClientEventKind::Unmodelled { what, affects };
+        sim.observations
+            .push(ObservationRecord::Client(ClientEvent { at, event }));
+        sim.stores.get_mut("m2").unwrap().keys.clear();
+        let judgement = judged(&sim.finish(), About::default(), Vec::new(), Vec::new());
+        assert_eq!(
+            [G::Linearizable, G::Converges].map(|guarantee| verdict(&judgement, guarantee)),
+            [linearizable, Violated],
+            "{affects:?}"
         );
     }
 }

@@ -1,67 +1,30 @@
 //! Ends segments in scripted runs, and compares their verdicts with the whole run's.
 
-use checker::history::{
-    Asked, Boundary, KeyValue, ObservationRecord, Outcome, Purpose, RangeResponse, Request,
-    Response, ResponseHeader,
-};
+use checker::history::ObservationRecord;
 use checker::run::{About, Conformance, Recorded, Run};
 use checker::segments::Carryover;
 use checker::verdict::{CheckReport, Guarantee, Verdict};
-use testkit::cluster::everything;
+pub(super) use testkit::segments::boundary;
 
-/// The records of a boundary at which m1 has these keys and leases. It takes a few nanoseconds.
-pub(super) fn boundary(
-    since: u64,
-    header: ResponseHeader,
-    kvs: Vec<KeyValue>,
-    leases: &[i64],
-) -> [ObservationRecord; 3] {
-    let asked = |at, request, response| {
-        ObservationRecord::Asked(Asked {
-            id: at,
-            at,
-            until: at + 1,
-            purpose: Purpose::Boundary,
-            round: 0,
-            member: "m1".into(),
-            user: None,
-            request,
-            outcome: Outcome::Ok { response },
-        })
-    };
-    let end = Boundary {
-        since,
-        at: since + 4,
-        revision: Some(header.revision),
-        healed: true,
-    };
-    let keys = RangeResponse {
-        header: header.clone(),
-        count: kvs.len() as i64,
-        kvs,
-        more: false,
-    };
-    let leases = leases.iter().map(|id| format!("{id:x}")).collect();
-    [
-        asked(since, everything(false), Response::Range(keys)),
-        asked(
-            since + 2,
-            Request::LeaseList,
-            Response::Leases { header, leases },
-        ),
-        ObservationRecord::Boundary(end),
-    ]
-}
-
-fn pair<'a>(records: &'a Recorded, about: &About) -> Run<'a> {
+fn pair<'a>(records: &'a Recorded, about: &About, store: &Conformance) -> Run<'a> {
     let mut run = Run::of(records, about.clone());
-    run.conformance = Conformance::full();
+    run.conformance = store.clone();
     run.conformance.records_watch_protocol = true;
     run
 }
 
 /// Each segment's report, up to the first violation. The carried state passes through JSON.
 pub(super) fn reports(whole: &Recorded, about: &About, guarantee: Guarantee) -> Vec<CheckReport> {
+    reports_on(&Conformance::full(), whole, about, guarantee)
+}
+
+/// Like [`reports`], for a store with this release and these flags.
+pub(super) fn reports_on(
+    store: &Conformance,
+    whole: &Recorded,
+    about: &About,
+    guarantee: Guarantee,
+) -> Vec<CheckReport> {
     let mut whole = whole.clone();
     whole.observations.list.push(ObservationRecord::Note {
         at: 0,
@@ -76,7 +39,7 @@ pub(super) fn reports(whole: &Recorded, about: &About, guarantee: Guarantee) -> 
         earlier
             .iter()
             .for_each(|earlier| earlier.prepend_to(&mut segment));
-        let mut run = pair(&segment, about);
+        let mut run = pair(&segment, about, store);
         earlier
             .iter()
             .for_each(|earlier| run.continue_from(earlier));
@@ -114,7 +77,8 @@ pub(super) fn agree(
         .observations
         .list
         .retain(|record| !matches!(record, ObservationRecord::Boundary(_)));
-    let report = [checker::checks::one(&pair(&whole, &about), guarantee).unwrap()];
+    let report =
+        [checker::checks::one(&pair(&whole, &about, &Conformance::full()), guarantee).unwrap()];
     assert_eq!(problems(&report), expected, "whole: {report:?}");
     let reports = reports(records, &about, guarantee);
     assert_eq!(problems(&reports), expected, "{:?}", reports.last());

@@ -12,9 +12,13 @@ use checker::history::{
     Asked, ErrorOrigin, Event, EventKind, Meanwhile, ObservationRecord, Outcome, Purpose,
     RangeRequest, RangeResponse, Record, Request, Response, WatchRequest, WatchResponse,
 };
+use checker::known::{KnownBug, Signature};
+use checker::run::About;
+use checker::verdict::FindingKind;
 use checker::verdict::Guarantee::Watch;
 use checker::verdict::Verdict::{Inconclusive, NotRun, Violated};
 
+use crate::checks::consequences::{bug, judged};
 use crate::checks::expect;
 use script::{Script, created, header, message, progress, since};
 
@@ -665,5 +669,48 @@ fn keys_only_response_does_not_constrain_the_lease_of_an_event() {
             true => script.holds(),
             false => drop(script.broken(&["reliable"])),
         }
+    }
+}
+
+#[test]
+fn a_bug_that_drops_the_delete_at_a_compaction_explains_no_other_skipped_delete() {
+    let shows = Signature {
+        what: vec!["resumable".into(), "reliable".into()],
+        missing: vec![EventKind::Delete],
+        after: vec!["compacted-delete".into()],
+        ..Signature::default()
+    };
+    let bug = KnownBug {
+        shows: vec![shows],
+        ..bug(FindingKind::Resumable, &[Watch])
+    };
+    // The watch starts at one compacted delete, and ends at another.
+    for (skipped, new) in [(&[5][..], 0), (&[5, 6], 1), (&[5, 7], 1)] {
+        let mut script = Script::new();
+        for key in ["k/1", "k/2", "k/3"] {
+            script.put(key, "v");
+        }
+        for key in ["k/1", "k/2", "k/3"] {
+            script.delete(key);
+        }
+        script.put("k/4", "v");
+        script.delete("k/4");
+        script.compact(5);
+        let id = script.watch(since(5), vec![created(9)]);
+        script.compact(9);
+        let mut events = script.events(5, 9);
+        events.retain(|event| !skipped.contains(&event.kv.mod_revision));
+        script.deliver(id, vec![message(&events)]);
+        let judgement = judged(
+            &script.records(),
+            About::default(),
+            Vec::new(),
+            vec![bug.clone()],
+        );
+        assert_eq!(
+            (judgement.known.len(), judgement.new),
+            (1, new),
+            "{skipped:?}"
+        );
     }
 }

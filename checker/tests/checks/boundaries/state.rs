@@ -10,6 +10,7 @@ use checker::verdict::FindingKind as K;
 use checker::verdict::Guarantee::{
     self, Headers, Membership, Permitted, ProcessStaysUp, Quota, Serializable,
 };
+use checker::verdict::Verdict;
 use testkit::builder::get_local;
 use testkit::cluster::{ALL, DENIED, End, Sim, get, id, put, status};
 
@@ -246,6 +247,34 @@ fn members_and_unresolved_changes_are_carried() {
         None,
         None,
     );
+}
+
+#[test]
+fn lists_are_counted_as_not_judged_only_after_too_many_unresolved_changes() {
+    for (changes, is_judged) in [(1000, true), (1001, false)] {
+        let mut run = strict();
+        for id in 5000..5000 + changes {
+            let remove = Request::Cluster(ClusterRequest::Remove { id });
+            run.sim
+                .ask(Purpose::Nemesis, 0, "m1", None, remove, End::Timeout);
+        }
+        run.seal(false);
+        run.seal(false);
+        accept(&mut run.sim, LIST, Some(999));
+        let total = run.seal(false);
+        let report = super::check(&total, Membership);
+        assert_eq!(
+            report.verdict == Verdict::Violated,
+            is_judged,
+            "{report:#?}"
+        );
+        let skipped = report.coverage.not_judged.iter();
+        let skipped = Vec::from_iter(skipped.map(|cases| (cases.what.as_str(), cases.count)));
+        assert_eq!(
+            skipped,
+            Vec::from_iter((!is_judged).then_some(("member list", 1)))
+        );
+    }
 }
 
 fn set_alarm(sim: &mut Sim, member: u64, raises: bool) {

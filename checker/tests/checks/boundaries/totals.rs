@@ -5,10 +5,11 @@ use checker::history::{FaultPhase, Purpose};
 use checker::known::{Frequency, KnownBug, Signature};
 use checker::run::Conformance;
 use checker::verdict::Guarantee::{
-    self, AuthConsistent, Converges, Durable, Live, Permitted, ProcessStaysUp, Serializable, Watch,
+    self, AuthConsistent, Converges, Durable, Headers, Live, Permitted, ProcessStaysUp,
+    Serializable, Watch,
 };
 use checker::verdict::{Exit, Finding, FindingKind, Judgement, Kind, Verdict};
-use testkit::cluster::{End, everything, get};
+use testkit::cluster::{ALL, End, everything, get, put};
 
 use super::{LongRun, check};
 
@@ -140,7 +141,8 @@ fn a_run_that_cannot_go_on_is_inconclusive() {
 fn a_harmless_known_bug_stays_listed_and_hides_nothing() {
     for has_new in [false, true] {
         let mut run = long_run();
-        run.options.bugs = vec![bug(Watch, &[])];
+        run.options.bugs = vec![bug(Watch, &["defragment"])];
+        run.step("defragment", "m2", FaultPhase::End);
         for _ in 0..2 {
             expect(
                 &violate(&mut run, Watch, FindingKind::Content, true),
@@ -156,6 +158,27 @@ fn a_harmless_known_bug_stays_listed_and_hides_nothing() {
         expect(&total, if has_new { Exit::Violated } else { Exit::Known });
         assert_eq!((run.has_ended, total.known[0].answers), (has_new, 2));
         assert_eq!(check(&total, Watch).findings[0].issue.is_none(), has_new);
+    }
+}
+
+#[test]
+fn an_untracked_write_excuses_only_if_it_took_effect_and_only_findings_about_keys() {
+    for (takes_effect, guarantee, expected) in [
+        (true, Watch, Verdict::Inconclusive),
+        (false, Watch, Verdict::Violated),
+        (true, Headers, Verdict::Violated),
+    ] {
+        let mut run = long_run();
+        for value in 0..600 {
+            run.sim
+                .client("m1", None, put("k", &value.to_string()), &[], End::Timeout);
+        }
+        run.pass_time();
+        if takes_effect {
+            run.sim.apply(&put("k", "0"), ALL);
+        }
+        let total = violate(&mut run, guarantee, FindingKind::Content, false);
+        assert_eq!(check(&total, guarantee).verdict, expected, "{guarantee}");
     }
 }
 

@@ -1,12 +1,12 @@
 //! Leases that live across the segments of a long run.
 
-use checker::history::{Request, Response};
-use checker::run::About;
+use checker::history::{ClusterRequest, Request, Response};
+use checker::run::{About, Conformance};
 use checker::verdict::Guarantee::Lease;
-use testkit::cluster::{ALL, End, NO_LEASE, Sim, get, put_lease};
+use testkit::cluster::{ALL, End, NO_LEASE, Sim, get, put, put_lease};
 
 use super::{GRANT, RENEW, REVOKE, SECOND, asked, left, respond};
-use crate::checks::segmented::{agree, boundary, counted, problems, reports};
+use crate::checks::segmented::{agree, boundary, counted, problems, reports, reports_on};
 
 /// Serves for some seconds, in segments of two seconds at whose end these leases exist.
 fn serve(sim: &mut Sim, seconds: u64, leases: &[i64]) {
@@ -138,5 +138,68 @@ fn a_key_with_its_own_ttl_must_expire_in_a_later_segment() {
         serve(&mut sim, seconds, &[7]);
         sim.client("m1", None, get("a"), ALL, End::Ok);
         assert_eq!(problems(&reports(&sim.records(), &about, Lease)), expected);
+    }
+}
+
+#[test]
+fn a_checkpoint_of_an_earlier_segment_binds_a_new_leader_unless_a_request_timed_out() {
+    let mut store = Conformance::full();
+    store.release = "3.6.17".into();
+    store.flags = vec!["--experimental-enable-lease-checkpoint".into()];
+    // The checkpoint is due after 300 s, and is certain several segments later.
+    for (event, ttl, expected) in [
+        (None, 999, &["lease-response"][..]),
+        (None, 690, &[]),
+        (Some((320, RENEW, &[][..])), 999, &[]),
+        (Some((300, put("k", "slow"), ALL)), 999, &[]),
+    ] {
+        let mut sim = asked(&[(Request::LeaseGrant { id: 7, ttl: 1000 }, End::Ok)]);
+        let seconds = event.as_ref().map_or(300, |(at, ..)| *at);
+        serve(&mut sim, seconds, &[7]);
+        if let Some((_, request, applied_on)) = event {
+            sim.client("m2", None, request, applied_on, End::Timeout);
+        }
+        serve(&mut sim, 324 - seconds, &[7]);
+        sim.term += 1;
+        serve(&mut sim, 1, &[7]);
+        let (header, keys) = (sim.header("m2"), Vec::new());
+        let response = Response::LeaseTimeToLive {
+            header,
+            id: 7,
+            ttl,
+            granted_ttl: 1000,
+            keys,
+        };
+        respond(
+            &mut sim,
+            Request::LeaseTimeToLive {
+                id: 7,
+                omit_keys: false,
+            },
+            response,
+        );
+        let reports = reports_on(&store, &sim.records(), &About::default(), Lease);
+        assert_eq!(problems(&reports), expected, "{:?}", reports.last());
+    }
+}
+
+#[test]
+fn membership_changes_of_earlier_segments_reset_the_ttl_only_if_two_can_still_arrive() {
+    let wrong = &["lease-response"][..];
+    for (changes, seconds_before_grant, expected) in
+        [(2, 2, &[][..]), (1, 2, wrong), (2, 14, wrong)]
+    {
+        let mut sim = Sim::new();
+        for _ in 0..changes {
+            serve(&mut sim, 2, &[]);
+            let remove = Request::Cluster(ClusterRequest::Remove { id: 9 });
+            sim.client("m1", None, remove, &[], End::Timeout);
+        }
+        serve(&mut sim, seconds_before_grant, &[]);
+        sim.client("m1", None, GRANT, ALL, End::Ok);
+        serve(&mut sim, 5, &[7]);
+        left(&mut sim, 60, &[]);
+        serve(&mut sim, 1, &[7]);
+        agree(&sim.records(), Lease, expected);
     }
 }

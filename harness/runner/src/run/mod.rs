@@ -12,6 +12,7 @@ pub mod run_dir;
 /// The files of a long run's sealed segments.
 pub mod segments {
     pub use crate::judging::sealed::{SEGMENTS_DIR, START, SUMMARIES, kept, run_of, summaries};
+    pub use crate::sealer::check_sealed;
 }
 
 use std::collections::BTreeMap;

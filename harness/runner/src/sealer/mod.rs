@@ -19,6 +19,7 @@ use self::policy::OpenSegment;
 pub(crate) use self::policy::{Moment, Policy};
 pub(crate) use self::progress::LongRun;
 use self::worker::Worker;
+pub use self::worker::check_sealed;
 use crate::judging::sealed as files;
 use crate::system::output::write_own;
 use crate::workload::admin::Admin;

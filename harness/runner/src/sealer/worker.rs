@@ -62,6 +62,13 @@ impl Worker {
     }
 }
 
+/// Checks a sealed segment as a run does, and returns whether the run goes on.
+#[doc(hidden)]
+pub fn check_sealed(run: &Path, number: u32) -> anyhow::Result<bool> {
+    let status = check(run, number, u64::MAX, &mut None, &LongRun::default())?;
+    Ok(matches!(status, Status::Passed(_)))
+}
+
 /// `first_unclean` is the first segment that was inconclusive or had a known bug. Its records explain the run's verdict.
 fn check(
     run: &Path,
