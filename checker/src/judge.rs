@@ -10,7 +10,7 @@ pub use crate::known::{
     Signature as Mark, fingerprint,
 };
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
@@ -118,11 +118,16 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     }
     known::note_roles(run, &mut checks);
     let mut attribution = known::attribute(run, &mut checks, &options.bugs);
-    let bugs = (&options.bugs[..], attribution.new == 0);
-    let set_aside = consequences::set_aside(run, &mut checks, bugs, details.needs_dropped_write);
-    if !set_aside.is_empty() {
-        attribution = known::attribute(run, &mut checks, &options.bugs);
-        attribution.expect_inconclusive(&options.bugs, set_aside);
+    // The scenario's bugs may explain all that is left once the findings that they cannot cause are set aside.
+    let mut set_aside = BTreeSet::new();
+    for is_first in [true, false] {
+        let bugs = (&options.bugs[..], is_first || attribution.new == 0);
+        let more = consequences::set_aside(run, &mut checks, bugs, details.needs_dropped_write);
+        if !more.is_empty() {
+            set_aside.extend(more);
+            attribution = known::attribute(run, &mut checks, &options.bugs);
+            attribution.expect_inconclusive(&options.bugs, set_aside.clone());
+        }
     }
     checks
         .iter_mut()

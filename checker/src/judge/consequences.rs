@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::planned::damaged;
 use crate::history::words::and;
-use crate::known::KnownBug;
+use crate::known::{Frequency, KnownBug};
 use crate::linearizable::{DROPPED_WRITE, has_stray_event};
 use crate::run::Run;
 use crate::verdict::{Assumption, CheckReport, Finding, Guarantee, Verdict};
@@ -102,11 +102,11 @@ fn of_violation(
 }
 
 /// Sets aside the violations that rest on a false assumption, and returns their guarantees. The findings must have been
-/// attributed to `bugs`; `are_all_known` says whether none is new.
+/// attributed to `bugs`; `trusts_scenario` keeps those that the scenario's bugs can cause.
 pub(super) fn set_aside(
     run: &Run<'_>,
     checks: &mut [CheckReport],
-    (bugs, are_all_known): (&[KnownBug], bool),
+    (bugs, trusts_scenario): (&[KnownBug], bool),
     needs_dropped_write: bool,
 ) -> BTreeSet<Guarantee> {
     let mut affected = BTreeSet::new();
@@ -122,8 +122,9 @@ pub(super) fn set_aside(
     };
     let mut disproofs = of_records(run, needs_dropped_write);
     let undermined_by = |disproofs: &[Disproof], guarantee, finding: &Finding| {
-        let is_expected =
-            bug_of(finding).map_or(are_all_known, |bug| bug.breaks.contains(&guarantee));
+        let breaks = |bug: &KnownBug| bug.breaks.contains(&guarantee);
+        let mut here = bugs.iter().filter(|bug| bug.here != Frequency::Unknown);
+        let is_expected = bug_of(finding).map_or(trusts_scenario && here.any(breaks), breaks);
         let index = disproofs
             .iter()
             .position(|disproof| disproof.undermines(run, guarantee, finding));

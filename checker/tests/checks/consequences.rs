@@ -182,6 +182,27 @@ fn flipped_bits_excuse_only_later_findings_and_the_crashes_of_their_readers() {
             "{guarantee} on {member} at {at}"
         );
     }
+    // A finding that the scenario's bug cannot cause does not hide those that it does.
+    for (marks, expected) in [("lost", Violated), ("hash", Inconclusive)] {
+        let about = About {
+            steps: 1,
+            flips: vec![0],
+            ..About::default()
+        };
+        let seen = [G::Durable, G::Headers].map(|of| (of, violation(K::Lost, "m2", 200, None)));
+        let ours = KnownBug {
+            shows: Vec::new(),
+            here: Frequency::Always,
+            marks: vec![marks.into()],
+            ..bug(K::Lost, &[G::Durable])
+        };
+        let judgement = judged(&records, about, seen.into(), vec![ours]);
+        assert_eq!(verdict(&judgement, G::Durable), expected, "{marks}");
+        assert_eq!(
+            (verdict(&judgement, G::Headers), judgement.new),
+            (Inconclusive, 0)
+        );
+    }
 }
 
 #[test]
