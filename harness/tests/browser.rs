@@ -69,6 +69,13 @@ const BROKEN_WORDS: &str = r"(() => {
     }).map(word => word[0]));
 })()";
 
+/// Lists the labels of plots that overlap another label.
+const OVERLAPPING_LABELS: &str = r"[...document.querySelectorAll('svg.plot')].flatMap(plot => {
+  const labels = [...plot.querySelectorAll('text')].map(text => [text.textContent, text.getBoundingClientRect()]);
+  const overlap = (a, b) => a !== b && a.left < b.right && b.left < a.right && Math.abs(a.top - b.top) < 8;
+  return labels.filter(([, a]) => labels.some(([, b]) => overlap(a, b))).map(([text]) => text);
+})";
+
 /// Checks a page at desktop and phone widths, in dark mode and in print.
 fn look(browser: &mut Browser, page: &Path) {
     let name = page.file_stem().expect("a name").display().to_string();
@@ -86,7 +93,9 @@ fn look(browser: &mut Browser, page: &Path) {
             json!([]),
             "{name} is wider than {width} pixels"
         );
-        assert_eq!(browser.run(BROKEN_WORDS), json!([]), "{name}, {width}");
+        for defects in [BROKEN_WORDS, OVERLAPPING_LABELS] {
+            assert_eq!(browser.run(defects), json!([]), "{name}, {width}");
+        }
     }
     browser.size(1_400, 900);
     browser.dark(true);

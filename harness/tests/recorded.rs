@@ -233,6 +233,9 @@ fn write(dir: &Path, name: &str, text: &str) {
 fn row(tables: &mut Tables, name: &str, dir: &Path) {
     match harness::judging::judge(dir) {
         Ok((judgement, story)) => {
+            if story.verdict == Verdict::Violated {
+                assert_eq!(ground_truth::contradictions(dir, &story), [""; 0], "{name}");
+            }
             judged(&mut tables.verdicts, name, &judgement);
             reported(&mut tables.stories, name, &story);
         }

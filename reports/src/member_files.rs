@@ -88,6 +88,8 @@ pub enum LogEvent {
     Alarm,
     /// The member loaded its state from disk after a restart.
     Recovery,
+    /// The member deleted an old WAL file.
+    WalPurged,
 }
 
 impl LogEvent {
@@ -101,6 +103,7 @@ impl LogEvent {
             Self::Election => "election",
             Self::Alarm => "alarm",
             Self::Recovery => "recovery",
+            Self::WalPurged => "WAL file purged",
         }
     }
 }

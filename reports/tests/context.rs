@@ -1,9 +1,12 @@
 //! The first screen: what was different about the faulty member.
 
+use checker::history::{
+    FaultPhase, FaultRecord, ObservationRecord, Outcome, ProcessEventKind, Response,
+};
 use checker::run::{About, Run};
 use reports::{LogEntry, LogEvent, LogLevel, MemberFiles, Relevance, Report, Story};
 
-use crate::synthetic::{self, BACK, MS, Made};
+use crate::synthetic::{self, BACK, KILL, MS, Made};
 
 fn entry(member: &str, ms_before_restart: u64, level: LogLevel, message: &str) -> LogEntry {
     LogEntry {
@@ -87,6 +90,98 @@ fn an_alarm_is_shown_with_the_reason_that_another_member_logged() {
         Vec::from_iter(severe.map(|event| event.logged_by)),
         ["m1 and m2", "only m3"]
     );
+}
+
+/// The terminal's summary of a run with these logs, on one line.
+fn terminal(made: &Made, logs: Vec<LogEntry>) -> String {
+    let (story, _) = report(made, logs);
+    let text = reports::terminal_text(&story, "", "").text(false);
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
+#[test]
+fn a_restart_has_the_consistent_index_that_the_same_process_logged() {
+    let restored = |member, at, index| LogEntry {
+        at,
+        fields: format!("index={index}"),
+        ..entry(member, 0, LogLevel::Info, "restore consistentIndex")
+    };
+    let made = synthetic::defrag_crash();
+    let mut logs = vec![restored("m2", MS, 0), restored("m1", BACK, 7)];
+    assert!(!terminal(&made, logs.clone()).contains("with consistent index"));
+    logs.push(restored("m2", BACK + MS, 498));
+    let text = terminal(&made, logs);
+    assert!(
+        text.contains("m2 was started again, with consistent index 498"),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_alarm_is_shown_if_only_some_members_report_it() {
+    let with_alarm_on = |members: &[&str]| {
+        let mut made = synthetic::defrag_crash();
+        for record in &mut made.recorded.observations.list {
+            if let ObservationRecord::Asked(asked) = record
+                && members.contains(&asked.member.as_str())
+                && let Outcome::Ok {
+                    response: Response::Status(status),
+                } = &mut asked.outcome
+            {
+                status.errors = vec!["memberID:5 alarm:NOSPACE ".into()];
+            }
+        }
+        terminal(&made, Vec::new())
+    };
+    let text = with_alarm_on(&["m2"]);
+    assert!(
+        text.contains("m2 reported the alarm NOSPACE in Status, unlike m1 and m3"),
+        "{text}"
+    );
+    assert!(!with_alarm_on(&["m1", "m2", "m3"]).contains("NOSPACE"));
+}
+
+#[test]
+fn a_purged_wal_file_is_named_if_its_member_crashed() {
+    let purged = LogEntry {
+        event: Some(LogEvent::WalPurged),
+        fields: "path=/runs/m2/data/member/wal/0-0.wal".into(),
+        ..entry("m2", 2_000, LogLevel::Info, "purged")
+    };
+    let mut made = synthetic::defrag_crash();
+    assert!(!terminal(&made, vec![purged.clone()]).contains("purged"));
+    for record in &mut made.recorded.observations.list {
+        if let ObservationRecord::Process(event) = record
+            && event.event != ProcessEventKind::Started
+        {
+            (event.event, event.planned) = (ProcessEventKind::Exited { code: 1 }, false);
+        }
+    }
+    let text = terminal(&made, vec![purged]);
+    assert!(
+        text.contains("\"purged\" path=…/member/wal/0-0.wal"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_held_system_call_is_shown_with_its_file() {
+    let mut made = synthetic::defrag_crash();
+    let arm = serde_json::json!({
+        "do": "arm", "fault": "f", "target": {"member": "m2"}, "hit": 1, "times": 1, "optional": false,
+        "at": {"in": "syscall", "call": ["write"], "edge": "entry"}, "act": {"do": "hold", "for_ms": 9},
+    });
+    made.plan.steps[0].action = serde_json::from_value(arm).unwrap();
+    made.recorded.faults.list.push(FaultRecord::Fault {
+        step: 0,
+        at: KILL - MS,
+        action: "hit".into(),
+        targets: vec!["m2".into()],
+        phase: FaultPhase::End,
+        detail: "f: hit 1, thread 7, /runs/m2/data/member/wal/0-0.wal".into(),
+    });
+    let text = terminal(&made, Vec::new());
+    assert!(text.contains("m2 held in write on 0-0.wal"), "{text}");
 }
 
 #[test]

@@ -404,14 +404,7 @@ fn logged(line: &LogLine) -> Finding {
 
 /// Quotes a fatal message. The limit is generous, since an assertion's values come last.
 pub(super) fn quote_message(message: &str) -> String {
-    const CHARS_MAX: usize = 1_000;
-    let head = String::from_iter(message.chars().take(CHARS_MAX));
-    let more = if head.len() < message.len() {
-        "…"
-    } else {
-        ""
-    };
-    format!("{head:?}{more}")
+    crate::history::words::quote_start(message, 1_000)
 }
 
 /// The message of a log line. For a JSON line, only the `msg`, `error` and `panic` fields.

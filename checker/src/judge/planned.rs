@@ -123,7 +123,11 @@ impl PlanProgress {
 
     fn failure_finding(&self) -> Option<Finding> {
         let mut lines = self.failures.iter().flat_map(|why| why.lines());
-        let first = lines.next()?;
+        // A colon introduces the further lines, which a title lacks.
+        let first = lines
+            .next()?
+            .trim_end_matches(':')
+            .trim_end_matches("; its last log lines");
         let title = match self.failed_steps {
             1 => format!("a step of the plan failed: {first}"),
             more => format!("{more} steps of the plan failed, first {first}"),

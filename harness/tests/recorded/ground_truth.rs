@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use checker::history::FaultRecord;
+use checker::history::words::moment;
+use checker::history::{FaultRecord, Phase, ProcessEventKind};
 use checker::run::{About, Recorded, Run};
 use checker::verdict::{Finding, FindingKind, Guarantee};
+use reports::Story;
 use store::bugs::Bug;
 
 use self::Cause::{Fault, Traffic};
@@ -116,25 +118,58 @@ impl<'a> Truth<'a> {
     }
 }
 
-/// The kills for which the summary gives a time that its list of events does not have.
-fn contradicting_times(story: &reports::Story) -> Vec<String> {
-    let events = Vec::from_iter(story.context.iter().flat_map(|context| &context.events));
-    let contradicts = |member: &&String| {
-        let claim = format!("{member} was killed at ");
-        let kills = events
-            .iter()
-            .filter(|event| event.text == "was killed" && event.members.contains(member));
-        let claims = Vec::from_iter(
-            kills.map(|kill| format!("{claim}{}", checker::history::words::moment(kill.at))),
-        );
-        story.about.starts_with(&claim)
-            && !claims.is_empty()
-            && !claims.iter().any(|claim| story.about.starts_with(claim))
+/// The statements about a process's exit or start, in the summary and in its list of events, for which the run has no
+/// such event at that time.
+fn unrecorded_process_events(run: &Run<'_>, story: &Story) -> Vec<String> {
+    let is_recorded = |member: &str, is_start: bool, text: &str| {
+        run.processes().any(|event| {
+            event.member == member
+                && (event.event == ProcessEventKind::Started) == is_start
+                && text.starts_with(&moment(event.at))
+        })
     };
-    let members = story.odd.iter().filter(contradicts);
-    members
-        .map(|member| format!("{member}'s kill has two times: {}", story.about))
-        .collect()
+    let is_member = |word: &str| run.processes().any(|event| event.member == word);
+    let mut wrong = Vec::new();
+    for sentence in story.about.split(". ") {
+        for (claim, is_start) in [
+            (" was killed at ", false),
+            (" exited unexpectedly at ", false),
+            (" was started again at ", true),
+        ] {
+            if let Some((before, time)) = sentence.split_once(claim)
+                && let Some(member) = before.rsplit(' ').find(|word| is_member(word))
+                && !is_recorded(member, is_start, time)
+            {
+                wrong.push(sentence.to_owned());
+            }
+        }
+    }
+    for event in story.context.iter().flat_map(|context| &context.events) {
+        let begins = |texts: &[&str]| texts.iter().any(|text| event.text.starts_with(text));
+        let is_start = begins(&["was started again"]);
+        if (is_start || begins(&["was killed", "killed ", "exited "]))
+            && !is_recorded(&event.members[0], is_start, &moment(event.at))
+        {
+            wrong.push(format!("{event:?}"));
+        }
+    }
+    wrong
+}
+
+/// The headline, if it says that a member failed for 30 s although the harness stopped sending requests earlier.
+fn unobserved_wait(run: &Run<'_>, story: &Story) -> Option<String> {
+    let deadline = run.phase_at(Phase::Liveness)? + 28_000_000_000;
+    let is_observed = run.asked().any(|asked| asked.until >= deadline);
+    (story.sentence.contains(" 30 s after ") && !is_observed).then(|| story.sentence.clone())
+}
+
+/// The statements that any run's own records contradict, whatever its cause.
+pub(super) fn contradictions(dir: &Path, story: &Story) -> Vec<String> {
+    let recorded = Recorded::read(dir).expect("a run");
+    let run = Run::of(&recorded, About::default());
+    let mut wrong = unrecorded_process_events(&run, story);
+    wrong.extend(unobserved_wait(&run, story));
+    wrong
 }
 
 /// The findings and the headline of a run that contradict its cause.
@@ -146,7 +181,6 @@ fn false_statements(dir: &Path, cause: Cause) -> Vec<String> {
     if !truth.admits(&story.odd, story.since) {
         wrong.push(format!("{} (since {:?})", story.sentence, story.since));
     }
-    wrong.extend(contradicting_times(&story));
     for check in &judgement.checks {
         for finding in check
             .findings

@@ -14,8 +14,8 @@ use crate::clock;
 const HEIGHT: f64 = 150.0;
 const MARGIN: f64 = 22.0;
 
-/// The minimum distance between the labels of two fault bands, in percent of the plot's width.
-const LABEL_SPACING: f64 = 22.0;
+/// The room for the label of a fault band, in percent of the plot's width, on a desktop and on a phone.
+const LABEL_WIDTHS: [(&str, f64); 2] = [("on-desktop", 25.0), ("on-phone", 42.0)];
 
 /// A shaded band that marks a fault in a plot. Positions are in percent of the plot's width.
 pub(super) struct Band {
@@ -48,15 +48,6 @@ pub(super) fn plot(
     bands: &[Band],
 ) -> Markup {
     let percent = |position: f64| format!("{position:.2}%");
-    let mut next_label = 0.0;
-    let labelled = bands.iter().filter(|band| {
-        let fits = (next_label..=100.0 - LABEL_SPACING / 2.0).contains(&band.from);
-        if fits {
-            next_label = band.from + LABEL_SPACING;
-        }
-        fits
-    });
-    let labelled: Vec<_> = labelled.collect();
     let buckets = lines.first().map_or(1, |line| line.values.len());
     let view_box = format!("0 0 {} {}", buckets, HEIGHT + 2.0 * MARGIN);
     html! {
@@ -73,7 +64,11 @@ pub(super) fn plot(
                         title { (band.label) }
                     }
                 }
-                @for band in labelled { text x=(percent(band.from)) y=(MARGIN - 6.0) { (shorten(&band.label)) } }
+                @for (class, width) in LABEL_WIDTHS {
+                    @for (position, label) in place_labels(bands, width) {
+                        text class=(class) x=(percent(position)) y=(MARGIN - 6.0) { (label) }
+                    }
+                }
                 @for tick in &axis.ticks {
                     @let y = axis.y(*tick);
                     line.grid x1="0" x2="100%" y1=(y) y2=(y) {}
@@ -91,12 +86,23 @@ pub(super) fn plot(
     }
 }
 
-fn shorten(label: &str) -> String {
+/// Selects the labels that overlap neither each other nor the plot's edge, if the longest possible label has this width.
+fn place_labels(bands: &[Band], width: f64) -> Vec<(f64, String)> {
     const CHARS_MAX: usize = 16;
-    match label.char_indices().nth(CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &label[..end]),
-        None => label.to_owned(),
+    let mut labels = Vec::new();
+    let mut free_from = 0.0;
+    for band in bands {
+        let label = match band.label.char_indices().nth(CHARS_MAX) {
+            Some((end, _)) => format!("{}…", &band.label[..end]),
+            None => band.label.clone(),
+        };
+        let end = band.from + width * (label.chars().count() + 2) as f64 / (CHARS_MAX + 2) as f64;
+        if band.from >= free_from && end <= 102.0 {
+            labels.push((band.from, label));
+            free_from = end;
+        }
     }
+    labels
 }
 
 /// The SVG path of a series. It has gaps for buckets without a value, and a dot for a bucket between two gaps.

@@ -35,7 +35,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 } @else if !story.about.is_empty() { p.lede { (describe(story, &story.about)) } }
                 @if let Some(raft) = &story.raft {
                     p.lede { (describe(story, &raft.quorum)) }
-                    div.scroll {
+                    div.scroll.raft {
                         table {
                             tr { @for heading in RaftStates::HEADINGS { th { (heading) } } }
                             @for row in raft.rows() { tr { @for cell in row { td { (clip(&cell)) } } } }

@@ -12,7 +12,8 @@ use scenarios::bugs;
 use scenarios::plan::about;
 
 use super::Bug;
-use super::proof::{SHORT, user_of};
+use super::proof::user_of;
+use super::requests::SHORT;
 use super::sentence::{changed, leading, others};
 use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
@@ -43,7 +44,10 @@ pub(super) fn of(
         Guarantee::AuthConsistent => {
             sentences.extend(member.and_then(|member| describe_denials(recorded, member, finding)))
         }
-        Guarantee::ProcessStaysUp => sentences.extend(fatal_message(finding)),
+        Guarantee::ProcessStaysUp => {
+            sentences.extend(fatal_message(finding));
+            sentences.extend(describe_other_exits(recorded, check, finding));
+        }
         _ => {}
     }
     if let (Some(member), Some(since)) = (member, since)
@@ -234,6 +238,28 @@ fn describe_denials(recorded: &Recorded<'_>, member: &str, finding: &Finding) ->
 /// Quotes the message of a crash, which other log lines can follow.
 fn fatal_message(finding: &Finding) -> Option<String> {
     (!finding.says.is_empty()).then(|| format!("It logged: \"{}\".", clip(&finding.says)))
+}
+
+/// Names the first unplanned exit of each member that the headline is not about.
+fn describe_other_exits(
+    recorded: &Recorded<'_>,
+    check: &CheckReport,
+    leading: &Finding,
+) -> Option<String> {
+    let is_violation = |exit: &&ProcessEvent| {
+        check.findings.iter().any(|finding| {
+            finding.kind.is_some()
+                && finding.at == Some(exit.at)
+                && finding.members.contains(&exit.member)
+        })
+    };
+    let mut named = BTreeSet::from_iter(&leading.members);
+    let exits = recorded.unplanned_ends().filter(is_violation);
+    let others = exits.filter(|exit| named.insert(&exit.member)).map(|exit| {
+        let (member, at) = (&exit.member, clock::moment(exit.at));
+        format!("{member} exited unexpectedly at {at}.")
+    });
+    others.reduce(|text, next| format!("{text} {next}"))
 }
 
 /// Describes the writes that the faulty members lost. The others may lack a write that only a diverged member made.

@@ -17,6 +17,7 @@ mod about;
 mod context;
 mod proof;
 mod raft;
+mod requests;
 mod sentence;
 
 use std::collections::BTreeMap;

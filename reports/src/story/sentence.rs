@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use checker::history::words::{and, printable, verb};
-use checker::history::{self, AuthRequest, EventKind, ProcessEventKind, Purpose};
+use checker::history::{self, AuthRequest, EventKind, Phase, ProcessEventKind, Purpose};
 use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 
@@ -157,32 +157,41 @@ fn ended(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
 
 /// Describes the members that did not recover after all faults were healed.
 fn not_recovered(recorded: &Recorded<'_>, check: &CheckReport) -> Option<String> {
+    /// The harness makes its last attempt up to 2 s before its deadline of 30 s.
+    const WAITED_NS: u64 = 28_000_000_000;
     let of = |kinds: &[FindingKind]| {
-        let is_it = |finding: &&Finding| is_any_of(finding, kinds);
-        let findings = check.findings.iter().filter(is_it);
-        BTreeSet::from_iter(findings.flat_map(|finding| &finding.members))
+        Vec::from_iter(
+            check
+                .findings
+                .iter()
+                .filter(|finding| is_any_of(finding, kinds)),
+        )
     };
-    let (silent, late) = (
-        of(&[FindingKind::Unserved]),
-        of(&[FindingKind::Late, FindingKind::Behind]),
-    );
-    let (names, one, many) = if silent.is_empty() {
+    let silent = of(&[FindingKind::Unserved]);
+    let (findings, one, many) = if silent.is_empty() {
+        let late = of(&[FindingKind::Late, FindingKind::Behind]);
         (late, "has not caught up", "have not caught up")
     } else {
         (silent, "is still unavailable", "are still unavailable")
     };
+    let names = BTreeSet::from_iter(findings.iter().flat_map(|finding| &finding.members));
     let healed = if recorded.run.about.undisturbed {
         "traffic"
     } else {
         "every fault was healed"
     };
-    let did = verb(names.len(), one, many);
-    // The harness does not wait for a member or a quorum that has exited.
-    let wait = if recorded.unplanned_ends().next().is_some() {
-        ""
-    } else {
-        " 30 s"
+    let began = recorded.run.phase_at(Phase::Liveness)?;
+    let was_tried_late = |name: &&String| {
+        findings.iter().any(|finding| {
+            finding.members.contains(name) && finding.at >= Some(began.saturating_add(WAITED_NS))
+        })
     };
+    let wait = if names.iter().all(was_tried_late) {
+        " 30 s"
+    } else {
+        ""
+    };
+    let did = verb(names.len(), one, many);
     (!names.is_empty()).then(|| format!("{} {did}{wait} after {healed}.", and(names)))
 }
 
@@ -193,7 +202,7 @@ fn auth(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
     let user = user_of(asked)?;
     let whose = printable(user);
     let others = others(recorded, &finding.odd);
-    let refusal = super::proof::refusal(&asked.outcome);
+    let refusal = super::requests::refusal(&asked.outcome);
     Some(match asked.purpose {
         _ if refusal.contains("invalid auth token") => {
             format!("{member} rejects the tokens that it issues to {whose}.")

@@ -131,11 +131,23 @@ pub fn count(number: usize, noun: &str) -> String {
 }
 
 pub fn quote(text: &str) -> String {
-    if text.chars().count() <= QUOTE_CHARS_MAX {
-        return format!("{text:?}");
+    quote_start(text, QUOTE_CHARS_MAX)
+}
+
+/// Quotes at most `chars_max` characters of a text, and states the size of a longer one.
+pub fn quote_start(text: &str, chars_max: usize) -> String {
+    match text.char_indices().nth(chars_max) {
+        Some((end, _)) => format!("{:?}… ({} bytes)", &text[..end], text.len()),
+        None => format!("{text:?}"),
     }
-    let head: String = text.chars().take(QUOTE_CHARS_MAX).collect();
-    format!("{head:?}… ({} bytes)", text.len())
+}
+
+/// Describes a member's compact revision, which etcd reports as -1 before the first compaction.
+pub fn compaction(revision: i64) -> String {
+    match revision {
+        ..=0 => "not compacted".into(),
+        _ => format!("compacted up to revision {revision}"),
+    }
 }
 
 /// A key range as people write it: `k`, `k/*`, `[a, b)`, `[a, ∞)`.

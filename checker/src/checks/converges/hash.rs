@@ -8,7 +8,7 @@ use api::errors::is_future_revision;
 use super::{DivergedGroup, diverged_groups};
 use crate::checks::at_rest::{FinalRead, FinalReads, StatusRounds, UNREAD_AT_BOUNDARY};
 use crate::checks::findings::Findings;
-use crate::history::words::{and, timestamp, verb};
+use crate::history::words::{and, compaction, timestamp, verb};
 use crate::history::{Asked, MaintenanceRequest, Outcome, Purpose, Request, Response};
 use crate::run::{OptionalRule, Roster, Run, error_text};
 
@@ -117,10 +117,15 @@ fn compacted(quiet: &StatusRounds<'_>, last: &BTreeMap<&str, Hash<'_>>, findings
             let (revision, right) = (*groups.state, *groups.usual);
             let (names, rest) = (members(groups.group), members(groups.others));
             let title = format!(
-                "{} {} compacted up to revision {revision} and {} up to {right}, all at applied index {applied}",
+                "{} {} {} and {} {}, all at applied index {applied}",
                 and(&names),
                 verb(names.len(), "is", "are"),
+                compaction(revision),
                 and(&rest),
+                match (revision > 0, right > 0) {
+                    (true, true) => format!("up to {right}"),
+                    _ => format!("{} {}", verb(rest.len(), "is", "are"), compaction(right)),
+                },
             );
             let rule = format!(
                 "All are at applied index {applied}, and a compaction is a Raft entry: either all of them have applied it or none has."
@@ -187,7 +192,8 @@ fn report_difference(
         right.hash,
     );
     let rule = format!(
-        "The hash covers every key with all its revisions up to {revision}, above the compacted revision {compact}, which is the same on all of them: equal stores have equal hashes."
+        "The hash covers every key with all its revisions up to {revision}, and each of these members is {}: equal stores have equal hashes.",
+        compaction(compact)
     );
     let diverged = Finding::new(title, Vec::new()).by_rule(rule);
     let mut diverged =

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use api::errors::is_compacted;
+use checker::history::words::count;
 use checker::history::{
     Access, AuthRequest, Bytes, ErrorOrigin, MaintenanceRequest, Outcome, Purpose, PutRequest,
     Request, Response, TxnOp, TxnRequest,
@@ -119,7 +120,9 @@ impl Nemesis {
             Response::Alarms { alarms, .. } if raise && alarms.is_empty() => {
                 bail!("the store acknowledged the request, but raised no alarm")
             }
-            Response::Alarms { alarms, .. } => format!("responded with {} alarms", alarms.len()),
+            Response::Alarms { alarms, .. } => {
+                format!("responded with {}", count(alarms.len(), "alarm"))
+            }
             other => bail!("unexpected response to an alarm request: {other:?}"),
         })
     }

@@ -103,9 +103,15 @@ impl<'a> Group<'a> {
             LogEvent::Election => Vec::from_iter(candidates().min_by_key(order)),
             _ => Vec::from_iter(focus.members.iter().filter_map(last_of)),
         };
+        let has_crashed = |entry: &LogEntry| {
+            recorded
+                .unplanned_ends()
+                .any(|exit| exit.member == entry.member)
+        };
         let relevance = |entry: &LogEntry| match event {
             LogEvent::Alarm => Relevance::Severe,
             LogEvent::SnapshotInstalled | LogEvent::Defragmentation => Relevance::Distinctive,
+            LogEvent::WalPurged if has_crashed(entry) => Relevance::Distinctive,
             _ if is_during_setup(recorded, entry) => Relevance::Routine,
             LogEvent::Compaction if self.is_distinctive(recorded, focus) => Relevance::Distinctive,
             _ => Relevance::Ordinary,

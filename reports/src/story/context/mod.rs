@@ -113,7 +113,11 @@ impl ContextEvent {
         let (members, text) = (self.members.join(", "), &self.text);
         let caller = self.caller.iter().map(|caller| format!(" ({caller})"));
         if self.level.is_some() {
-            format!("{members} logged \"{text}\"{}", String::from_iter(caller))
+            // A message whose only field is a path says little without it.
+            let is_path = self.detail.starts_with("path=") && !self.detail.contains(' ');
+            let path = is_path.then(|| format!(" {}", self.detail));
+            let rest = String::from_iter(path.into_iter().chain(caller));
+            format!("{members} logged \"{text}\"{rest}")
         } else {
             format!("{members} {text}").trim_start().to_owned()
         }
@@ -177,7 +181,9 @@ fn describe(
     let onset = last_write.as_ref().map_or(at, |write| write.at);
     let focus = Focus { members, at, onset };
 
-    let mut events = records::events(recorded, &focus);
+    let statuses = records::nearest_statuses(recorded, &focus);
+    let mut events = records::events(recorded, &focus, &files.logs);
+    events.extend(records::alarm_differences(&statuses));
     events.extend(last_write);
     events.extend(logged::events(recorded, &focus, &files.logs));
     events.sort_by_key(|event| (event.relevance, event.at.abs_diff(onset)));
@@ -194,7 +200,7 @@ fn describe(
             .map_or("the end of the run", |_| symptom(check.guarantee))
             .into(),
         events,
-        states: records::states(recorded, &focus),
+        states: Vec::from_iter(statuses.iter().map(|status| status.describe(at))),
         stored_state: Vec::new(),
         panics: if has_crash {
             logged::panics(&focus, &files.logs)

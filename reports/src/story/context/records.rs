@@ -2,22 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::history::words::verb;
+use checker::history::words::{and, verb};
 use checker::history::{FaultAction, ProcessEventKind, Request, Response, StatusResponse};
 use checker::run::Class;
-use scenarios::plan::{Action, about};
+use scenarios::plan::{Act, Action, about};
 
 use super::{ContextEvent, Focus, Relevance};
 use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
 use crate::story::about::effect_at_start;
-use crate::{clip, clock};
+use crate::{LogEntry, clip, clock};
 
 /// Earlier repetitions of an event are routine.
 const REPETITIONS_MAX: usize = 2;
 
+const RESTARTED: &str = "was started again";
+
 /// The steps and process events up to the violation.
-pub(super) fn events(recorded: &Recorded<'_>, focus: &Focus<'_>) -> Vec<ContextEvent> {
+pub(super) fn events(
+    recorded: &Recorded<'_>,
+    focus: &Focus<'_>,
+    logs: &[LogEntry],
+) -> Vec<ContextEvent> {
     let mut fired = BTreeSet::new();
     let spans = recorded
         .faults
@@ -42,8 +48,36 @@ pub(super) fn events(recorded: &Recorded<'_>, focus: &Focus<'_>) -> Vec<ContextE
         if *count > REPETITIONS_MAX {
             event.relevance = Relevance::Routine;
         }
+        if event.text == RESTARTED
+            && event.relevance != Relevance::Routine
+            && let Some(index) = restored_index(recorded, event, logs)
+        {
+            event.text += &format!(", with consistent index {index}");
+        }
     }
     events
+}
+
+/// The consistent index that a restarted process read from its database. etcd logs it since 3.6.
+fn restored_index<'a>(
+    recorded: &Recorded<'_>,
+    restart: &ContextEvent,
+    logs: &'a [LogEntry],
+) -> Option<&'a str> {
+    let exits = recorded.run.processes().filter(|event| {
+        restart.members.contains(&event.member) && event.event != ProcessEventKind::Started
+    });
+    let (earlier, later): (Vec<_>, Vec<_>) =
+        exits.map(|exit| exit.at).partition(|at| *at <= restart.at);
+    let (from, until) = (*earlier.last()?, later.first().copied().unwrap_or(u64::MAX));
+    let lifetime = logs[logs.partition_point(|entry| entry.at <= from)..]
+        .iter()
+        .take_while(|entry| entry.at < until);
+    lifetime
+        .filter(|entry| restart.members.contains(&entry.member))
+        .find(|entry| entry.message == "restore consistentIndex")?
+        .fields
+        .strip_prefix("index=")
 }
 
 fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Option<ContextEvent> {
@@ -60,12 +94,19 @@ fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Opt
         .map(|row| row.effect)
         .filter(|effect| !effect.is_empty());
     let text = match (&span.trigger, effect, span.state) {
-        (Some(trigger), ..) => trigger.clone(),
+        (Some(trigger), ..) => match file_name(span) {
+            Some(file) => format!("{trigger} on {file}"),
+            None => trigger.clone(),
+        },
         (.., FaultState::Failed) => format!("began step {}, which failed", span.action),
         (_, Some(effect), _) if span.targets.len() == 1 => {
             effect_at_start(span.action, effect).to_owned()
         }
-        _ => format!("step {}", span.action),
+        _ if span.targets.is_empty() => format!("step {}", span.action),
+        _ => {
+            let was = verb(span.targets.len(), "was the target", "were the targets");
+            format!("{was} of step {}", span.action)
+        }
     };
     let is_target = span.targets.iter().any(|target| focus.includes(target));
     let relevance = if is_target && span.trigger.is_some() {
@@ -85,7 +126,7 @@ fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Opt
         at: exit.unwrap_or(span.from),
         members: span.targets.to_vec(),
         text,
-        detail: if exit.is_some() {
+        detail: if exit.is_some() && span.trigger.is_none() {
             String::new()
         } else {
             step_detail(recorded, span)
@@ -111,17 +152,33 @@ fn changes_state_during_fault(
         })
 }
 
-/// When the target of a step that kills it exited. The exit can be recorded after the step's end.
+/// The file on which an armed system call was hit.
+fn file_name<'a>(span: &FaultSpan<'a>) -> Option<&'a str> {
+    let (_, path) = span.details.first()?.split_once(", /")?;
+    path.rsplit('/').next()
+}
+
+/// When the target of a step or an armed fault that kills it exited. The exit can be recorded after the step's end, and
+/// before or after the hit.
 fn killed_at(recorded: &Recorded<'_>, span: &FaultSpan<'_>) -> Option<u64> {
-    let kills = matches!(
-        span.kind(),
-        Some(FaultAction::Kill | FaultAction::Terminate)
-    );
-    let period = span.from..=span.ended.filter(|_| kills)?.max(span.until);
-    let own = recorded.run.processes().filter(|event| {
+    let mut exits = recorded.run.processes().filter(|event| {
         span.targets.contains(&event.member) && event.event != ProcessEventKind::Started
     });
-    own.map(|event| event.at).find(|at| period.contains(at))
+    let planned = recorded.report.plan.steps.get(span.step);
+    let exit = match (span.kind()?, planned.map(|step| &step.action)) {
+        (FaultAction::Kill | FaultAction::Terminate, _) => {
+            let period = span.from..=span.ended?.max(span.until);
+            exits.find(|exit| period.contains(&exit.at))
+        }
+        (FaultAction::Hit, Some(Action::Arm(arm))) if arm.act == Act::Kill => exits
+            // Older runs do not record the cause of an exit.
+            .filter(|exit| {
+                exit.is_planned() && exit.excuse().is_none_or(|cause| cause.by == arm.fault)
+            })
+            .min_by_key(|exit| exit.at.abs_diff(span.from)),
+        _ => None,
+    };
+    exit.map(|exit| exit.at)
 }
 
 /// A step's duration and result. For an armed fault, its first and last records.
@@ -163,7 +220,7 @@ fn restarts(recorded: &Recorded<'_>, member: &str) -> Vec<ContextEvent> {
         .filter(|event| event.member == member);
     let events = own.skip(1).filter_map(|event| {
         let (text, relevance) = match event.event {
-            ProcessEventKind::Started => ("was started again".into(), Relevance::Distinctive),
+            ProcessEventKind::Started => (RESTARTED.into(), Relevance::Distinctive),
             ProcessEventKind::Exited { code } => {
                 (format!("exited with code {code}"), Relevance::Ordinary)
             }
@@ -205,15 +262,29 @@ pub(super) fn last_write(
     })
 }
 
-/// Describes each member's Status response that is nearest to the violation.
-pub(super) fn states(recorded: &Recorded<'_>, focus: &Focus<'_>) -> Vec<String> {
+/// A member's Status response, and when it arrived.
+pub(super) struct MemberStatus<'a> {
+    member: &'a str,
+    at: u64,
+    response: &'a StatusResponse,
+}
+
+/// Each member's Status response that is nearest to the violation. The members in focus come first.
+pub(super) fn nearest_statuses<'a>(
+    recorded: &Recorded<'a>,
+    focus: &Focus<'_>,
+) -> Vec<MemberStatus<'a>> {
     let mut members = recorded.members.clone();
     members.sort_by_key(|member| !focus.includes(member));
-    let states = members.into_iter().filter_map(|member| {
+    let statuses = members.into_iter().filter_map(|member| {
         let own = recorded.run.asked().filter(|asked| asked.member == member);
         let responses = own.filter_map(|asked| match asked.outcome.response()? {
             // A store without Raft reports no index.
-            Response::Status(status) if status.raft_index > 0 => Some((asked.until, status)),
+            Response::Status(response) if response.raft_index > 0 => Some(MemberStatus {
+                member,
+                at: asked.until,
+                response,
+            }),
             _ => None,
         });
         // A response from before a restart says little about the new process.
@@ -222,15 +293,54 @@ pub(super) fn states(recorded: &Recorded<'_>, focus: &Focus<'_>) -> Vec<String> 
             .processes()
             .filter(|event| event.member == member && event.at <= focus.at);
         let started = earlier.last().map_or(0, |event| event.at);
-        let (at, status) =
-            responses.min_by_key(|(at, _)| (*at < started, at.abs_diff(focus.at)))?;
-        Some(format!(
-            "{member}, {}: {}.",
-            clock::relative(at, focus.at),
-            describe_status(status)
-        ))
+        responses.min_by_key(|status| (status.at < started, status.at.abs_diff(focus.at)))
     });
-    states.collect()
+    statuses.collect()
+}
+
+impl MemberStatus<'_> {
+    pub(super) fn describe(&self, reference: u64) -> String {
+        let when = clock::relative(self.at, reference);
+        format!(
+            "{}, {when}: {}.",
+            self.member,
+            describe_status(self.response)
+        )
+    }
+
+    /// The types of the active alarms, from errors such as `memberID:1 alarm:NOSPACE`.
+    fn alarms(&self) -> BTreeSet<&str> {
+        let errors = self.response.errors.iter();
+        errors
+            .filter_map(|error| Some(error.split_once("alarm:")?.1.trim()))
+            .collect()
+    }
+}
+
+/// An event for each member whose Status response has an alarm that another member's lacks. Such an alarm may exist
+/// only in memory, where the comparison of the databases does not find it.
+pub(super) fn alarm_differences(statuses: &[MemberStatus<'_>]) -> Vec<ContextEvent> {
+    let mut events = Vec::new();
+    for status in statuses {
+        for alarm in status.alarms() {
+            let without = statuses
+                .iter()
+                .filter(|other| !other.alarms().contains(alarm));
+            let without = Vec::from_iter(without.map(|other| other.member));
+            events.extend((!without.is_empty()).then(|| ContextEvent {
+                at: status.at,
+                members: vec![status.member.into()],
+                text: format!(
+                    "reported the alarm {} in Status, unlike {}",
+                    clip(alarm),
+                    and(&without)
+                ),
+                relevance: Relevance::Severe,
+                ..ContextEvent::default()
+            }));
+        }
+    }
+    events
 }
 
 fn describe_status(status: &StatusResponse) -> String {

@@ -40,7 +40,11 @@ pub(super) fn parse(line: &str) -> Option<(Stamp, LogEntry)> {
     // Quoted text can be a client's key.
     let unquoted = entry.message.split('"').next().unwrap_or_default();
     let event = EVENTS.iter().find(|(text, _)| unquoted.contains(text));
-    entry.event = event.map(|(_, event)| *event);
+    // etcd purges snapshots with the same message.
+    let is_wal_purge = unquoted.contains("purged") && line.contains(".wal");
+    entry.event = event
+        .map(|(_, event)| *event)
+        .or(is_wal_purge.then_some(LogEvent::WalPurged));
     Some((stamp, entry))
 }
 
@@ -158,6 +162,17 @@ mod tests {
             assert_eq!((stamp.unix_ns, entry), (9_000_000_000, expected), "{line}");
         }
         assert_eq!(parse("goroutine 1 [running]:"), None);
+    }
+
+    #[test]
+    fn only_the_purge_of_a_wal_file_is_an_event() {
+        for (path, event) in [
+            ("wal/0-0.wal", Some(LogEvent::WalPurged)),
+            ("snap/2-9.snap", None),
+        ] {
+            let line = format!(r#"{{"ts":9.0,"msg":"purged","path":"/m1/member/{path}"}}"#);
+            assert_eq!(parse(&line).unwrap().1.event, event);
+        }
     }
 
     #[test]

@@ -1,0 +1,274 @@
+//! Describes a request and its response in a few words.
+
+use checker::history::words::{Detail, printable, range, request};
+use checker::history::{
+    self, Bytes, ClusterRequest, ErrorOrigin, KeyValue, MaintenanceRequest, Member, Outcome,
+    PutRequest, PutResponse, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+};
+use checker::run::Op;
+
+/// Limits that keep keys, values and lists short in the descriptions of proving requests.
+pub(super) const SHORT: Detail = Detail {
+    value_chars: 40,
+    items: 3,
+    text_chars: 60,
+};
+
+const ERROR_CHARS: usize = 48;
+
+const VALUE_CHARS: usize = 20;
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Focus<'a> {
+    /// The only key to show if the request has several.
+    pub(super) key: Option<&'a str>,
+    pub(super) revision: bool,
+    pub(super) lease: bool,
+    /// Whether to show a range's count in place of its keys.
+    pub(super) count: bool,
+}
+
+/// Describes a request and its response, for example `c12 sets k/1 to c12.84: done` for a put by client 12.
+pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
+    let who = match op.client {
+        Some(client) => format!("c{client} "),
+        None => String::new(),
+    };
+    let (asked, answer_text) = match (op.request, op.response()) {
+        (history::Request::Txn(txn), Some(Response::Txn(answer))) => of_txn(txn, answer, focus),
+        (history::Request::Txn(txn), None) => (changes(&txn.success, focus), describe_failure(op)),
+        (_, Some(response)) => (verb(op.request, focus), describe_response(response, focus)),
+        (_, None) => (verb(op.request, focus), describe_failure(op)),
+    };
+    let at = op.revision().filter(|_| focus.revision);
+    let at = at.map_or_else(String::new, |at| format!(", revision {at}"));
+    format!("{who}{asked}: {answer_text}{at}")
+}
+
+fn put(put: &PutRequest, focus: Focus<'_>) -> String {
+    let key = SHORT.key(&put.key);
+    if focus.lease {
+        format!("sets {key} with {}", lease(put.lease))
+    } else {
+        format!("sets {key} to {}", value(&put.value))
+    }
+}
+
+fn lease(id: i64) -> String {
+    match id {
+        0 => "no lease".into(),
+        id => format!("lease {id:x}"),
+    }
+}
+
+fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
+    match asked {
+        history::Request::Put(asked) => put(asked, focus),
+        history::Request::Delete(req) => {
+            format!("deletes {}", range(&req.key, &req.range_end, SHORT))
+        }
+        history::Request::Range(req) => {
+            let local = if req.serializable { " locally" } else { "" };
+            format!("reads {}{local}", range(&req.key, &req.range_end, SHORT))
+        }
+        history::Request::Txn(txn) => changes(&txn.success, focus),
+        history::Request::Compact { revision, .. } => format!("compacts up to revision {revision}"),
+        history::Request::LeaseGrant { ttl, .. } => format!("asks for a lease of {ttl} s"),
+        history::Request::LeaseRevoke { id } => format!("revokes lease {id:x}"),
+        history::Request::LeaseKeepAlive { id } => format!("renews lease {id:x}"),
+        history::Request::LeaseTimeToLive { id, .. } => format!("asks for lease {id:x}"),
+        history::Request::Watch(watch) => {
+            let from = match watch.start_revision {
+                ..=0 => String::new(),
+                from => format!(" from revision {from} on"),
+            };
+            format!(
+                "watches {}{from}",
+                range(&watch.key, &watch.range_end, SHORT)
+            )
+        }
+        history::Request::Authenticate { user, .. } => format!("logs in as {}", printable(user)),
+        history::Request::Cluster(ClusterRequest::List { .. }) => "lists the members".into(),
+        history::Request::Maintenance(MaintenanceRequest::AlarmList) => "asks for alarms".into(),
+        history::Request::Maintenance(MaintenanceRequest::Status) => "asks for its status".into(),
+        other => request(other, SHORT),
+    }
+}
+
+fn describe_response(response: &Response, focus: Focus<'_>) -> String {
+    match response {
+        Response::Range(answer) if focus.count => format!("the count is {}", answer.count),
+        Response::Range(answer) => describe_read(&answer.kvs, focus),
+        Response::Put(PutResponse {
+            prev_kv: Some(before),
+            ..
+        }) => format!("done, it was {}", value(&before.value)),
+        Response::LeaseKeepAlive { ttl: 0, .. } | Response::LeaseTimeToLive { ttl: ..0, .. } => {
+            "it is gone".into()
+        }
+        Response::LeaseKeepAlive { ttl, .. } | Response::LeaseTimeToLive { ttl, .. } => {
+            format!("{ttl} s left")
+        }
+        Response::Lock(response) => match &response.kv {
+            Some(kv) => format!("{} leads", SHORT.key(&kv.key)),
+            None => format!("done at revision {}", response.header.revision),
+        },
+        Response::WatchEnd { messages, .. } => format!("{messages} messages"),
+        Response::Cluster { members, .. } => list_members(members),
+        Response::Alarms { alarms, .. } => match alarms.first() {
+            None => "there is none".into(),
+            Some(alarm) => printable(alarm.rsplit(": ").next().unwrap_or(alarm)).to_uppercase(),
+        },
+        Response::Status(status) => format!(
+            "revision {}, {} bytes of data",
+            status.header.revision, status.db_size
+        ),
+        _ => "done".into(),
+    }
+}
+
+/// Formats a member list as `m1, m2, m3, learner m4`.
+fn list_members(members: &[Member]) -> String {
+    let names = members.iter().map(|member| {
+        let prefix = if member.learner { "learner " } else { "" };
+        format!("{prefix}{}", printable(&member.name))
+    });
+    let mut names: Vec<_> = names.collect();
+    names.sort_by_key(|name| (name.len(), name.clone()));
+    names.join(", ")
+}
+
+/// Describes the result of a read, limited to `focus.key` if that is set.
+fn describe_read(kvs: &[KeyValue], focus: Focus<'_>) -> String {
+    let wanted = |kv: &&KeyValue| focus.key.is_some_and(|key| kv.key.to_string() == key);
+    match (kvs.iter().find(wanted), focus.key, kvs) {
+        (Some(kv), ..) if focus.lease => format!("{} has {}", SHORT.key(&kv.key), lease(kv.lease)),
+        (Some(kv), _, [_, _, ..]) => format!("{} is {}", SHORT.key(&kv.key), value(&kv.value)),
+        (Some(kv), ..) | (None, _, [kv]) => value(&kv.value),
+        (None, Some(key), [_, ..]) => format!("{} is not there", printable(key)),
+        (None, _, []) => "nothing".into(),
+        (None, None, kvs) => format!("{} keys", kvs.len()),
+    }
+}
+
+/// Describes a transaction and its result, limited to `focus.key` if that is set.
+fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, String) {
+    let (branch, other) = if answer.succeeded {
+        (&txn.success, &txn.failure)
+    } else {
+        (&txn.failure, &txn.success)
+    };
+    if about(branch, focus).is_none()
+        && let Some(left) = about(other, focus).filter(|op| !matches!(op, TxnOp::Range(_)))
+    {
+        let asked = changes(std::slice::from_ref(left), focus);
+        return (format!("{asked} on a condition"), "not met".into());
+    }
+    let read = branch
+        .iter()
+        .zip(&answer.responses)
+        .find_map(|(op, answer)| match (op, answer) {
+            (TxnOp::Range(range), TxnOpResponse::Range(answer))
+                if Some(op) == about(branch, focus) =>
+            {
+                let asked = verb(&history::Request::Range(range.clone()), focus);
+                Some((asked, describe_read(&answer.kvs, focus)))
+            }
+            _ => None,
+        });
+    read.unwrap_or_else(|| (changes(branch, focus), "done".into()))
+}
+
+/// Finds a transaction's operation on `focus.key`, preferring a write to a read.
+fn about<'t>(ops: &'t [TxnOp], focus: Focus<'_>) -> Option<&'t TxnOp> {
+    let key = focus.key?;
+    let matches_key = |op: &&TxnOp| op.key().is_some_and(|other| other.to_string() == key);
+    let found = ops.iter().filter(matches_key);
+    found.min_by_key(|op| matches!(op, TxnOp::Range(_)))
+}
+
+/// Describes a transaction branch: `sets k/1 to c3.4`, or `changes k/1 and k/4`.
+fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
+    let is_write = |op: &&TxnOp| op.writes();
+    let nested = ops.iter().find_map(|op| match op {
+        TxnOp::Txn(nested) => Some(nested),
+        _ => None,
+    });
+    if let (Some(nested), None) = (nested, ops.iter().find(is_write)) {
+        let inner = changes(&nested.success, focus);
+        return format!("{inner} in a nested transaction");
+    }
+    let writes: Vec<_> = ops.iter().filter(is_write).collect();
+    let single = match (about(ops, focus), writes.as_slice()) {
+        (Some(about), _) => Some(about),
+        (None, [only]) => Some(*only),
+        _ => None,
+    };
+    match single {
+        Some(TxnOp::Put(asked)) => return put(asked, focus),
+        Some(TxnOp::Delete(req)) => {
+            return format!("deletes {}", range(&req.key, &req.range_end, SHORT));
+        }
+        _ => {}
+    }
+    let (verb, shown_ops) = if writes.is_empty() {
+        ("reads", ops.iter().collect())
+    } else {
+        ("changes", writes)
+    };
+    let mut names = Vec::new();
+    for op in shown_ops {
+        let name = match op {
+            TxnOp::Put(put) => SHORT.key(&put.key),
+            TxnOp::Delete(req) => range(&req.key, &req.range_end, SHORT),
+            TxnOp::Range(req) => range(&req.key, &req.range_end, SHORT),
+            TxnOp::Txn(_) => continue,
+        };
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    match names.as_slice() {
+        [] => "changes nothing".into(),
+        [only] => format!("{verb} {only}"),
+        [first, second] => format!("{verb} {first} and {second}"),
+        several => format!("{verb} {} keys", several.len()),
+    }
+}
+
+fn describe_failure(op: &Op<'_>) -> String {
+    match op.outcome {
+        None => "no response".into(),
+        Some(Outcome::Error {
+            origin: ErrorOrigin::NotSent,
+            ..
+        }) => "not sent".into(),
+        Some(outcome) => refusal(outcome),
+    }
+}
+
+/// A shortened error message such as `permission denied`, or `done` on success.
+pub(super) fn refusal(outcome: &Outcome) -> String {
+    let Outcome::Error { message, .. } = outcome else {
+        return "done".into();
+    };
+    let plain = printable(message.trim_start_matches("etcdserver: "));
+    plain.chars().take(ERROR_CHARS).collect()
+}
+
+/// Formats a value without the harness's padding, truncated if it is long.
+pub(super) fn value(bytes: &Bytes) -> String {
+    let text = bytes.to_string();
+    let bare = text.trim_end_matches('x');
+    let text = if text.len() > bare.len() + 8 {
+        bare
+    } else {
+        &text
+    };
+    let plain = printable(text);
+    match plain.chars().count() {
+        0 => "nothing".into(),
+        1..=VALUE_CHARS => plain,
+        _ => plain.chars().take(VALUE_CHARS - 1).chain(['…']).collect(),
+    }
+}
