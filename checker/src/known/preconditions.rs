@@ -100,6 +100,8 @@ preconditions! {
         = tls;
     DamagedDatabase "damaged-database" "damage_files changed the content of a faulty member's bbolt file"
         = damaged_database;
+    PromotedBeforeSwap "promoted-before-swap" "a learner was promoted, and a swap then changed any member's release"
+        = promoted_before_swap;
 }
 
 impl Precondition {
@@ -118,9 +120,9 @@ impl Precondition {
     }
 
     /// Whether a bug with this precondition can affect a majority of the members. If so, the one member that differs
-    /// from the rest may be the correct one.
+    /// from the rest may be the correct one, and a member of a fixed release can receive the damage in a snapshot.
     pub(super) fn involves_all_members(self) -> bool {
-        self == Self::RejectedReadInTxn
+        matches!(self, Self::RejectedReadInTxn | Self::PromotedBeforeSwap)
     }
 }
 
@@ -229,6 +231,17 @@ fn promoted_and_removed(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigge
         let (name, of, at) =
             removed.find(|(_, gone, _)| gone.iter().any(|member| of.contains(member)))?;
         Some(step(name, of, at))
+    })
+}
+
+fn promoted_before_swap(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let (name, of, at) = steps(run, &["member_promote"], since).next()?;
+    let promotion = step(name, of, at);
+    let (name, of, at) = steps(run, &["swap"], at).next()?;
+    let swap = step(name, of, at);
+    Some(Trigger {
+        at,
+        text: format!("{}, then {}", promotion.text, swap.text),
     })
 }
 

@@ -567,6 +567,22 @@ mod tests {
     }
 
     #[test]
+    fn a_promotion_before_a_swap_concerns_the_releases_of_all_members() {
+        let signature = json!({"what": "role", "after": "promoted-before-swap"});
+        let signature: Signature = from_value(signature).unwrap();
+        for (promoted_at, is_match) in [(300, true), (500, false)] {
+            let mut steps = [("member_promote", "m4", promoted_at), ("swap", "m1", 400)];
+            steps.sort_by_key(|(.., at)| *at);
+            let recorded = run(Vec::new(), &steps);
+            let run = Run::of(&recorded, About::default());
+            let found =
+                signature.match_finding(&run, Guarantee::Membership, &finding("role", &["m5"]));
+            let is_cluster_wide = found.map(|found| matches!(found.scope, Scope::ClusterSince(_)));
+            assert_eq!(is_cluster_wide, is_match.then_some(true));
+        }
+    }
+
+    #[test]
     fn preconditions_apply_to_the_members_of_the_finding() {
         let steps = [
             ("cut", "m3", 300),

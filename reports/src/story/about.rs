@@ -121,7 +121,7 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
         event.member == member && event.event == ProcessEventKind::Started && event.at > from
     });
     let back = match (back, end) {
-        (Some(back), Some(end)) if end.at >= from => {
+        (Some(back), Some(end)) if end.at >= from && sentences != "was restarted" => {
             format!(", and was started again at {}", at(back.at))
         }
         _ => String::new(),

@@ -66,10 +66,17 @@ pub fn inspect_with(paths: &[PathBuf], options: &Options) -> Result<Inspection, 
 
 /// Inspects the data directories of a run. Returns `None` if it has fewer than two.
 pub fn of_run(dir: &Path, release: &str) -> Option<Inspection> {
+    of_run_except(dir, release, &[])
+}
+
+/// Like [`of_run`], without the members that have these names.
+pub fn of_run_except(dir: &Path, release: &str, excluded: &[&str]) -> Option<Inspection> {
     let mut members: Vec<PathBuf> = std::fs::read_dir(dir.join("members"))
         .into_iter()
         .flatten()
-        .filter_map(|member| Some(member.ok()?.path().join("data")))
+        .flatten()
+        .filter(|member| !excluded.iter().any(|name| member.file_name() == *name))
+        .map(|member| member.path().join("data"))
         .filter(|data| datadir::is_member(data))
         .collect();
     members.sort();

@@ -36,13 +36,13 @@ pub(super) fn read(
             "The members' files were not inspected, since a database has {} MiB: run gauntlet inspect on members/*/data.",
             bytes >> 20
         )];
-    } else if let Some(found) = inspect_data(dir, report) {
+    } else if let Some(found) = inspect_data(dir, report, &story) {
         correct_blame(&mut story, report.judgement, &found);
         story.files = diagnosis(report.judgement, &found);
         files.raft_entries = member_files::raft_entries(dir, report.run, &found);
         stored_state = found.compare_state();
     } else if bytes <= INSPECTED_BYTES_MAX && violates(report.judgement, &OTHER_STATE) {
-        let found = inspect::of_run(dir, &report.plan.store.version);
+        let found = inspect_members(dir, report, &story);
         stored_state.extend(found.iter().flat_map(Inspection::compare_state));
     }
     if violates(report.judgement, &[Guarantee::Live]) {
@@ -83,12 +83,26 @@ fn may_be_explained_by_data(judgement: &Judgement) -> bool {
     violates(judgement, &CONSISTENCY) || violates(judgement, &AVAILABILITY)
 }
 
+/// Inspects the data directories of the final and the faulty members. Those of removed members are outdated by design.
+fn inspect_members(dir: &Path, report: &Report<'_>, story: &Story) -> Option<Inspection> {
+    let removed = report.run.roster().removed.into_keys();
+    let excluded = Vec::from_iter(removed.filter(|name| !story.odd.iter().any(|odd| odd == name)));
+    // After a swap, the members need not run the plan's first release.
+    let plan = report.plan;
+    let release = if plan.swaps.is_empty() {
+        plan.store.version.as_str()
+    } else {
+        ""
+    };
+    inspect::of_run_except(dir, release, &excluded)
+}
+
 /// Inspects the members' data directories, if they could explain a violation.
-fn inspect_data(dir: &Path, report: &Report<'_>) -> Option<Inspection> {
+fn inspect_data(dir: &Path, report: &Report<'_>, story: &Story) -> Option<Inspection> {
     if !may_be_explained_by_data(report.judgement) {
         return None;
     }
-    let mut found = inspect::of_run(dir, &report.plan.store.version)?;
+    let mut found = inspect_members(dir, report, story)?;
     // If the start of a divergence was compacted, the first remaining difference is only a consequence.
     if found
         .members
