@@ -210,8 +210,12 @@ struct Page {
 /// Whether the results for this bug and release match the known-bug list; `None` if no run reached a verdict.
 fn as_recorded(row: &Row, runs: &[Outcome]) -> Option<bool> {
     let shown = runs.iter().any(|run| shows(row, run));
-    let is_decided = shown || runs.iter().any(Outcome::is_decided);
+    let is_decided = runs.iter().any(|run| is_conclusive(row, run));
     is_decided.then_some(row.is_affected() == shown)
+}
+
+fn is_conclusive(row: &Row, run: &Outcome) -> bool {
+    run.is_decided() || shows(row, run)
 }
 
 /// Whether a run reproduced the bug that is being measured. To catch incomplete fixes, a violation that matches no
@@ -231,43 +235,50 @@ fn page(rows: &[Row], outcomes: &Runs, runs: u64) -> Page {
         wrong: 0,
         exit: Exit::Holds,
     };
-    let mut deviations = String::new();
+    let mut exceptions = String::new();
     for of_bug in rows.chunk_by(|a, b| a.bug.id == b.bug.id) {
         page.text.push_str(&line(of_bug, outcomes));
         for row in of_bug {
-            let runs = row.runs(outcomes);
-            let (exit, remark) = match as_recorded(row, runs) {
-                Some(true) => continue,
-                Some(false) if row.is_affected() => {
-                    (Exit::Violated, "listed as affected, but no run showed it")
-                }
-                Some(false) => (Exit::Violated, "listed as unaffected, but a run showed it"),
-                None => {
-                    let why = runs.iter().find_map(|run| run.why.as_deref());
-                    let why = why.and_then(|why| why.lines().next());
-                    (Exit::Inconclusive, why.unwrap_or("no verdict"))
-                }
+            let Some((exit, remark)) = exception(row, row.runs(outcomes)) else {
+                continue;
             };
             page.wrong += usize::from(exit == Exit::Violated);
             page.exit = page.exit.merge(exit);
-            let _ = writeln!(deviations, "- {} on {}: {remark}", row.bug, row.version);
+            let _ = writeln!(exceptions, "- {} on {}: {remark}", row.bug, row.version);
         }
     }
-    if !deviations.is_empty() {
-        let _ = write!(page.text, "\n## Not as listed\n\n{deviations}");
+    if !exceptions.is_empty() {
+        let _ = write!(page.text, "\n## Exceptions\n\n{exceptions}");
     }
     page.text.push_str(&without_scenario());
     page
 }
 
+/// Explains why the runs on a release do not confirm the known-bug list.
+fn exception<'a>(row: &Row, runs: &'a [Outcome]) -> Option<(Exit, &'a str)> {
+    let remark = match as_recorded(row, runs) {
+        Some(true) => return None,
+        Some(false) if !row.is_affected() => "listed as unaffected, but a run reproduced it",
+        Some(false) if row.bug.scenarios.is_empty() => "listed as rare, and no run reproduced it",
+        Some(false) => "listed as affected, but no run reproduced it",
+        None => {
+            let why = runs
+                .first()
+                .and_then(|run| run.why.as_ref().unwrap_or(&run.sentence).lines().next());
+            return Some((Exit::Inconclusive, why.unwrap_or("no verdict")));
+        }
+    };
+    Some((Exit::Violated, remark))
+}
+
 fn heading(rows: &[Row], runs: u64) -> String {
     format!(
         "# Known bugs, measured\n\n\
-         Written by `gauntlet ledger` and not edited; {BUILD}, at least {runs} runs per release, no run left out or tried again. \
+         Written by `gauntlet ledger` and not edited; {BUILD}, at least {runs} runs per release, none tried again. \
          {} bugs, each on the last affected, the first fixed and the newest release of each branch, as far as \
          this machine could install them. To repeat a run: `gauntlet run SCENARIO --store etcd@RELEASE`.\n\n\
-         *2/3*: two of three runs showed the bug. *True rate*: the 95 % confidence interval over the affected releases. \
-         *Median*: the time from start to verdict of the runs that showed it, with other runs in parallel.\n\n\
+         *2/3*: on each of these releases, two of three conclusive runs reproduced the bug. *True rate*: the 95 % confidence interval over the affected releases. \
+         *Median*: the time from start to verdict of the runs that reproduced it, with other runs in parallel.\n\n\
          | bug | scenario | affected | unaffected | true rate | median |\n|---|---|---|---|---|---|\n",
         rows.chunk_by(|a, b| a.bug.id == b.bug.id).count()
     )
@@ -275,20 +286,36 @@ fn heading(rows: &[Row], runs: u64) -> String {
 
 /// The table's line for the releases of one bug.
 fn line(rows: &[Row], outcomes: &Runs) -> String {
-    let (mut affected, mut unaffected) = (Vec::new(), Vec::new());
+    // The releases by their result.
+    let (mut affected, mut unaffected) = (BTreeMap::new(), BTreeMap::new());
     let (mut times, mut runs_with_bug) = (Vec::new(), 0);
     for row in rows {
         let runs = row.runs(outcomes);
         let shown = Vec::from_iter(runs.iter().filter(|run| shows(row, run)));
-        let share = format!("{}: {}/{}", row.version, shown.len(), runs.len());
-        if row.is_affected() {
-            affected.push(share);
+        let decided = runs.iter().filter(|run| is_conclusive(row, run)).count();
+        let result = match runs.len() - decided {
+            0 => format!("{}/{decided}", shown.len()),
+            _ if runs.iter().all(Outcome::is_skipped) => "skipped".to_owned(),
+            others => format!("{}/{decided} and {others} inconclusive", shown.len()),
+        };
+        let column = if row.is_affected() {
             times.extend(shown.iter().map(|run| run.time_to_verdict_ms));
-            runs_with_bug += runs.len() as u64;
+            runs_with_bug += decided as u64;
+            &mut affected
         } else {
-            unaffected.push(share);
-        }
+            &mut unaffected
+        };
+        column
+            .entry(result)
+            .or_insert_with(Vec::new)
+            .push(row.version.to_string());
     }
+    let [affected, unaffected] = [affected, unaffected].map(|column| {
+        let groups = column
+            .iter()
+            .map(|(result, releases)| format!("**{result}:** {}", releases.join(", ")));
+        Vec::from_iter(groups).join("; ")
+    });
     let count = HitCount {
         shown: times.len() as u64,
         runs: runs_with_bug,
@@ -296,17 +323,15 @@ fn line(rows: &[Row], outcomes: &Runs) -> String {
     let (mut rate, mut time) = (String::new(), String::new());
     if count.runs > 0 {
         let (low, high) = count.interval();
-        rate = format!("{low:.0} to {high:.0} %");
+        rate = format!("{low:.0}–{high:.0}%");
     }
     if count.shown > 0 {
         time = format!("{:.1} s", median(times) as f64 / 1000.0);
     }
     let Row { bug, scenario, .. } = &rows[0];
     format!(
-        "| {bug}: {} | `{scenario}` | {} | {} | {rate} | {time} |\n",
+        "| {bug}: {} | `{scenario}` | {affected} | {unaffected} | {rate} | {time} |\n",
         bug.title.replace('|', "\\|"),
-        affected.join(", "),
-        unaffected.join(", ")
     )
 }
 
@@ -370,11 +395,18 @@ mod tests {
             }
             note(&mut runs, outcome);
         }
+        let busy = Outcome {
+            scenario: "defrag-crash".into(),
+            version: "3.5.5".into(),
+            verdict: Some(Verdict::Inconclusive),
+            ..Outcome::default()
+        };
+        note(&mut runs, busy);
         let Page { text, wrong, exit } = page(&rows, &runs, 1);
         assert_eq!((wrong, exit), (1, Exit::Violated));
         for part in [
-            "| 3.5.4: 0/1, 3.5.5: 1/1 | 3.5.7: 0/1 | 9 to 91 % | 7.0 s |\n",
-            "- etcd #14685 on 3.5.4: listed as affected, but no run showed it\n",
+            "| **0/1:** 3.5.4; **1/1 and 1 inconclusive:** 3.5.5 | **0/1:** 3.5.7 | 9–91% | 7.0 s |\n",
+            "- etcd #14685 on 3.5.4: listed as affected, but no run reproduced it\n",
         ] {
             assert!(text.contains(part), "{text}");
         }
