@@ -100,8 +100,8 @@ preconditions! {
         = tls;
     DamagedDatabase "damaged-database" "damage_files changed the content of a faulty member's bbolt file"
         = damaged_database;
-    PromotedBeforeSwap "promoted-before-swap" "a learner was promoted, and a swap then changed any member's release"
-        = promoted_before_swap;
+    PromotedInUpgrade "promoted-in-upgrade" "a promotion and a swap of any members, in either order"
+        = promoted_in_upgrade;
 }
 
 impl Precondition {
@@ -122,7 +122,7 @@ impl Precondition {
     /// Whether a bug with this precondition can affect a majority of the members. If so, the one member that differs
     /// from the rest may be the correct one, and a member of a fixed release can receive the damage in a snapshot.
     pub(super) fn involves_all_members(self) -> bool {
-        matches!(self, Self::RejectedReadInTxn | Self::PromotedBeforeSwap)
+        matches!(self, Self::RejectedReadInTxn | Self::PromotedInUpgrade)
     }
 }
 
@@ -234,14 +234,16 @@ fn promoted_and_removed(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigge
     })
 }
 
-fn promoted_before_swap(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let (name, of, at) = steps(run, &["member_promote"], since).next()?;
-    let promotion = step(name, of, at);
-    let (name, of, at) = steps(run, &["swap"], at).next()?;
-    let swap = step(name, of, at);
+/// A signature can name this twice, to require two upgrades.
+fn promoted_in_upgrade(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let first = |action| {
+        let (name, of, at) = steps(run, action, since.saturating_add(1)).next()?;
+        Some(step(name, of, at))
+    };
+    let (promotion, swap) = (first(&["member_promote"])?, first(&["swap"])?);
     Some(Trigger {
-        at,
-        text: format!("{}, then {}", promotion.text, swap.text),
+        at: promotion.at.max(swap.at),
+        text: format!("{} and {}", promotion.text, swap.text),
     })
 }
 

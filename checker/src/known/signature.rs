@@ -567,18 +567,35 @@ mod tests {
     }
 
     #[test]
-    fn a_promotion_before_a_swap_concerns_the_releases_of_all_members() {
-        let signature = json!({"what": "role", "after": "promoted-before-swap"});
-        let signature: Signature = from_value(signature).unwrap();
-        for (promoted_at, is_match) in [(300, true), (500, false)] {
-            let mut steps = [("member_promote", "m4", promoted_at), ("swap", "m1", 400)];
-            steps.sort_by_key(|(.., at)| *at);
-            let recorded = run(Vec::new(), &steps);
+    fn a_promotion_in_an_upgrade_concerns_the_releases_of_all_members() {
+        let (promote, swap) = ("member_promote", "swap");
+        for (actions, upgrades) in [
+            (&[promote][..], 0),
+            (&[swap, swap], 0),
+            (&[swap, promote, promote], 1),
+            (&[promote, swap, promote], 1),
+            (&[swap, promote, swap, promote], 2),
+        ] {
+            let steps = actions
+                .iter()
+                .zip(300..)
+                .map(|(action, at)| (*action, "m4", at));
+            let recorded = run(Vec::new(), &Vec::from_iter(steps));
             let run = Run::of(&recorded, About::default());
-            let found =
-                signature.match_finding(&run, Guarantee::Membership, &finding("role", &["m5"]));
-            let is_cluster_wide = found.map(|found| matches!(found.scope, Scope::ClusterSince(_)));
-            assert_eq!(is_cluster_wide, is_match.then_some(true));
+            for required in 1..=2 {
+                let signature =
+                    json!({"what": "role", "after": vec!["promoted-in-upgrade"; required]});
+                let signature: Signature = from_value(signature).unwrap();
+                let found =
+                    signature.match_finding(&run, Guarantee::Membership, &finding("role", &["m5"]));
+                let is_cluster_wide =
+                    found.map(|found| matches!(found.scope, Scope::ClusterSince(_)));
+                assert_eq!(
+                    is_cluster_wide,
+                    (required <= upgrades).then_some(true),
+                    "{actions:?}"
+                );
+            }
         }
     }
 
