@@ -117,7 +117,8 @@ fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 "The plan names " code { (clip(&needs_consent.join(" "))) }
                 ", which gauntlet runs only with your consent. "
             }
-            "Runs it again in about " (clock::about(story.took)) ". "
+            "Runs it again in about " (clock::about(story.took))
+            @if recorded.run.crash_states().is_some() { ", and then restarts the crash states" } ". "
             @if story.verdict == Verdict::Violated && !has_kept_state {
                 "Timing differs between runs, so a single run may not reproduce it. "
             }
