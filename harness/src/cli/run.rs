@@ -468,11 +468,18 @@ impl Args {
         let again = story.command.as_deref().unwrap_or_default();
         out_painted(&reports::terminal_text(story, &report, again));
         if outcome.rounds > 1 {
-            outln!("  Faults were injected in {} rounds.", outcome.rounds);
+            outln!("  The steps ran in {} rounds.", outcome.rounds);
         }
         // The text of any other verdict already names the report.
         if story.verdict == Verdict::Holds && story.test.is_none() {
             outln!("  Report     {report}");
+        }
+        if let (Some((verdict, guarantee)), Some(false)) = (self.expect, outcome.as_expected) {
+            let guarantee = guarantee.map_or_else(String::new, |name| format!(":{name}"));
+            outln!(
+                "  This run does not meet --expect {}{guarantee}.",
+                verdict.name()
+            );
         }
         if let Some(stated) = &outcome.expected {
             let expected = match stated.verdict {

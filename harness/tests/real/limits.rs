@@ -118,6 +118,58 @@ fn etcd_is_measured_over_tls() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.6.17"]
+fn a_health_probe_that_is_in_flight_when_traffic_ends_counts() {
+    let rest = r#"
+        [[step]]
+        do = "pause"
+        after = "300 ms"
+        target = "m1"
+        [[step]]
+        do = "sleep"
+        after = "1500 ms"
+        [[limit]]
+        measure = "health_ok"
+        min = "100 %"
+    "#;
+    let (line, code) = run(&Gauntlet::new(), "etcd@3.6.17", rest);
+    let share = value(&line, "health_ok");
+    assert!(
+        code != 0 && share.is_some_and(|share| share < 1.0),
+        "{line}"
+    );
+}
+
+#[test]
+#[ignore = "needs etcd 3.6.17"]
+fn an_absent_metric_violates_no_maximum() {
+    let rest = r#"
+        [[step]]
+        do = "expect"
+        target = "m1"
+        metric = "etcd_network_peer_sent_failures_total"
+        max = 0
+        within = "100 ms"
+    "#;
+    let (line, code) = run(&Gauntlet::new(), "etcd@3.6.17", rest);
+    assert!(
+        code == 2 && line.to_string().contains("no such metric"),
+        "{line}"
+    );
+}
+
+#[test]
+fn a_pass_says_that_a_violation_was_expected() {
+    let output = Gauntlet::new().call(&["run", "steady", "--for=300ms", "--expect=violated:watch"]);
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(
+        printed.contains("does not meet --expect violated:watch."),
+        "{printed}"
+    );
+}
+
+#[test]
 #[ignore = "needs a minute"]
 fn a_store_that_freezes_ends_a_long_run_with_a_verdict() {
     let gauntlet = Gauntlet::new();

@@ -11,10 +11,10 @@ use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 use scenarios::bugs;
 use scenarios::plan::about;
 
-use super::Bug;
 use super::proof::user_of;
 use super::requests::SHORT;
 use super::sentence::{changed, leading, others};
+use super::{Bug, is_about_outage};
 use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
 use crate::{Report, capital, clip, clock};
@@ -64,6 +64,9 @@ pub(super) fn of(
     }
     if check.guarantee != Guarantee::Durable {
         sentences.extend(describe_lost_writes(recorded, &finding.odd));
+    }
+    if is_about_outage(recorded.report.judgement) {
+        sentences.extend(describe_safety_violation(recorded));
     }
     sentences.extend(costs(recorded));
     sentences.join(" ")
@@ -260,6 +263,20 @@ fn describe_other_exits(
         format!("{member} exited unexpectedly at {at}.")
     });
     others.reduce(|text, next| format!("{text} {next}"))
+}
+
+/// Quotes a violation that the headline about an outage would hide. Lost writes have their own sentence.
+fn describe_safety_violation(recorded: &Recorded<'_>) -> Option<String> {
+    use Guarantee::{Durable, Limits, Live, ProcessStaysUp};
+    let check = recorded.report.judgement.checks.iter().find(|check| {
+        check.verdict == Verdict::Violated
+            && !matches!(check.guarantee, Durable | Limits | Live | ProcessStaysUp)
+    })?;
+    let title = clip(&check.findings.first()?.title);
+    Some(format!(
+        "The run also violates {}: {title}.",
+        check.guarantee
+    ))
 }
 
 /// Describes the writes that the faulty members lost. The others may lack a write that only a diverged member made.

@@ -141,8 +141,12 @@ impl Story {
             {
                 story.proof = proof::of(&recorded, check.guarantee, finding);
             }
-            if check.guarantee == Guarantee::Limits && check.findings.len() > 1 {
-                let more = count(check.findings.len() - 1, "more finding");
+            let others = check.findings[1..]
+                .iter()
+                .filter(|other| other.kind.is_some())
+                .count();
+            if check.guarantee == Guarantee::Limits && others > 0 {
+                let more = count(others, "more finding");
                 let about = format!("{} The report has {more} about limits.", story.about);
                 story.about = about.trim_start().to_owned();
             }
@@ -282,7 +286,11 @@ fn since(
     finding: &Finding,
     odd: &[String],
 ) -> Option<u64> {
-    if leading.guarantee == Guarantee::ProcessStaysUp {
+    // Different crashes and limits are not signs of one failure.
+    if matches!(
+        leading.guarantee,
+        Guarantee::ProcessStaysUp | Guarantee::Limits
+    ) {
         return finding.at;
     }
     let is_divergence = is_divergence(leading.guarantee);

@@ -331,6 +331,7 @@ pub struct Outcome {
     pub new: u64,
     pub sentence: String,
     pub ops: u64,
+    /// The number of completed steps, including those that inject no fault.
     pub faults: u64,
     pub faults_failed: u64,
     pub rounds: u64,

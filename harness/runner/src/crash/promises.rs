@@ -53,12 +53,13 @@ impl Promised {
     }
 }
 
-/// What is wrong with sending a promise while the WAL is durable up to `durable`.
+/// What is wrong with sending a promise while the WAL is durable up to `durable`. `name_of` names a member by its ID.
 pub(super) fn check_message(
     member: &str,
     at: u64,
     message: &Message,
     durable: WalState,
+    name_of: impl Fn(u64) -> String,
 ) -> Option<CrashProblem> {
     let Message { term, index, .. } = *message;
     let candidate = if message.kind == raft::VOTE {
@@ -77,8 +78,11 @@ pub(super) fn check_message(
         _ if durable.term == term && durable.vote == candidate => return None,
         _ => (
             FindingKind::LostVote,
-            format!("voted for {candidate:x} in term {term}"),
-            format!("term {} and a vote for {:x}", durable.term, durable.vote),
+            format!("voted for {} in term {term}", name_of(candidate)),
+            match durable.vote {
+                0 => format!("term {} and no vote", durable.term),
+                vote => format!("term {} and a vote for {}", durable.term, name_of(vote)),
+            },
         ),
     };
     Some(problem(
@@ -121,7 +125,7 @@ mod tests {
         ] {
             assert!(Promised::default().add(&message));
             assert_eq!(
-                check_message("m1", 0, &message, durable)
+                check_message("m1", 0, &message, durable, |id| format!("m{id}"))
                     .map(|problem| problem.kind)
                     .as_deref(),
                 expected

@@ -351,8 +351,12 @@ impl Timeline {
         }
         member.promised.set(at, promised);
         self.messages += 1;
+        let name_of = |id| {
+            let known = self.logs.ids.iter().find(|(_, ids)| ids.member == id);
+            known.map_or_else(|| format!("{id:x}"), |(name, _)| name.clone())
+        };
         if let Some(problem) =
-            check_message(name, at, message, wal.durable).filter(|_| !self.never_syncs)
+            check_message(name, at, message, wal.durable, name_of).filter(|_| !self.never_syncs)
         {
             let operation = process.operations.len().saturating_sub(1);
             self.add_broken(

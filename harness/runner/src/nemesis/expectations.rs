@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use checker::history::{
     Expectation, ExpectationOutcome, MaintenanceRequest, ObservationRecord, Purpose, Request,
 };
@@ -69,6 +69,8 @@ pub(super) enum Reading {
     Unmet(Observed),
     /// The member has no such page, which waiting cannot change.
     Missing(Observed),
+    /// The member does not export a metric that may be 0. etcd exports a labelled counter only after its first increment.
+    NotExported(Observed),
     /// The member did not respond, or its response neither confirms nor refutes the expectation.
     Unknown(String),
 }
@@ -130,6 +132,7 @@ impl Nemesis {
                 return self.record_claim(claim, observed, true).await;
             }
             Reading::Missing(observed) => return self.record_claim(claim, observed, false).await,
+            Reading::NotExported(observed) => bail!("{subject} on {member}: {observed}"),
             Reading::Unmet(observed) => {
                 ensure!(
                     within.is_zero() || waits.starved().is_empty(),
@@ -176,6 +179,7 @@ impl Nemesis {
             let reading = read().await?;
             let is_final = match reading {
                 Reading::Met(_) | Reading::Missing(_) => true,
+                Reading::NotExported(_) => start >= deadline,
                 Reading::Unmet(_) if start < deadline => false,
                 Reading::Unmet(_) if follows_commit || within.is_zero() => true,
                 Reading::Unmet(_) => {
@@ -389,7 +393,11 @@ async fn read_metric(
     let nearest = metrics.keys().max_by_key(common_prefix);
     let hint = nearest.map(|nearest| format!(" (the nearest name is {nearest})"));
     let observed = format!("no such metric in /metrics{}", hint.unwrap_or_default());
-    Ok(Reading::Unmet(Observed::other(observed)))
+    Ok(if bounds.contains(&0.0) {
+        Reading::NotExported(Observed::other(observed))
+    } else {
+        Reading::Unmet(Observed::other(observed))
+    })
 }
 
 #[cfg(test)]

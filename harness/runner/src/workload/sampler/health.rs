@@ -1,13 +1,14 @@
 //! Polls the members' health endpoints during traffic, as a load balancer or the kubelet does.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{HealthProbe, ObservationRecord, ResourceSample};
 use client::connect::HttpClient;
 use measure::HEALTH_PATHS;
 use scenarios::plan::{Act, Action, Plan};
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 use tokio::task::JoinSet;
 
 use crate::workload::admin::Admin;
@@ -18,6 +19,18 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval for an endpoint that one of the scenario's `[[limit]]`s refers to.
 const LIMIT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Lets the end of traffic wait for the probes that a limit counts. A member that does not respond would otherwise have
+/// only its earlier, successful probes.
+#[derive(Clone, Default)]
+pub(super) struct PendingProbes(Arc<RwLock<()>>);
+
+impl PendingProbes {
+    /// Waits until each probe in flight has been recorded, at the latest after its timeout.
+    pub(super) async fn finish(&self) {
+        drop(self.0.write().await);
+    }
+}
+
 /// Polls every member, including those that join later, until the future is dropped or the recorder stops. Returns at
 /// once if there is nothing to poll.
 pub(super) async fn poll(
@@ -25,6 +38,7 @@ pub(super) async fn poll(
     plan: &Plan,
     at_start: &[ResourceSample],
     clients: &Gate,
+    pending: &PendingProbes,
 ) -> anyhow::Result<()> {
     let paths = paths_to_poll(plan, at_start);
     if paths.is_empty() || plan.has_survey() {
@@ -49,6 +63,7 @@ pub(super) async fn poll(
                     http: http.clone(),
                     member: member.clone(),
                     path,
+                    pending: (interval == LIMIT_INTERVAL).then(|| pending.clone()),
                 };
                 tasks.spawn(endpoint.poll(interval, clients.clone(), is_present.clone()));
             }
@@ -94,6 +109,8 @@ struct HealthEndpoint {
     http: HttpClient,
     member: String,
     path: &'static str,
+    /// `None` if no limit counts the probes.
+    pending: Option<PendingProbes>,
 }
 
 impl HealthEndpoint {
@@ -108,6 +125,10 @@ impl HealthEndpoint {
         while is_present.has_changed().is_ok() {
             // A scenario pauses its clients to keep the cluster idle.
             if clients.is_open() && cluster.is_running(&self.member).await {
+                let _pending = match &self.pending {
+                    Some(pending) => Some(pending.0.read().await),
+                    None => None,
+                };
                 let at = recorder.clock().now();
                 let response = self.http.get(self.path).await;
                 let probe = HealthProbe {

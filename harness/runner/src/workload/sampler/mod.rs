@@ -65,11 +65,17 @@ impl<'a> Sampler<'a> {
         traffic: impl Future<Output = T>,
     ) -> anyhow::Result<T> {
         let mut scheduler = SchedulerSampler::start(self.admin, self.plan).await?;
+        let pending = health::PendingProbes::default();
+        let traffic = async {
+            let result = traffic.await;
+            pending.finish().await;
+            result
+        };
         let result = tokio::select! {
             result = traffic => result,
             never = leases::poll(self.admin, self.plan) => match never {},
             Err(error) = scheduler.poll() => return Err(error),
-            Err(error) = health::poll(self.admin, self.plan, &self.at_start, clients) => return Err(error),
+            Err(error) = health::poll(self.admin, self.plan, &self.at_start, clients, &pending) => return Err(error),
         };
         scheduler.sample().await?;
         Ok(result)
