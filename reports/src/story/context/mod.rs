@@ -226,6 +226,7 @@ fn symptom(guarantee: Guarantee) -> &'static str {
     match guarantee {
         Guarantee::Live => "the outage was first observed",
         Guarantee::ProcessStaysUp => "the process failed",
+        Guarantee::Recovers => "a crash would have left a bad state",
         _ => "the violation was observed",
     }
 }
