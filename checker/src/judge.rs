@@ -18,7 +18,9 @@ use crate::known::{self, KnownBug};
 use crate::linearizable::{self, Details};
 use crate::run::{OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
-use crate::verdict::{CheckReport, Exit, FINDINGS_MAX, Finding, Guarantee, Judgement, Verdict};
+use crate::verdict::{
+    CheckReport, Exit, FINDINGS_MAX, Finding, Gap, Guarantee, Judgement, Verdict,
+};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options<'a> {
@@ -288,9 +290,12 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
     let (mut report, details) = linearizable::report_with_details(history, observations, options);
     for (kind, count) in run.unimplemented() {
         let what = format!("{kind} request");
-        report
-            .coverage
-            .add_not_judged(count, &what, "not implemented by the store");
+        report.coverage.add_gap(
+            Gap::NotExposed,
+            count,
+            &what,
+            "not implemented by the store",
+        );
     }
     add_coverage(&mut report, details.rest.as_ref());
     // The list-append check assumes that only the run's requests create and delete keys.
@@ -319,7 +324,8 @@ fn add_coverage(report: &mut CheckReport, rest: Option<&linearizable::Rest>) {
     if report.verdict == Verdict::Holds || rest.is_some_and(is_ordered) {
         coverage.add_judged(operations, "operation");
     } else {
-        coverage.add_not_judged(
+        coverage.add_gap(
+            Gap::Reported,
             operations,
             "operation",
             "no linearization of the whole history was found",

@@ -3,6 +3,7 @@
 mod assumption;
 mod coverage;
 mod finding_kind;
+mod gap;
 mod guarantee;
 
 use std::collections::HashSet;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use self::assumption::Assumption;
 pub use self::coverage::{Cases, Coverage, RuleOff};
 pub use self::finding_kind::FindingKind;
+pub use self::gap::Gap;
 pub use self::guarantee::Guarantee;
 use crate::history::{EventKind, OperationId, is_default};
 

@@ -27,7 +27,7 @@ use super::findings::Findings;
 use crate::history::words::{Detail, and, answer, count, request, timestamp, verb};
 use crate::history::{Asked, AuthRequest, Bytes, Outcome, Phase, Purpose, Request, Response};
 use crate::run::{Class, Roster, Run, class_of, error_text};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
@@ -101,7 +101,12 @@ fn compare(
             .values()
             .filter(|answer| answer.conclusive.is_none());
         let why = "neither served nor rejected by the auth layer";
-        findings.not_judged(inconclusive.count(), "invalid-token request", why);
+        findings.not_judged(
+            Gap::Ambiguous,
+            inconclusive.count(),
+            "invalid-token request",
+            why,
+        );
     } else if !run.ends_unhealed() {
         report_missing_responses(roster, probe, responses, findings);
     }
@@ -322,14 +327,19 @@ fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
             let responses = questions.entry(question).or_default();
             responses.insert(&asked.member, (listed, asked));
         } else if asked.outcome.response().is_none() {
-            findings.not_judged(1, "account list", "the request failed");
+            findings.request_failed(run, asked, "account list");
         }
     }
     for (question, responses) in &questions {
         if responses.len() > 1 {
             findings.judged(responses.len(), "account list");
         } else {
-            findings.not_judged(1, "account list", "no other voter returned it");
+            findings.not_judged(
+                Gap::NothingToJudge,
+                1,
+                "account list",
+                "no other voter returned it",
+            );
         }
         let alike = |listed: &[String]| {
             let same = responses.values().filter(|(other, _)| *other == listed);

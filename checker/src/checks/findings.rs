@@ -1,9 +1,10 @@
 //! Collects the findings and the coverage of a check, and derives its verdict.
 
-use crate::history::{EventKind, Request};
-use crate::run::{Judged, Op, Run};
+use crate::history::{Asked, EventKind, Request};
+use crate::run::{Class, Judged, Op, OperationId, Run, is_unimplemented};
 use crate::verdict::{
-    Assumption, CheckReport, Coverage, Finding, FindingKind, Guarantee, Kind, Verdict, sort_by_harm,
+    Assumption, CheckReport, Coverage, Finding, FindingKind, Gap, Guarantee, Kind, Verdict,
+    sort_by_harm,
 };
 
 /// A rule of a check. Repeated violations of one rule are one finding.
@@ -240,10 +241,25 @@ impl Findings {
         self.coverage.add_judged(count, what);
     }
 
-    /// Counts cases that the check cannot judge from the run's records. They appear in the summary and change no
-    /// verdict; use [`Self::inconclusive`] if an unjudged case must prevent the verdict "holds".
-    pub(super) fn not_judged(&mut self, count: usize, what: &str, why: &str) {
-        self.coverage.add_not_judged(count, what, why);
+    /// Counts cases that the check did not judge. Unless the gap is [tolerated](Gap::TOLERATED), they make it inconclusive.
+    pub(super) fn not_judged(&mut self, gap: Gap, count: usize, what: &str, why: &str) {
+        self.coverage.add_gap(gap, count, what, why);
+    }
+
+    /// Counts a case that was not judged because the harness's request for it failed.
+    pub(super) fn request_failed(&mut self, run: &Run<'_>, asked: &Asked, what: &str) {
+        let op = run.op(OperationId::Observation(asked.id));
+        let is_rejected = op.is_some_and(|op| {
+            is_unimplemented(op) || op.server_error().is_some() && op.class != Class::Unknown
+        });
+        let gap = if is_rejected {
+            Gap::NotExposed
+        } else if run.boundary().is_some() {
+            Gap::OtherSegment
+        } else {
+            Gap::Missing
+        };
+        self.not_judged(gap, 1, what, "the request failed");
     }
 
     /// States why the check does not apply to the run. A violation still counts.
@@ -271,6 +287,7 @@ impl Findings {
                 .map(|violation| violation.finding),
         );
         sort_by_harm(&mut findings, false);
+        self.inconclusive.extend(self.coverage.open_gaps());
         let rest = if self.inconclusive.is_empty() {
             Verdict::Holds
         } else {
@@ -308,9 +325,9 @@ mod tests {
         let report = |judged| {
             let mut findings = Findings::default();
             findings.judged(judged, "read");
-            findings.not_judged(1, "read", "no response");
-            findings.not_judged(2, "read", "no response");
-            findings.not_judged(0, "write", "no response");
+            findings.not_judged(Gap::Ambiguous, 1, "read", "no response");
+            findings.not_judged(Gap::Ambiguous, 2, "read", "no response");
+            findings.not_judged(Gap::Missing, 0, "write", "no response");
             findings.finish("reads are correct".to_owned(), &[]);
             findings.report(Guarantee::Serializable, "test")
         };
@@ -323,6 +340,16 @@ mod tests {
         assert_eq!(empty.verdict, Verdict::NotRun);
         assert!(!empty.summary.contains("correct"), "{}", empty.summary);
         assert_eq!(empty.coverage.not_judged[0].count, 3);
+    }
+
+    #[test]
+    fn a_gap_that_is_not_tolerated_makes_the_check_inconclusive() {
+        let mut findings = Findings::default();
+        findings.judged(1_000, "read");
+        findings.not_judged(Gap::Missing, 1, "read", "no response");
+        let report = findings.report(Guarantee::Serializable, "test");
+        assert_eq!(report.verdict, Verdict::Inconclusive);
+        assert_eq!(report.summary, "not judged: 1 read (no response)");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::process_stays_up::{fatal_message, quote_message, site};
 use crate::history::words::{count, moment};
 use crate::history::{CrashStates, CrashWindow, FileOperation, is_fatal_line, is_panic_line};
 use crate::run::Run;
-use crate::verdict::{Finding, FindingKind, Kind};
+use crate::verdict::{Finding, FindingKind, Gap, Kind};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let Some(record) = run.crash_states() else {
@@ -31,16 +31,21 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     findings.judged(record.restarted as usize, "crash state");
     findings.judged(record.promises as usize, "acknowledgement");
     for (why, states) in &record.not_judged {
-        findings.not_judged(*states as usize, "crash state", why);
+        findings.not_judged(Gap::NothingToJudge, *states as usize, "crash state", why);
     }
     for (why, states) in &record.not_compared {
-        findings.not_judged(*states as usize, "restarted member's state", why);
+        findings.not_judged(
+            Gap::NotExposed,
+            *states as usize,
+            "restarted member's state",
+            why,
+        );
     }
     for (why, what) in [
         (&record.without_promises, "kind of message"),
         (&record.ended_early, "later part"),
     ] {
-        findings.not_judged(usize::from(!why.is_empty()), what, why);
+        findings.not_judged(Gap::NotExposed, usize::from(!why.is_empty()), what, why);
     }
     let figures = [
         ("file_operations", record.operations),

@@ -14,7 +14,7 @@ use crate::history::words::{and, count, quote, timestamp};
 use crate::history::{Bytes, KeyValue, Response, TxnOpResponse, TxnResponse};
 use crate::linearizable::payload;
 use crate::run::{Class, Op, OperationId, Requests, Run, error_text, rule_of};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 const SHOWN_MAX: usize = 5;
 
@@ -65,7 +65,12 @@ pub(super) fn check(run: &Run<'_>, carried: &Requests, findings: &mut Findings) 
     let traced_writes = own.len();
     findings.judged(traced_writes, "rejected write");
     let why = "the request writes no unique value by which an effect could be detected";
-    findings.not_judged(refused.len() - traced_writes, "rejected write", why);
+    findings.not_judged(
+        Gap::NotExposed,
+        refused.len() - traced_writes,
+        "rejected write",
+        why,
+    );
     values.retain(|(_, traced)| !traced.seen.is_empty());
     for of_one in values.chunk_by(|(_, one), (_, other)| one.op.id == other.op.id) {
         if let Some((value, traced)) = of_one.first() {

@@ -12,7 +12,7 @@ use crate::history::words::{count, timestamp};
 use crate::history::{Request, Response};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, OptionalRule, Run};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     if !run.applies(OptionalRule::LocalReads) {
@@ -36,7 +36,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         has_local_reads |= is_subject(op);
         let local = usize::from(is_subject(op));
         if run.left_out.doubts(op.id) {
-            findings.not_judged(local, "local read", "already reported by `linearizable`");
+            findings.not_judged(
+                Gap::Reported,
+                local,
+                "local read",
+                "already reported by `linearizable`",
+            );
             continue;
         }
         let process = |at| match changes.get(op.member) {
@@ -48,7 +53,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             let life = by_process.entry((op.member, process(ret))).or_default();
             life.push(TimedResponse { op, ret, revision });
         } else {
-            findings.not_judged(local, "local read", "concurrent with a restart");
+            findings.not_judged(
+                Gap::Ambiguous,
+                local,
+                "local read",
+                "concurrent with a restart",
+            );
         }
     }
     if !has_local_reads {
@@ -73,6 +83,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
                 reads += 1;
             } else {
                 findings.not_judged(
+                    Gap::NothingToJudge,
                     1,
                     "local read",
                     "it was the member's first response since it started",

@@ -63,7 +63,7 @@ use std::sync::atomic::AtomicBool;
 use crate::history::words::count;
 use crate::history::{ObservationRecord, Record};
 use crate::run::{ExcludedPart, InitialData, Paired, StoreDifferences, misreported_writes};
-use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Guarantee, Verdict, sort_by_harm};
+use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Gap, Guarantee, Verdict, sort_by_harm};
 use calls::NEVER;
 
 pub const ENGINE: &str = "revision-order 2";
@@ -327,7 +327,7 @@ pub(crate) fn report_with_details(
     let why = "it is at a revision of an earlier segment";
     report
         .coverage
-        .add_not_judged(unknown_past_reads, "range result", why);
+        .add_gap(Gap::OtherSegment, unknown_past_reads, "range result", why);
     let details = Details {
         rest: left,
         order: linearization,

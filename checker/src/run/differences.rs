@@ -254,7 +254,7 @@ impl<'a> Run<'a> {
     }
 }
 
-fn is_unimplemented(op: &Op<'_>) -> bool {
+pub(crate) fn is_unimplemented(op: &Op<'_>) -> bool {
     let Some(((code, message), outcome)) = op.server_error().zip(op.outcome) else {
         return false;
     };

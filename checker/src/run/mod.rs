@@ -33,7 +33,7 @@ pub(crate) use class::{kind_of, rule_of};
 pub use conformance::{ApiArea, Conformance};
 pub use differences::StoreDifferences;
 pub(crate) use differences::{
-    InitialData, LeasedPut, MisreportedWrite, leased_puts, misreported_writes,
+    InitialData, LeasedPut, MisreportedWrite, is_unimplemented, leased_puts, misreported_writes,
 };
 pub(crate) use earlier::{Earlier, Judged, State};
 pub(crate) use kept::{KeptOp, Requests};

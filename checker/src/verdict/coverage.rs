@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Verdict;
+use super::{Finding, Gap, Verdict};
 use crate::history::is_default;
 
 /// The cases that a check judged, and the cases that it left out. Empty in verdicts of format 1.7 and older.
@@ -41,15 +41,38 @@ pub struct Cases {
     /// Why the cases were not judged; empty for judged cases.
     #[serde(default, skip_serializing_if = "is_default")]
     pub why: String,
+    /// The class of `why`. `None` for judged cases, and in verdicts of format 1.10 and older.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub gap: Option<Gap>,
+}
+
+impl Cases {
+    fn describe(&self) -> String {
+        let plural = if self.count == 1 { "" } else { "s" };
+        format!("{} {}{plural} ({})", self.count, self.what, self.why)
+    }
 }
 
 impl Coverage {
     pub fn add_judged(&mut self, count: usize, what: &str) {
-        add(&mut self.judged, count, what, "");
+        add(&mut self.judged, None, count, what, "");
     }
 
+    /// Counts cases without a [`Gap`], which change no verdict. Checks use [`Self::add_gap`].
     pub fn add_not_judged(&mut self, count: usize, what: &str, why: &str) {
-        add(&mut self.not_judged, count, what, why);
+        add(&mut self.not_judged, None, count, what, why);
+    }
+
+    pub fn add_gap(&mut self, gap: Gap, count: usize, what: &str, why: &str) {
+        add(&mut self.not_judged, Some(gap), count, what, why);
+    }
+
+    /// A reason for an inconclusive verdict for each gap that is not tolerated.
+    pub(crate) fn open_gaps(&self) -> impl Iterator<Item = Finding> {
+        self.not_judged
+            .iter()
+            .filter(|cases| cases.gap.is_some_and(|gap| !gap.is_tolerated()))
+            .map(|cases| Finding::new(format!("not judged: {}", cases.describe()), Vec::new()))
     }
 
     /// Adds the cases of a long run's earlier segments.
@@ -65,19 +88,21 @@ impl Coverage {
         for Cases { count, what, .. } in &own.judged {
             self.add_judged(*count as usize, what);
         }
-        for Cases { count, what, why } in &own.not_judged {
+        for cases in &own.not_judged {
             let fits = self.not_judged.len() < REASONS_MAX
-                || self.not_judged.iter().any(|cases| cases.why == *why);
-            self.add_not_judged(
-                *count as usize,
-                what,
-                if fits { why } else { "other reasons" },
-            );
+                || self.not_judged.iter().any(|other| other.why == cases.why);
+            let why = if fits { &cases.why } else { "other reasons" };
+            let count = cases.count as usize;
+            add(&mut self.not_judged, cases.gap, count, &cases.what, why);
         }
     }
 
-    /// The verdict and summary of a check that found nothing wrong. The verdict is "holds" only if it judged some case.
+    /// The verdict and summary of a check that found nothing wrong. The verdict is "holds" only if it judged some case,
+    /// and all of its gaps are tolerated.
     pub fn verdict(&self, holds: String) -> (Verdict, String) {
+        if let Some(gap) = self.open_gaps().next() {
+            return (Verdict::Inconclusive, gap.title);
+        }
         if self.judged.is_empty() {
             let summary = "the run has nothing that this check can judge".to_owned();
             return (Verdict::NotRun, self.qualify(summary));
@@ -90,27 +115,24 @@ impl Coverage {
         if self.not_judged.is_empty() {
             return summary;
         }
-        let describe = |Cases { count, what, why }: &Cases| {
-            let plural = if *count == 1 { "" } else { "s" };
-            format!("{count} {what}{plural} ({why})")
-        };
-        let cases: Vec<_> = self.not_judged.iter().map(describe).collect();
+        let cases: Vec<_> = self.not_judged.iter().map(Cases::describe).collect();
         format!("{summary}; not judged: {}", cases.join(", "))
     }
 }
 
-fn add(list: &mut Vec<Cases>, count: usize, what: &str, why: &str) {
+fn add(list: &mut Vec<Cases>, gap: Option<Gap>, count: usize, what: &str, why: &str) {
     if count == 0 {
         return;
     }
     let count = count as u64;
     let mut known = list.iter_mut();
-    match known.find(|cases| cases.what == what && cases.why == why) {
+    match known.find(|cases| cases.what == what && cases.why == why && cases.gap == gap) {
         Some(cases) => cases.count += count,
         None => list.push(Cases {
             count,
             what: what.to_owned(),
             why: why.to_owned(),
+            gap,
         }),
     }
 }

@@ -10,7 +10,7 @@ use checker::history::{
 };
 use checker::run::Run;
 use checker::verdict::{
-    CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Guarantee, Kind, Verdict,
+    CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Gap, Guarantee, Kind, Verdict,
 };
 use semver::Version;
 
@@ -146,14 +146,18 @@ fn evaluate(run: &Run<'_>, settings: &Settings<'_>, earlier: &Totals) -> LimitCh
     if !checker.is_sealed {
         let skipped = settings.limits.len() - settings.applicable().count();
         let why = "only for other releases or stores";
-        checker.coverage.add_not_judged(skipped, "limit", why);
+        checker
+            .coverage
+            .add_gap(Gap::NotExposed, skipped, "limit", why);
     }
     let start = crate::segment_start(run);
     let is_own =
         |record: &&FaultRecord| matches!(record, FaultRecord::Fault { at, .. } if *at >= start);
     let faults = run.recorded.faults.list.iter().filter(is_own);
     for why in faults.filter_map(reason_not_checked) {
-        checker.coverage.add_not_judged(1, "expectation", why);
+        checker
+            .coverage
+            .add_gap(Gap::NotExposed, 1, "expectation", why);
     }
     checker
 }
@@ -280,9 +284,11 @@ impl LimitChecker {
             return;
         }
         if self.doubts.len() > doubts {
-            self.coverage.add_not_judged(1, "limit", "inconclusive");
+            self.coverage
+                .add_gap(Gap::Reported, 1, "limit", "inconclusive");
         } else if self.step_limits.get(&position) == Some(&false) {
-            self.coverage.add_not_judged(1, "limit", CUT_SHORT);
+            self.coverage
+                .add_gap(Gap::OtherSegment, 1, "limit", CUT_SHORT);
         } else {
             self.coverage.add_judged(1, "limit");
         }
@@ -297,7 +303,8 @@ impl LimitChecker {
             return true;
         }
         self.check_prefix(limit, case);
-        self.coverage.add_not_judged(1, "measurement", CUT_SHORT);
+        self.coverage
+            .add_gap(Gap::OtherSegment, 1, "measurement", CUT_SHORT);
         case.observed.as_ref().is_some_and(|observed| {
             breach(limit, observed.value, self.election_ms).is_none()
                 && self.doubt_about_pass(limit, case, observed).is_none()

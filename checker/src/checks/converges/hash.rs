@@ -1,6 +1,6 @@
 //! Compares the members' hashes and compact revisions.
 
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::errors::is_future_revision;
@@ -47,11 +47,12 @@ pub(super) fn compare(
     if !run.applies(OptionalRule::FinalCompactions) {
         // An automatic compaction can be applied between the Status rounds and two members' hashes.
         let why = "auto-compaction is enabled";
-        findings.not_judged(last.len(), "compact revision", why);
+        findings.not_judged(Gap::NotExposed, last.len(), "compact revision", why);
     } else {
         compacted(quiet, &last, findings);
     }
     findings.not_judged(
+        Gap::NotExposed,
         roster.learners.len(),
         "hash value",
         "learners reject HashKV",
@@ -62,6 +63,7 @@ pub(super) fn compare(
     same_revision(rounds, &last, contents, findings);
     if contents.pinned_at.is_some() {
         findings.not_judged(
+            Gap::OtherSegment,
             roster.voters.len() - last.len(),
             "hash value",
             UNREAD_AT_BOUNDARY,
@@ -162,7 +164,12 @@ fn same_revision(
     }
     for ((revision, compact), groups) in comparable {
         match groups.values().map(Vec::len).sum() {
-            1 => findings.not_judged(1, "hash value", "no other voter hashed the same revisions"),
+            1 => findings.not_judged(
+                Gap::NothingToJudge,
+                1,
+                "hash value",
+                "no other voter hashed the same revisions",
+            ),
             hashes => findings.judged(hashes, "hash value"),
         }
         for groups in diverged_groups(&groups) {
@@ -217,7 +224,7 @@ fn report_difference(
         findings.add_violation(FindingKind::Hash, diverged);
     } else if all.is_none() {
         let why = "a fault may have held up a compaction at the end of a segment";
-        findings.not_judged(1, "hash difference", why);
+        findings.not_judged(Gap::OtherSegment, 1, "hash difference", why);
     } else {
         diverged.title = format!(
             "{}, which an unfinished compaction can explain",

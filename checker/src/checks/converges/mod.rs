@@ -17,7 +17,7 @@ use super::findings::{Findings, Rule};
 use crate::history::words::{and, count, ms, timestamp, verb};
 use crate::history::{Phase, Purpose, Response};
 use crate::run::{OptionalRule, Run};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 /// The sentence that is added to a finding if members disagree and no group of them is the largest.
 const TIE: &str =
@@ -49,16 +49,26 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         compared.retain(|member| {
             contents.serializable.len() > 1 && contents.serializable.contains_key(member)
         });
-        findings.not_judged(members.len() - compared.len(), "member", UNREAD_AT_BOUNDARY);
+        findings.not_judged(
+            Gap::OtherSegment,
+            members.len() - compared.len(),
+            "member",
+            UNREAD_AT_BOUNDARY,
+        );
     } else if !run.applies(OptionalRule::FinalRevisions) {
         let why = "the cluster may have other writers";
-        findings.not_judged(members.len(), "final revision", why);
+        findings.not_judged(Gap::NotExposed, members.len(), "final revision", why);
     } else {
         revisions(&quiet, findings);
     }
     downgrades(&quiet, findings);
     if !run.applies(OptionalRule::FinalHashes) {
-        findings.not_judged(members.len(), "hash value", "the store has no HashKV");
+        findings.not_judged(
+            Gap::NotExposed,
+            members.len(),
+            "hash value",
+            "the store has no HashKV",
+        );
     } else {
         hash::compare(run, &roster, &quiet, &contents, findings);
     }

@@ -22,7 +22,7 @@ use super::findings::Findings;
 use crate::history::words::{and, count, quote, timestamp, verb};
 use crate::history::{Bytes, KeyValue};
 use crate::run::{Class, Op, OperationId, Run, error_text};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 const SAMPLES_MAX: usize = 5;
 
@@ -74,7 +74,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
                 }
             }
             Err(_) if contents.pinned_at.is_some() => {
-                findings.not_judged(1, "member", UNREAD_AT_BOUNDARY)
+                findings.not_judged(Gap::OtherSegment, 1, "member", UNREAD_AT_BOUNDARY)
             }
             Err(why) => {
                 let title = format!(
@@ -126,16 +126,20 @@ fn count_coverage(
         let reads = final_reads.iter().filter(|(read, _)| read.covers(key));
         let read_at = reads.map(|(_, at)| *at).max();
         for write in writes.iter().filter(|write| write.acknowledged) {
-            let why = match read_at {
-                None => "no final read covers the key",
-                Some(at) if write.latest > at => "acknowledged after the final reads began",
-                Some(_) if write.value.is_none() => "the put kept the key's value",
+            let (gap, why) = match read_at {
+                None => (Gap::NotExposed, "no final read covers the key"),
+                Some(at) if write.latest > at => {
+                    (Gap::Ambiguous, "acknowledged after the final reads began")
+                }
+                Some(_) if write.value.is_none() => {
+                    (Gap::NothingToJudge, "the put kept the key's value")
+                }
                 Some(_) => {
                     covered += 1;
                     continue;
                 }
             };
-            findings.not_judged(1, "acknowledged write", why);
+            findings.not_judged(gap, 1, "acknowledged write", why);
         }
     }
     findings.judged(covered, "acknowledged write");

@@ -15,7 +15,7 @@ use super::findings::{Findings, Rule, rules};
 use crate::history::words::{self, Detail, count, timestamp};
 use crate::history::{Request, Service};
 use crate::run::{Op, OptionalRule, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, Gap};
 
 rules! {
     "A request fails only for a cause that was possible while it was in progress."
@@ -60,7 +60,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
 
     findings.judged(responses, "response");
     findings.judged(errors, "error");
-    findings.not_judged(unjudged, "error", "the member's data is unknown");
+    findings.not_judged(
+        Gap::Ambiguous,
+        unjudged,
+        "error",
+        "the member's data is unknown",
+    );
     let holds = format!(
         "no unexplained error ({} checked), and no invalid request accepted ({} checked)",
         count(errors, "error"),

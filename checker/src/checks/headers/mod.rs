@@ -17,6 +17,7 @@ use crate::history::words::count;
 use crate::history::{ClientEventKind, Phase, UnmodelledEffect};
 use crate::run::{Op, OptionalRule, Run};
 use crate::state::counters::RaftLog;
+use crate::verdict::Gap;
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let has_headers = run.applies(OptionalRule::HeaderFields);
@@ -29,7 +30,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         });
     }
     let (logs, skipped) = RaftLog::all(run);
-    findings.not_judged(skipped, "header", "the cluster was being replaced");
+    findings.not_judged(
+        Gap::Ambiguous,
+        skipped,
+        "header",
+        "the cluster was being replaced",
+    );
     let readings = || {
         logs.iter()
             .flat_map(|log| &log.readings)
@@ -48,7 +54,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             findings.judged(number, what);
             judged.push(count(number, what));
         } else {
-            findings.not_judged(number, what, "not declared to be as in etcd");
+            findings.not_judged(
+                Gap::NotExposed,
+                number,
+                what,
+                "not declared to be as in etcd",
+            );
         }
     }
     let has_revisions = run.applies(OptionalRule::HeaderRevisions);

@@ -15,7 +15,7 @@ use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Res
 use crate::run::keep_last;
 use crate::run::{Class, Op, Run};
 use crate::state::leases::Sighting;
-use crate::verdict::Finding;
+use crate::verdict::{Finding, Gap};
 
 /// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
 /// looks for expired leases twice a second, and retries a failed revocation after three seconds.
@@ -36,7 +36,7 @@ pub(super) enum Expiry {
     Late(Box<Finding>),
     /// The lease outlived its deadline by the wall clock, but elections or outages may explain that.
     Excused,
-    NotJudged(&'static str),
+    NotJudged(Gap, &'static str),
 }
 
 /// A time span with one leader and no event that restarts TTLs.
@@ -139,7 +139,7 @@ impl Deadlines {
     pub(super) fn judge(&self, lease: &Lease<'_>) -> Expiry {
         let ttls = lease.granted.iter().filter_map(|op| granted_seconds(op));
         let Some(ttl) = ttls.max() else {
-            return Expiry::NotJudged("its grant got no usable response");
+            return Expiry::NotJudged(Gap::Ambiguous, "its grant got no usable response");
         };
         let ttl = ttl.saturating_mul(SECOND);
         // Grants and renewals, each with the latest time at which it can have restarted the TTL.
@@ -189,15 +189,15 @@ impl Deadlines {
             && self.clock.longest_period < ttl.saturating_add(self.extension_max() * SECOND)
         {
             // A long run with frequent elections outlasts any TTL, although no leader can expire the lease.
-            Expiry::NotJudged(POSTPONED)
+            Expiry::NotJudged(Gap::Ambiguous, POSTPONED)
         } else if is_excused {
             Expiry::Excused
         } else if last.1 == u64::MAX {
-            Expiry::NotJudged("a grant or renewal got no usable response")
+            Expiry::NotJudged(Gap::Ambiguous, "a grant or renewal got no usable response")
         } else if lease.revoked.is_empty() {
-            Expiry::NotJudged("not observed after the deadline")
+            Expiry::NotJudged(Gap::NothingToJudge, "not observed after the deadline")
         } else {
-            Expiry::NotJudged("revoked before the deadline")
+            Expiry::NotJudged(Gap::NothingToJudge, "revoked before the deadline")
         }
     }
 

@@ -35,7 +35,7 @@ use crate::state::leases::{
     Deadline, KeptLeases, Lease, Leases, SECOND, granted_seconds, grants, is_not_found, leases,
     revokes,
 };
-use crate::verdict::{Assumption, Finding, FindingKind};
+use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
 const NO_LEASE: &str = "no lease was requested in this run";
 
@@ -175,7 +175,7 @@ fn judge<'a>(
             );
         }
         let why = "the member may have responded from the state of an earlier segment";
-        findings.not_judged(too_old, "lease state", why);
+        findings.not_judged(Gap::OtherSegment, too_old, "lease state", why);
     });
     if leases.values().all(|lease| lease.granted.is_empty()) {
         return findings.not_run(NO_LEASE);
@@ -186,7 +186,7 @@ fn judge<'a>(
     for (count, what) in [(lists, "lease list"), (queries, "remaining TTL")] {
         match &judged {
             Ok(()) => findings.judged(count, what),
-            Err(why) => findings.not_judged(count, what, why),
+            Err(why) => findings.not_judged(Gap::NotExposed, count, what, why),
         }
     }
     let observed = leases
@@ -275,10 +275,10 @@ fn judge_expiry(
             _ if !lease.ends_in(run, *id) => {}
             Expiry::Expired => counts.expired += 1,
             Expiry::Excused => excused += 1,
-            Expiry::NotJudged(why) => findings.not_judged(1, "lease expiration", why),
+            Expiry::NotJudged(gap, why) => findings.not_judged(gap, 1, "lease expiration", why),
         }
     }
-    findings.not_judged(excused, "lease expiration", POSTPONED);
+    findings.not_judged(Gap::Ambiguous, excused, "lease expiration", POSTPONED);
     counts.excused += excused;
     if run.boundary().is_none() && counts.excused > 0 && counts.expired == 0 {
         let overdue = count(counts.excused, "lease");

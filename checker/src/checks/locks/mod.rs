@@ -17,7 +17,7 @@ use crate::history::words::{Detail, answer, count, request, timestamp};
 use crate::history::{Bytes, LockResponse, Request, Response};
 use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::locks::Locks;
-use crate::verdict::{Assumption, Finding, FindingKind};
+use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
 const NO_CALL: &str = "no client used the Lock or Election service in this run";
 
@@ -63,6 +63,7 @@ fn judge<'a>(
     responses::check(calls, findings);
     if !run.applies(OptionalRule::LockKeys) {
         findings.not_judged(
+            Gap::NotExposed,
             locks.keys.len(),
             "lock key",
             "the store omits fields of key-values",
@@ -78,6 +79,7 @@ fn judge<'a>(
         .count();
     findings.judged(holders, "holder");
     findings.not_judged(
+        Gap::Ambiguous,
         acquisitions - holders,
         "holder",
         "its key may have been deleted before the response arrived",

@@ -22,13 +22,11 @@ pub(super) fn judge(run: &Run<'_>, findings: &mut Findings) -> usize {
             lists.insert(&asked.member, Listed { asked, members });
         }
     }
-    let asked = run.asked_for(Purpose::MemberLists);
-    let asked: BTreeSet<_> = asked.map(|asked| asked.member.as_str()).collect();
-    findings.not_judged(
-        asked.len() - lists.len(),
-        "member list",
-        "the request failed",
-    );
+    for asked in run.asked_for(Purpose::MemberLists) {
+        if !lists.contains_key(asked.member.as_str()) {
+            findings.request_failed(run, asked, "member list");
+        }
+    }
     let Some((first, reference)) = lists.first_key_value().filter(|_| lists.len() > 1) else {
         return 0;
     };

@@ -16,7 +16,7 @@ use crate::state::Window;
 use crate::state::epochs::Epoch;
 use crate::state::leaders::Leaders;
 use crate::state::members::{Members, listed};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let lists = run
@@ -58,6 +58,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     };
     findings.judged(judged, "member list");
     findings.not_judged(
+        Gap::Ambiguous,
         lists - judged,
         "member list",
         "the records do not determine the correct members",

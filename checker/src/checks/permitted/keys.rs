@@ -10,7 +10,7 @@ use crate::history::words::{Detail, range, timestamp};
 use crate::history::{Access, LockRequest, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
 use crate::run::{Class, Op, Run};
 use crate::state::accounts::AccountsView;
-use crate::verdict::{Assumption, Finding, FindingKind};
+use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
 /// A request that succeeded without the required permission.
 struct Violation<'a> {
@@ -46,11 +46,16 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
         // The harness's routine requests must not make up for a lack of traffic.
         let weight = usize::from(matches!(op.purpose, None | Some(Purpose::AuthDenied)));
         if run.left_out.doubts(op.id) {
-            findings.not_judged(1, "response", "already reported by `linearizable`");
+            findings.not_judged(
+                Gap::Reported,
+                1,
+                "response",
+                "already reported by `linearizable`",
+            );
             continue;
         }
         if !state.is_enabled().is_certain() {
-            findings.not_judged(weight, "response", why_unjudged(state));
+            count_unjudged(state, weight, findings);
             continue;
         }
         judged += weight;
@@ -99,7 +104,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
                 continue;
             }
             if !state.is_enabled().is_certain() {
-                findings.not_judged(1, "response", why_unjudged(state));
+                count_unjudged(state, 1, findings);
                 continue;
             }
             judged += 1;
@@ -124,7 +129,7 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
     }
     findings.judged(judged, "response");
     let excess = lease_keys.len().saturating_sub(LEASES_MAX);
-    findings.not_judged(excess, "lease key", OVER_LEASES_MAX);
+    findings.not_judged(Gap::Missing, excess, "lease key", OVER_LEASES_MAX);
     lease_keys.truncate(LEASES_MAX);
     for breach in lease_keys {
         if breach.member_knew(run) {
@@ -160,22 +165,23 @@ pub(super) fn judge(context: &Context<'_>, findings: &mut Findings) -> usize {
             .report(context, findings);
         } else {
             findings.not_judged(
+                Gap::Ambiguous,
                 1,
                 "lease key",
                 "the key may not have been attached to the lease at the time",
             );
         }
     }
-    findings.not_judged(uses.count(), "lease key", OVER_LEASES_MAX);
+    findings.not_judged(Gap::Missing, uses.count(), "lease key", OVER_LEASES_MAX);
     findings.sort_by_time();
     judged
 }
 
-fn why_unjudged(state: AccountsView<'_>) -> &'static str {
+fn count_unjudged(state: AccountsView<'_>, responses: usize, findings: &mut Findings) {
     if state.is_known {
-        AUTH_MAY_BE_OFF
+        findings.not_judged(Gap::Ambiguous, responses, "response", AUTH_MAY_BE_OFF);
     } else {
-        FORGOTTEN
+        findings.not_judged(Gap::OtherSegment, responses, "response", FORGOTTEN);
     }
 }
 

@@ -20,7 +20,7 @@ use crate::model::is_serializable;
 use crate::run::{Op, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::accounts::{Accounts, AccountsView, AuthError};
-use crate::verdict::{Assumption, Finding, FindingKind};
+use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
 const FORGOTTEN: &str = "it depends on the accounts of a much earlier segment";
 
@@ -83,6 +83,7 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
     let responses = ops().filter(|op| concerns_accounts(op)).count();
     if !run.applies(OptionalRule::AuthCalls) {
         findings.not_judged(
+            Gap::NotExposed,
             responses,
             "auth response",
             "the store may have had accounts before the run",
@@ -112,6 +113,7 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
     }
     if !context.is_strict {
         findings.not_judged(
+            Gap::NotExposed,
             responses,
             "auth response",
             "checked only for unauthorized access",
@@ -120,7 +122,7 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
     }
     let is_forgotten = |op: &&Op<'_>| concerns_accounts(op) && !context.state(op).is_known;
     let forgotten = ops().filter(is_forgotten).count();
-    findings.not_judged(forgotten, "auth response", FORGOTTEN);
+    findings.not_judged(Gap::OtherSegment, forgotten, "auth response", FORGOTTEN);
     findings.judged(responses - forgotten, "auth response");
     responses - forgotten
 }

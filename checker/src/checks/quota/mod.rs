@@ -18,7 +18,7 @@ use crate::run::{Class, Op, OptionalRule, Run, Write};
 use crate::state::Window;
 use crate::state::alarms::{AlarmKind, Alarms};
 use crate::state::epochs::Epoch;
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let mut check = QuotaCheck {
@@ -200,6 +200,7 @@ impl<'a> QuotaCheck<'a> {
                 .count();
         findings.judged(judged, "request");
         findings.not_judged(
+            Gap::NotExposed,
             unproven,
             "rejected request",
             "no alarm or database size proves the cause",

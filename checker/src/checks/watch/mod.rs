@@ -44,7 +44,7 @@ use super::served::was_held;
 use crate::history::words::{count, timestamp};
 use crate::history::{Bytes, EventKind, Request, Response};
 use crate::run::{Class, OptionalRule, Run, Watch};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, Gap};
 
 const NO_WATCH: &str = "no client watched anything in this run";
 
@@ -263,9 +263,15 @@ fn count_watch(
     findings: &mut Findings,
 ) {
     if delivered.position.highest.is_none() && delivered.position.progress.is_none() {
-        findings.not_judged(1, "watch stream", "no event or progress notification");
+        findings.not_judged(
+            Gap::NothingToJudge,
+            1,
+            "watch stream",
+            "no event or progress notification",
+        );
     } else if !serving.can_be_late(watch) {
         findings.not_judged(
+            Gap::NothingToJudge,
             1,
             "delivery deadline",
             "the member served requests for less than 5 s while the watch was open",
@@ -292,11 +298,21 @@ fn count_messages(
     findings.judged(events, "event");
     findings.judged(delivered.bookmarks as usize, "progress notification");
     let why = "written too long before the segment, so only the order was checked";
-    findings.not_judged(all - events, "event", why);
+    findings.not_judged(Gap::OtherSegment, all - events, "event", why);
     let why = "the history does not record every compaction";
-    findings.not_judged(delivered.compactions_not_judged, "cancellation", why);
+    findings.not_judged(
+        Gap::NotExposed,
+        delivered.compactions_not_judged,
+        "cancellation",
+        why,
+    );
     let why = "possibly compacted, or sent after a cancel request";
-    findings.not_judged(delivered.previous_excused, "missing previous value", why);
+    findings.not_judged(
+        Gap::Ambiguous,
+        delivered.previous_excused,
+        "missing previous value",
+        why,
+    );
     events
 }
 
@@ -336,7 +352,7 @@ fn report_unfinished(
         findings.inconclusive(Finding::new(title, vec![why]).about(&[member]));
     } else {
         let why = "it was still catching up, or its member was unavailable or blocked by a fault";
-        findings.not_judged(1, "watch ending", why);
+        findings.not_judged(Gap::Ambiguous, 1, "watch ending", why);
     }
 }
 

@@ -20,7 +20,7 @@ use crate::history::words::{count, timestamp};
 use crate::history::{Meanwhile, Request, Response, WatchResponse};
 use crate::run::KeptOp;
 use crate::run::{Run, Watch};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, Gap};
 
 /// A member that never sends a progress notification is reported once it has ignored this many progress requests.
 const IGNORED_MIN: usize = 10;
@@ -106,7 +106,7 @@ pub(super) fn count_requests<'a>(
         if (earlier.has_requested_progress || !spans.is_empty()) && earlier.ends_in(run, watch) {
             let why =
                 "progress requests got no response, which etcd allows while a watch catches up";
-            findings.not_judged(1, "watch stream", why);
+            findings.not_judged(Gap::Ambiguous, 1, "watch stream", why);
         }
         let Some(last) = spans.last().filter(|_| !earlier.is_closed) else {
             continue;
