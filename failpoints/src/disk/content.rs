@@ -4,7 +4,7 @@
 //! they overwrote (`saved`) and the changes themselves, in order (`records`). A power loss restores the saved bytes
 //! and replays the changes that survive.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -14,6 +14,7 @@ use nix::fcntl::FallocateFlags;
 
 use super::holes::{allocate, copy, zero};
 use super::image::{Image, Piece, Ranges};
+use super::journal::Metadata;
 
 /// A write, truncation or allocation that has not been synced yet.
 #[derive(Clone, Debug)]
@@ -68,6 +69,8 @@ pub(super) struct Content {
     durable: u64,
     saved: Image,
     records: VecDeque<Record>,
+    /// The sequence numbers of the records that are durable although an earlier one is not. Never the first record's.
+    synced: BTreeSet<u64>,
     held: u64,
 }
 
@@ -85,7 +88,15 @@ impl Content {
     }
 
     pub(super) fn durable_size(&self) -> u64 {
-        self.durable
+        self.records()
+            .filter(|record| self.synced.contains(&record.seq))
+            .fold(self.durable, |size, record| {
+                size_after(size, &record.action)
+            })
+    }
+
+    pub(super) fn count_unsynced(&self) -> usize {
+        self.records.len() - self.synced.len()
     }
 
     pub(super) fn is_durable(&self) -> bool {
@@ -176,18 +187,35 @@ impl Content {
         Ok(())
     }
 
+    /// Makes the last write durable, with all truncations and allocations. Returns whether the durable size changed.
+    pub(super) fn sync_last_write(&mut self) -> bool {
+        let before = self.durable_size();
+        let is_metadata = |record: &&Record| !matches!(record.action, Action::Write { .. });
+        let covered = self
+            .records
+            .iter()
+            .filter(is_metadata)
+            .chain(self.records.back());
+        self.synced.extend(covered.map(|record| record.seq));
+        // Drops the records that no unsynced write precedes.
+        self.make_durable(0);
+        self.durable_size() != before
+    }
+
     /// Makes the file's unsynced changes up to sequence number `seq` durable. Returns whether the durable size changed.
     pub(super) fn make_durable(&mut self, seq: u64) -> bool {
-        let before = self.durable;
-        let count = self.records.partition_point(|record| record.seq <= seq);
+        let before = self.durable_size();
+        let is_durable = |record: &&Record| record.seq <= seq || self.synced.contains(&record.seq);
+        let count = self.records().take_while(is_durable).count();
+        if count == 0 {
+            return false;
+        }
         if count == self.records.len() {
-            self.records.clear();
-            self.held = 0;
-            self.saved.clear();
-            self.durable = self.size;
+            *self = Self::durable(self.size);
             return self.durable != before;
         }
         for record in self.records.drain(..count) {
+            self.synced.remove(&record.seq);
             self.held -= record.action.held();
             replay(&mut self.saved, &mut self.durable, &record.action, None);
         }
@@ -198,16 +226,17 @@ impl Content {
             size = size_after(size, &record.action);
         }
         self.saved.retain(&touched);
-        self.durable != before
+        self.durable_size() != before
     }
 
     /// Discards the unsynced changes that `outcome` does not keep, and makes the rest durable.
     ///
-    /// `outcome` is called in record order. If a truncation or a hole punch is lost, all later changes are lost too,
+    /// `outcome` is called in record order. If ext4 loses a truncation or a hole punch, it loses all later changes too,
     /// because the journal must commit the freeing of blocks before they can be written again.
     pub(super) fn lose(
         &mut self,
         file: &File,
+        metadata: Metadata,
         mut outcome: impl FnMut(&Record) -> WriteOutcome,
     ) -> io::Result<ContentLoss> {
         let mut loss = ContentLoss::default();
@@ -217,12 +246,13 @@ impl Content {
         for record in std::mem::take(&mut self.records) {
             let range = record.action.touches(seen);
             seen = size_after(seen, &record.action);
-            let barrier = shrinks(&record.action, &range);
+            let barrier = metadata == Metadata::Ordered && shrinks(&record.action, &range);
             let range = match record.action {
                 Action::Resize { .. } => 0..0,
                 _ => range,
             };
             let outcome = match outcome(&record) {
+                _ if self.synced.contains(&record.seq) => WriteOutcome::Survived,
                 _ if blocked => WriteOutcome::Lost,
                 outcome => outcome,
             };

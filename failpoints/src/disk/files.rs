@@ -139,20 +139,34 @@ impl Volume {
         Ok(used)
     }
 
-    /// fsync(2) or fdatasync(2) of a file: both make its data and its size durable.
-    pub(super) fn sync(&self, inode: &Inode) -> io::Result<()> {
-        let grew = self.make_durable(&mut inode.data(), u64::MAX)?;
+    /// fsync(2) or fdatasync(2) of a file: both make its data and its size durable, up to sequence number `seq`.
+    pub(super) fn sync(&self, inode: &Inode, seq: u64) -> io::Result<()> {
+        let grew = self.make_durable(&mut inode.data(), seq)?;
+        self.commit_file(inode, grew, seq)
+    }
+
+    /// Completes a write with O_SYNC or O_DSYNC that began after sequence number `seq`.
+    pub(super) fn sync_last_write(&self, inode: &Inode, seq: u64) -> io::Result<()> {
+        let mut data = inode.data();
+        let before = data.content.held();
+        let grew = data.content.sync_last_write();
+        self.update_held_bytes(before, data.content.held());
+        drop(data);
+        self.commit_file(inode, grew, seq)
+    }
+
+    fn commit_file(&self, inode: &Inode, grew: bool, seq: u64) -> io::Result<()> {
         let mut space = self.space();
-        let changes = space.journal.commit_file(inode.ino, grew);
+        let changes = space.journal.commit_file(inode.ino, grew, seq);
         self.commit(&mut space, changes)
     }
 
-    pub(super) fn sync_directory(&self, ino: Ino) -> io::Result<()> {
+    pub(super) fn sync_directory(&self, ino: Ino, seq: u64) -> io::Result<()> {
         let mut space = self.space();
         if let Some(path) = space.current.path(ino).filter(|_| self.syncs_backing) {
             std::fs::File::open(self.backing.at(&path))?.sync_all()?;
         }
-        let changes = space.journal.commit_directory(ino);
+        let changes = space.journal.commit_directory(ino, seq);
         self.commit(&mut space, changes)
     }
 

@@ -360,7 +360,7 @@ impl Filesystem for FuseAdapter {
         let act = move |shared: &DiskState, _: &_| {
             shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
             let (inode, _) = shared.file(handle.0)?;
-            shared.volume.sync(&inode)
+            shared.volume.sync(&inode, u64::MAX)
         };
         self.0
             .perform(Op::Fsync, ino.0, None, act, send_reply(reply));
@@ -424,7 +424,7 @@ impl Filesystem for FuseAdapter {
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let act = move |shared: &DiskState, _: &_| {
             shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
-            shared.volume.sync_directory(ino.0)
+            shared.volume.sync_directory(ino.0, u64::MAX)
         };
         self.0
             .perform(Op::Fsync, ino.0, None, act, send_reply(reply));

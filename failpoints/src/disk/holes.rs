@@ -79,21 +79,26 @@ pub(super) fn data_ranges(file: &File, size: u64) -> Vec<Range<u64>> {
 
 /// Copies a file with its holes and its mode. Returns the copy, open for reading and writing.
 pub(super) fn copy_file(from: &Path, to: &Path) -> io::Result<File> {
-    let mut from = File::open(from)?;
-    let meta = from.metadata()?;
-    let mut to = File::options()
+    let from = File::open(from)?;
+    let to = File::options()
         .read(true)
         .write(true)
         .create_new(true)
-        .mode(meta.mode())
+        .mode(from.metadata()?.mode())
         .open(to)?;
-    for range in data_ranges(&from, meta.len()) {
+    copy_content(&from, &to)?;
+    Ok(to)
+}
+
+/// Copies a file's content, with its holes, into an empty file.
+pub(super) fn copy_content(mut from: &File, mut to: &File) -> io::Result<()> {
+    let size = from.metadata()?.len();
+    for range in data_ranges(from, size) {
         from.seek(SeekFrom::Start(range.start))?;
         to.seek(SeekFrom::Start(range.start))?;
-        io::copy(&mut (&from).take(range.end - range.start), &mut to)?;
+        io::copy(&mut from.take(range.end - range.start), &mut to)?;
     }
-    to.set_len(meta.len())?;
-    Ok(to)
+    to.set_len(size)
 }
 
 /// Whether two files have the same content.

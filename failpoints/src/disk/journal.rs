@@ -29,8 +29,8 @@ pub(super) struct Change {
     /// The inodes that this directory operation links or unlinks. Their parent directories are in `edits`.
     pub(super) inodes: Vec<Ino>,
     pub(super) moves_directory: bool,
-    /// For a rename that replaces an existing file: the renamed file, whose data becomes durable before the rename
-    /// does.
+    /// For a rename that replaces an existing file on ext4: the renamed file, whose data becomes durable before the
+    /// rename does.
     pub(super) flush: Option<Ino>,
 }
 
@@ -80,27 +80,27 @@ impl Journal {
         self.changes.push_back(change);
     }
 
-    /// Removes and returns the directory operations that become durable when this file is synced. `grew` says whether
-    /// the sync changed the file's durable size.
-    pub(super) fn commit_file(&mut self, ino: Ino, grew: bool) -> Vec<Change> {
+    /// Removes and returns the directory operations up to `seq` that become durable when this file is synced. `grew`
+    /// says whether the sync changed the file's durable size.
+    pub(super) fn commit_file(&mut self, ino: Ino, grew: bool, seq: u64) -> Vec<Change> {
         match self.metadata {
-            Metadata::Ordered if grew => self.changes.drain(..).collect(),
-            Metadata::Ordered => self.commit_through(|change| change.inodes.contains(&ino)),
+            Metadata::Ordered if grew => self.commit_until(seq),
+            Metadata::Ordered => self.commit_through(seq, |change| change.inodes.contains(&ino)),
             Metadata::Strict => Vec::new(),
         }
     }
 
-    /// Removes and returns the directory operations that become durable when this directory is synced.
-    pub(super) fn commit_directory(&mut self, dir: Ino) -> Vec<Change> {
+    /// Removes and returns the directory operations up to `seq` that become durable when this directory is synced.
+    pub(super) fn commit_directory(&mut self, dir: Ino, seq: u64) -> Vec<Change> {
         match self.metadata {
-            Metadata::Ordered => {
-                self.commit_through(|change| change.is_in(dir) || change.inodes.contains(&dir))
-            }
+            Metadata::Ordered => self.commit_through(seq, |change| {
+                change.is_in(dir) || change.inodes.contains(&dir)
+            }),
             Metadata::Strict => {
                 let mut chosen: Vec<bool> = self
                     .changes
                     .iter()
-                    .map(|change| change.is_in(dir))
+                    .map(|change| change.seq <= seq && change.is_in(dir))
                     .collect();
                 self.add_dependencies(&mut chosen);
                 self.take(&chosen)
@@ -144,11 +144,11 @@ impl Journal {
         taken
     }
 
-    fn commit_through(&mut self, matches: impl Fn(&Change) -> bool) -> Vec<Change> {
+    fn commit_through(&mut self, seq: u64, matches: impl Fn(&Change) -> bool) -> Vec<Change> {
         let count = self
             .changes
             .iter()
-            .rposition(matches)
+            .rposition(|change| change.seq <= seq && matches(change))
             .map_or(0, |last| last + 1);
         self.changes.drain(..count).collect()
     }

@@ -178,9 +178,9 @@ impl Volume {
                 continue;
             };
             let before = data.content.held();
-            let loss = data
-                .content
-                .lose(&file, |record| plan.outcome(inode.ino, record))?;
+            let loss = data.content.lose(&file, self.options.metadata, |record| {
+                plan.outcome(inode.ino, record)
+            })?;
             self.update_held_bytes(before, 0);
             data.blocks = super::holes::allocated(&file)?;
             let [lost, kept, torn] = loss.counts;

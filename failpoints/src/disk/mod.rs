@@ -12,8 +12,10 @@
 //! survive a power loss:
 //!
 //! * *A file's data and size* are durable once fsync or fdatasync of the file has returned. Both calls cover the
-//!   size, because data beyond the durable size could not be read back (fsync(2), fdatasync(2)). A write with O_SYNC
-//!   or O_DSYNC counts as a write followed by fdatasync (open(2)). The backing file is really synced.
+//!   size, because data beyond the durable size could not be read back (fsync(2), fdatasync(2)). The backing file is
+//!   really synced. No sync covers a change that was made after the call began.
+//! * *A write with O_SYNC or O_DSYNC* makes its own bytes durable, with the file's earlier truncations and allocations,
+//!   but no other write (open(2)). On a [`Disk`] it syncs the whole file, because FUSE passes no range.
 //! * *Directory operations* (create, link, rename, unlink, mkdir, rmdir): according to fsync(2), syncing a file does
 //!   not make its directory entry durable; the directory must be synced too. Real file systems give stronger
 //!   guarantees, which vary. The two modes here follow the persistence properties in Pillai et al., "All File Systems
@@ -29,7 +31,8 @@
 //!
 //!   [`Metadata::Strict`] gives only the POSIX guarantees. Syncing a file never commits a directory operation. Syncing
 //!   a directory commits the operations in that directory and the earlier ones that they depend on. A rename stays
-//!   atomic, as on every Linux file system.
+//!   atomic, as on every Linux file system, but makes no data durable. A write can survive without the truncation that
+//!   preceded it.
 //!
 //! * Modes, owners and times are not modelled: they are as durable as the backing directory makes them.
 //!
@@ -68,7 +71,10 @@ mod model_tests;
 mod names;
 mod probe;
 mod replay;
+#[cfg(test)]
+mod replay_tests;
 mod report;
+mod resume;
 mod rule;
 mod server;
 mod shared;

@@ -177,9 +177,10 @@ impl Model {
             Some(other) => touched.push(other),
             None => {}
         }
+        let flushes = replaced.is_some() && !directory && self.metadata == Metadata::Ordered;
         let step = self.step(vec![(old, None), (new, Some(id))], touched);
         step.moves_directory = directory;
-        step.flush = replaced.filter(|_| !directory).map(|_| id);
+        step.flush = flushes.then_some(id);
         Some(())
     }
 

@@ -241,13 +241,13 @@ impl Pair {
                 (done, modelled)
             }
             FileOp::Sync(p) => {
-                let synced = self.with(path(p), Volume::sync);
+                let synced = self.with(path(p), |volume, inode| volume.sync(inode, u64::MAX));
                 (synced, self.model.sync(path(p)))
             }
             FileOp::SyncDirectory(p) => {
                 if self.model.sync_directory(path(p)).is_some() {
                     let ino = self.find(path(p)).unwrap();
-                    self.volume.sync_directory(ino).unwrap();
+                    self.volume.sync_directory(ino, u64::MAX).unwrap();
                 }
                 return;
             }

@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::journal::Change;
-use super::tree::{Edit, Ino, Kind};
+use super::journal::{Change, Metadata};
+use super::tree::{Edit, Ino, Kind, ROOT};
 use super::volume::{Inode, Namespace, Volume, missing};
 
 fn errno(number: i32) -> io::Error {
@@ -50,6 +50,26 @@ impl Namespace {
 }
 
 impl Volume {
+    pub(super) fn find(&self, path: &Path) -> io::Result<Ino> {
+        path.iter()
+            .try_fold(ROOT, |dir, name| self.lookup(dir, name))
+    }
+
+    /// The directory of a path, and its last component.
+    pub(super) fn find_parent<'p>(&self, path: &'p Path) -> io::Result<(Ino, &'p OsStr)> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(missing)?;
+        Ok((self.find(parent)?, name))
+    }
+
+    /// Removes a file or an empty directory.
+    pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
+        let (dir, name) = self.find_parent(path)?;
+        match self.inode(self.lookup(dir, name)?)?.kind {
+            Kind::Directory => self.rmdir(dir, name),
+            _ => self.unlink(dir, name),
+        }
+    }
+
     fn change(&self, what: String, edits: Vec<Edit>, inodes: Vec<Ino>) -> Change {
         Change {
             seq: self.seq(),
@@ -186,7 +206,9 @@ impl Volume {
                 _ if space.current.links(other) == 1 => self.backing.link_into_spool(&to, other)?,
                 _ => {}
             }
-            flush = (inode.kind == Kind::File).then_some(inode.ino);
+            if inode.kind == Kind::File && self.options.metadata == Metadata::Ordered {
+                flush = Some(inode.ino);
+            }
             inodes.push(other);
         }
         if let Err(error) = fs::rename(self.backing.at(&from), self.backing.at(&to)) {

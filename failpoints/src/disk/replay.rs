@@ -2,23 +2,23 @@
 //!
 //! The operations are applied to a [`Volume`], which knows what is durable. After each operation,
 //! [`Replay::crashes`] lists the states that no earlier operation could leave, and [`Replay::export`] writes one of them
-//! to a directory.
+//! to a directory. A kill flushes nothing, so one replay follows all processes of a member: see [`Replay::resume`].
 
 use std::collections::{BTreeSet, HashMap};
-use std::ffi::OsStr;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::backing::Backing;
 use super::content::WriteOutcome;
 use super::holes::{copy_file, is_same};
 use super::loss::{LossPlan, sectors};
-use super::tree::{Ino, Kind, ROOT};
-use super::volume::{Inode, Volume, missing};
+use super::tree::Kind;
+use super::volume::{Inode, Volume};
 use super::{Metadata, Options, Survival};
 use crate::recording::{Call, Operation};
 use crate::rng::SplitMix64;
@@ -66,6 +66,7 @@ pub struct Replayed {
 
 /// What the last operation did.
 enum Last {
+    Nothing,
     /// The sequence number of a write, and its sectors that changed.
     Write(u64, Vec<Range<u64>>),
     Resize,
@@ -77,6 +78,10 @@ pub struct Replay {
     volume: Volume,
     files: HashMap<u64, Arc<Inode>>,
     last: Last,
+    /// The volume's number of writebacks before the last operation. A full journal is written back without a sync.
+    writebacks: u64,
+    /// For each operation of the current process, the time of its return and the position before it.
+    returns: Vec<(u64, u64)>,
 }
 
 /// Copies the directories and regular files in `from` to the new directory `to`.
@@ -107,67 +112,115 @@ impl Replay {
             scratch,
             Options {
                 metadata,
-                ..Options::default()
+                // The size of the recordings is limited already.
+                dirty_limit: u64::MAX,
             },
         )?;
         volume.syncs_backing = false;
         Ok(Self {
             volume,
             files: HashMap::new(),
-            last: Last::Sync,
+            last: Last::Nothing,
+            writebacks: 0,
+            returns: Vec::new(),
         })
+    }
+
+    /// Continues with the next process, which starts on the directory `found`. Unsynced changes stay unsynced, unless
+    /// `found` differs: then the difference becomes durable, and [`Replay::crashes`] lists a power loss.
+    pub fn resume(&mut self, found: &Path) -> io::Result<()> {
+        self.files.clear();
+        self.returns.clear();
+        self.last = if self.volume.adopt_differences(found)? {
+            Last::Sync
+        } else {
+            Last::Nothing
+        };
+        Ok(())
+    }
+
+    /// Identifies the changes so far, for [`Replay::is_durable`].
+    #[doc(hidden)]
+    pub fn position(&self) -> u64 {
+        self.volume.last_seq()
+    }
+
+    /// Whether all changes to a file's content up to a position are durable, or the file is permanently removed.
+    #[doc(hidden)]
+    pub fn is_durable(&self, file: u64, position: u64) -> bool {
+        let Ok(inode) = self.volume.inode(file) else {
+            return true;
+        };
+        let oldest = inode
+            .data()
+            .content
+            .records()
+            .next()
+            .map(|record| record.seq);
+        oldest.is_none_or(|seq| seq > position)
+    }
+
+    /// The position at which an operation began.
+    fn position_at_entry(&self, operation: &Operation) -> u64 {
+        let earlier = self
+            .returns
+            .partition_point(|(at, _)| *at <= operation.entered_ns);
+        self.returns
+            .get(earlier)
+            .map_or(self.position(), |(_, position)| *position)
     }
 
     /// Applies an operation. Returns `None` if it changed nothing. Fails if it does not fit the earlier operations.
     pub fn apply(&mut self, operation: &Operation) -> io::Result<Option<Replayed>> {
+        self.returns.push((operation.monotonic_ns, self.position()));
+        self.writebacks = self.volume.writebacks.load(Ordering::Relaxed);
+        let before = self.count_unsynced();
         let volume = &self.volume;
         let (verb, path) = match &operation.call {
             Call::Open { file, path } => return self.open(*file, path),
             Call::Write { file, .. }
             | Call::Resize { file, .. }
             | Call::Allocate { file, .. }
-            | Call::Sync { file } => {
+            | Call::Sync { file }
+            | Call::SyncLastWrite { file } => {
                 // An unknown file has been removed, and no crash can bring it back.
                 let inode = self.files.get(file).cloned();
                 return inode.map_or(Ok(None), |inode| self.modify(&inode, operation));
             }
             Call::SyncDirectory { path } => {
-                let (before, dir) = (self.count_unsynced(), self.find(path));
-                dir.map_or(Ok(()), |dir| volume.sync_directory(dir))?;
-                if self.count_unsynced() == before {
-                    return Ok(None);
+                if let Ok(dir) = volume.find(path) {
+                    volume.sync_directory(dir, self.position_at_entry(operation))?;
                 }
                 ("sync", path.as_path())
             }
             Call::SyncAll => volume
-                .write_back(u64::MAX)
+                .write_back(self.position_at_entry(operation))
                 .map(|()| ("sync", Path::new(".")))?,
             Call::Mkdir { path } => {
-                let (dir, name) = self.entry(path)?;
+                let (dir, name) = volume.find_parent(path)?;
                 volume.mkdir(dir, name, 0o700)?;
                 ("mkdir", path.as_path())
             }
             Call::Remove { path } => {
-                let (dir, name) = self.entry(path)?;
-                match volume.inode(volume.lookup(dir, name)?)?.kind {
-                    Kind::Directory => volume.rmdir(dir, name)?,
-                    _ => volume.unlink(dir, name)?,
-                }
+                volume.remove(path)?;
                 ("remove", path.as_path())
             }
             Call::Rename { from, to } => {
-                volume.rename(self.entry(from)?, self.entry(to)?, true)?;
+                volume.rename(volume.find_parent(from)?, volume.find_parent(to)?, true)?;
                 ("rename", to.as_path())
             }
             Call::Link { from, to } => {
-                let (dir, name) = self.entry(to)?;
-                volume.link(self.find(from)?, dir, name)?;
+                let (dir, name) = volume.find_parent(to)?;
+                volume.link(volume.find(from)?, dir, name)?;
                 ("link", to.as_path())
             }
             Call::Send { .. } | Call::Unseen { .. } | Call::Full | Call::End { .. } => {
                 return Ok(None);
             }
         };
+        if self.count_unsynced() == before {
+            return Ok(None);
+        }
         self.last = if verb == "sync" {
             Last::Sync
         } else {
@@ -180,21 +233,11 @@ impl Replay {
         }))
     }
 
-    fn find(&self, path: &Path) -> io::Result<Ino> {
-        path.iter()
-            .try_fold(ROOT, |dir, name| self.volume.lookup(dir, name))
-    }
-
-    fn entry<'p>(&self, path: &'p Path) -> io::Result<(Ino, &'p OsStr)> {
-        let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(missing)?;
-        Ok((self.find(parent)?, name))
-    }
-
     fn open(&mut self, file: u64, path: &Path) -> io::Result<Option<Replayed>> {
         let volume = &self.volume;
         self.files
             .retain(|_, inode| volume.inode(inode.ino).is_ok());
-        if let Ok(ino) = self.find(path) {
+        if let Ok(ino) = volume.find(path) {
             self.files.insert(file, volume.open_file(ino)?);
             return Ok(None);
         }
@@ -207,7 +250,7 @@ impl Replay {
         {
             return Ok(None);
         }
-        let (dir, name) = self.entry(path)?;
+        let (dir, name) = volume.find_parent(path)?;
         let inode = volume.create(dir, name, 0o600)?;
         let replayed = Replayed {
             verb: "create",
@@ -223,6 +266,7 @@ impl Replay {
         let (volume, data) = (&self.volume, &operation.data);
         let (before, mut last) = (self.count_unsynced(), Last::Resize);
         let verb = match operation.call {
+            Call::Write { .. } if data.is_empty() => return Ok(None),
             Call::Write { at, .. } => {
                 let old = volume.read(inode, at, data.len())?;
                 let differs = |sector: &Range<u64>| {
@@ -241,9 +285,15 @@ impl Replay {
             Call::Allocate { mode, at, len, .. } => volume
                 .allocate(inode, mode, at..at + len, None)
                 .map(|()| "allocate")?,
+            Call::SyncLastWrite { .. } => {
+                last = Last::Sync;
+                volume.sync_last_write(inode, self.position_at_entry(operation))?;
+                "sync"
+            }
             _ => {
                 last = Last::Sync;
-                volume.sync(inode).map(|()| "sync")?
+                volume.sync(inode, self.position_at_entry(operation))?;
+                "sync"
             }
         };
         if self.count_unsynced() == before {
@@ -264,17 +314,18 @@ impl Replay {
         let records = space
             .inodes
             .values()
-            .map(|inode| inode.data().content.records().len());
+            .map(|inode| inode.data().content.count_unsynced());
         (records.sum(), space.journal.len())
     }
 
     /// The crashes after the last operation that leave a new state. Of a long write, only three tears and two holes are
-    /// listed.
+    /// listed. [`Crash::PowerLoss`] is listed if, and only if, the operation made something durable.
     pub fn crashes(&self, seed: u64) -> Vec<Crash> {
         let (records, names) = self.count_unsynced();
         let mut crashes = vec![Crash::Kill];
         let is_reordered = match &self.last {
-            Last::Sync => return Vec::from_iter((records + names > 0).then_some(Crash::PowerLoss)),
+            Last::Nothing => return Vec::new(),
+            Last::Sync => return vec![Crash::PowerLoss],
             Last::Write(_, changed) => {
                 let count = changed.len();
                 let inner = 1 + SplitMix64::new(seed).below(count as u64 - 1) as usize;
@@ -298,6 +349,9 @@ impl Replay {
         };
         crashes.extend(is_reordered.then_some(Crash::Alone));
         crashes.extend((records + names > 2).then_some(Crash::Subset(seed)));
+        if self.volume.writebacks.load(Ordering::Relaxed) > self.writebacks {
+            crashes.push(Crash::PowerLoss);
+        }
         crashes
     }
 
@@ -348,10 +402,14 @@ impl Replay {
             let file = copy_file(&self.volume.location(&space, ino), &to.join(path))?;
             let content = &inode.data().content;
             if !content.is_durable() && crash != Crash::Kill {
-                content.clone().lose(&file, |record| match &last_write {
-                    Some((seq, outcome)) if record.seq == *seq => outcome.clone(),
-                    _ => plan.outcome(ino, record),
-                })?;
+                content.clone().lose(
+                    &file,
+                    space.journal.metadata,
+                    |record| match &last_write {
+                        Some((seq, outcome)) if record.seq == *seq => outcome.clone(),
+                        _ => plan.outcome(ino, record),
+                    },
+                )?;
             }
         }
         Ok(())
@@ -467,7 +525,7 @@ mod tests {
             (Crash::Hole(0), state([0, 0, 2])),
         ];
         assert_eq!(states[3], expected);
-        assert_eq!([0, 2, 4].map(|call| states[call].len()), [0; 3]);
+        assert_eq!([0, 2, 4].map(|call| states[call].len()), [0, 1, 0]);
     }
 
     #[test]
@@ -501,7 +559,10 @@ mod tests {
                 (Call::Sync { file: 7 }, b""),
             ]
         };
-        assert_eq!(states(Metadata::Ordered, calls())[2], []);
+        assert_eq!(
+            states(Metadata::Ordered, calls())[2],
+            [(Crash::PowerLoss, files(&[("new", b"new"), ("old", b"old")]))]
+        );
         assert_eq!(
             states(Metadata::Strict, calls())[2],
             [(Crash::PowerLoss, files(&[("old", b"old")]))]

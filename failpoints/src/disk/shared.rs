@@ -127,7 +127,7 @@ impl DiskState {
             return Err(eio());
         }
         self.counters.syncs.fetch_add(1, Ordering::Relaxed);
-        self.volume.sync(inode)
+        self.volume.sync(inode, u64::MAX)
     }
 
     pub(super) fn register_handle(&self, handle: Handle) -> u64 {

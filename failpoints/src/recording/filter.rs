@@ -41,10 +41,10 @@ pub(crate) fn install(filter: Filter) -> io::Result<()> {
 
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
-const RECORDED: [i64; 34] = {
+const RECORDED: [i64; 35] = {
     use libc::*;
     [
-        SYS_pwrite64, SYS_fdatasync, SYS_fsync, SYS_writev, SYS_pwritev, SYS_pwritev2, SYS_sync, SYS_syncfs,
+        SYS_write, SYS_pwrite64, SYS_fdatasync, SYS_fsync, SYS_writev, SYS_pwritev, SYS_pwritev2, SYS_sync, SYS_syncfs,
         SYS_open, SYS_openat, SYS_openat2, SYS_creat, SYS_truncate, SYS_ftruncate, SYS_fallocate,
         SYS_mkdir, SYS_mkdirat, SYS_rmdir, SYS_unlink, SYS_unlinkat, SYS_rename, SYS_renameat, SYS_renameat2,
         SYS_link, SYS_linkat, SYS_symlink, SYS_symlinkat, SYS_mknod, SYS_mknodat,
@@ -54,7 +54,7 @@ const RECORDED: [i64; 34] = {
 
 #[cfg(target_arch = "x86_64")]
 fn program(filter: Filter) -> Vec<libc::sock_filter> {
-    use libc::{BPF_ABS, BPF_JEQ, BPF_JGT, BPF_JMP, BPF_JSET, BPF_LD, BPF_RET, BPF_W};
+    use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_LD, BPF_RET, BPF_W};
     const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
     let instruction = |code: u32, k, jt, jf| libc::sock_filter {
         code: code as u16,
@@ -79,14 +79,6 @@ fn program(filter: Filter) -> Vec<libc::sock_filter> {
             give(libc::SECCOMP_RET_ERRNO),
         ),
         Filter::Record => {
-            // Standard output and error are the log.
-            program.extend([
-                unless(BPF_JEQ, libc::SYS_write as u32, 4),
-                load(16),
-                unless(BPF_JGT, 2, 1),
-                trace,
-                allow,
-            ]);
             program.extend([
                 unless(BPF_JEQ, libc::SYS_mmap as u32, 6),
                 load(32),

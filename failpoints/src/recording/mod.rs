@@ -98,6 +98,10 @@ pub enum Call {
     End {
         unfinished: bool,
     },
+    /// Follows a [`Call::Write`] with `O_SYNC`, `O_DSYNC` or their `RWF_` forms, which sync no other write.
+    SyncLastWrite {
+        file: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +109,8 @@ pub enum Call {
 pub struct Operation {
     /// The CLOCK_MONOTONIC time at which the call returned.
     pub monotonic_ns: u64,
+    /// The time at which the call began. A sync covers only the operations that had returned by then.
+    pub entered_ns: u64,
     pub call: Call,
     /// The return addresses on the caller's stack, innermost first.
     pub stack: Vec<u64>,
@@ -112,10 +118,12 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// An operation that returns now.
+    /// An operation that begins and returns now.
     pub fn new(call: Call, data: Vec<u8>) -> Self {
+        let now = monotonic_ns();
         Self {
-            monotonic_ns: monotonic_ns(),
+            monotonic_ns: now,
+            entered_ns: now,
             call,
             stack: Vec::new(),
             data,
@@ -124,7 +132,13 @@ impl Operation {
 
     /// Appends the operation with a single write, and returns its size.
     pub(crate) fn write_to(&self, mut output: &File) -> io::Result<u64> {
-        let head = (self.monotonic_ns, &self.call, &self.stack, self.data.len());
+        let head = (
+            self.monotonic_ns,
+            self.entered_ns,
+            &self.call,
+            &self.stack,
+            self.data.len(),
+        );
         let mut bytes = serde_json::to_vec(&head)?;
         bytes.push(b'\n');
         bytes.extend_from_slice(&self.data);
@@ -149,12 +163,13 @@ pub fn read(path: &Path) -> io::Result<impl Iterator<Item = io::Result<Operation
         if input.read_line(&mut line)? == 0 {
             return Ok(None);
         }
-        let (monotonic_ns, call, stack, len): (u64, Call, Vec<u64>, usize) =
+        let (monotonic_ns, entered_ns, call, stack, len): (u64, u64, Call, Vec<u64>, usize) =
             serde_json::from_str(&line)?;
         let mut data = vec![0; len];
         input.read_exact(&mut data)?;
         Ok(Some(Operation {
             monotonic_ns,
+            entered_ns,
             call,
             stack,
             data,

@@ -20,7 +20,7 @@ use super::paths;
 use super::points::MemoryFile;
 use super::thread::{ResumeAction, SyscallChange};
 use super::tracee::Tracee;
-use crate::recording::{Call, Operation, Options};
+use crate::recording::{Call, Operation, Options, monotonic_ns};
 use crate::rng::SplitMix64;
 use crate::trace::ArmId;
 use crate::trace::wire::Rejection;
@@ -43,8 +43,8 @@ pub(super) struct Recorder {
     output: Option<File>,
     bytes_left: u64,
     holds: Option<SplitMix64>,
-    /// The calls that have not returned yet, by thread.
-    entered: HashMap<i32, Target>,
+    /// The calls that have not returned yet, by thread, each with the time at which it began.
+    entered: HashMap<i32, (Target, u64)>,
     /// The sockets that speak etcd's peer protocol.
     sockets: HashSet<u64>,
     /// The number of calls from the first that could not be read.
@@ -172,7 +172,7 @@ impl Recorder {
             || self
                 .entered
                 .drain()
-                .any(|(_, target)| !matches!(target, Target::Peer(_)));
+                .any(|(_, (target, _))| !matches!(target, Target::Peer(_)));
         self.write(&Operation::new(Call::End { unfinished }, Vec::new()));
         self.output = None;
     }
@@ -210,13 +210,14 @@ impl Recorder {
             SYS_splice | SYS_copy_file_range => args[2],
             SYS_mmap => args[4],
             _ => {
-                self.entered.insert(tid, Target::Unknown);
+                self.entered.insert(tid, (Target::Unknown, monotonic_ns()));
                 return None;
             }
         };
         let link = fs::read_link(descriptor(tid, fd)).ok()?;
         if let Ok(path) = link.strip_prefix(&self.dir) {
-            self.entered.insert(tid, Target::File(fd, path.to_owned()));
+            self.entered
+                .insert(tid, (Target::File(fd, path.to_owned()), monotonic_ns()));
             let rng = self.holds.as_mut()?;
             let longest_us = if rng.below(8) == 0 { 64_000 } else { 8_000 };
             return (rng.below(HOLD_EVERY) == 0)
@@ -240,7 +241,8 @@ impl Recorder {
         // A connection may carry other requests before it carries messages.
         if number == SYS_write && (self.sockets.contains(&socket) || is_peer()) {
             self.sockets.insert(socket);
-            self.entered.insert(tid, Target::Peer(socket));
+            self.entered
+                .insert(tid, (Target::Peer(socket), monotonic_ns()));
         }
         None
     }
@@ -248,7 +250,7 @@ impl Recorder {
     fn leave(&mut self, tid: i32, memory: &MemoryFile, registers: &user_regs_struct) {
         let target = self.entered.remove(&tid);
         let ((number, args), result) = (arguments(registers), registers.rax);
-        let Some(target) = target.filter(|_| result.cast_signed() >= 0) else {
+        let Some((target, entered_ns)) = target.filter(|_| result.cast_signed() >= 0) else {
             return;
         };
         let calls = match &target {
@@ -284,6 +286,7 @@ impl Recorder {
                 _ => Vec::new(),
             };
             let mut operation = Operation::new(call, data);
+            operation.entered_ns = entered_ns;
             let stack = Stack(
                 registers.rsp,
                 read_bytes(memory, registers.rsp, STACK_BYTES as u64),
@@ -309,6 +312,7 @@ impl Recorder {
         use libc::*;
         let unseen = |how: &str| vec![Call::Unseen { how: how.into() }];
         let flags = match number {
+            SYS_syncfs if !self.shares_file_system(tid, args[0])? => return Ok(Vec::new()),
             SYS_sync | SYS_syncfs => return Ok(vec![Call::SyncAll]),
             SYS_io_uring_setup | SYS_io_submit => return Ok(unseen("asynchronous I/O")),
             SYS_open => Some(args[1]),
@@ -366,6 +370,14 @@ impl Recorder {
         })
     }
 
+    /// Whether a descriptor is on the file system of the recorded directory, as the thread sees it.
+    fn shares_file_system(&self, tid: i32, fd: u64) -> io::Result<bool> {
+        let link = descriptor(tid, fd);
+        let dir = fs::metadata(format!("/proc/{tid}/root{}", self.dir.display()))?;
+        // On overlayfs, a file's device number can differ from that of its directory.
+        Ok(fs::metadata(&link)?.dev() == dir.dev() || fs::read_link(&link)?.starts_with(&self.dir))
+    }
+
     /// The path within the recorded directory, if it is there.
     fn relative(&self, path: &Path) -> Option<PathBuf> {
         let resolved = path.parent()?.canonicalize().ok()?.join(path.file_name()?);
@@ -402,6 +414,7 @@ fn of_file(
         },
         SYS_mmap => unseen("a writable shared mapping"),
         SYS_sendfile | SYS_splice | SYS_copy_file_range => unseen("a copy within the kernel"),
+        _ if result == 0 => return Ok(Vec::new()),
         _ => {
             let info = fs::read_to_string(format!("/proc/{tid}/fdinfo/{}", fd as i32))?;
             let field = |name: &str, radix| {
@@ -410,14 +423,20 @@ fn of_file(
                     .ok_or(io::ErrorKind::InvalidData)
             };
             let flags = field("flags:", 8)? as i32;
+            let call_flags = if number == SYS_pwritev2 {
+                args[5] as i32
+            } else {
+                0
+            };
+            let appends = call_flags & RWF_APPEND != 0
+                || flags & O_APPEND != 0 && call_flags & RWF_NOAPPEND == 0;
             let at = match number {
-                _ if flags & O_APPEND != 0 => metadata.len().saturating_sub(result),
+                _ if appends => metadata.len().saturating_sub(result),
                 SYS_pwrite64 | SYS_pwritev | SYS_pwritev2 if args[3] != u64::MAX => args[3],
                 _ => field("pos:", 10)?.saturating_sub(result),
             };
-            let is_synced = flags & O_DSYNC != 0
-                || number == SYS_pwritev2 && args[5] as i32 & (RWF_DSYNC | RWF_SYNC) != 0;
-            let sync = is_synced.then_some(Call::Sync { file });
+            let is_synced = flags & O_DSYNC != 0 || call_flags & (RWF_DSYNC | RWF_SYNC) != 0;
+            let sync = is_synced.then_some(Call::SyncLastWrite { file });
             return Ok(Vec::from_iter(
                 [Call::Write { file, at }].into_iter().chain(sync),
             ));
