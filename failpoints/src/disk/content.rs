@@ -95,8 +95,17 @@ impl Content {
             })
     }
 
+    pub(super) fn unsynced_changes(&self) -> impl Iterator<Item = u64> {
+        let changes = self.records().map(|record| record.seq);
+        changes.filter(|seq| !self.synced.contains(seq))
+    }
+
     pub(super) fn count_unsynced(&self) -> usize {
-        self.records.len() - self.synced.len()
+        if self.synced.is_empty() {
+            return self.records.len();
+        }
+        // An allocation can have two records with one sequence number.
+        self.unsynced_changes().count()
     }
 
     pub(super) fn is_durable(&self) -> bool {

@@ -80,7 +80,7 @@ pub struct Replay {
     last: Last,
     /// The volume's number of writebacks before the last operation. A full journal is written back without a sync.
     writebacks: u64,
-    /// For each operation of the current process, the time of its return and the position before it.
+    /// For each operation of the current process, the time of its return and the latest change before it.
     returns: Vec<(u64, u64)>,
 }
 
@@ -139,40 +139,37 @@ impl Replay {
         Ok(())
     }
 
-    /// Identifies the changes so far, for [`Replay::is_durable`].
+    /// The sequence number of the latest change to contents or directories.
     #[doc(hidden)]
-    pub fn position(&self) -> u64 {
+    pub fn last_change(&self) -> u64 {
         self.volume.last_seq()
     }
 
-    /// Whether all changes to a file's content up to a position are durable, or the file is permanently removed.
+    /// The sequence numbers of the changes that are not durable yet.
     #[doc(hidden)]
-    pub fn is_durable(&self, file: u64, position: u64) -> bool {
-        let Ok(inode) = self.volume.inode(file) else {
-            return true;
-        };
-        let oldest = inode
-            .data()
-            .content
-            .records()
-            .next()
-            .map(|record| record.seq);
-        oldest.is_none_or(|seq| seq > position)
+    pub fn unsynced_changes(&self) -> BTreeSet<u64> {
+        let space = self.volume.space();
+        let mut changes: BTreeSet<u64> = space.journal.iter().map(|change| change.seq).collect();
+        for inode in space.inodes.values() {
+            changes.extend(inode.data().content.unsynced_changes());
+        }
+        changes
     }
 
-    /// The position at which an operation began.
-    fn position_at_entry(&self, operation: &Operation) -> u64 {
+    /// The sequence number of the latest change when an operation began.
+    fn last_change_before(&self, operation: &Operation) -> u64 {
         let earlier = self
             .returns
             .partition_point(|(at, _)| *at <= operation.entered_ns);
         self.returns
             .get(earlier)
-            .map_or(self.position(), |(_, position)| *position)
+            .map_or(self.last_change(), |(_, seq)| *seq)
     }
 
     /// Applies an operation. Returns `None` if it changed nothing. Fails if it does not fit the earlier operations.
     pub fn apply(&mut self, operation: &Operation) -> io::Result<Option<Replayed>> {
-        self.returns.push((operation.monotonic_ns, self.position()));
+        self.returns
+            .push((operation.monotonic_ns, self.last_change()));
         self.writebacks = self.volume.writebacks.load(Ordering::Relaxed);
         let before = self.count_unsynced();
         let volume = &self.volume;
@@ -189,12 +186,12 @@ impl Replay {
             }
             Call::SyncDirectory { path } => {
                 if let Ok(dir) = volume.find(path) {
-                    volume.sync_directory(dir, self.position_at_entry(operation))?;
+                    volume.sync_directory(dir, self.last_change_before(operation))?;
                 }
                 ("sync", path.as_path())
             }
             Call::SyncAll => volume
-                .write_back(self.position_at_entry(operation))
+                .write_back(self.last_change_before(operation))
                 .map(|()| ("sync", Path::new(".")))?,
             Call::Mkdir { path } => {
                 let (dir, name) = volume.find_parent(path)?;
@@ -287,12 +284,12 @@ impl Replay {
                 .map(|()| "allocate")?,
             Call::SyncLastWrite { .. } => {
                 last = Last::Sync;
-                volume.sync_last_write(inode, self.position_at_entry(operation))?;
+                volume.sync_last_write(inode, self.last_change_before(operation))?;
                 "sync"
             }
             _ => {
                 last = Last::Sync;
-                volume.sync(inode, self.position_at_entry(operation))?;
+                volume.sync(inode, self.last_change_before(operation))?;
                 "sync"
             }
         };

@@ -338,7 +338,12 @@ impl Comparison {
     fn apply_sync(&mut self, call: Call, entered: u64, sync: impl FnOnce(&mut NaiveModel)) {
         let before = self.naive.unsynced();
         sync(&mut self.naive);
+        let changes = self.replay.unsynced_changes();
         let crashes = self.apply(call, &[], entered);
+        assert_eq!(
+            crashes.is_empty(),
+            self.replay.unsynced_changes() == changes
+        );
         assert!(crashes.is_empty() || self.naive.unsynced() != before);
     }
 

@@ -31,6 +31,7 @@ pub(super) enum Mode {
     Recorded,
     /// With [`Filter::SkipSyncs`].
     Unsynced,
+    UnsyncedPaused,
 }
 
 impl Mode {
@@ -40,11 +41,12 @@ impl Mode {
             Self::Paused => Some("--paused"),
             Self::Recorded => Some("--recorded"),
             Self::Unsynced => Some("--unsynced"),
+            Self::UnsyncedPaused => Some("--unsynced-paused"),
         }
     }
 
     pub(super) fn is_paused(self) -> bool {
-        matches!(self, Self::Paused | Self::Recorded)
+        matches!(self, Self::Paused | Self::Recorded | Self::UnsyncedPaused)
     }
 }
 
@@ -53,7 +55,7 @@ impl Mode {
 pub(super) const READY: u8 = b'R';
 
 /// Execs the member if this process was started as a launcher
-/// (`… __launch <parent pid> [--paused|--recorded|--unsynced] [<namespace file>…] -- <binary> <argument>…`); otherwise returns.
+/// (`… __launch <parent pid> [<mode>] [<namespace file>…] -- <binary> <argument>…`); otherwise returns.
 ///
 /// Call it first in `main`, before any thread, runtime or argument parser. It requests SIGKILL on the parent's death,
 /// creates its own process group, checks that the parent is still alive, enters the namespaces, allows a sibling
@@ -88,7 +90,13 @@ fn become_member(
         .map(Pid::from_raw)
         .ok_or("the parent's pid is missing")?;
     let mut args = args.peekable();
-    let mut modes = [Mode::Paused, Mode::Recorded, Mode::Unsynced].into_iter();
+    let mut modes = [
+        Mode::Paused,
+        Mode::Recorded,
+        Mode::Unsynced,
+        Mode::UnsyncedPaused,
+    ]
+    .into_iter();
     let mode = modes.find(|mode| {
         args.next_if(|arg| arg.to_str() == mode.argument())
             .is_some()
@@ -119,7 +127,7 @@ fn become_member(
     match mode {
         Mode::Recorded => filter::install(Filter::Record).map_err(|e| format!("seccomp: {e}"))?,
         // Without the filter, the member is only slower.
-        Mode::Unsynced => drop(filter::install(Filter::SkipSyncs)),
+        Mode::Unsynced | Mode::UnsyncedPaused => drop(filter::install(Filter::SkipSyncs)),
         Mode::Plain | Mode::Paused => {}
     }
     if mode.is_paused() {

@@ -134,6 +134,12 @@ impl Spawner {
         self.attach_spawner(self.request(spec, Mode::Unsynced)?.await)
     }
 
+    /// Combines [`spawn_unsynced`](Self::spawn_unsynced) and [`spawn_paused`](Self::spawn_paused).
+    #[doc(hidden)]
+    pub async fn spawn_unsynced_paused(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
+        self.spawn_stopped(spec, Mode::UnsyncedPaused).await
+    }
+
     async fn spawn_stopped(&self, spec: SpawnSpec, mode: Mode) -> Result<Process, SpawnError> {
         let process = self.attach_spawner(self.request(spec, mode)?.await)?;
         // This counts the pause, so that others can nest in it. It fails only if the process has exited.

@@ -8,6 +8,7 @@ mod gofail;
 mod netns;
 mod network;
 mod process;
+mod recording;
 mod symbol;
 mod symbol_results;
 mod trace;

@@ -34,6 +34,9 @@ const SOCKETS_MAX: usize = 1 << 16;
 /// A process that returns from this many calls after one that could not be read is not being killed.
 const UNREAD_MAX: u32 = 8;
 
+/// A process that syncs files outside the recorded directory this often keeps data there, and not only a pid file.
+const OUTSIDE_SYNCS_MAX: u64 = 3;
+
 /// The part of a thread's stack that is searched for callers.
 const STACK_BYTES: usize = 16 << 10;
 
@@ -49,6 +52,7 @@ pub(super) struct Recorder {
     sockets: HashSet<u64>,
     /// The number of calls from the first that could not be read.
     unread: u32,
+    outside_syncs: u64,
 }
 
 /// What a call acts on.
@@ -160,6 +164,7 @@ impl Recorder {
             entered: HashMap::new(),
             sockets: HashSet::new(),
             unread: 0,
+            outside_syncs: 0,
         })
     }
 
@@ -222,6 +227,16 @@ impl Recorder {
             let longest_us = if rng.below(8) == 0 { 64_000 } else { 8_000 };
             return (rng.below(HOLD_EVERY) == 0)
                 .then(|| Duration::from_micros(rng.below(longest_us)));
+        }
+        if link.is_absolute() && syncs_data(tid, fd, &link, number, &args).unwrap_or(false) {
+            self.outside_syncs += 1;
+            if self.outside_syncs == OUTSIDE_SYNCS_MAX {
+                let how = format!(
+                    "{}, which it syncs, outside its data directory",
+                    link.display()
+                );
+                self.write(&Operation::new(Call::Unseen { how }, Vec::new()));
+            }
         }
         let socket = link
             .to_str()?
@@ -416,32 +431,57 @@ fn of_file(
         SYS_sendfile | SYS_splice | SYS_copy_file_range => unseen("a copy within the kernel"),
         _ if result == 0 => return Ok(Vec::new()),
         _ => {
-            let info = fs::read_to_string(format!("/proc/{tid}/fdinfo/{}", fd as i32))?;
-            let field = |name: &str, radix| {
-                let text = info.lines().find_map(|line| line.strip_prefix(name));
-                text.and_then(|text| u64::from_str_radix(text.trim(), radix).ok())
-                    .ok_or(io::ErrorKind::InvalidData)
-            };
-            let flags = field("flags:", 8)? as i32;
-            let call_flags = if number == SYS_pwritev2 {
-                args[5] as i32
-            } else {
-                0
-            };
-            let appends = call_flags & RWF_APPEND != 0
-                || flags & O_APPEND != 0 && call_flags & RWF_NOAPPEND == 0;
+            let mode = WriteMode::read(tid, fd, number, args)?;
             let at = match number {
-                _ if appends => metadata.len().saturating_sub(result),
+                _ if mode.appends => metadata.len().saturating_sub(result),
                 SYS_pwrite64 | SYS_pwritev | SYS_pwritev2 if args[3] != u64::MAX => args[3],
-                _ => field("pos:", 10)?.saturating_sub(result),
+                _ => mode.position.saturating_sub(result),
             };
-            let is_synced = flags & O_DSYNC != 0 || call_flags & (RWF_DSYNC | RWF_SYNC) != 0;
-            let sync = is_synced.then_some(Call::SyncLastWrite { file });
+            let sync = mode.syncs.then_some(Call::SyncLastWrite { file });
             return Ok(Vec::from_iter(
                 [Call::Write { file, at }].into_iter().chain(sync),
             ));
         }
     }])
+}
+
+/// How a call writes, by its own flags and those of its descriptor.
+struct WriteMode {
+    position: u64,
+    appends: bool,
+    syncs: bool,
+}
+
+impl WriteMode {
+    fn read(tid: i32, fd: u64, number: i64, args: &[u64; 6]) -> io::Result<Self> {
+        use libc::*;
+        let info = fs::read_to_string(format!("/proc/{tid}/fdinfo/{}", fd as i32))?;
+        let field = |name: &str, radix| {
+            let text = info.lines().find_map(|line| line.strip_prefix(name));
+            text.and_then(|text| u64::from_str_radix(text.trim(), radix).ok())
+                .ok_or(io::ErrorKind::InvalidData)
+        };
+        let flags = field("flags:", 8)? as i32;
+        let of_call = if number == SYS_pwritev2 {
+            args[5] as i32
+        } else {
+            0
+        };
+        Ok(Self {
+            position: field("pos:", 10)?,
+            appends: of_call & RWF_APPEND != 0
+                || flags & O_APPEND != 0 && of_call & RWF_NOAPPEND == 0,
+            syncs: flags & O_DSYNC != 0 || of_call & (RWF_DSYNC | RWF_SYNC) != 0,
+        })
+    }
+}
+
+/// Whether a call syncs a regular file other than the log, which is the process's standard error.
+fn syncs_data(tid: i32, fd: u64, path: &Path, number: i64, args: &[u64; 6]) -> io::Result<bool> {
+    let is_sync = matches!(number, libc::SYS_fsync | libc::SYS_fdatasync);
+    Ok(fs::read_link(descriptor(tid, 2))? != path
+        && (is_sync || WriteMode::read(tid, fd, number, args)?.syncs)
+        && fs::metadata(descriptor(tid, fd))?.is_file())
 }
 
 fn written_bytes(memory: &MemoryFile, number: i64, args: &[u64; 6], len: u64) -> Vec<u8> {
