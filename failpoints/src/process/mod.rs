@@ -5,6 +5,7 @@
 //! safe to use after that. [`descendants`] walks a process tree, and [`CleanExit`] exits without leaving one behind.
 //! [`TimedCommand`] runs any other command with a timeout.
 
+mod abandoned;
 mod exit;
 mod group;
 mod launch;

@@ -10,10 +10,12 @@ use std::time::SystemTime;
 use checker::history::archive::{
     Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
 };
+use failpoints::process::Temporary;
 use reports::inspection::bytes;
+use tempfile::TempDir;
 
 use super::format::{self, Format, read_head};
-use super::scratch::{self, ScratchDir};
+use super::scratch;
 
 /// The maximum nesting depth of archives and compressed streams.
 const NESTING_MAX: usize = 5;
@@ -115,7 +117,7 @@ impl EmptyDirs {
 
 pub(super) struct Unpacker {
     /// The temporary directory for unpacked files, created when the first archive is found.
-    scratch: Option<ScratchDir>,
+    scratch: Option<Temporary<TempDir>>,
     archives: usize,
     limit: u64,
     bytes: u64,
@@ -163,7 +165,7 @@ impl Unpacker {
     fn next_target(&mut self, shown: &Path) -> io::Result<Target> {
         let scratch = match &mut self.scratch {
             Some(scratch) => scratch,
-            empty => empty.insert(ScratchDir::create().map_err(cannot_write)?),
+            empty => empty.insert(scratch::create_root().map_err(cannot_write)?),
         };
         self.archives += 1;
         Ok(Target {
