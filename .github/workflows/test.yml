@@ -9,6 +9,12 @@ jobs:
       - uses: actions/checkout@v5
       - run: cargo test --workspace --locked
 
+  tier-1-arm64:
+    runs-on: ubuntu-24.04-arm
+    steps:
+      - uses: actions/checkout@v5
+      - run: cargo test --workspace --locked
+
   rust-api:
     runs-on: ubuntu-latest
     steps:

@@ -355,6 +355,7 @@ fn process_running_another_binary_is_rejected() {
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
 fn load_bias_is_read_from_the_running_process() {
     // mov eax, 34; syscall; jmp back: pause(2) for ever.
     let wait: &[Op] = &[Op::Raw(&[0xb8, 34, 0, 0, 0, 0x0f, 0x05, 0xeb, 0xf7])];
