@@ -1,6 +1,6 @@
 //! A segment's view of the segments before it, and of its own end. [`crate::segments`] explains the terms.
 
-use std::any::Any;
+use std::any::{Any, type_name};
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
@@ -39,6 +39,7 @@ pub(crate) struct Earlier<'a> {
     pub(crate) epoch_start: Option<u64>,
     /// The start and, unless it failed, the end of the last step that replaced the cluster.
     pub(crate) replacement: &'a [u64],
+    /// One value of each type that [`Run::carried`] is called with.
     pub(crate) states: Vec<&'a dyn State>,
 }
 
@@ -58,10 +59,20 @@ impl Judged {
 }
 
 impl<'a> Run<'a> {
-    /// The state of this type that the previous segment carried over.
+    /// The state of this type that the previous segment carried over; `None` only if there is no such segment.
+    ///
+    /// Panics unless exactly one is carried. A check must neither restart from its default nor get another's state.
     pub(crate) fn carried<T: State>(&self) -> Option<&'a T> {
-        let mut states = self.earlier.states.iter();
-        states.find_map(|state| (*state as &dyn Any).downcast_ref())
+        self.earlier.end?;
+        let states = self.earlier.states.iter();
+        let mut of_type = states.filter_map(|state| (*state as &dyn Any).downcast_ref());
+        let state = of_type.next();
+        assert!(
+            state.is_some() && of_type.next().is_none(),
+            "`Carryover::states` must list exactly one {}",
+            type_name::<T>()
+        );
+        state
     }
 
     /// The start and the end of each step that replaced the cluster, alternating. Of earlier segments, only the last.

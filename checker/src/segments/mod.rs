@@ -21,7 +21,7 @@ use std::any::Any;
 use serde::{Deserialize, Serialize};
 
 pub use self::totals::{conclude, ends_run};
-use crate::checks::{CarriedLeases, CarriedLocks, CarriedWatches};
+use crate::checks::{Carried, CarriedLeases, CarriedLocks, CarriedWatches};
 use crate::history::{FaultRecord, ObservationRecord, Record, StartState};
 use crate::judge::planned::{self, PlanProgress};
 use crate::judge::{Left, run_checks};
@@ -60,6 +60,7 @@ pub struct Carryover {
 impl Carryover {
     /// What the next segment needs from `run`, given the result of [`judge`](crate::judge::judge) for it. `None` if it
     /// does not end at a boundary with a known state.
+    #[deny(unused_variables)]
     pub fn after(run: &Run<'_>, judgement: &Judgement) -> Option<Self> {
         let Some(left) = run.left.as_deref() else {
             let mut judged = run.part(run.recorded);
@@ -70,20 +71,28 @@ impl Carryover {
             open_writes,
             checks,
         } = (left as &dyn Any).downcast_ref()?;
-        let (start, checks, (plan, faults)) =
-            (run.end.clone()?, checks.clone(), planned::carry(run));
+        let start = run.end.clone()?;
+        let (plan, faults) = planned::carry(run);
+        // Neither struct has `..`, so a state that is not passed on does not compile.
+        let Carried {
+            watches,
+            leases,
+            rejected,
+            locks,
+        } = checks.clone();
         let mut next = Self {
             sealed: run.carryover().map_or(0, |earlier| earlier.sealed) + 1,
             start,
             faults,
-            rejected: checks.rejected,
+            rejected,
             precedents: precedents::Precedents::after(run, judgement),
             totals: Some(totals::after(run, judgement)),
-            watches: checks.watches,
-            leases: checks.leases,
-            locks: checks.locks,
+            watches,
+            leases,
+            locks,
             plan,
-            ..Self::default()
+            history: Vec::new(),
+            observations: Vec::new(),
         };
         open::carry(run, open_writes, &mut next);
         Some(next)

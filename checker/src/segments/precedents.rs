@@ -89,6 +89,38 @@ fn without_keys(op: &Op<'_>) -> KeptOp {
 }
 
 impl Carryover {
+    /// The values that [`Run::carried`] returns. The pattern names every field, so that a new one cannot be forgotten.
+    #[deny(unused_variables)]
+    fn states(&self) -> Vec<&dyn State> {
+        let Self {
+            sealed: _,
+            start: _,
+            history: _,
+            faults: _,
+            observations: _,
+            totals: _,
+            rejected,
+            precedents,
+            watches,
+            leases,
+            locks,
+            plan,
+        } = self;
+        let of_stateless_checks = &();
+        vec![
+            self,
+            of_stateless_checks,
+            watches,
+            leases,
+            &leases.kept,
+            locks,
+            rejected,
+            plan,
+            &precedents.accounts,
+            &precedents.members,
+        ]
+    }
+
     /// The view of this state for `run`, the next segment.
     pub(super) fn view(&self, run: &Run<'_>) -> Earlier<'_> {
         let precedents = &self.precedents;
@@ -103,22 +135,6 @@ impl Carryover {
             _ => None,
         });
         let ids = ops.iter().map(|op| op.id).chain(returned).chain(asked);
-        let mut states: Vec<&dyn State> = vec![
-            self,
-            &self.watches,
-            &self.leases,
-            &self.leases.kept,
-            &self.locks,
-            &self.rejected,
-            &self.plan,
-            &precedents.accounts,
-        ];
-        states.extend(
-            precedents
-                .members
-                .as_ref()
-                .map(|members| members as &dyn State),
-        );
         Earlier {
             end: Some(&self.start),
             totals: self.totals.as_ref(),
@@ -139,7 +155,32 @@ impl Carryover {
             open_faults: self.faults.len(),
             epoch_start: precedents.epoch_start,
             replacement: &precedents.replacement,
-            states,
+            states: self.states(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::{About, Recorded};
+
+    fn in_later_segment(act: impl FnOnce(&Run<'_>)) {
+        let recorded = Recorded::default();
+        let carryover = Carryover::default();
+        let mut run = Run::of(&recorded, About::default());
+        run.continue_from(&carryover);
+        act(&run);
+    }
+
+    #[test]
+    fn every_check_finds_its_state() {
+        in_later_segment(|run| drop(crate::checks::all(run)));
+    }
+
+    #[test]
+    #[should_panic = "must list exactly one u8"]
+    fn a_state_that_is_not_carried_does_not_restart_from_its_default() {
+        in_later_segment(|run| assert_eq!(run.carried::<u8>(), None));
     }
 }

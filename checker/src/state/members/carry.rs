@@ -36,7 +36,8 @@ struct CarriedMember {
 impl CarriedMembers {
     /// The members from earlier segments, if `epoch` began in one of them.
     pub(super) fn of<'a>(run: &Run<'a>, epoch: &Epoch) -> Option<&'a Self> {
-        run.carried()
+        run.carried::<Option<Self>>()?
+            .as_ref()
             .filter(|_| run.earlier.epoch_start == Some(epoch.start()))
     }
 
