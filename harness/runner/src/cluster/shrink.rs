@@ -95,15 +95,14 @@ impl Shrinker {
 }
 
 impl Cluster {
-    /// Describes the numbers that were reduced.
+    /// Describes the numbers that were reduced, or says that none was although the plan asks for it.
     pub(crate) async fn shrunk(&self) -> Vec<String> {
-        self.inner
-            .shrinker
-            .shrunk
-            .lock()
-            .await
-            .iter()
-            .map(ToString::to_string)
-            .collect()
+        let shrunk = self.inner.shrinker.shrunk.lock().await;
+        if self.inner.options.plan.shrink && shrunk.is_empty() {
+            return vec![
+                "nothing (`shrink` needs etcd's own executable, without a wrapper)".into(),
+            ];
+        }
+        shrunk.iter().map(ToString::to_string).collect()
     }
 }

@@ -36,7 +36,7 @@ impl Capability {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Symbols | Self::Syscalls => {
-                "ptrace must be allowed: in a container --cap-add=SYS_PTRACE, on a host kernel.yama.ptrace_scope below 3"
+                "ptrace must be allowed: in a container --cap-add=SYS_PTRACE, on a host kernel.yama.ptrace_scope 0 or 1 (2 needs root)"
             }
             Self::Disk => {
                 "root and /dev/fuse are needed: in a container --cap-add=SYS_ADMIN --device=/dev/fuse"

@@ -1,8 +1,9 @@
 //! Stores that are started by a user-supplied command.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dialect::wording::{self, Wordings};
+use install::FlagSet;
 use scenarios::plan::{StoreKind, StorePin};
 use scenarios::stores::file::StoreFile;
 use scenarios::stores::{Feature, Without};
@@ -17,8 +18,11 @@ pub(super) fn resolve(
     lacks: &mut Without,
 ) -> Result<(StorePin, Program), SubjectError> {
     let wrapped = wrapped_etcd([command], Path::new(""));
-    let (name, arguments) =
-        Template::parse(command, wrapped.as_ref().unwrap_or(&embedded_release()))?;
+    let flags = match &wrapped {
+        Some(etcd) => etcd.probe_flags(),
+        None => FlagSet::of_release(&embedded_release()),
+    };
+    let (name, arguments) = Template::with_flags(command, &flags)?;
     lacks.add(lacks_by_command(&arguments));
     let binary = deploy::find_program(&name, Path::new(""));
     let binary = binary.map_err(|error| SubjectError::Named(error.to_string()))?;
@@ -27,7 +31,10 @@ pub(super) fn resolve(
         version: String::new(),
         sha256: install::sha256_of(&binary)?,
         kind: StoreKind::Command,
-        wrapped_etcd: wrapped.iter().map(Version::to_string).collect(),
+        wrapped_etcd: wrapped
+            .iter()
+            .map(|etcd| etcd.release.to_string())
+            .collect(),
         ..StorePin::default()
     };
     let program = Program {
@@ -38,16 +45,30 @@ pub(super) fn resolve(
     Ok((pin, program))
 }
 
-/// If the store's commands run an etcd binary or name one by its path, returns that binary's release.
+pub(super) struct WrappedEtcd {
+    binary: PathBuf,
+    pub(super) release: Version,
+}
+
+impl WrappedEtcd {
+    pub(super) fn probe_flags(&self) -> FlagSet {
+        FlagSet::of_binary(&self.binary, &self.release, false)
+    }
+}
+
+/// The etcd binary that the store's commands run, or name by its path.
 pub(super) fn wrapped_etcd<'a>(
     commands: impl IntoIterator<Item = &'a str>,
     dir: &Path,
-) -> Option<Version> {
+) -> Option<WrappedEtcd> {
     let commands = commands.into_iter().filter_map(shlex::split);
     let words = commands.flat_map(|words| words.into_iter().enumerate());
     let names = words.filter(|(index, word)| *index == 0 || word.contains('/'));
-    let files = names.filter_map(|(_, name)| deploy::find_program(&name, dir).ok());
-    install::release_among(files)
+    let mut files = names.filter_map(|(_, name)| deploy::find_program(&name, dir).ok());
+    files.find_map(|binary| {
+        let release = install::release_among([binary.clone()])?;
+        Some(WrappedEtcd { binary, release })
+    })
 }
 
 pub(super) fn resolve_file(
@@ -143,6 +164,29 @@ mod tests {
         let several = lacks("sh {data_dir} {client_url} {peer_url} {initial_cluster} {cert_file}");
         assert!(several.lacks(Feature::PeerProxies) && !several.lacks(Feature::Clusters));
         assert_eq!(lacks("sh -c etcd {etcd_flags}"), Without::default());
+    }
+
+    #[test]
+    fn a_wrapped_etcd_is_not_passed_flags_that_it_lacks() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let etcd = dir.path().join("etcd");
+        let script = include_str!("../../../install/testdata/fake-etcd.sh")
+            .replace("VERSION", "3.7.4")
+            .replace("REJECTED", "--*max-snapshots=*");
+        std::fs::write(&etcd, script).unwrap();
+        std::fs::set_permissions(&etcd, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let file = dir.path().join("store.toml");
+        for (wrapper, deployment) in [("", ""), ("nice", ""), ("", "env = { A = 'b' }")] {
+            let command = format!("{wrapper} {} {{etcd_flags}}", etcd.display());
+            std::fs::write(&file, format!("command = '{command}'\n{deployment}")).unwrap();
+            let (_, program) =
+                resolve_file(file.to_str().unwrap(), &mut Without::default()).unwrap();
+            assert_eq!(
+                program.arguments.flag_set().unwrap().missing(),
+                ["--max-snapshots"]
+            );
+        }
     }
 
     #[test]

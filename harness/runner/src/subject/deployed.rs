@@ -37,13 +37,16 @@ pub(super) fn resolve(
     let release = etcd_release(file)?;
     let of_services = file.services.iter().map(|service| &service.command);
     let local_commands = file.command.iter().chain(of_services).map(String::as_str);
-    let wrapped = wrapped_etcd(local_commands, &deployment.dir);
-    let flags = FlagSet::of_release(
-        release
-            .as_ref()
-            .or(wrapped.as_ref())
-            .unwrap_or(&embedded_release()),
-    );
+    let wrapped = wrapped_etcd(local_commands, &deployment.dir).map(|etcd| etcd.release);
+    let flags = match wrapped_etcd(file.command.as_deref(), &deployment.dir) {
+        Some(etcd) => etcd.probe_flags(),
+        None => FlagSet::of_release(
+            release
+                .as_ref()
+                .or(wrapped.as_ref())
+                .unwrap_or(&embedded_release()),
+        ),
+    };
     let placeholders = [member_placeholders(), deployment.placeholders.clone()].concat();
     let parse = |command: &str| {
         let (name, arguments) = Template::split(command, &flags, &placeholders)?;
