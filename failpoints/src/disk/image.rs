@@ -129,10 +129,6 @@ impl Image {
         self.held
     }
 
-    pub(super) fn clear(&mut self) {
-        *self = Self::default();
-    }
-
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &Piece)> {
         self.pieces.iter().map(|(&at, piece)| (at, piece))
     }

@@ -390,10 +390,15 @@ impl Replay {
             .flat_map(|change| &change.edits)
             .for_each(|edit| tree.apply(edit));
         create_dir(to)?;
+        let mut exported = HashMap::new();
         for (path, ino) in tree.walk() {
             let inode = space.inode(ino)?;
             if inode.kind == Kind::Directory {
                 create_dir(&to.join(path))?;
+                continue;
+            }
+            if let Some(other_name) = exported.insert(ino, to.join(&path)) {
+                fs::hard_link(other_name, to.join(path))?;
                 continue;
             }
             let file = copy_file(&self.volume.location(&space, ino), &to.join(path))?;

@@ -258,7 +258,10 @@ struct Comparison {
 
 impl Comparison {
     fn new(metadata: Metadata, seed: u64) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        // Thousands of states are written, which is slow on a disk.
+        let dir = tempfile::tempdir_in("/dev/shm")
+            .or_else(|_| tempfile::tempdir())
+            .unwrap();
         let start = dir.path().join("start");
         fs::create_dir(&start).unwrap();
         Self {
@@ -543,7 +546,9 @@ impl Comparison {
 }
 
 fn compare_on_generated_calls(metadata: Metadata) {
-    for seed in 0..400 {
+    let is_thorough = std::env::var_os("GAUNTLET_THOROUGH").is_some();
+    let seeds = if is_thorough { 400 } else { 40 };
+    for seed in 0..seeds {
         println!("seed {seed}");
         let mut comparison = Comparison::new(metadata, seed);
         while comparison.time < 60 {
