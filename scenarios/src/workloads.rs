@@ -5,11 +5,15 @@
 //! first opening, and remove it during the second. It then defragments and compacts, and opens two other spans briefly.
 //! The workloads for busy and for sparse traffic choose different ones, so that every span follows every other. WAL
 //! rollover, purge and snapshots need no step: the sizes are so small that they happen all the time.
+//!
+//! Steps wait for a number of writes, so a slow machine makes a run longer or inconclusive, but does not thin it out. The
+//! remaining delays let the backend's commit timer fire at times when clients may be unable to write.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use crate::Scenario;
+use crate::plan::Plan;
 
 /// The workloads of the `smoke` suite, which have one event each.
 pub const SMOKE: [&str; 2] = ["states-defrag", "states-join"];
@@ -21,7 +25,17 @@ pub fn is_workload(scenario: &Scenario) -> bool {
     scenario.name.starts_with(PREFIX)
 }
 
-/// Steps are inline tables without their braces. `PUTS` stands for enough entries to need a snapshot.
+/// Whether a plan is that of a workload, and this flag only makes its events more frequent.
+#[doc(hidden)]
+pub fn is_tuning_flag(plan: &Plan, flag: &str) -> bool {
+    let quoted = format!("\"{flag}\"");
+    let own_file = format!("generated/{}.toml", plan.scenario);
+    flag != NO_COMMIT_TIMER
+        && files().any(|(file, text)| file == own_file && text.contains(&quoted))
+}
+
+/// Steps are inline tables without their braces. `PUTS` stands for enough entries to need a snapshot, and `WRITTEN` for
+/// the event that clients have made [`Traffic::writes`] more writes.
 type Steps = &'static [&'static str];
 
 struct Span {
@@ -138,15 +152,34 @@ const POINTS: [Point; 4] = [
 
 /// A compaction at a delete that is the latest revision.
 const QUIET_COMPACTION: Steps = &[
-    r#"do = "clients_pause", after = "100 ms""#,
+    r#"do = "clients_pause", when = WRITTEN"#,
     r#"do = "lease_churn", count = 2, prefix = "gone/""#,
     r#"do = "compact", physical = true"#,
     r#"do = "clients_resume", after = "150 ms""#,
 ];
 
 const DEFRAGMENTATION: Steps = &[
-    r#"do = "defragment", after = "250 ms", target = "all""#,
-    r#"do = "sleep", after = "100 ms""#,
+    r#"do = "defragment", when = WRITTEN, target = "all""#,
+    SETTLE,
+];
+
+/// Makes every member commit its backend, which Maintenance.Snapshot does first.
+const COMMIT: &str = r#"do = "snapshot", target = "all""#;
+
+/// With [`UNCOMMITTED`], every member has uncommitted puts when it defragments. What the defragmentation commits then
+/// stays on disk during further writes, until the last step.
+const DEFRAGMENTATION_BETWEEN_COMMITS: Steps = &[
+    SETTLE,
+    COMMIT,
+    // Some releases commit at once after a revocation.
+    r#"do = "clients_pause""#,
+    r#"do = "puts", count = 5, prefix = "k/""#,
+    r#"do = "wait_caught_up", target = "all", timeout = "20 s""#,
+    r#"do = "defragment", target = "all""#,
+    r#"do = "puts", count = 10, prefix = "k/""#,
+    r#"do = "clients_resume""#,
+    SETTLE,
+    COMMIT,
 ];
 
 /// Lets the backend commit while an entry is being applied.
@@ -155,15 +188,22 @@ const SLOW_APPLY: Steps = &[
     r#"do = "disarm", when = { hit = "slow apply" }, after = "300 ms", fault = "slow apply""#,
 ];
 
-/// Gives a member that has just caught up or restarted time to write.
-const SETTLE: &str = r#"do = "sleep", after = "250 ms""#;
+/// Waits until every member has applied further writes.
+const SETTLE: &str = r#"do = "wait_caught_up", when = WRITTEN, target = "all", timeout = "20 s""#;
+
+/// Replaces [`SETTLE`] while an alarm rejects writes.
+const SETTLE_DURING_ALARM: &str =
+    r#"do = "wait_caught_up", after = "250 ms", target = "all", timeout = "20 s""#;
 
 struct Traffic {
     name: &'static str,
     /// Requests per second of each member's client.
     rate: u32,
+    /// The number of writes that a step waits for.
+    writes: u32,
+    request_timeout: &'static str,
     snapshot_count: u32,
-    flags: &'static str,
+    flags: &'static [&'static str],
     /// The spans that follow the workload's own, as distances in [`SPANS`].
     later: [usize; 2],
 }
@@ -171,18 +211,36 @@ struct Traffic {
 const BUSY: Traffic = Traffic {
     name: "busy",
     rate: 30,
+    writes: 10,
+    request_timeout: "1 s",
     // Since 3.6, etcd also takes a snapshot in memory every 100 entries.
     snapshot_count: 110,
-    flags: r#""--backend-batch-interval=50ms", "--compaction-batch-limit=25""#,
+    flags: &[
+        "--backend-batch-interval=50ms",
+        "--compaction-batch-limit=25",
+    ],
     later: [1, 2],
 };
 
 const SPARSE: Traffic = Traffic {
     name: "sparse",
     rate: 8,
+    writes: 3,
+    request_timeout: "1 s",
     snapshot_count: 25,
-    flags: r#""--backend-batch-limit=1", "--compaction-batch-limit=1""#,
+    flags: &["--backend-batch-limit=1", "--compaction-batch-limit=1"],
     later: [3, 4],
+};
+
+const NO_COMMIT_TIMER: &str = "--backend-batch-interval=1h";
+
+/// Busy traffic during which neither the timer nor a Raft snapshot commits the backend.
+const UNCOMMITTED: Traffic = Traffic {
+    // No member is ever away, and a write that times out leaves the store's keys undetermined.
+    request_timeout: "20 s",
+    snapshot_count: 100_000,
+    flags: &[NO_COMMIT_TIMER],
+    ..BUSY
 };
 
 /// The entries that a leader keeps for followers after a snapshot.
@@ -221,7 +279,13 @@ impl Workload {
                 .take_while(|step| !step.contains("puts"))
                 .count(),
         );
-        steps.extend([SETTLE].iter().chain(before).chain(alarm).chain(after));
+        steps.extend(
+            [SETTLE_DURING_ALARM]
+                .iter()
+                .chain(before)
+                .chain(alarm)
+                .chain(after),
+        );
         steps.extend(
             others
                 .flat_map(|point| point.remove)
@@ -272,10 +336,14 @@ impl Workload {
         } = self;
         let Traffic {
             rate,
+            writes,
+            request_timeout,
             snapshot_count,
             flags,
             ..
         } = self.traffic;
+        let flags = flags.join(r#"", ""#);
+        let written = format!(r#"{{ writes = {writes}, within = "30 s" }}"#);
         let mut text = format!("name = \"{name}\"\ntitle = \"{title}\"\n");
         text += "about = \"Every member's file operations are recorded. Members are then restarted from the states that a crash \
                  could have left, and must serve what the cluster had. Their votes and acknowledgements must have been durable. See docs/crash-states.md.\"\n\nstep = [\n";
@@ -284,6 +352,7 @@ impl Workload {
                 text,
                 "  {{ {} }},",
                 step.replace("PUTS", &(snapshot_count + CATCH_UP_ENTRIES).to_string())
+                    .replace("WRITTEN", &written)
             );
         }
         let (profile, auth) = if self.has_auth {
@@ -301,7 +370,7 @@ heartbeat = "50 ms"
 election = "500 ms"
 peer_proxies = {}
 snapshot_count = {snapshot_count}
-flags = [{flags}, "--max-wals=1", "--max-snapshots=3", "--snapshot-catchup-entries={CATCH_UP_ENTRIES}", "--strict-reconfig-check=false", "--pre-vote=true"]
+flags = ["{flags}", "--max-wals=1", "--max-snapshots=3", "--snapshot-catchup-entries={CATCH_UP_ENTRIES}", "--strict-reconfig-check=false", "--pre-vote=true"]
 env = ["GOMAXPROCS=8", "GOGC=off", "ETCD_VERIFY="]
 crash_states = {states}
 brief_holds = true
@@ -310,7 +379,7 @@ shrink = true
 {auth}[traffic]
 profile = "{profile}"
 time = "500 ms"
-request_timeout = "1 s"
+request_timeout = "{request_timeout}"
 clients = 1
 rate = {rate}
 keys = 6
@@ -334,7 +403,15 @@ compact = 0
 fn workloads() -> Vec<Workload> {
     let join = &SPANS[3];
     let mut all = vec![
-        Workload::of_event(SMOKE[0], "a defragmentation", false, &[DEFRAGMENTATION]),
+        Workload {
+            traffic: &UNCOMMITTED,
+            ..Workload::of_event(
+                SMOKE[0],
+                "a defragmentation",
+                false,
+                &[DEFRAGMENTATION_BETWEEN_COMMITS],
+            )
+        },
         Workload::of_event(
             SMOKE[1],
             "a member that joins with auth on",

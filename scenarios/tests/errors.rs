@@ -102,7 +102,7 @@ fn trigger_must_refer_to_an_earlier_step() {
     refused(
         &sleep("{}").replace("after = 0", "after = \"1 ms\""),
         "my.toml:6:8: step 1: when: name one event; allowed: hit, log with of, in_flight with at, \
-         leads, follows, revision, alarm, needs_snapshot",
+         leads, follows, revision, writes, alarm, needs_snapshot",
     );
     refused(
         &sleep("{ hit = \"torn\" }").replace("after = 0", "after = \"1 ms\""),

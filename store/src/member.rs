@@ -44,6 +44,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         wals: flags.max_wals,
         snapshots: flags.max_snapshots,
     };
+    let serves_alone = flags.serve_alone;
     let config = match flags.settle() {
         Ok(config) => config,
         Err(error) => {
@@ -64,7 +65,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .enable_all()
         .build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(run_member(config, retention)),
+        Ok(runtime) => runtime.block_on(run_member(config, retention, serves_alone)),
         Err(error) => Err(error.into()),
     };
     match result {
@@ -73,7 +74,11 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-async fn run_member(config: Config, retention: Retention) -> anyhow::Result<()> {
+async fn run_member(
+    config: Config,
+    retention: Retention,
+    serves_alone: bool,
+) -> anyhow::Result<()> {
     let bugs: Vec<_> = config.bugs.iter().map(|bug| format!("#{bug}")).collect();
     crate::info!("embedded store",
         "name": config.name, "etcd-version": crate::ETCD_VERSION,
@@ -84,9 +89,16 @@ async fn run_member(config: Config, retention: Retention) -> anyhow::Result<()> 
     let data_dir = config.data_dir.clone();
     let server = Server::start(config).await?;
     retention.enforce(data_dir);
+    let ready = async {
+        if serves_alone {
+            server.recover_alone().await;
+        } else {
+            server.publish().await;
+        }
+    };
     let serve = async {
         tokio::select! {
-            () = server.publish() => listeners.serve(&server).await,
+            () = ready => listeners.serve(&server).await,
             _ = server.ending() => Ok(()),
         }
     };

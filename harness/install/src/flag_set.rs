@@ -156,7 +156,7 @@ impl FlagSet {
                 Some(error) => errors.push(error),
             }
         }
-        if (by_table.is_empty() && !self.own_build) || flags::is_obsolete(flag, &self.release) {
+        if by_table.is_empty() || flags::is_obsolete(flag, &self.release) {
             return Spelling::TooNew;
         }
         // An error about the value is more useful than an error about a guessed spelling.
@@ -285,7 +285,7 @@ mod tests {
         };
         let rejected = Spelling::Rejected("flag provided but not defined: -max-learners".into());
         assert_eq!(spell("3.5.16", false, "--max-learners=2"), Spelling::TooNew);
-        assert_eq!(spell("3.5.17", true, "--max-learners=2"), rejected);
+        assert_eq!(spell("3.5.17", true, "--max-learners=2"), Spelling::TooNew);
         assert_eq!(spell("3.7.4", false, "--max-learners=2"), rejected);
         let gate = spell("3.7.5", true, "--feature-gates=Gone=true");
         assert!(matches!(gate, Spelling::Rejected(error) if error.ends_with("gate: Gone")));

@@ -39,3 +39,4 @@ mod test;
 mod together;
 mod variations;
 mod verdicts;
+mod workloads;

@@ -158,7 +158,8 @@ fn is_triggered_by_write(span: &FaultSpan<'_>, report: &Report<'_>) -> bool {
         .get(span.step)
         .and_then(|step| step.when.as_ref());
     span.kind() == Some(FaultAction::LoseResponse)
-        || when.is_some_and(|when| matches!(when.event, Event::Revision { .. }))
+        || when
+            .is_some_and(|when| matches!(when.event, Event::Revision { .. } | Event::Writes { .. }))
 }
 
 /// The exit code that follows from the store's checks alone, without the result of the user's command that

@@ -195,7 +195,7 @@ impl<'p> StepValidator<'p> {
             | Event::Leads { target }
             | Event::Follows { target }
             | Event::NeedsSnapshot { target } => self.reach(target).map(drop),
-            Event::Revision { .. } | Event::Alarm { .. } => Ok(()),
+            Event::Revision { .. } | Event::Writes { .. } | Event::Alarm { .. } => Ok(()),
         }
     }
 

@@ -52,6 +52,10 @@ pub enum Event {
     NeedsSnapshot {
         target: Target,
     },
+    /// The store's revision has grown by this much since the step began to wait.
+    Writes {
+        count: u32,
+    },
 }
 
 impl When {
@@ -85,6 +89,10 @@ impl When {
             let at_least = f.number("revision", "event.at_least", Unit::Count, bounds, 1) as i64;
             found.push(Event::Revision { at_least });
         }
+        if f.take("writes").is_some() {
+            let count = f.number("writes", "event.count", Unit::Count, 1..=1_000_000, 1) as u32;
+            found.push(Event::Writes { count });
+        }
         found.extend(f.optional("alarm").map(|kind| Event::Alarm { kind }));
         let behind = f.optional_target("needs_snapshot");
         found.extend(behind.map(|target| Event::NeedsSnapshot { target }));
@@ -92,7 +100,7 @@ impl When {
         if found.len() != 1 {
             f.problem(
                 "name one event; allowed: hit, log with of, in_flight with at, leads, follows, \
-                 revision, alarm, needs_snapshot",
+                 revision, writes, alarm, needs_snapshot",
             );
         }
         f.finish();

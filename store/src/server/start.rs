@@ -1,5 +1,6 @@
 //! Starts and stops a member (server/etcdserver/server.go, NewServer).
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -125,6 +126,7 @@ impl Server {
             node: OnceLock::new(),
             over_quota,
             compactions: Compactions::default(),
+            serves_alone: false.into(),
             ending: watch::Sender::new(None),
             tasks: Mutex::new(JoinSet::new()),
             backend,
@@ -176,6 +178,13 @@ impl Server {
         crate::info!("published local member to cluster through raft",
             "local-member-id": format!("{:x}", self.id),
             "cluster-id": format!("{:x}", self.cluster_id));
+    }
+
+    /// Applies the entries that the WAL marks as committed. The member is then ready for local reads, which need no token,
+    /// because a login needs a quorum.
+    pub(crate) async fn recover_alone(&self) {
+        self.serves_alone.store(true, Ordering::Relaxed);
+        self.node().wait_applied(self.status().committed).await;
     }
 
     /// Shuts down gracefully: transfers leadership, stops the raft node and commits.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::bail;
-use checker::history::{Purpose, StatusResponse};
+use checker::history::{Purpose, StatusResponse, words};
 use scenarios::plan::{Event, When};
 use tokio::time::sleep;
 
@@ -83,7 +83,10 @@ impl Nemesis {
             Event::Log { target, .. } | Event::Leads { target } | Event::Follows { target } => {
                 Some(self.resolve_one(target).await?)
             }
-            Event::Revision { .. } | Event::Alarm { .. } | Event::NeedsSnapshot { .. } => None,
+            Event::Revision { .. }
+            | Event::Writes { .. }
+            | Event::Alarm { .. }
+            | Event::NeedsSnapshot { .. } => None,
             // Other steps cause these, and a member without a quorum can still reach a fault.
             Event::Hit { .. } | Event::InFlight { .. } => return Ok(()),
         };
@@ -136,6 +139,11 @@ impl Nemesis {
                 self.until_any(|status| status.header.revision >= *at_least)
                     .await?
             }
+            Event::Writes { count } => {
+                let goal = self.highest_revision().await? + i64::from(*count);
+                self.until_any(|status| status.header.revision >= goal)
+                    .await?
+            }
             Event::Alarm { kind } => {
                 self.until_any(|status| status.errors.iter().any(|error| error.contains(kind)))
                     .await?
@@ -146,6 +154,21 @@ impl Nemesis {
             }
         }
         Ok(())
+    }
+
+    /// The highest revision that a serving member reports. Waits until at least one responds.
+    async fn highest_revision(&self) -> anyhow::Result<i64> {
+        loop {
+            let mut highest = None;
+            for member in self.admin.cluster().serving().await {
+                let status = self.status_of(&member).await?;
+                highest = highest.max(status.map(|status| status.header.revision));
+            }
+            if let Some(revision) = highest {
+                return Ok(revision);
+            }
+            sleep(STATUS_POLL_INTERVAL).await;
+        }
     }
 
     /// Waits until the Status of a serving member meets a condition.
@@ -255,6 +278,7 @@ fn describe_event(event: &Event) -> String {
         Event::Leads { .. } => "the member leads".into(),
         Event::Follows { .. } => "the member follows".into(),
         Event::Revision { at_least } => format!("revision {at_least}"),
+        Event::Writes { count } => words::count(*count as usize, "more write"),
         Event::Alarm { kind } => format!("an alarm {kind}"),
         Event::NeedsSnapshot { .. } => "the member needs a snapshot".into(),
     }

@@ -3,6 +3,7 @@
 use install::{FlagSet, Spelling};
 use scenarios::plan::{Action, ConfiguredBy, ListenerKind, Plan, StoreKind};
 use scenarios::stores::flags;
+use scenarios::workloads::is_tuning_flag;
 
 use crate::cluster::{Program, has_ipv6_loopback};
 
@@ -80,6 +81,10 @@ pub fn fit_flags<'a>(
             match set.spell(&flag) {
                 Spelling::Accepted(_) => {}
                 Spelling::TooNew => plan.note_omitted_flag(flags::name(&flag), &store),
+                Spelling::Rejected(_) if is_tuning_flag(plan, &flag) => {
+                    plan.note_omitted_flag(flags::name(&flag), &store);
+                    plan.cluster.flags.retain(|other| *other != flag);
+                }
                 Spelling::Rejected(error) => add(&flag, format!("{store} rejects {flag}: {error}")),
             }
         }
@@ -233,6 +238,19 @@ mod tests {
             ("flags = [\"--pre-vote\"]", "--*pre-vote", "--pre-vote"),
         ] {
             assert_eq!(fit(cluster, rejected).1, [flag]);
+        }
+    }
+
+    #[test]
+    fn a_workload_runs_without_a_tuning_flag() {
+        let dir = tempfile::tempdir().unwrap();
+        let subject = own_build(dir.path(), "--*catchup-entries=*|--*batch-limit=*").unwrap();
+        for name in ["states-defrag", "states-join", "states-install-sparse"] {
+            let scenario = scenarios::find(name).unwrap();
+            let mut plan = scenarios::plan(&scenario, 1, &Overrides::default()).unwrap();
+            assert_eq!(fit_flags(&mut plan, [&subject.program], |_| true), []);
+            assert!(plan.omitted_flags().concat().contains("catchup-entries"));
+            assert!(!plan.cluster.flags.concat().contains("catchup-entries"));
         }
     }
 

@@ -251,11 +251,12 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
 
 /// The scenarios of the `smoke` suite: short ones that together cover etcd's subsystems. None needs root, and only the
 /// crash-state workloads need ptrace.
-const SMOKE: [&str; 15] = [
+const SMOKE: [&str; 16] = [
     "steady",
     "random-kills",
     "partitions",
     "defrag-crash",
+    "auth-member-add",
     "auth-stale-permissions",
     "watch-progress",
     "clients-leave",
@@ -333,5 +334,18 @@ mod tests {
     #[test]
     fn every_smoke_scenario_exists() {
         assert_eq!(SuiteName::Smoke.scenarios().len(), SMOKE.len());
+    }
+
+    #[test]
+    fn smoke_reproduces_the_bugs_of_the_readme_on_both_stores() {
+        for id in ["14685", "14571"] {
+            let bug = scenarios::bugs::find(id).unwrap();
+            for names in [&bug.scenarios[..], bug.switched_on()] {
+                assert!(
+                    names.iter().any(|name| SMOKE.contains(&name.as_str())),
+                    "{id}"
+                );
+            }
+        }
     }
 }

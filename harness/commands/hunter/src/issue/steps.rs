@@ -76,6 +76,7 @@ impl Steps {
             Event::Leads { target } => format!("must leads {}", self.members(target)?),
             Event::Follows { target } => format!("must follows {}", self.members(target)?),
             Event::Revision { at_least } => format!("must has_revision {at_least}"),
+            Event::Writes { count } => format!("puts {count} filler/ 0"),
             Event::Alarm { .. } => "must has_alarm ${voters[@]}".into(),
             Event::NeedsSnapshot { .. } => {
                 let kept = plan
