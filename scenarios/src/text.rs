@@ -93,6 +93,7 @@ impl Plan {
             sha256,
             kind,
             points,
+            is_wrapper,
             without,
             name,
             wrapped_etcd,
@@ -109,6 +110,9 @@ impl Plan {
         }
         if *points {
             line(&mut text, "points", points);
+        }
+        if *is_wrapper {
+            line(&mut text, "is_wrapper", is_wrapper);
         }
         if !wrapped_etcd.is_empty() {
             line(&mut text, "wrapped_etcd", wrapped_etcd);

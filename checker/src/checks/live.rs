@@ -19,7 +19,7 @@ use crate::history::{
     Asked, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind,
     Purpose, Request, Response, time_allowance,
 };
-use crate::run::{Class, Run, class_of, error_text};
+use crate::run::{Class, OptionalRule, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
 
 /// The time that a cluster has to serve again after healing, unless its data is large.
@@ -348,6 +348,9 @@ fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
     let (full, corrupt) = (is_no_space(*code, message), is_corrupt(*code, message));
     if (full || corrupt) && may_be_raised(run, corrupt) {
         return Some("an alarm that the plan raised was not cleared".into());
+    }
+    if full && !run.applies(OptionalRule::QuotaSize) {
+        return Some("the store may be full, and its quota is not known".into());
     }
     let quota = run.about.quota.filter(|_| full)?;
     let sizes = run

@@ -70,6 +70,7 @@ optional_rules! {
     LeaseFields Lease "IDs and TTLs in responses" [Area(A::Leases), WholeLeases];
     LeaseStates Lease "lists, errors, keys and remaining TTLs" [Area(A::Leases), WholeLeases, OwnCluster];
     MinimumTtl Lease "minimum TTL" [Etcd, OwnCluster, KnownFlags];
+    LeaseExtension Lease "a new leader adds only the plan's election timeout" [KnownFlags];
     CurrentTimeToLive Lease "TimeToLive has the leader's current state" [NotBefore(V3_6)];
     Checkpoints Lease "checkpointed TTLs" [Etcd, OwnCluster, KnownFlags];
     AuthDetails Permitted "auth errors and lists of accounts" [Area(A::Accounts)];
@@ -90,6 +91,7 @@ optional_rules! {
     LearnerLimit Membership "limit on learners" [Etcd, KnownFlags,
         Unless(|flags| flags.has("max-learners"), "--max-learners is passed")];
     AlarmDetails Quota "lists of alarms, their errors, and CORRUPT" [Area(A::Alarms), OwnCluster];
+    QuotaSize Quota "the quota is that of the plan" [KnownFlags];
     StatusErrors Quota "errors in Status" [Etcd];
     BothAlarms Quota "enforcement after both kinds of alarm" [Since(&[V3_6])];
     CauselessNoSpace Quota "NOSPACE alarms without a request" [Etcd, KnownFlags, EmptyAtStart,
@@ -128,7 +130,7 @@ impl Need {
             }
             Self::KnownFlags => (
                 !store.has_own_command && !run.flags().has("config-file"),
-                "a command, file or variable may configure the members",
+                "a wrapper, command, file or variable may configure the members",
             ),
             Self::Unless(is_set, why) => (!is_set(&run.flags()), why),
             Self::OwnCluster => (

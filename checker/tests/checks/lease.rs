@@ -194,6 +194,20 @@ fn lease_must_expire_soon_after_its_ttl_while_the_store_accepts_writes() {
 }
 
 #[test]
+fn the_granted_ttl_bounds_an_unknown_election_timeout() {
+    for (ttl, verdict) in [(99, Holds), (102, Violated)] {
+        let mut extended = asked(&[(GRANT, End::Ok)]);
+        left(&mut extended, ttl, &[]);
+        let records = extended.finish();
+        let mut conformance = checker::run::Conformance::default();
+        conformance.has_own_command = true;
+        let run = Run::of(&records, About::default()).with_conformance(conformance);
+        let report = checker::checks::one(&run, Lease).unwrap();
+        assert_eq!(report.verdict, verdict, "{report:#?}");
+    }
+}
+
+#[test]
 fn reported_ttl_must_not_exceed_the_granted_ttl() {
     let mut long = asked(&[(GRANT, End::Ok)]);
     left(&mut long, 61, &[]);

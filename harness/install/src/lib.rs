@@ -64,7 +64,7 @@ pub use self::error::{Attempt, InstallError};
 pub use self::flag_set::{FlagSet, Spelling};
 pub use self::module::{Block, coverage_tool, reached};
 pub use self::names::{Wanted, exact_spec, parse_version, releases};
-pub use self::probe::{has_gofail, output_of, release_among, sha256_of};
+pub use self::probe::{has_gofail, is_wrapper, output_of, release_among, sha256_of};
 pub use self::store::{Resolved, Store};
 
 /// The environment variable that overrides the base URL of release archives.

@@ -114,6 +114,14 @@ pub fn has_gofail(path: &Path) -> Result<bool, InstallError> {
     Ok(memchr::memmem::find(&binary, VARIABLE).is_some())
 }
 
+/// Whether an executable only starts etcd. A binary of etcd has the name of its main function, even if it is stripped.
+#[doc(hidden)]
+pub fn is_wrapper(path: &Path) -> Result<bool, InstallError> {
+    let content = fs::read(path).io_context("read", path)?;
+    let has_main = memchr::memmem::find(&content, b"/etcdmain.Main").is_some();
+    Ok(!(content.starts_with(b"\x7fELF") && has_main))
+}
+
 pub fn sha256_of(path: &Path) -> Result<String, InstallError> {
     let mut file = File::open(path).io_context("open", path)?;
     let mut digest = Sha256::new();

@@ -153,3 +153,36 @@ fn a_plan_pins_the_newest_release_of_a_branch() {
     let (code, printed) = call(&gauntlet, "run steady --store etcd@2.3");
     assert!(code == 64 && printed.contains("3.4, 3.5"), "{printed}");
 }
+
+#[test]
+#[ignore = "needs etcd 3.5.16"]
+fn the_settings_of_a_wrapper_are_not_blamed_on_etcd() {
+    let gauntlet = Gauntlet::new();
+    let etcd = call(&gauntlet, "etcd path 3.5.16").1;
+    let run = |store: &str| {
+        let (lines, code) = gauntlet.run(&[
+            "steady",
+            "--members=1",
+            "--time=3s",
+            "--set=traffic.value_bytes=4096",
+            "--store",
+            store,
+        ]);
+        (code, dir_of(&lines[0]))
+    };
+    for (variable, logged) in [
+        ("ETCD_QUOTA_BACKEND_BYTES=400000", "alarm raised"),
+        (
+            "ETCD_AUTO_COMPACTION_RETENTION=300ms",
+            "auto periodic compaction",
+        ),
+    ] {
+        let body = format!("{variable} exec '{}' \"$@\"", etcd.trim());
+        wrapper(&gauntlet, "3.5.16", "--none", &body);
+        let (code, dir) = run("./etcd");
+        assert!(text(&dir.join("members/m1/log")).contains(logged));
+        assert!([0, 2].contains(&code), "{}", text(&dir.join("story.json")));
+    }
+    let (_, dir) = run(etcd.trim());
+    assert!(!text(&dir.join("verdict.json")).contains("may configure the members"));
+}

@@ -200,6 +200,14 @@ pub fn name(flag: &str) -> &str {
 }
 
 impl Plan {
+    /// Whether a wrapper, a command or a variable may add flags to those of the plan, or override them.
+    #[doc(hidden)]
+    pub fn may_have_other_flags(&self) -> bool {
+        let mut stores = self.swaps.iter().chain([&self.store]);
+        stores.any(|store| store.is_wrapper || !store.is_started_directly())
+            || self.cluster.has_flag_variables()
+    }
+
     /// The TTL of simple auth tokens in seconds, if the scenario sets it.
     pub fn auth_token_ttl(&self) -> Option<u32> {
         self.cluster.parsed_flags().number("auth-token-ttl")

@@ -19,6 +19,9 @@ pub struct StorePin {
     /// Whether the store serves failpoints, as builds with gofail do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub points: bool,
+    /// Whether the path in `spec` is a script or another program that starts etcd.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_wrapper: bool,
     /// The etcd features that the store lacks, named as in `--without`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,

@@ -13,7 +13,7 @@ use super::is_etcd;
 use super::{Findings, rules};
 use crate::history::words::quote;
 use crate::history::{Response, StatusResponse};
-use crate::run::Run;
+use crate::run::{OptionalRule, Run};
 use crate::state::counters::{Process, RaftLog, Reading};
 
 /// Divides every page size of bbolt.
@@ -58,7 +58,12 @@ pub(super) fn releases(run: &Run<'_>) -> BTreeSet<Release> {
 }
 
 pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
-    let (releases, quota) = (releases(run), run.flags().number("quota-backend-bytes"));
+    let releases = releases(run);
+    let quota = if run.applies(OptionalRule::QuotaSize) {
+        run.flags().number("quota-backend-bytes")
+    } else {
+        None
+    };
     for reading in &log.readings {
         match reading.op.response() {
             Some(Response::Status(status)) => {

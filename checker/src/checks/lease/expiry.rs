@@ -13,7 +13,7 @@ use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, timestamp};
 use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
 use crate::run::keep_last;
-use crate::run::{Class, Op, Run};
+use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::leases::Sighting;
 use crate::verdict::{Finding, Gap};
 
@@ -72,6 +72,22 @@ pub(super) struct Deadlines {
     late_max: u64,
 }
 
+/// The longest election timeout that members can have. If their flags are not known, the granted TTLs bound it: etcd grants
+/// none below 1.5 election timeouts.
+fn election_seconds_max(run: &Run<'_>) -> u64 {
+    /// etcd's `maxElectionMs`.
+    const LONGEST: u64 = 50;
+    let planned = run.about.election_seconds;
+    if run.applies(OptionalRule::LeaseExtension) {
+        return planned;
+    }
+    let bounds = run.all_ops().filter_map(|op| match op.response()? {
+        Response::LeaseGrant { ttl, .. } => Some(ttl.unsigned_abs().saturating_mul(2) / 3),
+        _ => None,
+    });
+    bounds.fold(LONGEST, u64::min).max(planned)
+}
+
 impl Deadlines {
     pub(super) fn of(run: &Run<'_>, earlier: &ExpiryClock, leases: usize) -> Self {
         let mut clock = earlier.clone();
@@ -91,7 +107,7 @@ impl Deadlines {
         Self {
             periods,
             segment_start: run.is_segment().then(|| run.segment_start()),
-            extension: run.about.election_seconds,
+            extension: election_seconds_max(run),
             late_max: LATE_MAX + spread(clock.leases),
             clock,
         }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::OutOfSpaceProof;
 use crate::history::{MaintenanceRequest, Request, Response};
-use crate::run::{Op, Run};
+use crate::run::{Op, OptionalRule, Run};
 
 /// The members' database sizes over time, used to tell when a member was over its quota.
 #[derive(Default)]
@@ -19,6 +19,9 @@ pub(super) struct Sizes<'a> {
 impl<'a> Sizes<'a> {
     /// Collects the database sizes of the members that reached the quota.
     pub(super) fn of(run: &'a Run<'a>) -> Self {
+        if !run.applies(OptionalRule::QuotaSize) {
+            return Self::default();
+        }
         let Some(quota) = run.about.quota else {
             return Self::default();
         };

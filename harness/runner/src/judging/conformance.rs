@@ -12,8 +12,7 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     if plan.store.kind == StoreKind::Etcd {
         conformance.release.clone_from(&plan.store.version);
     }
-    conformance.has_own_command =
-        !plan.store.is_started_directly() || plan.cluster.has_flag_variables();
+    conformance.has_own_command = plan.may_have_other_flags();
     conformance.flags = passed_flags(plan);
     conformance
 }
@@ -33,8 +32,7 @@ fn passed_flags(plan: &Plan) -> Vec<String> {
 
 pub(super) fn about(plan: &Plan, recorded: &Recorded) -> About {
     let planned = About {
-        foreign_compactions: plan.cluster.parsed_flags().compacts_automatically()
-            || plan.store.endpoints().is_some(),
+        foreign_compactions: may_compact_itself(plan),
         quota: plan.cluster.quota(),
         election_seconds: plan.cluster.election_ms.div_ceil(1000),
         no_hashes: lacks(plan, Feature::HashKv),
@@ -50,6 +48,17 @@ pub(super) fn about(plan: &Plan, recorded: &Recorded) -> About {
         releases: Vec::new(),
     };
     super::test_record::fit_to_command(planned, plan, recorded)
+}
+
+/// Whether the store may compact without a request of the run. A store without etcd's flags must declare that.
+fn may_compact_itself(plan: &Plan) -> bool {
+    let store = &plan.store;
+    let has_etcd_flags = store.kind != StoreKind::Command
+        || !store.wrapped_etcd.is_empty()
+        || store.spec.contains("{etcd_flags}");
+    plan.cluster.parsed_flags().compacts_automatically()
+        || store.endpoints().is_some()
+        || has_etcd_flags && plan.may_have_other_flags()
 }
 
 /// The indexes of the steps whose breakpoints only skip or count calls, and so cannot delay a member.
@@ -108,6 +117,24 @@ mod tests {
         assert!(!of(&plan).has_own_command);
         plan.cluster.env.push("ETCD_MAX_TXN_OPS=2".into());
         assert!(of(&plan).has_own_command);
+    }
+
+    #[test]
+    fn a_wrapper_or_a_command_hides_the_settings_even_after_a_swap() {
+        let binary = plan_on("./bin/etcd", StoreKind::Etcd);
+        assert!(!may_compact_itself(&binary));
+        let mut wrapped = binary.clone();
+        wrapped.store.is_wrapper = true;
+        let mut swapped = binary;
+        swapped.swaps.push(wrapped.store.clone());
+        for plan in [
+            wrapped,
+            swapped,
+            plan_on("cmd:a {etcd_flags}", StoreKind::Command),
+        ] {
+            let stored = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
+            assert!(of(&stored).has_own_command && may_compact_itself(&stored));
+        }
     }
 
     #[test]

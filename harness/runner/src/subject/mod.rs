@@ -171,6 +171,7 @@ fn etcd(
         sha256: resolved.sha256,
         kind: StoreKind::Etcd,
         points,
+        is_wrapper: own_build && install::is_wrapper(&resolved.binary)?,
         ..StorePin::default()
     };
     let flags = FlagSet::of_binary(&resolved.binary, &resolved.version, own_build);
