@@ -10,6 +10,8 @@
 //! A member is not judged if the plan causes it to reject requests ([`refusal`]) or never restarted it. While any
 //! member is starved of CPU time, a missed deadline proves nothing.
 
+use std::collections::BTreeSet;
+
 use api::errors::{is_corrupt, is_no_space};
 
 use super::at_rest::{CatchUp, catch_up};
@@ -370,7 +372,7 @@ fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
 /// Whether an alarm that the harness raised may still be active: it was not cleared, or a request with an unknown
 /// outcome may have raised it again. `wanted` is true for CORRUPT and false for NOSPACE.
 fn may_be_raised(run: &Run<'_>, wanted: bool) -> bool {
-    let mut raised = false;
+    let mut raised = BTreeSet::new();
     for op in run.all_ops().filter(|op| op.client.is_none()) {
         let Request::Maintenance(request) = op.request else {
             continue;
@@ -381,14 +383,18 @@ fn may_be_raised(run: &Run<'_>, wanted: bool) -> bool {
             {
                 return true;
             }
-            (MaintenanceRequest::AlarmRaise { corrupt, .. }, Class::Ok) if *corrupt == wanted => {
-                raised = true;
+            (MaintenanceRequest::AlarmRaise { corrupt, member }, Class::Ok)
+                if *corrupt == wanted =>
+            {
+                raised.insert(member);
             }
-            (MaintenanceRequest::AlarmClear { corrupt, .. }, Class::Ok) if *corrupt == wanted => {
-                raised = false;
+            (MaintenanceRequest::AlarmClear { corrupt, member }, Class::Ok)
+                if *corrupt == wanted =>
+            {
+                raised.remove(member);
             }
             _ => {}
         }
     }
-    raised
+    !raised.is_empty()
 }

@@ -177,3 +177,30 @@ fn damage_from_which_a_member_has_recovered_explains_no_later_crash() {
         steps,
     );
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn what_a_backup_brings_back_is_healed() {
+    let raise = "do = 'alarm_raise', target = 'm1'";
+    let clear = "do = 'alarm_clear', target = 'm1'";
+    let sleep = "do = 'sleep', after = '300 ms'";
+    let clear_and_write = format!("{clear}\ndo = 'puts', count = 1, prefix = 'k/'");
+    let auth = "auth.users.alice = ['k/']";
+    for (tables, before_backup, after_backup, after_restore) in [
+        (auth, raise, clear, sleep),
+        ("", raise, clear, &clear_and_write),
+        (auth, "do = 'auth_disable'", "do = 'auth_enable'", sleep),
+        (auth, sleep, "do = 'auth_disable'", sleep),
+    ] {
+        let steps = format!(
+            "{before_backup}
+            do = 'backup', after = '300 ms', target = 'm1'
+            {after_backup}
+            do = 'kill', after = '300 ms', target = 'all'
+            do = 'restore_backup', target = 'all'
+            do = 'restart', target = 'all'
+            {after_restore}"
+        );
+        expect(0, &[], "3.5.16", tables, &steps);
+    }
+}

@@ -103,7 +103,7 @@ impl Nemesis {
             Action::Inspect { .. } => on.each(|member| self.inspect(member)).await,
             Action::MoveLeader { .. } => on.each(|member| self.move_leader(member)).await,
             Action::AlarmRaise { .. } => on.each(|member| self.alarm(member, true, false)).await,
-            Action::AlarmClear { .. } => on.each(|member| self.alarm(member, false, false)).await,
+            Action::AlarmClear { .. } => on.each(|member| self.clear_alarm(member)).await,
             Action::CorruptAlarm { for_ms, .. } => {
                 let time = Duration::from_millis(*for_ms);
                 on.each(|member| self.corrupt_alarm(member, time)).await

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use api::pb::etcdserverpb::SnapshotResponse;
+use api::pb::etcdserverpb::{AlarmMember, AlarmType, SnapshotResponse};
 use checker::history::{Bytes, MaintenanceRequest, Purpose, RangeRequest, Request, Response};
 use client::calls::Call;
 use client::rpc::Session;
@@ -52,7 +52,7 @@ impl Nemesis {
         }
         for id in ids {
             // A check that began before the repair may still raise its alarm.
-            self.admin.left().expect_corrupt_alarm(id);
+            self.admin.left().expect_alarm(id, true);
             let clear = Request::Maintenance(MaintenanceRequest::AlarmClear {
                 member: id,
                 corrupt: true,
@@ -114,8 +114,38 @@ impl Nemesis {
         }
         if !had_majority && cluster.restored().await.1 {
             self.admin.set_auth_state(&backup.auth).await;
+            self.note_restored_alarms(backup.snapshot.path()).await?;
         }
         Ok(format!("restored revision {}", backup.revision))
+    }
+
+    /// Notes the alarms that a restored snapshot brings back. They keep the IDs of the old cluster's members.
+    async fn note_restored_alarms(&self, snapshot: &Path) -> anyhow::Result<()> {
+        let mut restored = self.restored_alarms.lock().await;
+        for row in datadir::Database::open(snapshot)?.rows("alarm")? {
+            let alarm = AlarmMember::decode(row?.key())?;
+            let is_corrupt = alarm.alarm() == AlarmType::Corrupt;
+            self.admin.left().expect_alarm(alarm.member_id, is_corrupt);
+            if !is_corrupt {
+                restored.push(alarm.member_id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Clears a member's NOSPACE alarm, and those that a restore has brought back, which no target can name.
+    pub(super) async fn clear_alarm(&self, name: &str) -> anyhow::Result<String> {
+        let restored = std::mem::take(&mut *self.restored_alarms.lock().await);
+        for member in restored {
+            let clear = Request::Maintenance(MaintenanceRequest::AlarmClear {
+                member,
+                corrupt: false,
+            });
+            self.admin
+                .insist(Purpose::Nemesis, clear, STEP_LIMIT)
+                .await?;
+        }
+        self.alarm(name, false, false).await
     }
 
     /// If a majority has been restored from a backup, stops and restores the remaining members of the old cluster.
@@ -152,6 +182,7 @@ impl Nemesis {
                 .replace_data(&member, snapshot.path(), &format!("step {step}"))
                 .await?;
         }
+        self.note_restored_alarms(snapshot.path()).await?;
         let members = cluster.names().await;
         for member in &members {
             cluster.restart(member, None).await?;

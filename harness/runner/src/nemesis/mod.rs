@@ -67,6 +67,8 @@ pub struct Nemesis {
     is_composed: bool,
     /// The members whose NOSPACE alarm a step has raised, and none has cleared.
     alarmed: Arc<Mutex<HashSet<String>>>,
+    /// The old member IDs whose NOSPACE alarms a restore has brought back.
+    restored_alarms: Arc<Mutex<Vec<u64>>>,
     given_up: Arc<AtomicBool>,
     stopped: watch::Sender<bool>,
     client_faults: clients::ClientFaults,
@@ -118,6 +120,7 @@ impl Nemesis {
             one_round: plan.rounds.is_empty(),
             is_composed: plan.is_composed(),
             alarmed: Arc::default(),
+            restored_alarms: Arc::default(),
             given_up: Arc::default(),
             stopped: watch::Sender::default(),
             client_faults,

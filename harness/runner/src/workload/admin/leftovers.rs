@@ -59,9 +59,9 @@ impl Leftovers {
         }
     }
 
-    /// Records that the store itself may raise a CORRUPT alarm for this member, because of a fault of the plan.
-    pub(crate) fn expect_corrupt_alarm(&self, member: u64) {
-        self.lock().alarms.insert((member, true), true);
+    /// Records that a step may have caused this alarm without a request, by corruption or by a restore.
+    pub(crate) fn expect_alarm(&self, member: u64, is_corrupt: bool) {
+        self.lock().alarms.insert((member, is_corrupt), true);
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, LeftoverState> {
