@@ -217,6 +217,12 @@ impl ProcessEvent {
         }
     }
 
+    /// Whether a new member exited because its peers did not give it a current member list.
+    #[doc(hidden)]
+    pub fn is_failed_join(&self) -> bool {
+        self.excuse().is_some_and(|cause| cause.how == How::Unheard)
+    }
+
     /// The most recent action of the plan or the harness that explains this process's exit, if any.
     pub fn excuse(&self) -> Option<&Cause> {
         let killed = self.event == ProcessEventKind::Signalled { signal: SIGKILL };

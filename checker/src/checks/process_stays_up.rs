@@ -5,6 +5,7 @@
 //! exit may have gone unrecorded. An exit or fatal line is planned if a fault had
 //! acted on that process and explains it. SIGTERM and a removal explain an exit, but not a crash. A failure that the
 //! test machine caused, such as a full disk, or that a wrong command line may have caused makes the check inconclusive.
+//! A new member that cannot get a current member list exits by design. That is reported, but is not a violation.
 //!
 //! Recordings from older gauntlet versions do not say which faults acted on a process. In those, a fatal line is
 //! planned if the member was terminated shortly before or after logging it.
@@ -55,11 +56,13 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         return findings.finish(String::new(), &[]);
     }
     let mut ends = 0;
+    let mut failed_joins = 0;
     for event in run
         .new_processes()
         .filter(|event| event.event != ProcessEventKind::Started)
     {
         ends += 1;
+        failed_joins += usize::from(event.is_failed_join());
         if event.is_planned() || was_removed(&roster, &event.member, event.at) && !event.is_crash()
         {
             if let Some(remark) = event.excuse().and_then(|cause| excused(event, cause)) {
@@ -83,6 +86,8 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         if was_removed(&roster, &line.member, line.at) && How::Removed.explains(&line.line)
             || reported_with_an_exit(line, &events)
             || line.pid.is_some_and(is_exhausted)
+            || end_of(line, &events)
+                .is_some_and(|end| end.is_failed_join() && end.logged(&line.line))
         {
             continue;
         }
@@ -122,7 +127,11 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         ("process_ends", ends as u64),
         ("fatal_lines", lines.len() as u64),
     ];
-    let mut holds = vec![format!("{}, all planned", count(ends, "process exit"))];
+    let exits = count(ends, "process exit");
+    let mut holds = vec![match failed_joins {
+        0 => format!("{exits}, all planned"),
+        _ => format!("{exits}, {failed_joins} of them because a new member could not join"),
+    }];
     holds.extend(excused);
     findings.finish(holds.join("; "), &figures)
 }
@@ -288,16 +297,20 @@ fn excused(event: &ProcessEvent, cause: &Cause) -> Option<Finding> {
     if is_shutdown(cause) && (event.is_clean() || event.last_lines.is_empty()) {
         return None;
     }
+    let why = if event.is_failed_join() {
+        "because it could not join through a peer that lagged or was unreachable".to_owned()
+    } else {
+        format!("as the plan {}", describe(cause)?)
+    };
     let title = format!(
-        "{} {} at {}, as the plan {}",
+        "{} {} at {}, {why}",
         event.member,
         how_it_ended(event),
         moment(event.at),
-        describe(cause)?
     );
     let lines = event.last_lines.iter().take(LINES_MAX);
     let mut crash = Finding::new(title, lines.cloned().collect());
-    if cause.alteration().is_some() {
+    if cause.alteration().is_some() || event.is_failed_join() {
         let fatal = event
             .last_lines
             .iter()

@@ -126,3 +126,17 @@ fn removed_member_that_keeps_running_is_a_violation_unless_it_could_not_exit() {
         assert!(report.summary.contains("m4 did not exit"), "{report:#?}");
     }
 }
+
+#[test]
+fn a_failed_join_is_quoted_and_is_not_called_planned() {
+    let line = r#"{"level":"fatal","msg":"discovery failed","error":"member count is unequal"}"#;
+    let mut sim = Sim::new();
+    exit(&mut sim, 7, EXITED, &[How::Unheard], &[line]);
+    let report = expect(&sim.finish(), ProcessStaysUp, Holds);
+    assert!(report.findings[0].says.ends_with("count is unequal"));
+    let text = format!("{report:?}");
+    assert!(
+        text.contains("could not join") && !text.contains("plan"),
+        "{text}"
+    );
+}

@@ -228,7 +228,7 @@ impl InjectedFaults {
         if !is_as_planned && !self.was_quit.load(Ordering::Relaxed) {
             end.last_lines = logs::final_lines(&path, from, LAST_LINES);
         }
-        end.planned = end.excuse().is_some();
+        end.planned = end.excuse().is_some() && !end.is_failed_join();
         if end.may_be_machine_problem()
             && let Some((problem, evidence)) = exhaustion::find_problem(&path, from)
         {
