@@ -24,9 +24,6 @@ pub struct Flags {
     /// Enable a planted bug, by etcd issue number or name; may be repeated
     #[arg(long = "bug", value_name = "ID")]
     bugs: Vec<Bug>,
-    /// Serve local reads without a quorum, and treat callers without a token as root; for reading a crash state
-    #[arg(long)]
-    pub(crate) serve_alone: bool,
     /// Human-readable name of this member
     #[arg(long, default_value = "default")]
     pub name: String,

@@ -15,6 +15,8 @@ use crate::{failpoint, log};
 
 /// The exit code for invalid flags (`EX_USAGE`).
 const USAGE: u8 = 64;
+/// The variable that makes a member serve local reads without a quorum, so that its crash states can be read.
+const SERVE_ALONE: &str = "GAUNTLET_STORE_SERVE_ALONE";
 const THREADS: usize = 4;
 
 /// Runs a member until it is stopped. `args` are the flags, without the program name.
@@ -44,7 +46,6 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         wals: flags.max_wals,
         snapshots: flags.max_snapshots,
     };
-    let serves_alone = flags.serve_alone;
     let config = match flags.settle() {
         Ok(config) => config,
         Err(error) => {
@@ -65,7 +66,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .enable_all()
         .build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(run_member(config, retention, serves_alone)),
+        Ok(runtime) => runtime.block_on(run_member(config, retention)),
         Err(error) => Err(error.into()),
     };
     match result {
@@ -74,11 +75,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-async fn run_member(
-    config: Config,
-    retention: Retention,
-    serves_alone: bool,
-) -> anyhow::Result<()> {
+async fn run_member(config: Config, retention: Retention) -> anyhow::Result<()> {
     let bugs: Vec<_> = config.bugs.iter().map(|bug| format!("#{bug}")).collect();
     crate::info!("embedded store",
         "name": config.name, "etcd-version": crate::ETCD_VERSION,
@@ -90,7 +87,7 @@ async fn run_member(
     let server = Server::start(config).await?;
     retention.enforce(data_dir);
     let ready = async {
-        if serves_alone {
+        if std::env::var_os(SERVE_ALONE).is_some() {
             server.recover_alone().await;
         } else {
             server.publish().await;

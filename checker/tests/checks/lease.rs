@@ -199,9 +199,8 @@ fn the_granted_ttl_bounds_an_unknown_election_timeout() {
         let mut extended = asked(&[(GRANT, End::Ok)]);
         left(&mut extended, ttl, &[]);
         let records = extended.finish();
-        let mut conformance = checker::run::Conformance::default();
-        conformance.has_own_command = true;
-        let run = Run::of(&records, About::default()).with_conformance(conformance);
+        let mut run = Run::of(&records, About::default());
+        run.conformance.has_own_command = true;
         let report = checker::checks::one(&run, Lease).unwrap();
         assert_eq!(report.verdict, verdict, "{report:#?}");
     }

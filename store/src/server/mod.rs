@@ -76,7 +76,7 @@ pub struct Server {
     /// NOSPACE alarm is raised.
     over_quota: tokio::sync::mpsc::Sender<(u64, Outcome)>,
     compactions: Compactions,
-    /// Whether the member runs with `--serve-alone`.
+    /// Whether the member serves local reads without a quorum or a token.
     serves_alone: AtomicBool,
     /// The reason for the shutdown, once one has been requested.
     ending: tokio::sync::watch::Sender<Option<Ending>>,

@@ -78,9 +78,6 @@ impl Cluster {
         };
         plan.flags
             .retain(|flag| !omitted().any(|part| flag.to_lowercase().contains(part)));
-        if options.store.kind == StoreKind::Embedded {
-            plan.flags.push("--serve-alone".into());
-        }
         // etcd's assertions would double the time, and a release runs without them.
         let is_replaced = |variable: &String| {
             ["GOMAXPROCS=", "GOGC=", "ETCD_VERIFY="]
