@@ -7,6 +7,7 @@ mod public_paths;
 mod release_0cc2ca4a;
 mod release_214c2cc5;
 mod release_6a309f8;
+mod release_e5edfa34;
 use crate::server;
 
 use std::fs::File;
@@ -19,7 +20,9 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 5] = ["3e0c0f3", "d33d18f", "6a309f8", "214c2cc5", "0cc2ca4a"];
+const MAINS: [&str; 6] = [
+    "3e0c0f3", "d33d18f", "6a309f8", "214c2cc5", "0cc2ca4a", "e5edfa34",
+];
 
 fn released(path: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -148,6 +151,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
         "short/20261226T190235.476Z-6-1",
         "short/20261228T102411.909Z-6-1",
         "short/20261229T094600.000Z-6-1",
+        "short/20261230T030040.000Z-6-1",
     ];
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));
@@ -172,7 +176,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     };
     let list = get("/");
     assert!(
-        list.contains("7 runs") && !list.contains("was interrupted"),
+        list.contains("8 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");

@@ -218,3 +218,19 @@ fn a_long_run_and_a_comparison_of_an_earlier_release_are_reproduced() {
         assert_eq!(output.status.code(), Some(0), "{output:?}");
     }
 }
+
+#[test]
+#[ignore = "needs etcd 3.5.5 and 3.5.16"]
+fn crash_states_damage_and_a_restore_of_an_earlier_release_are_reproduced() {
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/e5edfa34");
+    for (name, store) in [
+        ("kept", "etcd@3.5.5"),
+        ("states", "etcd@3.5.16"),
+        ("damage", "etcd@3.5.16"),
+        ("restore", "etcd@3.5.16"),
+    ] {
+        let archive = format!("{released}/{name}.tar.gz");
+        let output = Gauntlet::new().call(&["reproduce", &archive, "--store", store]);
+        assert_eq!(output.status.code(), Some(0), "{name}: {output:?}");
+    }
+}
