@@ -202,6 +202,7 @@ struct Traffic {
     /// The number of writes that a step waits for.
     writes: u32,
     request_timeout: &'static str,
+    value_bytes: [u32; 2],
     snapshot_count: u32,
     flags: &'static [&'static str],
     /// The spans that follow the workload's own, as distances in [`SPANS`].
@@ -212,6 +213,7 @@ const BUSY: Traffic = Traffic {
     name: "busy",
     rate: 30,
     writes: 10,
+    value_bytes: [700, 1500],
     request_timeout: "1 s",
     // Since 3.6, etcd also takes a snapshot in memory every 100 entries.
     snapshot_count: 110,
@@ -226,6 +228,7 @@ const SPARSE: Traffic = Traffic {
     name: "sparse",
     rate: 8,
     writes: 3,
+    value_bytes: [700, 1500],
     request_timeout: "1 s",
     snapshot_count: 25,
     flags: &["--backend-batch-limit=1", "--compaction-batch-limit=1"],
@@ -238,6 +241,8 @@ const NO_COMMIT_TIMER: &str = "--backend-batch-interval=1h";
 const UNCOMMITTED: Traffic = Traffic {
     // No member is ever away, and a write that times out leaves the store's keys undetermined.
     request_timeout: "20 s",
+    // The WAL does not roll over, so the bugs of that event do not hide the defragmentation's.
+    value_bytes: [32, 64],
     snapshot_count: 100_000,
     flags: &[NO_COMMIT_TIMER],
     ..BUSY
@@ -337,6 +342,7 @@ impl Workload {
         let Traffic {
             rate,
             writes,
+            value_bytes,
             request_timeout,
             snapshot_count,
             flags,
@@ -383,7 +389,7 @@ request_timeout = "{request_timeout}"
 clients = 1
 rate = {rate}
 keys = 6
-value_bytes = [700, 1500]
+value_bytes = {value_bytes:?}
 
 [traffic.weights]
 put = 40
