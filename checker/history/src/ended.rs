@@ -24,21 +24,20 @@ pub struct Cause {
 }
 
 impl Cause {
-    /// The [`by`](Self::by) of a process whose tracer has died. Breakpoints that are left behind can crash it in any way.
+    /// The [`by`](Self::by) of [`How::Untraced`].
     pub const TRACER_EXIT: &str = "the exit of its tracer";
 
     /// Whether this cause can make a process log this line and exit.
     pub fn explains(&self, line: &str) -> bool {
-        self.by == Self::TRACER_EXIT || self.alteration().is_some() || self.how.explains(line)
+        self.how.explains(line)
     }
 
     /// If the process was started on a data directory that it may reject in any way, says what the plan did.
     pub fn alteration(&self) -> Option<&'static str> {
-        use crate::FaultAction as Action;
-        match Action::from_name(&self.by).filter(|_| self.how == How::Damaged)? {
-            Action::DamageFiles => Some("damaged its files"),
-            Action::RollBack => Some("rolled back its files"),
-            Action::MemberRemove => Some("restarted it after its removal"),
+        match self.how {
+            How::FilesDamaged => Some("damaged its files"),
+            How::RolledBack => Some("rolled back its files"),
+            How::StartedAfterRemoval => Some("restarted it after its removal"),
             _ => None,
         }
     }
@@ -53,12 +52,19 @@ pub enum How {
     Removed,
     /// A read, write, sync or other system call failed or was incomplete.
     Failed,
-    /// Bits were flipped in data that the process read, or see [`Cause::alteration`].
+    /// Bits were flipped in data that the process read.
     Damaged,
     /// The member was started before every peer had applied its MemberAdd. It exits if it contacts such a peer.
     Unheard,
     /// A failpoint made the process panic.
     Panicked,
+    /// The process's tracer died. Breakpoints that are left behind can crash it in any way.
+    Untraced,
+    /// The process was started on files that a step had damaged or removed.
+    FilesDamaged,
+    /// The process was started on an earlier copy of its files.
+    RolledBack,
+    StartedAfterRemoval,
 }
 
 /// Messages with which the Go and Rust runtimes report a programming error. A disk error on a memory-mapped file causes
@@ -163,6 +169,9 @@ impl How {
                     || says("cannot fetch cluster info")
                     || says(VERIFICATION_FAILED) && says("member/wal: no such file")
             }
+            Self::Untraced | Self::FilesDamaged | Self::RolledBack | Self::StartedAfterRemoval => {
+                true
+            }
             Self::Panicked => says("failpoint panic"),
         }
     }
@@ -229,9 +238,10 @@ impl ProcessEvent {
         let says = |words: &str| self.last_lines.iter().any(|line| line.contains(words));
         let explains = |cause: &&Cause| match cause.how {
             How::Killed => killed,
-            How::Stopped => killed || cause.by == Cause::TRACER_EXIT || !self.is_crash(),
+            How::Stopped => killed || !self.is_crash(),
             How::Removed => !killed && !self.is_crash(),
-            _ if cause.alteration().is_some() => !killed,
+            How::Untraced => true,
+            How::FilesDamaged | How::RolledBack | How::StartedAfterRemoval => !killed,
             how => !killed && self.event.signal() != Some(SIGSEGV) && how.fits(says),
         };
         let mut causes = self.causes.iter().rev();
@@ -402,7 +412,7 @@ mod tests {
         let mut quit = end(ProcessEventKind::Exited { code: 2 }, &[How::Stopped], "");
         let mut trapped = quit.clone();
         quit.last_lines.clear();
-        trapped.causes[0].by = Cause::TRACER_EXIT.into();
+        trapped.causes[0].how = How::Untraced;
         assert!(quit.is_planned() && trapped.is_planned());
         assert!(trapped.causes[0].explains("fatal error: unexpected signal"));
     }

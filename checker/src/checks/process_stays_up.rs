@@ -280,12 +280,11 @@ fn describe(cause: &Cause) -> Option<String> {
         How::Killed => return None,
         How::Stopped | How::Removed => format!("made it shut down ({by})"),
         How::Failed => format!("made its system calls fail ({by})"),
-        How::Damaged => format!(
-            "{} ({by})",
-            cause
-                .alteration()
-                .unwrap_or("flipped bits in data that it read")
-        ),
+        How::Damaged => format!("flipped bits in data that it read ({by})"),
+        How::FilesDamaged | How::RolledBack | How::StartedAfterRemoval => {
+            format!("{} ({by})", cause.alteration()?)
+        }
+        How::Untraced => "had breakpoints in it when its tracer died".to_owned(),
         How::Unheard => "started it before every member had applied its MemberAdd".to_owned(),
         How::Panicked => format!("set a failpoint that panics ({by})"),
     };

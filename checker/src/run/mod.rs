@@ -17,6 +17,7 @@ mod op;
 mod optional;
 mod pairing;
 mod recorded;
+pub mod released;
 mod restore;
 mod roster;
 mod selection;

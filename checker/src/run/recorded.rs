@@ -64,6 +64,11 @@ impl Recorded {
         recorded.history = read(folder, started)?;
         recorded.faults = read(folder, started)?;
         recorded.observations = read(folder, started)?;
+        for record in &mut recorded.observations.list {
+            if let ObservationRecord::Process(event) = record {
+                super::released::upgrade_causes(event);
+            }
+        }
         recorded.add_implied_requests();
         recorded.expand_after(None);
         Ok(recorded)

@@ -200,10 +200,13 @@ fn is_circumstance(action: FaultAction) -> bool {
 fn ended(end: &ProcessEvent) -> &'static str {
     match end.excuse().map(|cause| cause.how) {
         Some(How::Failed) => "exited after injected system call failures",
-        Some(How::Damaged) => "exited after its files were damaged",
+        Some(How::Damaged | How::FilesDamaged | How::RolledBack) => {
+            "exited after its files were damaged"
+        }
+        Some(How::StartedAfterRemoval) => "exited after its removal",
         Some(How::Unheard) => "could not join",
         Some(How::Panicked) => "panicked at a failpoint",
-        Some(How::Killed | How::Stopped | How::Removed) | None => "was killed",
+        Some(How::Killed | How::Stopped | How::Untraced | How::Removed) | None => "was killed",
     }
 }
 

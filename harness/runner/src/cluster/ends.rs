@@ -187,7 +187,8 @@ impl InjectedFaults {
             KILL_EXIT_LIMIT
         } else if has_cause(How::Failed) {
             ERROR_EXIT_LIMIT
-        } else if has_cause(How::Damaged) {
+        } else if has_cause(How::Damaged) || causes.iter().any(|cause| cause.alteration().is_some())
+        {
             // A member either detects corruption at startup or keeps running.
             ERROR_EXIT_LIMIT.saturating_sub(self.started.elapsed())
         } else {
@@ -207,7 +208,7 @@ impl InjectedFaults {
         let status = process.exit().await;
         let at = self.recorder.clock().now();
         if tracers.forget(&process).await {
-            self.record(How::Stopped, Cause::TRACER_EXIT);
+            self.record(How::Untraced, Cause::TRACER_EXIT);
         }
         let mut end = ProcessEvent {
             at,
@@ -221,7 +222,8 @@ impl InjectedFaults {
             causes: self.causes().await,
             last_lines: Vec::new(),
         };
-        let is_signalled = |cause: &Cause| matches!(cause.how, How::Killed | How::Stopped);
+        let is_signalled =
+            |cause: &Cause| matches!(cause.how, How::Killed | How::Stopped | How::Untraced);
         let is_as_planned = end.excuse().is_some_and(is_signalled)
             && (end.is_clean() || end.is_termination_request());
         let (path, from) = log;

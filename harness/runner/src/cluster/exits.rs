@@ -80,7 +80,10 @@ impl MemberExit {
             return Some(ended.into());
         }
         let fault = self.event.excuse()?;
-        if matches!(fault.how, How::Killed | How::Stopped | How::Removed) {
+        if matches!(
+            fault.how,
+            How::Killed | How::Stopped | How::Untraced | How::Removed
+        ) {
             return None;
         }
         let (member, status, lines) = (&self.event.member, &self.status, self.cause().join("; "));
@@ -142,7 +145,9 @@ impl Cluster {
         let exit = self.latest_exit(name).await?;
         let cause = exit.event.excuse()?;
         Some(match cause.how {
-            How::Killed | How::Stopped => format!("{name} was stopped by {:?}", cause.by),
+            How::Killed | How::Stopped | How::Untraced => {
+                format!("{name} was stopped by {:?}", cause.by)
+            }
             _ => format!(
                 "{name} exited ({}): {}",
                 exit.status,

@@ -168,7 +168,12 @@ impl Member {
             injected.record(How::Damaged, "flip_bit");
         }
         if let Some(by) = self.alterations.by {
-            injected.record(How::Damaged, by.name());
+            let how = if by == FaultAction::RollBack {
+                How::RolledBack
+            } else {
+                How::FilesDamaged
+            };
+            injected.record(how, by.name());
         }
         // A removal may have taken effect although its step failed.
         let last_exit = self
@@ -176,11 +181,12 @@ impl Member {
             .as_ref()
             .and_then(|running| running.injected.recorded_end());
         let has_left = last_exit.is_some_and(|exit| {
-            let is_removal = |cause: &Cause| cause.by == FaultAction::MemberRemove.name();
+            let is_removal =
+                |cause: &Cause| matches!(cause.how, How::Removed | How::StartedAfterRemoval);
             !exit.is_termination_request() && exit.causes.iter().any(is_removal)
         });
         if self.life == Life::Removed || has_left {
-            injected.record(How::Damaged, FaultAction::MemberRemove.name());
+            injected.record(How::StartedAfterRemoval, FaultAction::MemberRemove.name());
         }
         if self.unknown_to_some {
             injected.record(How::Unheard, "member_add");

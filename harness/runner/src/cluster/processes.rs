@@ -225,7 +225,9 @@ impl Cluster {
         };
         let end = running.end().await;
         let cause = end.as_ref().and_then(|end| end.excuse());
-        Ok(cause.is_some_and(|cause| matches!(cause.how, How::Failed | How::Damaged)))
+        Ok(cause.is_some_and(|cause| {
+            matches!(cause.how, How::Failed | How::Damaged) || cause.alteration().is_some()
+        }))
     }
 
     /// Sends SIGTERM, waits for the exit, and returns the former pid. A paused member is resumed to handle the signal.
