@@ -10,7 +10,7 @@
 pub(crate) mod filter;
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -131,7 +131,9 @@ impl Operation {
     }
 
     /// Appends the operation with a single write, and returns its size.
+    #[cfg(target_arch = "x86_64")]
     pub(crate) fn write_to(&self, mut output: &File) -> io::Result<u64> {
+        use std::io::Write as _;
         let head = (
             self.monotonic_ns,
             self.entered_ns,

@@ -10,8 +10,8 @@ use failpoints::symbol::Symbols;
 use scenarios::workloads::CATCH_UP_ENTRIES;
 use tokio::sync::Mutex;
 
-use super::Cluster;
 use super::tracing::symbols;
+use super::{Cluster, Program};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -77,6 +77,13 @@ fn find(symbols: &Symbols) -> Replacements {
     found
 }
 
+impl Program {
+    /// Whether the executable has any of the numbers. A wrapper that starts etcd has none.
+    pub(crate) fn can_shrink(&self) -> bool {
+        Symbols::open(&self.binary).is_ok_and(|symbols| !find(&symbols).is_empty())
+    }
+}
+
 impl Shrinker {
     /// Changes a process that was started paused. Any other program than an etcd executable stays as it is.
     pub(super) async fn apply(&self, binary: &Path, process: &Handle) {
@@ -95,14 +102,15 @@ impl Shrinker {
 }
 
 impl Cluster {
-    /// Describes the numbers that were reduced, or says that none was although the plan asks for it.
+    /// Describes the numbers that were reduced.
     pub(crate) async fn shrunk(&self) -> Vec<String> {
-        let shrunk = self.inner.shrinker.shrunk.lock().await;
-        if self.inner.options.plan.shrink && shrunk.is_empty() {
-            return vec![
-                "nothing (`shrink` needs etcd's own executable, without a wrapper)".into(),
-            ];
-        }
-        shrunk.iter().map(ToString::to_string).collect()
+        self.inner
+            .shrinker
+            .shrunk
+            .lock()
+            .await
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 }

@@ -40,7 +40,14 @@ pub fn fit_flags<'a>(
     is_stated: impl Fn(&str) -> bool,
 ) -> Vec<MissingFlag> {
     let mut missing = Vec::from_iter(unsupported_setting(plan));
+    let may_be_wrapped =
+        plan.store.spec != super::EMBEDDED && !plan.store.spec.starts_with("etcd@");
     for program in programs {
+        if plan.cluster.shrink && may_be_wrapped && !program.can_shrink() {
+            plan.note_left_out(
+                "`shrink`, which needs etcd's own executable, without a wrapper".into(),
+            );
+        }
         let Some(set) = program.arguments.flag_set() else {
             continue;
         };
@@ -205,6 +212,7 @@ mod tests {
         let text = format!("name = \"own\"\ntitle = \"Own\"\n[cluster]\n{cluster}");
         let scenario = Scenario::parse("own.toml", &text).unwrap();
         let mut plan = scenarios::plan(&scenario, 1, &Overrides::default()).unwrap();
+        plan.store = subject.pin.clone();
         let is_stated = |field: &str| scenario.states_cluster_field(field);
         let missing = fit_flags(&mut plan, [&subject.program], is_stated);
         enable_assertions(&mut plan, [&subject.program]);
@@ -224,6 +232,12 @@ mod tests {
             (10_000, 1000)
         );
         assert_eq!(cluster.env, ["ETCD_VERIFY=all"]);
+    }
+
+    #[test]
+    fn the_plan_says_that_a_script_is_not_shrunk() {
+        assert!(fit("shrink = true", "--none").0.left_out()[0].contains("shrink"));
+        assert!(fit("", "--none").0.left_out().is_empty());
     }
 
     #[test]
