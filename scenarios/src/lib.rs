@@ -98,6 +98,8 @@ pub use expect::{Comparison, Subject, expectation};
 pub use library::{SLOW, find, large_scenarios, library};
 pub use planner::{plan, refuse_step};
 pub use scenario::{Overrides, Scenario};
+#[doc(hidden)]
+pub use steps::vocabulary::GROUPS as TOPICS;
 pub use survey::SURVEYS;
 pub use traffic::{PROFILES, profile};
 

@@ -30,6 +30,7 @@ mod limits;
 mod links;
 mod mistakes;
 mod operators;
+mod pairs;
 mod recipes;
 mod reproduce;
 mod segments;

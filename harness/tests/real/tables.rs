@@ -8,7 +8,7 @@ use crate::operators::run;
 use crate::support::{Gauntlet, text};
 
 /// The tables and steps of each scenario.
-const TOURS: [(&str, &str); 8] = [
+pub(crate) const TOURS: [(&str, &str); 8] = [
     (
         "cluster.peer_proxies = true
         cluster.snapshot_count = 20

@@ -4,7 +4,7 @@ use super::ACTIONS;
 use crate::names::{did_you_mean, nearest};
 
 /// The actions by topic.
-pub(crate) const GROUPS: [(&str, &str); 11] = [
+pub const GROUPS: [(&str, &str); 11] = [
     (
         "processes",
         "kill terminate restart pause resume power_cycle rolling_restart",
