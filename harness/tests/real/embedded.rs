@@ -20,6 +20,25 @@ fn the_embedded_store_is_the_default_and_holds() {
 }
 
 #[test]
+fn a_learner_is_seen_to_catch_up_while_auth_is_on() {
+    let scenario = r#"
+name = "learner-with-auth"
+title = "A learner joins while auth is on"
+cluster.members = 1
+auth.users.alice = ["k/"]
+traffic = { profile = "auth", time = "100 ms", clients = 1, rate = 20, request_timeout = "30 s" }
+step = [
+  { do = "member_add", learner = true },
+  { do = "wait_caught_up", target = "m2", timeout = "1 min" },
+]
+"#;
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("learner.toml"), scenario).unwrap();
+    let (lines, code) = gauntlet.run(&["learner.toml", "--seed", "1"]);
+    assert_eq!(code, 0, "{lines:?}");
+}
+
+#[test]
 fn planted_bug_is_detected_named_and_reproduced() {
     let gauntlet = Gauntlet::new();
     std::fs::write(gauntlet.out.path().join("contended.toml"), CONTENDED).unwrap();

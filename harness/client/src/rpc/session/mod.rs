@@ -224,6 +224,12 @@ impl Session {
         self.password = Some(password);
     }
 
+    /// Uses the token of another session for later requests.
+    #[doc(hidden)]
+    pub fn copy_token_from(&mut self, other: &Self) {
+        self.token.clone_from(&other.token);
+    }
+
     /// Uses `token` for later requests, regardless of who issued it.
     pub fn take_token(&mut self, token: &'static str) {
         self.token = Some(MetadataValue::from_static(token));

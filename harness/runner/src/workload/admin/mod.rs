@@ -210,14 +210,7 @@ impl Admin {
         let mut session = session.lock().await;
         for renewed in [false, true] {
             if !session.has_token() {
-                let password = Credentials::of(user).password_name();
-                let log_in = Request::Authenticate {
-                    user: user.to_owned(),
-                    password,
-                };
-                let outcome = self
-                    .send(&mut session, Purpose::Watchdog, round, member, None, log_in)
-                    .await?;
+                let outcome = self.authenticate(&mut session, round, member, user).await?;
                 if outcome.response().is_none() {
                     return Ok(outcome);
                 }
@@ -526,7 +519,7 @@ impl Admin {
                     if api::errors::is_invalid_auth_token(code, &message)
                         || api::errors::is_permission_denied(code, &message)
                         || self.is_locked_out(code, &message)
-                        // With auth, a learner rejects the login that Status needs.
+                        // With auth, Status needs a login. A learner rejects it, and no voter may be serving.
                         || !voter && message.contains("not supported for learner")
                     {
                         return Ok(());

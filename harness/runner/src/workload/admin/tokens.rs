@@ -1,11 +1,44 @@
-//! Finds out whether a member still accepts an auth token.
+//! Obtains auth tokens, and finds out whether a member still accepts them.
 
-use api::errors::{is_auth_old_revision, is_invalid_auth_token};
+use api::errors::{is_auth_old_revision, is_invalid_auth_token, is_learner};
 use checker::history::{Bytes, Outcome, Purpose, RangeRequest, Request};
+use client::rpc::{Credentials, Session};
 
 use super::Admin;
 
 impl Admin {
+    /// Gives a session with `member` a token of `user`. A learner rejects logins, but accepts a token from a voter.
+    pub(super) async fn authenticate(
+        &self,
+        session: &mut Session,
+        round: u32,
+        member: &str,
+        user: &str,
+    ) -> anyhow::Result<Outcome> {
+        let log_in = || Request::Authenticate {
+            user: user.to_owned(),
+            password: Credentials::of(user).password_name(),
+        };
+        let purpose = Purpose::Watchdog;
+        let outcome = self
+            .send(session, purpose, round, member, None, log_in())
+            .await?;
+        if !matches!(&outcome, Outcome::Error { code, message, .. } if is_learner(*code, message)) {
+            return Ok(outcome);
+        }
+        for voter in self.cluster.serving().await {
+            let mut voter_session = Session::new(&self.cluster.endpoint(&voter).await?)?;
+            let voter_outcome = self
+                .send(&mut voter_session, purpose, round, &voter, None, log_in())
+                .await?;
+            if voter_outcome.response().is_some() {
+                session.copy_token_from(&voter_session);
+                return Ok(voter_outcome);
+            }
+        }
+        Ok(outcome)
+    }
+
     /// Reads through a member as root, so that root has a token for it. Returns whether the read succeeded.
     pub(crate) async fn obtain_token(&self, member: &str) -> anyhow::Result<bool> {
         let outcome = self.ask(Purpose::Watchdog, 0, member, probe()).await?;
