@@ -31,14 +31,14 @@ enum Excuse {
 
 const EXCUSES: [Excuse; 3] = [Excuse::None, Excuse::KnownBug, Excuse::Damage];
 
-type Row = [usize; 6];
+type Row = [usize; 5];
 
+/// A fault and the way of recovering form one dimension, since other checks find the fault in each way.
 const SIZES: Row = [
-    Fault::ALL.len(),
+    2 * Fault::ALL.len(),
     STORES.len(),
     EXCUSES.len(),
     SHAPES.len(),
-    2,
     2,
 ];
 
@@ -55,22 +55,21 @@ struct Features {
 impl Features {
     fn of(row: Row) -> Self {
         Self {
-            fault: Fault::ALL[row[0]],
+            fault: Fault::ALL[row[0] / 2],
             store: STORES[row[1]],
             excuse: EXCUSES[row[2]],
             shape: SHAPES[row[3]],
-            crash_states: row[4] == 0,
-            segments: row[5] == 1,
+            crash_states: row[0].is_multiple_of(2),
+            segments: row[4] == 1,
         }
     }
 
-    fn labels(&self) -> [String; 6] {
+    fn labels(&self) -> [String; 5] {
         [
-            format!("fault={:?}", self.fault),
+            format!("fault={:?} crash_states={}", self.fault, self.crash_states),
             format!("store={:?}", self.store),
             format!("excuse={:?}", self.excuse),
             format!("shape={:?}", self.shape),
-            format!("crash_states={}", self.crash_states),
             format!("segments={}", self.segments),
         ]
     }
