@@ -1,7 +1,13 @@
-//! Runs every check on a run and combines the verdicts.
+//! Runs every check on a run and decides its verdict.
+//!
+//! Data flows one way. The checks report findings and gaps. `rulings` rules once on each violation, from the known bugs and
+//! the `excuses`. `decision` derives the verdicts and the exit code from all of these. `parts` merges the parts of a run.
 
-mod consequences;
+mod decision;
+mod excuses;
+pub(crate) mod parts;
 pub(crate) mod planned;
+mod rulings;
 pub(crate) mod summary;
 
 // Earlier names of the items in `crate::known`.
@@ -12,14 +18,15 @@ pub use crate::known::{
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::decision::{Evidence, Explained, RunGap, decide, decide_check};
 use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
-use crate::known::{self, KnownBug};
+use crate::known::{self, KnownBug, Violation};
 use crate::linearizable::{self, Details};
 use crate::run::{OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{
-    CheckReport, Exit, FINDINGS_MAX, Finding, Gap, Guarantee, Judgement, Verdict,
+    CheckReport, Coverage, Exit, FINDINGS_MAX, Finding, Gap, Guarantee, Judgement, Verdict,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -70,12 +77,85 @@ pub(crate) struct Left {
 ///
 /// If a stream is truncated, no check holds, because the missing part may contain a violation.
 pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
-    let bounds = linearizable::Options {
+    let (reports, needs_dropped_write) = run_every_check(run, options);
+    let gap = unfinished(run).or_else(|| unmet_plan(run));
+    judge_reports(run, options, &reports, gap.as_ref(), needs_dropped_write)
+}
+
+/// The guarantees that need only requests and responses. A discarded history has no final state.
+const OF_RESPONSES: [Guarantee; 8] = [
+    Guarantee::Linearizable,
+    Guarantee::Watch,
+    Guarantee::Lease,
+    Guarantee::Locks,
+    Guarantee::Serializable,
+    Guarantee::Permitted,
+    Guarantee::RefusedHasNoEffect,
+    Guarantee::Errors,
+];
+
+/// Like [`judge`], and also judges the history that a restore from an older backup has discarded.
+#[doc(hidden)]
+pub fn judge_restored(
+    run: &mut Run<'_>,
+    discarded: &mut Run<'_>,
+    options: &Options<'_>,
+) -> Judgement {
+    let mut own = judge(run, options);
+    for check in &mut own.checks {
+        // Exits and crash states are not part of either history.
+        let is_judged = OF_RESPONSES.contains(&check.guarantee)
+            || matches!(
+                check.guarantee,
+                Guarantee::ProcessStaysUp | Guarantee::Recovers
+            );
+        if !is_judged && check.verdict != Verdict::NotRun {
+            check.coverage.add_gap(
+                Gap::NotExposed,
+                1,
+                "discarded history",
+                "its cluster was replaced",
+            );
+        }
+    }
+    // The final history accounts for the plan, and for the caller's evidence.
+    let options = Options {
+        tests: Vec::new(),
+        seen: Vec::new(),
+        ..options.clone()
+    };
+    let (mut reports, needs_dropped_write) = run_every_check(discarded, &options);
+    reports.retain(|report| OF_RESPONSES.contains(&report.guarantee));
+    let mut before = judge_reports(discarded, &options, &reports, None, needs_dropped_write);
+    // The histories share the requests before the backup, which must not be counted twice.
+    before.operations.clear();
+    for check in &mut before.checks {
+        check.figures.clear();
+        check.coverage = Coverage::default();
+        check.coverage.add_judged(
+            usize::from(check.verdict == Verdict::Holds),
+            "discarded history",
+        );
+    }
+    let total = parts::merge(run, own, &parts::labelled(before, "before the restore"));
+    Judgement {
+        summary: summary::sentence(&total, &BTreeSet::new()),
+        ..total
+    }
+}
+
+fn bounds<'o>(run: &Run<'_>, options: &Options<'o>) -> linearizable::Options<'o> {
+    linearizable::Options {
         foreign_compactions: !run.applies(OptionalRule::CompactedErrors),
         partial: !run.applies(OptionalRule::KeyValueFields),
         differences: run.about.differences,
         ..options.linearizable
-    };
+    }
+}
+
+/// The checks' own reports, and whether only a write that a long run no longer tracks can explain the history.
+fn run_every_check(run: &mut Run<'_>, options: &Options<'_>) -> (Vec<CheckReport>, bool) {
+    let bounds = bounds(run, options);
     let mut details = Details::default();
     let mut check_order = |run: &Run<'_>| {
         let report;
@@ -83,74 +163,103 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         report
     };
     let report = run.check_before_unmodelled(Guarantee::Linearizable, &mut check_order);
-    let mut checks = vec![report.unwrap_or_else(|| check_order(run))];
+    let mut reports = vec![report.unwrap_or_else(|| check_order(run))];
     run.left_out = details.rest.map(|rest| rest.left_out).unwrap_or_default();
-    let harness_fault = options.harness_fault.clone();
-    checks.extend(run_checks(run, &details.order));
-    checks.extend(options.limits.clone());
-    checks.sort_by_key(|check| check.guarantee);
-
-    for check in &mut checks {
-        check.truncate(ATTRIBUTED_MAX);
-        check.coverage.rules_off = run.rules_off(check.guarantee);
-        if check.verdict == Verdict::NotRun
-            && options.tests.contains(&check.guarantee)
-            && !is_tested_elsewhere(run, check.guarantee)
-        {
-            check.verdict = Verdict::Inconclusive;
-            check.summary = format!(
-                "the scenario must test this guarantee, but {}",
-                check.summary
-            );
-        }
+    reports.extend(run_checks(run, &details.order));
+    reports.extend(options.limits.clone());
+    reports.sort_by_key(|report| report.guarantee);
+    for report in &mut reports {
+        report.truncate(ATTRIBUTED_MAX);
+        report.coverage.rules_off = run.rules_off(report.guarantee);
     }
+    (reports, details.needs_dropped_write)
+}
+
+/// Derives the judgement from the checks' reports. It depends on nothing but its arguments, and changes none of them.
+fn judge_reports(
+    run: &Run<'_>,
+    options: &Options<'_>,
+    reports: &[CheckReport],
+    gap: Option<&RunGap>,
+    needs_dropped_write: bool,
+) -> Judgement {
+    let mut findings = Vec::new();
+    for report in reports {
+        let seen = options
+            .seen
+            .iter()
+            .filter(|(guarantee, _)| *guarantee == report.guarantee);
+        let all = report.violations().chain(seen.map(|(_, finding)| finding));
+        findings.extend(all.map(|finding| (report.guarantee, known::with_context(run, finding))));
+    }
+    let violations: Vec<_> = findings
+        .iter()
+        .map(|(guarantee, finding)| Violation::new(run, *guarantee, finding))
+        .collect();
+    let rulings = rulings::rule(run, &violations, &options.bugs, needs_dropped_write);
+
+    let decide_report = |report: &CheckReport| {
+        let guarantee = report.guarantee;
+        let ruled = violations.iter().zip(&rulings.each);
+        let own = ruled.filter(|(violation, _)| violation.guarantee == guarantee);
+        decide_check(&Evidence {
+            report,
+            violations: own
+                .map(|(violation, ruling)| (violation.finding, ruling))
+                .collect(),
+            is_required: options.tests.contains(&guarantee) && !is_tested_elsewhere(run, guarantee),
+            gap,
+        })
+    };
+    let mut checks: Vec<_> = reports.iter().map(decide_report).collect();
     // Like limits, crash states are listed only if the scenario asks for them.
     checks
         .retain(|check| (check.guarantee, check.verdict) != (Guarantee::Recovers, Verdict::NotRun));
-    let complete = run.recorded.is_whole();
-    mark_unfinished(run, &mut checks);
-    let exhaustion = run.exhaustion().into_iter().next();
-    let reasons = Vec::from_iter(exhaustion.iter().map(Finding::of_exhaustion));
-    let why = "holds, but not everything that the plan requires happened";
-    mark_inconclusive(&mut checks, &[reasons, planned::missing(run)].concat(), why);
-    for (guarantee, finding) in &options.seen {
-        let check = checks
-            .iter_mut()
-            .find(|check| check.guarantee == *guarantee);
-        check
-            .into_iter()
-            .for_each(|check| add_violation(check, finding));
-    }
-    known::note_roles(run, &mut checks);
-    let mut attribution = known::attribute(run, &mut checks, &options.bugs);
-    // The scenario's bugs may explain all that is left once the findings that they cannot cause are set aside.
-    let mut set_aside = BTreeSet::new();
-    for is_first in [true, false] {
-        let bugs = (&options.bugs[..], is_first || attribution.new == 0);
-        let more = consequences::set_aside(run, &mut checks, bugs, details.needs_dropped_write);
-        if !more.is_empty() {
-            set_aside.extend(more);
-            attribution = known::attribute(run, &mut checks, &options.bugs);
-            attribution.expect_inconclusive(&options.bugs, set_aside.clone());
-        }
-    }
-    checks
-        .iter_mut()
-        .for_each(|check| check.truncate(FINDINGS_MAX));
-    date_violations(run, &mut checks);
     if run.earlier.end.is_some() {
         remove_absent_citations(run, &mut checks);
     }
-    let (verdict, guarantee, mut exit) = combine(&checks, complete, harness_fault.is_some());
-    let broken = matches!(exit, Exit::Violated | Exit::Liveness);
-    if broken && attribution.explains_all() && options.planted.is_empty() {
-        exit = summary::exit(
-            &checks,
-            &attribution.tainted,
-            complete,
-            harness_fault.is_some(),
-        );
+    let explained = if rulings.new > 0 || rulings.known.is_empty() || !options.planted.is_empty() {
+        Explained::No
+    } else if summary::has_open_check(&checks, &rulings.tainted) {
+        Explained::Violations
+    } else {
+        Explained::Everything
+    };
+    let complete = run.recorded.is_whole();
+    let (verdict, guarantee, exit) = decide(
+        &checks,
+        explained,
+        complete,
+        options.harness_fault.is_some(),
+    );
+    let judgement = Judgement {
+        major: SCHEMA_MAJOR,
+        minor: SCHEMA_MINOR,
+        build: options.build.clone(),
+        options: listed_options(run, options),
+        planted: options.planted.clone(),
+        complete,
+        verdict,
+        exit: exit.code(),
+        summary: String::new(),
+        known: rulings.known,
+        new: rulings.new,
+        possible: rulings.possible,
+        guarantee,
+        checks,
+        operations: operations(run),
+    };
+    Judgement {
+        summary: summary::sentence(&judgement, &rulings.tainted),
+        ..judgement
     }
+}
+
+/// The value of [`Judgement::options`].
+fn listed_options(run: &Run<'_>, options: &Options<'_>) -> Vec<(String, String)> {
+    let bounds = bounds(run, options);
+    let harness_fault = options.harness_fault.clone();
+    let exhaustion = run.exhaustion().into_iter().next();
     let mut given = vec![
         ("linearizable.steps_max", bounds.steps_max.to_string()),
         ("linearizable.bytes_max", bounds.bytes_max.to_string()),
@@ -175,28 +284,10 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     given.extend(
         exhaustion.map(|exhaustion| (MACHINE_PROBLEM, Finding::of_exhaustion(&exhaustion).title)),
     );
-    let mut judgement = Judgement {
-        major: SCHEMA_MAJOR,
-        minor: SCHEMA_MINOR,
-        build: options.build.clone(),
-        options: given
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value))
-            .collect(),
-        planted: options.planted.clone(),
-        complete,
-        verdict,
-        exit: exit.code(),
-        summary: String::new(),
-        known: attribution.known,
-        new: attribution.new,
-        possible: attribution.possible,
-        guarantee,
-        checks,
-        operations: operations(run),
-    };
-    judgement.summary = summary::sentence(&judgement, &attribution.tainted);
-    judgement
+    given
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
 }
 
 /// Runs the checks that follow the linearizability check, and leaves their state in `run`.
@@ -222,8 +313,8 @@ fn is_tested_elsewhere(run: &Run<'_>, guarantee: Guarantee) -> bool {
         || earlier.any(|check| check.guarantee == guarantee && check.verdict != Verdict::NotRun)
 }
 
-/// Lets no check hold if the records are truncated, or end at a boundary from which the run cannot go on.
-pub(crate) fn mark_unfinished(run: &Run<'_>, checks: &mut [CheckReport]) {
+/// The gap of a run whose records are truncated, or end at a boundary from which it cannot go on.
+fn unfinished(run: &Run<'_>) -> Option<RunGap> {
     if !run.recorded.is_whole() {
         let troubles = run.recorded.troubles();
         let cut: Vec<_> = troubles
@@ -233,17 +324,32 @@ pub(crate) fn mark_unfinished(run: &Run<'_>, checks: &mut [CheckReport]) {
             "the run's records are truncated ({} ended early): the guarantee holds up to that point",
             cut.join(", ")
         );
-        let why = "holds so far, but the records are truncated";
-        mark_inconclusive(checks, &[Finding::new(title, vec![])], why);
+        return Some(RunGap {
+            summary: "holds so far, but the records are truncated",
+            reasons: vec![Finding::new(title, vec![])],
+        });
     }
     if run.boundary().is_some() && run.boundary_reads(Purpose::Boundary).is_empty() {
         let title = "no member served a read of all keys at the end of a segment, so the run could not go on";
-        mark_inconclusive(
-            checks,
-            &[Finding::new(title, vec![])],
-            "holds so far, but the run ended early",
-        );
+        return Some(RunGap {
+            summary: "holds so far, but the run ended early",
+            reasons: vec![Finding::new(title, vec![])],
+        });
     }
+    None
+}
+
+/// The gap of a run that did not carry out its plan.
+fn unmet_plan(run: &Run<'_>) -> Option<RunGap> {
+    let exhaustion = run.exhaustion().first().map(Finding::of_exhaustion);
+    let reasons: Vec<_> = exhaustion
+        .into_iter()
+        .chain(planned::missing(run))
+        .collect();
+    (!reasons.is_empty()).then_some(RunGap {
+        summary: "holds, but not everything that the plan requires happened",
+        reasons,
+    })
 }
 
 /// Removes citations of earlier segments' operations, which reports cannot show.
@@ -255,14 +361,6 @@ fn remove_absent_citations(run: &Run<'_>, checks: &mut [CheckReport]) {
         finding
             .observations
             .retain(|id| run.op(OperationId::Observation(*id)).is_some());
-    }
-}
-
-/// Dates each violation that has no time by the last response that it cites.
-fn date_violations(run: &Run<'_>, checks: &mut [CheckReport]) {
-    let findings = checks.iter_mut().flat_map(|check| &mut check.findings);
-    for finding in findings.filter(|finding| finding.kind.is_some() && finding.at.is_none()) {
-        finding.at = finding.cited().filter_map(|id| run.op(id)?.ret).max();
     }
 }
 
@@ -357,37 +455,6 @@ fn merge_second_opinion(report: &mut CheckReport, opinion: &SecondOpinion) {
     report.truncate(FINDINGS_MAX);
 }
 
-fn add_violation(check: &mut CheckReport, finding: &Finding) {
-    if check.verdict != Verdict::Violated {
-        check.rest = Some(match check.verdict {
-            Verdict::NotRun => Verdict::Holds,
-            other => other,
-        });
-        check.verdict = Verdict::Violated;
-        check.summary.clone_from(&finding.title);
-    }
-    check.findings.push(finding.clone());
-}
-
-/// Changes every "holds" verdict to inconclusive, citing `reasons`. Does nothing if `reasons` is empty.
-fn mark_inconclusive(checks: &mut [CheckReport], reasons: &[Finding], summary: &str) {
-    if reasons.is_empty() {
-        return;
-    }
-    for check in checks {
-        if check.rest == Some(Verdict::Holds) {
-            check.rest = Some(Verdict::Inconclusive);
-        }
-        if check.verdict != Verdict::Holds {
-            continue;
-        }
-        check.verdict = Verdict::Inconclusive;
-        check.summary = format!("{summary}: {}", check.summary);
-        check.findings.splice(0..0, reasons.iter().cloned());
-        check.findings[0].explanation.push(check.summary.clone());
-    }
-}
-
 /// Combines the checks' reports into the run's verdict, the guarantee to name in the summary, and the exit code. From
 /// highest to lowest precedence, the results are: violated, harness fault, liveness violated, inconclusive, no check
 /// ran, holds.
@@ -396,33 +463,7 @@ pub fn combine(
     complete: bool,
     harness_fault: bool,
 ) -> (Verdict, Option<Guarantee>, Exit) {
-    let first = |wanted: Verdict| {
-        Guarantee::ALL.into_iter().find(|guarantee| {
-            checks
-                .iter()
-                .any(|check| check.guarantee == *guarantee && check.verdict == wanted)
-        })
-    };
-    let ran = checks.iter().any(|check| check.verdict != Verdict::NotRun);
-    let broken = summary::first_broken(checks);
-    let inconclusive = first(Verdict::Inconclusive);
-    let (verdict, exit) = match broken {
-        Some(Guarantee::Live) => (Verdict::Inconclusive, Exit::Liveness),
-        Some(_) => (Verdict::Violated, Exit::Violated),
-        None if inconclusive.is_some() || !complete => (Verdict::Inconclusive, Exit::Inconclusive),
-        None if ran => (Verdict::Holds, Exit::Holds),
-        None => (Verdict::NotRun, Exit::NothingRan),
-    };
-    let exit = if harness_fault {
-        exit.merge(Exit::HarnessFault)
-    } else {
-        exit
-    };
-    let verdict = match verdict {
-        Verdict::Holds if harness_fault => Verdict::Inconclusive,
-        verdict => verdict,
-    };
-    (verdict, broken.or(inconclusive), exit)
+    decide(checks, Explained::No, complete, harness_fault)
 }
 
 #[cfg(test)]
@@ -445,16 +486,20 @@ mod tests {
 
     #[test]
     fn outside_evidence_violates_a_guarantee_that_holds_by_the_records() {
-        let mut check = report(Verdict::Holds);
-        add_violation(&mut check, &stale());
-        add_violation(&mut check, &stale());
+        let finding = stale();
+        let check = decide_check(&Evidence {
+            report: &report(Verdict::Holds),
+            violations: vec![(&finding, &rulings::Ruling::Stands); 2],
+            is_required: false,
+            gap: None,
+        });
         assert_eq!(
             (check.verdict, check.rest),
             (Verdict::Violated, Some(Verdict::Holds))
         );
         assert_eq!(
             (check.summary.as_str(), check.findings.len()),
-            ("k is stale", 2)
+            ("k is stale (and 1 more)", 2)
         );
     }
 

@@ -10,7 +10,7 @@
 //! | models | `state` | the accounts, members, alarms, leases and locks that were possible at any time |
 //! | rules | [`checks`] | one module for each other guarantee |
 //! | causes | [`known`] | the known bug to which a violation is attributed |
-//! | verdict | [`judge`] | all checks; sets aside consequences, and derives the exit code |
+//! | verdict | [`judge`] | all checks; rules on each violation, and derives the verdict and exit code |
 //! | long runs | [`segments`] | what one segment leaves for the next |
 //!
 //! A wrong "holds" needs a mistake in a check's own rule, or in one of these files:
@@ -20,9 +20,9 @@
 //! | `run/class.rs` | Only a listed error means that a request had no effect. |
 //! | `linearizable/verify.rs`, with [`model`] | An order counts only after a replay has confirmed every response. |
 //! | `state/register.rs` | A response fits a value that the recorded changes allow. |
-//! | `checks/findings.rs` | A check that judged nothing does not hold. |
+//! | `checks/findings.rs`, `verdict/gap.rs` | A check that judged nothing, or has a gap that is not tolerated, does not hold. |
 //! | `run/optional.rs` | A rule that is off is listed. |
-//! | `judge/consequences.rs` | A check whose finding was set aside does not hold. |
+//! | `judge/decision.rs` | A check whose finding was set aside does not hold. |
 //! | `judge.rs`, `judge/planned.rs` | Nothing holds if records are missing, or the plan was not carried out. |
 //!
 //! An engine can also be called directly:

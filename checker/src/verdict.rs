@@ -91,6 +91,16 @@ pub struct CheckReport {
 pub const FINDINGS_MAX: usize = 50;
 
 impl CheckReport {
+    pub(crate) fn is_violation(&self, finding: &Finding) -> bool {
+        self.verdict == Verdict::Violated && finding.kind.is_some()
+    }
+
+    pub(crate) fn violations(&self) -> impl Iterator<Item = &Finding> {
+        self.findings
+            .iter()
+            .filter(|finding| self.is_violation(finding))
+    }
+
     /// Keeps `max` findings, and counts the others. The first finding of each kind is kept in preference to
     /// repetitions, so that a frequent known bug hides no new one.
     pub(crate) fn truncate(&mut self, max: usize) {

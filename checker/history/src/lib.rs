@@ -15,6 +15,7 @@ pub mod archive;
 mod bytes;
 mod clients;
 mod crash_states;
+mod damage;
 mod duration;
 mod ended;
 mod fault_action;
@@ -38,6 +39,7 @@ pub use archive::is_tar;
 pub use bytes::Bytes;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
 pub use crash_states::{CrashProblem, CrashStates, CrashStrip, CrashWindow, FileOperation};
+pub use damage::{FileChange, FileEvent};
 pub use duration::parse_duration;
 pub use ended::{
     Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind, is_fatal_line, is_panic_line,

@@ -9,7 +9,7 @@ use super::ended::{NoExit, ProcessEvent};
 use super::large::{Page, Preload};
 use super::machine::Exhaustion;
 use super::samples::{Expectation, Hang, HealthProbe, LogMatches, ResourceSample, SchedulerSample};
-use super::{Boundary, Footer, Header, Outcome, Request, StartState};
+use super::{Boundary, FileEvent, Footer, Header, Outcome, Request, StartState};
 
 /// One line of `faults.jsonl`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -99,6 +99,17 @@ pub enum ObservationRecord {
     },
     Footer(Footer),
     CrashStates(Box<CrashStates>),
+    Files(FileEvent),
+    /// A step's expectation was skipped.
+    NotChecked {
+        at: u64,
+        step: usize,
+        why: String,
+    },
+    /// The run's clients are those of the command of `gauntlet test`.
+    ExternalClients {
+        at: u64,
+    },
 }
 
 /// In a cluster shared with other writers: the revisions that changed the run's own keys since the previous record of

@@ -88,6 +88,7 @@ pub(crate) fn traffic_interval(run: &Run<'_>) -> Option<Interval> {
 
 fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
     let mut windows: Vec<Window<'a>> = Vec::new();
+    let unchecked = run.unchecked_steps();
     let mut running = BTreeMap::new();
     for record in &run.recorded.faults.list {
         let FaultRecord::Fault {
@@ -120,9 +121,8 @@ fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
             });
         } else if let Some(index) = running.remove(&key) {
             let window = &mut windows[index];
-            window.done = (*phase == FaultPhase::End
-                && crate::limits::reason_not_checked(record).is_none())
-            .then_some(*at);
+            window.done =
+                (*phase == FaultPhase::End && !unchecked.contains_key(step)).then_some(*at);
             // A background step can outlast the start of the next step.
             window.interval.until = window.interval.until.max(*at);
         }

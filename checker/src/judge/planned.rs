@@ -151,7 +151,7 @@ pub(crate) fn carry(run: &Run<'_>) -> (PlanProgress, Vec<FaultRecord>) {
     let results = StepResults::of(run);
     let mut progress = PlanProgress::of(run, &results);
     progress.failures.truncate(CARRIED_FAILURES_MAX);
-    let damaged = damaged(run).into_iter();
+    let damaged = flipped(run).into_iter();
     progress.damaged = damaged
         .map(|(member, at)| (member.to_owned(), at))
         .collect();
@@ -196,31 +196,13 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
 
 /// The members that read data with injected bit flips, each with the time of the first such read. That time is recorded
 /// with the process's exit. Without such a record, as in an interrupted run, the time of the step is used.
-/// Members whose files a step changed count too, if the other members could not protect the data.
-pub(super) fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
+pub(super) fn flipped<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
     let earlier = run
         .carried::<PlanProgress>()
         .into_iter()
         .flat_map(|earlier| &earlier.damaged);
     let mut damaged = BTreeMap::from_iter(earlier.map(|(member, at)| (member.as_str(), *at)));
-    let mut began = BTreeMap::new();
     for record in &run.recorded.faults.list {
-        if let FaultRecord::Fault {
-            step,
-            at,
-            targets,
-            detail,
-            ..
-        } = record
-        {
-            let since = *began.entry(*step).or_insert(*at);
-            for member in targets
-                .iter()
-                .filter(|_| detail.ends_with(FaultAction::UNPROTECTED))
-            {
-                damaged.entry(member.as_str()).or_insert(since);
-            }
-        }
         let FaultRecord::Fault {
             step,
             at,

@@ -1,4 +1,4 @@
-//! Summarizes a run with violations: its exit code, a one-sentence verdict, and the guarantee that the summary names.
+//! Summarizes a run with violations: a one-sentence verdict, and the guarantee that the summary names.
 
 use std::collections::BTreeSet;
 
@@ -17,29 +17,17 @@ fn is_inconclusive(check: &CheckReport, tainted: &BTreeSet<Guarantee>) -> bool {
     !has_new_violation(check) && rest.unwrap_or(check.verdict) == Verdict::Inconclusive
 }
 
-/// The exit code of a run in which known bugs explain all violations. It depends on the remaining checks.
-pub(crate) fn exit(
-    checks: &[CheckReport],
-    tainted: &BTreeSet<Guarantee>,
-    complete: bool,
-    harness_fault: bool,
-) -> Exit {
-    let mut exit = Exit::Known;
+/// Whether a check is inconclusive for a reason other than the run's known bugs.
+pub(super) fn has_open_check(checks: &[CheckReport], tainted: &BTreeSet<Guarantee>) -> bool {
     // Members that a known bug crashed or stalled cannot be queried, so inconclusive checks are expected.
     let down = checks.iter().any(|check| {
         matches!(check.guarantee, Guarantee::Live | Guarantee::ProcessStaysUp)
             && check.verdict == Verdict::Violated
     });
-    let open = |check: &CheckReport| {
-        is_inconclusive(check, tainted) && !down && !tainted.contains(&check.guarantee)
+    let is_open = |check: &CheckReport| {
+        is_inconclusive(check, tainted) && !tainted.contains(&check.guarantee)
     };
-    if !complete || checks.iter().any(open) {
-        exit = exit.merge(Exit::Inconclusive);
-    }
-    if harness_fault {
-        exit = exit.merge(Exit::HarnessFault);
-    }
-    exit
+    !down && checks.iter().any(is_open)
 }
 
 /// The verdict in a sentence or two.

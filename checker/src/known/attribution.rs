@@ -5,13 +5,15 @@ use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::loss;
+use super::excuse::{Excuse, Part, Violation};
+use super::members::{Members, Names, every_member, involved};
 use super::releases::{self, Scope};
 use super::signature::Signature;
+use super::{loss, preconditions};
 use crate::history::words::and;
 use crate::history::{FaultPhase, FaultRecord, Phase, Purpose};
 use crate::run::Run;
-use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Kind, Known, Verdict};
+use crate::verdict::{Finding, FindingKind, Guarantee, Kind, Known};
 
 /// A known bug of one of the run's releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +52,18 @@ impl KnownBug {
         self.breaks.iter().any(|guarantee| guarantee.is_of_state())
     }
 
+    /// The kinds of finding that the bug is declared to cause, but that do not identify it.
+    pub(crate) fn caused_kinds(&self) -> Vec<FindingKind> {
+        let declared = self
+            .shows
+            .iter()
+            .filter(|signature| signature.is_consequence);
+        let names = declared.flat_map(|signature| &signature.what);
+        names
+            .filter_map(|name| FindingKind::from_name(name))
+            .collect()
+    }
+
     /// The signatures that identify the bug.
     fn signatures(&self) -> impl Iterator<Item = &Signature> {
         self.shows
@@ -58,7 +72,7 @@ impl KnownBug {
     }
 
     /// Whether a violation of this guarantee can be attributed to the bug even if it matches no signature.
-    fn can_break(&self, guarantee: Guarantee) -> bool {
+    pub(crate) fn can_break(&self, guarantee: Guarantee) -> bool {
         self.breaks.contains(&guarantee)
             && !self
                 .signatures()
@@ -134,153 +148,152 @@ impl KnownBug {
     }
 }
 
-#[derive(Default)]
-pub(crate) struct Attribution {
-    pub(crate) known: Vec<Known>,
-    /// The number of violations that no known bug explains.
-    pub(crate) new: u64,
-    /// Bugs that occasionally cause the new violations in this scenario.
-    pub(crate) possible: Vec<String>,
-    /// The guarantees that the known bugs found in this run can also violate. Their checks are expected to be
-    /// inconclusive.
-    pub(crate) tainted: BTreeSet<Guarantee>,
+/// A known bug as the cause of violations.
+#[derive(Clone)]
+pub(crate) struct BugCause<'b> {
+    pub(crate) bug: &'b KnownBug,
+    /// The bug's entry in the verdict.
+    pub(crate) known: Known,
 }
 
-impl Attribution {
-    /// Whether there are violations and known bugs explain all of them.
-    pub(crate) fn explains_all(&self) -> bool {
-        self.new == 0 && !self.known.is_empty()
-    }
+pub(crate) type BugExcuse<'b> = Excuse<BugCause<'b>>;
 
-    /// Expects the checks of these guarantees to be inconclusive, if one of the bugs that occurred damages state.
-    pub(crate) fn expect_inconclusive(
-        &mut self,
-        bugs: &[KnownBug],
-        guarantees: BTreeSet<Guarantee>,
-    ) {
-        let occurred = |bug: &&KnownBug| self.known.iter().any(|known| known.issue == bug.name);
-        if bugs.iter().filter(occurred).any(KnownBug::damages_state) {
-            self.tainted.extend(guarantees);
-        }
-    }
-
-    fn assign(&mut self, finding: &mut Finding, bug: Known) {
-        finding.issue = Some(bug.issue.clone());
-        let answers = 1 + finding.more;
-        self.add(Known { answers, ..bug });
-    }
-
-    fn add(&mut self, bug: Known) {
-        match self.known.iter_mut().find(|known| known.issue == bug.issue) {
-            Some(known) => known.answers += bug.answers,
-            None => self.known.push(bug),
-        }
-    }
-}
-
-/// A known bug whose signature matched a finding, with the members that it may have damaged and since when.
-struct MatchedBug<'b> {
-    bug: &'b KnownBug,
-    known: Known,
-    since: u64,
-    members: BTreeSet<String>,
-}
-
-impl MatchedBug<'_> {
-    /// Whether the finding can be a consequence of the matched bug. It must occur after the bug took effect, and involve a
-    /// member that the bug affected. A bug that damaged at least half of the voters affects all. A crash is never counted
-    /// as a consequence; it must match a signature itself.
-    fn explains(
-        &self,
-        run: &Run<'_>,
-        guarantee: Guarantee,
-        finding: &Finding,
-        voters: usize,
-    ) -> bool {
-        let is_affected = |member: &str| self.members.contains(member);
-        let cited = finding.cited().filter_map(|id| Some(run.op(id)?.member));
-        let mut involved = finding
-            .members
-            .iter()
-            .map(String::as_str)
-            .chain(cited)
-            .peekable();
-        let is_near = match &finding.odd[..] {
-            [] => involved.peek().is_none() || involved.any(is_affected),
-            odd => odd.iter().all(|odd| is_affected(odd)),
+impl<'b> BugExcuse<'b> {
+    /// A crash is never a consequence; it must match a signature itself.
+    fn of(cause: BugCause<'b>, members: Members, since: u64) -> Self {
+        let bug = cause.bug;
+        let can_follow = |guarantee: &Guarantee| match guarantee {
+            Guarantee::ProcessStaysUp => false,
+            Guarantee::Recovers => true,
+            _ => !bug.damages_state() || bug.can_break(*guarantee),
         };
-        let mut declared = self
-            .bug
+        let part = Part::Guarantees(Guarantee::ALL.into_iter().filter(can_follow).collect());
+        Self {
+            cause,
+            members,
+            since,
+            until: None,
+            part,
+        }
+    }
+
+    /// Whether a violation can be a consequence of the bug.
+    fn explains(&self, run: &Run<'_>, violation: &Violation<'_>) -> bool {
+        let Violation {
+            guarantee, finding, ..
+        } = *violation;
+        let bug = self.cause.bug;
+        if !self.covers(violation) {
+            return false;
+        }
+        if bug.damages_state() {
+            // A member recovers the wrong state that it already has.
+            return guarantee != Guarantee::Recovers
+                || finding.finding_kind() == Some(FindingKind::WrongRecovery);
+        }
+        let mut declared = bug
             .shows
             .iter()
             .filter(|signature| signature.is_consequence);
-        let is_possible = if self.bug.damages_state() {
-            // A member recovers the wrong state that it already has.
-            let is_recovered = finding.finding_kind() == Some(FindingKind::WrongRecovery);
-            (is_recovered || self.bug.can_break(guarantee) && guarantee != Guarantee::Recovers)
-                && (is_near || 2 * self.members.len() >= voters)
-        } else {
-            is_near
-                && declared
-                    .any(|signature| signature.match_finding(run, guarantee, finding).is_some())
-        };
-        is_possible
-            && guarantee != Guarantee::ProcessStaysUp
-            && finding.at.is_none_or(|at| at >= self.since)
+        declared.any(|signature| signature.match_finding(run, guarantee, finding).is_some())
     }
 }
 
-/// Attributes each violation to a known bug if possible, sets [`Finding::issue`], and sorts new violations first.
-pub(crate) fn attribute(
+/// The known bugs that can have caused one violation.
+pub(crate) enum Attribution<'b> {
+    /// It matches a signature of this bug, or is a consequence of a violation that does.
+    Matched(BugExcuse<'b>),
+    /// The scenario is known to reproduce these bugs, if any. See [`attribute_by_scenario`].
+    Candidates(Vec<BugExcuse<'b>>),
+}
+
+impl<'b> Attribution<'b> {
+    pub(crate) fn excuses(&self) -> &[BugExcuse<'b>] {
+        match self {
+            Self::Matched(excuse) => std::slice::from_ref(excuse),
+            Self::Candidates(excuses) => excuses,
+        }
+    }
+}
+
+/// The attribution of each violation, in the same order.
+pub(crate) fn attribute<'b>(
     run: &Run<'_>,
-    checks: &mut [CheckReport],
-    bugs: &[KnownBug],
-) -> Attribution {
-    let bugs = &within_loss_limits(run, checks, bugs);
-    let mut attribution = Attribution::default();
-    let mut matched = matched_earlier(run, bugs);
-    let mut kinds = BTreeSet::new();
-    for (guarantee, finding) in violations(checks) {
-        kinds.extend(finding.kinds().filter_map(Kind::finding_kind));
-        let producers = releases::processes(run, finding, Scope::Producers).unwrap_or_default();
-        let releases: BTreeSet<_> = producers
-            .iter()
-            .map(|process| process.release.clone())
-            .collect();
-        (finding.facts.releases, finding.issue) = (releases.into_iter().collect(), None);
-        let Some(found) = best_match(run, guarantee, finding, bugs) else {
-            continue;
+    violations: &[Violation<'_>],
+    bugs: &'b [KnownBug],
+) -> Vec<Attribution<'b>> {
+    let findings = || violations.iter().map(|violation| violation.finding);
+    let depth = LazyCell::new(|| loss::depth(run, findings()));
+    let is_within_limit = |bug: &&KnownBug| bug.loses_max.is_none_or(|limit| *depth <= limit);
+    let bugs: Vec<_> = bugs.iter().filter(is_within_limit).collect();
+
+    let matches: Vec<_> = violations
+        .iter()
+        .map(|violation| best_match(run, violation, &bugs))
+        .collect();
+    let mut occurred = matched_earlier(run, &bugs);
+    for (violation, found) in violations.iter().zip(&matches) {
+        // The crash of a crash state never happened in the cluster, so it has no consequences.
+        if violation.guarantee != Guarantee::Recovers {
+            occurred.extend(found.clone());
+        }
+    }
+    occurred.extend(joint_excuses(run, &occurred));
+
+    let kinds = findings()
+        .flat_map(Finding::kinds)
+        .filter_map(Kind::finding_kind)
+        .collect();
+    let of_scenario: Vec<_> = bugs
+        .iter()
+        .filter(|bug| bug.here != Frequency::Unknown && has_begun(run))
+        .filter(|bug| bug.has_typical_finding(&kinds) || bug.may_be_unobserved(run))
+        .map(|bug| exposure(run, bug))
+        .collect();
+    let attribute_one = |(violation, found): (&Violation<'_>, Option<BugExcuse<'b>>)| {
+        let cause = || {
+            occurred
+                .iter()
+                .find(|excuse| excuse.explains(run, violation))
         };
-        attribution.assign(finding, found.known.clone());
-        // That crash never happened in the cluster, so it has no consequences.
-        if guarantee == Guarantee::Recovers {
-            continue;
+        if let Some(excuse) = found.or_else(|| cause().cloned()) {
+            return Attribution::Matched(excuse);
         }
-        match matched.iter_mut().find(|earlier| earlier.bug == found.bug) {
-            Some(earlier) => {
-                earlier.since = earlier.since.min(found.since);
-                earlier.members.extend(found.members);
-            }
-            None => matched.push(found),
-        }
-    }
-    let voters = run.roster().voters.len();
-    let mut unmatched = Vec::new();
-    for (guarantee, finding) in violations(checks).filter(|(_, finding)| finding.issue.is_none()) {
-        match matched
+        let candidates = of_scenario
             .iter()
-            .find(|cause| cause.explains(run, guarantee, finding, voters))
-        {
-            Some(cause) => attribution.assign(finding, cause.known.clone()),
-            None => unmatched.push(Unmatched {
-                run,
-                guarantee,
-                finding,
-            }),
+            .filter_map(|exposure| as_candidate(run, violation, exposure));
+        Attribution::Candidates(candidates.collect())
+    };
+    violations.iter().zip(matches).map(attribute_one).collect()
+}
+
+/// For each occurrence of a bug, an excuse for all members that the bug had damaged by then. They may be a majority.
+fn joint_excuses<'b>(run: &Run<'_>, occurred: &[BugExcuse<'b>]) -> Vec<BugExcuse<'b>> {
+    let join = |last: &BugExcuse<'b>| {
+        let mut damaged = Names::new();
+        for other in occurred {
+            if let Members::Only(names) = &other.members
+                && other.cause.bug == last.cause.bug
+                && other.since <= last.since
+            {
+                damaged.extend(names.iter().cloned());
+            }
         }
-    }
-    // A cluster that fails before any step or traffic has met nothing of its scenario.
-    let has_begun = run.phase_at(Phase::Setup).is_none()
+        Excuse {
+            members: Members::affected_by(run, damaged, last.since),
+            ..last.clone()
+        }
+    };
+    occurred
+        .iter()
+        .filter(|excuse| excuse.cause.bug.damages_state())
+        .map(join)
+        .collect()
+}
+
+/// A cluster that fails before any step or traffic has met nothing of its scenario.
+fn has_begun(run: &Run<'_>) -> bool {
+    run.phase_at(Phase::Setup).is_none()
         || run.phase_at(Phase::Traffic).is_some()
         || run.all_faults().any(|record| {
             matches!(
@@ -290,84 +303,43 @@ pub(crate) fn attribute(
                     ..
                 }
             )
-        });
-    let candidates = bugs.iter().filter(|bug| {
-        has_begun
-            && bug.here != Frequency::Unknown
-            && (bug.has_typical_finding(&kinds) || bug.may_be_unobserved(run))
-    });
-    attribute_by_scenario(&mut attribution, &unmatched, candidates);
-    for check in checks
-        .iter_mut()
-        .filter(|check| check.verdict == Verdict::Violated)
-    {
-        check
-            .findings
-            .sort_by_key(|finding| (finding.kind.is_none(), finding.issue.is_some()));
-    }
-    attribution.tainted = Guarantee::ALL
-        .into_iter()
-        .filter(|guarantee| matched.iter().any(|cause| cause.bug.can_break(*guarantee)))
-        .collect();
-    attribution
+        })
 }
 
 /// The bugs that damaged state in earlier segments of a long run.
-fn matched_earlier<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<MatchedBug<'b>> {
+fn matched_earlier<'b>(run: &Run<'_>, bugs: &[&'b KnownBug]) -> Vec<BugExcuse<'b>> {
     let matched = |bug: &'b KnownBug| {
         let totals = run.earlier.totals?;
-        let known = totals.known.iter().find(|known| known.issue == bug.name)?;
+        let known = totals
+            .known
+            .iter()
+            .find(|known| known.issue == bug.name)?
+            .clone();
         let findings = totals.checks.iter().flat_map(|check| &check.findings);
         let own = findings.filter(|finding| finding.issue.as_ref() == Some(&bug.name));
-        Some(MatchedBug {
-            bug,
-            known: known.clone(),
-            since: 0,
-            members: own.flat_map(|finding| finding.members.clone()).collect(),
-        })
+        let members = own.flat_map(|finding| finding.members.clone()).collect();
+        Some(BugExcuse::of(
+            BugCause { bug, known },
+            Members::Only(members),
+            0,
+        ))
     };
     bugs.iter()
+        .copied()
         .filter(|bug| bug.damages_state())
         .filter_map(matched)
         .collect()
 }
 
-/// Filters the known bugs, keeping those that can lose as many consecutive writes as this run lost.
-fn within_loss_limits(run: &Run<'_>, checks: &[CheckReport], bugs: &[KnownBug]) -> Vec<KnownBug> {
-    let violated = || {
-        checks
-            .iter()
-            .filter(|check| check.verdict == Verdict::Violated)
-    };
-    if violated().next().is_none() {
-        return Vec::new();
-    }
-    let depth = LazyCell::new(|| loss::depth(run, violated().flat_map(|check| &check.findings)));
-    let is_within = |bug: &&KnownBug| bug.loses_max.is_none_or(|limit| *depth <= limit);
-    bugs.iter().filter(is_within).cloned().collect()
-}
-
-fn violations(checks: &mut [CheckReport]) -> impl Iterator<Item = (Guarantee, &mut Finding)> {
-    checks
-        .iter_mut()
-        .filter(|check| check.verdict == Verdict::Violated)
-        .flat_map(|check| {
-            let guarantee = check.guarantee;
-            check
-                .findings
-                .iter_mut()
-                .filter(|finding| finding.kind.is_some())
-                .map(move |finding| (guarantee, finding))
-        })
-}
-
-/// The bug with the most specific signature that matches the finding.
+/// The bug with the most specific signature that matches the violation.
 fn best_match<'b>(
     run: &Run<'_>,
-    guarantee: Guarantee,
-    finding: &Finding,
-    bugs: &'b [KnownBug],
-) -> Option<MatchedBug<'b>> {
+    violation: &Violation<'_>,
+    bugs: &[&'b KnownBug],
+) -> Option<BugExcuse<'b>> {
+    let Violation {
+        guarantee, finding, ..
+    } = *violation;
     // A scenario written for a bug reproduces that bug, and not another with the same circumstantial signature.
     let scenario_decides = bugs.iter().any(|bug| {
         bug.here == Frequency::Always
@@ -376,9 +348,9 @@ fn best_match<'b>(
                 .in_release(run, finding, Scope::ProducersSince(0))
                 .is_some()
     });
-    let (_, best) = bugs
+    let (signature, cause, since) = bugs
         .iter()
-        .flat_map(|bug| bug.signatures().map(move |signature| (bug, signature)))
+        .flat_map(|&bug| bug.signatures().map(move |signature| (bug, signature)))
         .filter(|(bug, signature)| {
             (!signature.what.is_empty() || bug.breaks.contains(&guarantee))
                 && !(scenario_decides && signature.is_circumstantial())
@@ -390,40 +362,131 @@ fn best_match<'b>(
                 by: found.evidence,
                 ..bug.in_release(run, finding, found.scope)?
             };
-            let matched = MatchedBug {
-                bug,
-                known,
-                since: found.since,
-                members: finding.members.iter().cloned().collect(),
-            };
-            Some((signature, matched))
+            Some((signature, BugCause { bug, known }, found.since))
         })
         // First a signature that needs only the wrong field; last one that matches anything after its preconditions.
-        .min_by_key(|(signature, _)| {
+        .min_by_key(|(signature, ..)| {
             (
                 signature.is_circumstantial() && signature.what.is_empty(),
                 signature.is_circumstantial() || signature.field.is_empty(),
                 Reverse(signature.after.len()),
             )
         })?;
-    Some(best)
+    if !cause.bug.damages_state() {
+        let members = Members::Only(finding.members.iter().cloned().collect());
+        return Some(BugExcuse::of(cause, members, since));
+    }
+    let since = if signature.after.is_empty() {
+        run.start_of_proof(finding)
+    } else {
+        since
+    };
+    let members = if signature.affects_all_members() {
+        Members::All
+    } else {
+        Members::affected_by(run, faulty_members(run, signature, finding), since)
+    };
+    Some(BugExcuse::of(cause, members, since))
+}
+
+/// The members in which the bug of a matching signature occurred. Unless the finding blames some, these are the ones that
+/// meet the preconditions, preferably among those that it involves.
+fn faulty_members(run: &Run<'_>, signature: &Signature, finding: &Finding) -> Names {
+    if !finding.odd.is_empty() {
+        return finding.odd.iter().cloned().collect();
+    }
+    let involved = involved(run, finding);
+    let mut exposed = every_member(run);
+    exposed.retain(|member| {
+        signature
+            .triggers(run, &finding.clone().accusing(&[member]))
+            .is_some()
+    });
+    let choices = [&exposed & &involved, exposed];
+    choices
+        .into_iter()
+        .find(|names| !names.is_empty())
+        .unwrap_or(involved)
+}
+
+/// How far a scenario's bug reaches without a matching signature. A bug that makes members diverge needs at least the first
+/// precondition of a signature. If the run shows none, or for another bug, nothing limits its members and its time.
+fn exposure<'b>(run: &Run<'_>, bug: &'b KnownBug) -> Excuse<&'b KnownBug> {
+    let mut exposed = Names::new();
+    let mut times = Vec::new();
+    if bug.breaks.contains(&Guarantee::Converges) {
+        let firsts: BTreeSet<_> = bug
+            .signatures()
+            .filter_map(|signature| signature.after.first())
+            .collect();
+        for member in every_member(run) {
+            let blame = Finding::default().accusing(&[&member]);
+            for trigger in firsts
+                .iter()
+                .filter_map(|name| preconditions::find(name, run, &blame, 0))
+            {
+                exposed.insert(member.clone());
+                times.push(trigger.at);
+            }
+        }
+    }
+    let since = times.into_iter().min().unwrap_or(0);
+    let members = if exposed.is_empty() || bug.signatures().any(Signature::affects_all_members) {
+        Members::All
+    } else {
+        Members::affected_by(run, exposed, since)
+    };
+    Excuse {
+        cause: bug,
+        members,
+        since,
+        until: None,
+        part: Part::Guarantees(bug.breaks.clone()),
+    }
+}
+
+/// A scenario's bug as the cause of a violation. `None` if it cannot have caused it.
+fn as_candidate<'b>(
+    run: &Run<'_>,
+    violation: &Violation<'_>,
+    exposure: &Excuse<&'b KnownBug>,
+) -> Option<BugExcuse<'b>> {
+    let Violation {
+        guarantee, finding, ..
+    } = *violation;
+    let bug = exposure.cause;
+    let known = bug.in_release(run, finding, Scope::ProducersSince(0))?;
+    let is_reached = exposure.covers(violation)
+        || bug
+            .signatures()
+            .any(|signature| signature.match_finding(run, guarantee, finding).is_some());
+    let is_possible =
+        is_reached && bug.can_cause(run, guarantee, finding) || bug.explains_unprobed(run, finding);
+    is_possible.then(|| {
+        BugExcuse::of(
+            BugCause { bug, known },
+            exposure.members.clone(),
+            exposure.since,
+        )
+    })
 }
 
 /// A violation that no signature explains.
-struct Unmatched<'f> {
-    run: &'f Run<'f>,
-    guarantee: Guarantee,
-    finding: &'f Finding,
+pub(crate) struct Unmatched<'v> {
+    pub(crate) violation: &'v Violation<'v>,
+    pub(crate) candidates: &'v [BugExcuse<'v>],
+    /// Whether the violation is set aside if no bug explains it.
+    pub(crate) has_excuse: bool,
 }
 
 impl Unmatched<'_> {
     /// Describes `bug` for the verdict, as the cause of this violation. `None` if the bug cannot have caused it.
     fn as_bug(&self, bug: &KnownBug) -> Option<Known> {
-        bug.in_release(self.run, self.finding, Scope::ProducersSince(0))
-            .filter(|_| {
-                bug.can_cause(self.run, self.guarantee, self.finding)
-                    || bug.explains_unprobed(self.run, self.finding)
-            })
+        let excuse = self
+            .candidates
+            .iter()
+            .find(|excuse| excuse.cause.bug == bug)?;
+        Some(excuse.cause.known.clone())
     }
 
     fn is_explained_by(&self, bugs: &[&KnownBug]) -> bool {
@@ -432,39 +495,43 @@ impl Unmatched<'_> {
 
     /// Whether this violation is evidence for the bug: the bug can have caused it, and its kind is among the bug's
     /// `marks`.
-    fn indicates(&self, bug: &KnownBug) -> bool {
+    fn indicates(&self, run: &Run<'_>, bug: &KnownBug) -> bool {
         let has_mark = |kind: &Kind| bug.marks.contains(&kind.what);
-        (bug.marks.is_empty()
-            || self.finding.kinds().any(has_mark)
-            || bug.may_be_unobserved(self.run))
-            && self.is_explained_by(&[bug])
+        self.is_explained_by(&[bug])
+            && (bug.marks.is_empty()
+                || self.violation.finding.kinds().any(has_mark)
+                || bug.may_be_unobserved(run))
     }
 }
 
 /// Attributes violations that matched no signature to the bugs that the scenario is known to reproduce, but only if
-/// those bugs explain every such violation.
-fn attribute_by_scenario<'b>(
-    attribution: &mut Attribution,
+/// those bugs explain every such violation. Returns those bugs, or else the names of the rare bugs that may.
+pub(crate) fn attribute_by_scenario(
+    run: &Run<'_>,
     unmatched: &[Unmatched<'_>],
-    candidates: impl Iterator<Item = &'b KnownBug>,
-) {
-    let explain_all = |bugs: &[&KnownBug]| {
-        unmatched
-            .iter()
-            .all(|violation| violation.is_explained_by(bugs))
-    };
-    let indicated: Vec<_> = candidates
-        .filter(|bug| unmatched.iter().any(|violation| violation.indicates(bug)))
+    bugs: &[KnownBug],
+) -> (Vec<Known>, Vec<String>) {
+    let unexcused = || unmatched.iter().filter(|violation| !violation.has_excuse);
+    let explain_all =
+        |bugs: &[&KnownBug]| unexcused().all(|violation| violation.is_explained_by(bugs));
+    let indicated: Vec<_> = bugs
+        .iter()
+        .filter(|bug| {
+            unmatched
+                .iter()
+                .any(|violation| violation.indicates(run, bug))
+        })
         .collect();
     let (always, sometimes): (Vec<&KnownBug>, Vec<&KnownBug>) = indicated
         .iter()
         .partition(|bug| bug.here == Frequency::Always);
     if always.is_empty() || !explain_all(&indicated) {
-        attribution.new = unmatched.len() as u64;
-        if explain_all(&indicated) {
-            attribution.possible = sometimes.iter().map(|bug| bug.name.clone()).collect();
-        }
-        return;
+        let is_possible = unexcused().next().is_some() && explain_all(&indicated);
+        let possible = if is_possible { sometimes } else { Vec::new() };
+        return (
+            Vec::new(),
+            possible.iter().map(|bug| bug.name.clone()).collect(),
+        );
     }
     let mut active = always.clone();
     active.extend(sometimes.into_iter().filter(|bug| {
@@ -476,36 +543,37 @@ fn attribute_by_scenario<'b>(
     let (ambiguous, certain): (Vec<&KnownBug>, Vec<&KnownBug>) = active.iter().partition(|bug| {
         unmatched
             .iter()
-            .filter(|violation| violation.indicates(bug))
+            .filter(|violation| violation.indicates(run, bug))
             .all(|violation| {
                 active
                     .iter()
-                    .any(|other| other != *bug && violation.indicates(other))
+                    .any(|other| other != *bug && violation.indicates(run, other))
             })
     });
-    let needs_ambiguous = !explain_all(&certain);
+    let needs_ambiguous = certain.is_empty() || !explain_all(&certain);
     let certain = certain.into_iter().map(|bug| (bug, false));
     let ambiguous = ambiguous
         .into_iter()
         .filter(|_| needs_ambiguous)
         .map(|bug| (bug, true));
+    let mut attributed = Vec::new();
     for (bug, ambiguous) in certain.chain(ambiguous) {
         let evidence: Vec<_> = unmatched
             .iter()
-            .filter(|violation| violation.indicates(bug))
+            .filter(|violation| violation.indicates(run, bug))
             .collect();
         let Some(known) = evidence.iter().find_map(|violation| violation.as_bug(bug)) else {
             continue;
         };
         let broken: BTreeSet<_> = evidence
             .iter()
-            .map(|violation| violation.guarantee.name())
+            .map(|unmatched| unmatched.violation.guarantee.name())
             .collect();
         let runs = match bug.here {
             Frequency::Always => "nearly every run",
             Frequency::Sometimes | Frequency::Unknown => "some runs",
         };
-        attribution.add(Known {
+        attributed.push(Known {
             likely: true,
             ambiguous,
             answers: evidence.len() as u64,
@@ -513,4 +581,5 @@ fn attribute_by_scenario<'b>(
             ..known
         });
     }
+    (attributed, Vec::new())
 }

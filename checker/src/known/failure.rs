@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::Symptom;
+use super::releases::{self, Scope};
 use crate::run::Run;
-use crate::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
+use crate::verdict::{Finding, Guarantee, Judgement, Verdict};
 
 /// A violation in a form that can be compared between runs: without keys, revisions, members and times, but with the
 /// known bugs to which it is attributed.
@@ -115,12 +116,22 @@ fn without_numbers(text: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Records the role of each finding's faulty members: voter, learner or newcomer.
-pub(crate) fn note_roles(run: &Run<'_>, checks: &mut [CheckReport]) {
-    let proofs = checks.iter_mut().flat_map(|check| &mut check.findings);
-    for finding in proofs.filter(|finding| finding.kind.is_some()) {
-        finding.role = role(run, finding).unwrap_or_default().to_owned();
-    }
+/// A violation with its time, the role of its faulty members, and the releases that produced it.
+pub(crate) fn with_context(run: &Run<'_>, finding: &Finding) -> Finding {
+    let last_response = || finding.cited().filter_map(|id| run.op(id)?.ret).max();
+    let mut finding = Finding {
+        at: finding.at.or_else(last_response),
+        issue: None,
+        ..finding.clone()
+    };
+    finding.role = role(run, &finding).unwrap_or_default().to_owned();
+    let producers = releases::processes(run, &finding, Scope::Producers).unwrap_or_default();
+    let releases: BTreeSet<_> = producers
+        .iter()
+        .map(|process| process.release.clone())
+        .collect();
+    finding.facts.releases = releases.into_iter().collect();
+    finding
 }
 
 fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {
@@ -145,7 +156,7 @@ fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::{Kind, Known};
+    use crate::verdict::{CheckReport, Kind, Known};
 
     /// Builds a verdict from findings, each specified by its kind, role, last log message and known bug.
     fn judged(found: &[(&str, &str, &str, Option<&str>)]) -> Judgement {

@@ -6,24 +6,29 @@
 //! | [`Signature`] | a description of the findings that one bug produces |
 //! | [`Precondition`] | an event that must precede a finding for a signature to match |
 //! | attribution | the assignment of a run's violations to [`KnownBug`]s; what remains is new |
+//! | excuse | a cause, with the members, the time and the part of the state whose violations it explains |
 //! | [`MemberRelease`] | the release that a member ran, which limits the bugs that its findings can be |
 //! | [`Symptom`] | a finding without its keys, revisions, members and times |
 //! | [`Failure`] | a symptom with its attribution, for comparing runs |
 //! | [`DiskSymptom`] | a symptom in a member's files |
 
 mod attribution;
+mod excuse;
 mod failure;
 mod loss;
+mod members;
 mod preconditions;
 mod releases;
 mod signature;
 mod symptom;
 
 pub use crate::run::MemberRelease;
-pub(crate) use attribution::attribute;
+pub(crate) use attribution::{Attribution, BugExcuse, Unmatched, attribute, attribute_by_scenario};
 pub use attribution::{Frequency, KnownBug};
+pub(crate) use excuse::{Excuse, Part, Violation};
 pub use failure::Failure;
-pub(crate) use failure::note_roles;
+pub(crate) use failure::with_context;
+pub(crate) use members::{Members, Names, involved};
 pub(crate) use preconditions::select_preconditions;
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};

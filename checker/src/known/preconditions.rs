@@ -3,6 +3,7 @@
 
 mod carry;
 mod crash_states;
+mod defragmentation;
 mod emptied;
 
 use std::collections::BTreeSet;
@@ -11,13 +12,14 @@ use std::ops::RangeBounds as _;
 use api::errors::{self, Stage};
 
 pub(crate) use self::carry::select_preconditions;
+use self::defragmentation::{defragmented_behind, killed_before_commit};
 use self::emptied::emptied;
-use super::releases;
+use super::{members, releases};
 use crate::checks::CarriedWatches;
 use crate::checks::may_forbid_only_reads;
 use crate::history::words::{and, moment};
 use crate::history::{
-    Event, FaultAction, FaultPhase, FaultRecord, ProcessEventKind, Request, TxnOp,
+    Event, FaultAction, FaultPhase, FaultRecord, FileChange, ProcessEventKind, Request, TxnOp,
 };
 use crate::model::bounds;
 use crate::run::{self, Class, Op, OperationId, Run, Watch, Write, rule_of};
@@ -29,6 +31,13 @@ pub(super) struct Trigger {
     pub(super) at: u64,
     /// Describes the event, worded to follow "after".
     pub(super) text: String,
+}
+
+impl Trigger {
+    fn of_kill(member: &str, at: u64) -> Self {
+        let text = format!("{member} was killed at {}", moment(at));
+        Self { at, text }
+    }
 }
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -72,7 +81,7 @@ preconditions! {
         = killed_in_compaction;
     InterruptedCompaction "interrupted-compaction" "any member was killed or stopped within ten seconds of a compaction request"
         = interrupted_compaction;
-    KilledAlone "killed-alone" "the only member was killed within a second of acknowledging the finding's writes"
+    KilledAlone "killed-alone" "the only voter was killed within a second of acknowledging the finding's writes"
         = killed_alone;
     ForcedAfterWrite "forced-after-write" "a start with --force-new-cluster directly after the finding's writes"
         = forced_after_write;
@@ -102,6 +111,14 @@ preconditions! {
         = damaged_database;
     PromotedInUpgrade "promoted-in-upgrade" "a promotion and a swap of any members, in either order"
         = promoted_in_upgrade;
+    KilledBeforeCommit "killed-before-commit" "a faulty member was killed before it had certainly committed its backend again after its last defragmentation"
+        = killed_before_commit;
+    DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it was behind the others, and stopped later"
+        = defragmented_behind;
+    KilledCompactingDelete "killed-compacting-delete" "a faulty member was killed within a second of a compaction at a revision that may have only deletes"
+        = killed_compacting_delete;
+    NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
+        = newcomer_leads_with_auth;
 }
 
 impl Precondition {
@@ -147,7 +164,7 @@ fn plan_action(name: &str, run: &Run<'_>, finding: &Finding, since: u64) -> Opti
 }
 
 /// The action, targets and time of each step with one of these actions, from `since` on.
-fn steps<'r>(
+pub(super) fn steps<'r>(
     run: &'r Run<'r>,
     names: &'r [&str],
     since: u64,
@@ -184,39 +201,53 @@ fn concerned(finding: &Finding) -> &[String] {
     }
 }
 
+/// Damage explains a finding only if it reached a whole group of its suspects.
 fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    run.all_faults().find_map(|record| {
-        let FaultRecord::Fault {
-            at,
-            action,
-            targets,
-            phase: FaultPhase::End,
-            detail,
-            ..
-        } = record
-        else {
-            return None;
-        };
-        let is_concerned = concerned(finding).is_empty()
-            || concerned(finding)
-                .iter()
-                .any(|member| targets.contains(member));
-        // The detail of a removal names no byte.
-        let is_met =
-            action == FaultAction::DamageFiles.name() && detail.contains("snap/db at byte");
-        (is_met && is_concerned && *at >= since).then(|| step(action, targets, *at))
-    })
+    let at = finding.at.unwrap_or(u64::MAX);
+    let mut reached = BTreeSet::new();
+    for damage in run.damage(FileChange::DamagedDatabase) {
+        if damage.since < since || damage.until.is_some_and(|until| until <= at) {
+            continue;
+        }
+        let damaged = [damage.member];
+        reached.extend(members::with_copies(
+            run,
+            damaged.clone().into(),
+            damage.since,
+        ));
+        if members::suspects(run, finding)
+            .iter()
+            .any(|group| group.is_subset(&reached))
+        {
+            return Some(step(
+                FaultAction::DamageFiles.name(),
+                &damaged,
+                damage.since,
+            ));
+        }
+    }
+    None
 }
 
+fn newcomer_leads_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let leader = members::leader_before(run, finding)?.to_owned();
+    let (name, of, at) =
+        steps(run, &["member_add"], since).find(|(_, added, _)| added.contains(&leader))?;
+    let is_suspect = finding.odd.is_empty() || finding.odd.contains(&leader);
+    (is_suspect && run.auth_was_on()).then(|| step(name, of, at))
+}
+
+/// The actions after which a member can be behind the others.
+pub(super) const AWAY: &[&str] = &[
+    "cut",
+    "slow_link",
+    "pause",
+    "kill",
+    "terminate",
+    "power_loss",
+];
+
 fn away(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    const AWAY: &[&str] = &[
-        "cut",
-        "slow_link",
-        "pause",
-        "kill",
-        "terminate",
-        "power_loss",
-    ];
     let members = concerned(finding);
     let mut steps = steps(run, AWAY, since);
     let (name, of, at) =
@@ -535,10 +566,7 @@ fn kills<'r>(run: &'r Run<'_>, finding: &'r Finding) -> impl Iterator<Item = (&'
 
 fn killed(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let (member, at) = kills(run, finding).find(|(_, at)| *at >= since)?;
-    Some(Trigger {
-        at,
-        text: format!("{member} was killed at {}", moment(at)),
-    })
+    Some(Trigger::of_kill(member, at))
 }
 
 /// The first compaction that was sent at most `within` before `at`.
@@ -554,10 +582,35 @@ fn compaction_before<'r, 'a>(
 }
 
 fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    killed_compacting(run, finding, since, &BTreeSet::new())
+}
+
+fn killed_compacting_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let mut puts = BTreeSet::new();
+    let mut deleted = BTreeSet::new();
+    for op in run.all_ops() {
+        if deletes(op.request) {
+            deleted.extend(op.revision());
+        } else {
+            op.visit_writes(&mut |_, _| puts.extend(op.revision()));
+        }
+    }
+    // A member that lost the revision of a delete uses it again.
+    killed_compacting(run, finding, since, &(&puts - &deleted))
+}
+
+/// Finds a kill right after a compaction at any revision but those of `except`.
+fn killed_compacting(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+    except: &BTreeSet<i64>,
+) -> Option<Trigger> {
+    let counts = |op: &&Op<'_>| matches!(op.request, Request::Compact { revision, .. } if !except.contains(revision));
     kills(run, finding)
         .filter(|(_, at)| *at >= since)
         .find_map(|(member, at)| {
-            let compaction = compaction_before(run.all_ops(), at, SECOND_NS)?;
+            let compaction = compaction_before(run.all_ops().filter(counts), at, SECOND_NS)?;
             Some(Trigger {
                 at,
                 text: format!(
@@ -587,19 +640,22 @@ fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trig
 }
 
 fn killed_alone(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    if run.roster().members().len() != 1 {
-        return None;
-    }
+    let was_alone = |at: u64| match run.rosters().filter(|(listed, _)| *listed <= at).last() {
+        Some((_, members)) => members.iter().filter(|member| !member.learner).count() == 1,
+        None => run.roster().voters.len() == 1,
+    };
     let mut cited = finding
         .operations
         .iter()
         .filter_map(|id| run.op(OperationId::History(*id)));
     let is_late = |op: &&Op<'_>| {
-        let mut kills = kills(run, finding);
+        let mut kills =
+            kills(run, finding).filter(|(_, at)| finding.at.is_none_or(|seen| *at <= seen));
         op.class == Class::Ok
             && (op.request.writes() || matches!(op.request, Request::LeaseGrant { .. }))
             && kills
                 .any(|(_, at)| at >= since && op.latest() <= at && op.latest() + SECOND_NS >= at)
+            && was_alone(op.latest())
     };
     let write = cited.find(is_late)?;
     Some(Trigger {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer};
 
-use super::preconditions::{self, Precondition};
+use super::preconditions::{self, Precondition, Trigger};
 use super::releases::Scope;
 use super::symptom::innermost_function;
 use crate::history::EventKind;
@@ -186,6 +186,23 @@ impl Signature {
             .filter_map(|name| Precondition::from_name(name))
     }
 
+    /// The events that meet the preconditions, if all are met.
+    pub(super) fn triggers(&self, run: &Run<'_>, finding: &Finding) -> Option<Vec<Trigger>> {
+        let mut triggers: Vec<Trigger> = Vec::new();
+        for name in &self.after {
+            let since = triggers.last().map_or(0, |trigger| trigger.at);
+            triggers.push(preconditions::find(name, run, finding, since)?);
+        }
+        Some(triggers)
+    }
+
+    /// Whether the bug affects all members, whichever of them met the preconditions. Entries that one member loses from its
+    /// WAL can be lost to all.
+    pub(super) fn affects_all_members(&self) -> bool {
+        self.preconditions().any(Precondition::involves_all_members)
+            || self.after.iter().any(|name| name == "flip_bit")
+    }
+
     /// Matches a finding against this signature, including its preconditions. A signature that has only preconditions
     /// never matches a crash.
     pub(super) fn match_finding(
@@ -198,11 +215,7 @@ impl Signature {
         if matches_any_kind && guarantee == Guarantee::ProcessStaysUp || !self.describes(finding) {
             return None;
         }
-        let mut triggers: Vec<preconditions::Trigger> = Vec::new();
-        for name in &self.after {
-            let since = triggers.last().map_or(0, |trigger| trigger.at);
-            triggers.push(preconditions::find(name, run, finding, since)?);
-        }
+        let triggers = self.triggers(run, finding)?;
         let mut evidence = match (self.says.as_str(), self.site.as_str()) {
             ("", "") if self.is_kind_only() => String::new(),
             ("", "") => describe(finding.kind.as_ref()?),

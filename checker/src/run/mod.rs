@@ -6,6 +6,7 @@
 
 mod class;
 mod conformance;
+mod damage;
 mod differences;
 mod earlier;
 mod exhaustion;
@@ -17,6 +18,7 @@ mod op;
 mod optional;
 mod pairing;
 mod recorded;
+#[doc(hidden)]
 pub mod released;
 mod restore;
 mod roster;
@@ -32,6 +34,7 @@ pub use crate::history::OperationId;
 pub use class::{Class, class_of, error_text, is_last_word};
 pub(crate) use class::{kind_of, rule_of};
 pub use conformance::{ApiArea, Conformance};
+pub(crate) use damage::Damage;
 pub use differences::StoreDifferences;
 pub(crate) use differences::{
     InitialData, LeasedPut, MisreportedWrite, is_unimplemented, leased_puts, misreported_writes,
@@ -55,14 +58,17 @@ pub(crate) use writes::Write;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
+use std::time::Duration;
 
+use api::flags::Flags;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
     Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent,
-    ProcessEventKind, Purpose, Request, StartState,
+    ProcessEventKind, Purpose, Request, StartState, parse_duration,
 };
+use crate::verdict::Finding;
 
 /// Properties of the store and the plan that the records do not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -157,6 +163,16 @@ impl<'a> Run<'a> {
         self.place(id).map(|place| &self.ops[place])
     }
 
+    /// When the first request that a finding cites was sent, or else when the finding was observed.
+    pub(crate) fn start_of_proof(&self, finding: &Finding) -> u64 {
+        let calls = finding.cited().filter_map(|id| Some(self.op(id)?.call));
+        calls
+            .chain(finding.since)
+            .chain(finding.at)
+            .min()
+            .unwrap_or(0)
+    }
+
     /// The index of an operation in `ops`.
     pub fn place(&self, id: OperationId) -> Option<usize> {
         self.places.get(&id).copied()
@@ -236,6 +252,31 @@ impl<'a> Run<'a> {
     pub fn shares_cluster(&self) -> bool {
         let mut observations = self.recorded.observations.list.iter();
         observations.any(|record| matches!(record, ObservationRecord::OwnRevisions(_)))
+    }
+
+    /// How often members commit their backends, if the plan determines that.
+    pub(crate) fn batch_interval(&self) -> Option<Duration> {
+        match Flags::parse(&self.conformance.flags).get("backend-batch-interval") {
+            Some(text) => parse_duration(text).ok(),
+            None if self.conformance.has_own_command => None,
+            None => Some(Duration::from_millis(100)),
+        }
+    }
+
+    /// The steps of this segment whose expectations were skipped, each with the reason.
+    #[doc(hidden)]
+    pub fn unchecked_steps(&self) -> BTreeMap<usize, &'a str> {
+        let observations = self.recorded.observations.list.iter();
+        let steps: BTreeMap<_, _> = observations
+            .filter_map(|record| match record {
+                ObservationRecord::NotChecked { step, why, .. } => Some((*step, why.as_str())),
+                _ => None,
+            })
+            .collect();
+        if steps.is_empty() {
+            return released::unchecked_steps(&self.recorded.faults.list, self.segment_start());
+        }
+        steps
     }
 
     /// When a phase began; the first time if it did so more than once.

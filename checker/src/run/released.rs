@@ -1,6 +1,85 @@
-//! Reads older run directories.
+//! Reads from the sentences of older run directories what newer ones record as typed observations.
+//!
+//! No other code may decide anything by gauntlet's own wording. The texts here are those of released builds, so they never
+//! change.
 
-use crate::history::{Cause, FaultAction, How, ProcessEvent};
+use std::collections::BTreeMap;
+
+use crate::history::{
+    Cause, ExpectationOutcome, FaultAction, FaultPhase, FaultRecord, FileChange, FileEvent, How,
+    ObservationRecord, ProcessEvent,
+};
+
+/// The changes of files that the steps' details describe, before format 1.11.
+pub(super) fn file_events(faults: &[FaultRecord]) -> Vec<FileEvent> {
+    let mut events = Vec::new();
+    let mut began = BTreeMap::new();
+    for record in faults {
+        let FaultRecord::Fault {
+            step,
+            at,
+            targets,
+            phase,
+            detail,
+            ..
+        } = record
+        else {
+            continue;
+        };
+        let since = *began.entry(*step).or_insert(*at);
+        // The detail of a removal names no byte.
+        let damages_database = *phase == FaultPhase::End
+            && record.action() == Some(FaultAction::DamageFiles)
+            && detail.contains("snap/db at byte");
+        for member in targets {
+            if damages_database {
+                events.push(FileEvent::new(*at, member, FileChange::DamagedDatabase));
+            }
+            if detail.ends_with("too few members are known to have all committed entries") {
+                events.push(FileEvent::new(since, member, FileChange::Unprotected));
+            }
+        }
+    }
+    events
+}
+
+/// The steps from `since` on whose details say that their expectations were skipped.
+pub(super) fn unchecked_steps(faults: &[FaultRecord], since: u64) -> BTreeMap<usize, &str> {
+    let steps = faults.iter().filter_map(|record| match record {
+        FaultRecord::Fault { step, at, .. } if *at >= since => {
+            Some((*step, reason_not_checked(record)?))
+        }
+        _ => None,
+    });
+    steps.collect()
+}
+
+/// Why a step's expectation was skipped, before format 1.11.
+pub fn reason_not_checked(record: &FaultRecord) -> Option<&str> {
+    let FaultRecord::Fault { detail, .. } = record else {
+        return None;
+    };
+    // The detail has one part for each target.
+    detail.strip_prefix("not checked: ")?.split("; ").next()
+}
+
+/// Whether this is the first note of a run of `gauntlet test`, before format 1.11.
+pub fn is_note_of_test(record: &ObservationRecord) -> bool {
+    matches!(record, ObservationRecord::Note { text, .. } if text.starts_with("Values are recorded as"))
+}
+
+/// The outcome of an expectation, from its description before format 1.9.
+pub fn expectation_outcome(observed: &str) -> Option<ExpectationOutcome> {
+    if observed == "success" {
+        return Some(ExpectationOutcome::Success);
+    }
+    if let Some(rest) = observed.strip_prefix("status ") {
+        let status = rest.split(' ').next()?;
+        return status.parse().ok().map(ExpectationOutcome::Status);
+    }
+    let code = observed.rsplit_once(" (code ")?.1.trim_end_matches(')');
+    code.parse().ok().map(ExpectationOutcome::Code)
+}
 
 /// Gives an exit the causes that only their names told apart before format 1.11.
 pub(crate) fn upgrade_causes(event: &mut ProcessEvent) {

@@ -36,7 +36,7 @@ pub(super) fn carry(run: &Run<'_>, writes: &[OperationId], next: &mut Carryover)
         .extend(run.preload().cloned().map(ObservationRecord::Preload));
 }
 
-/// The current members, their last process events, and fatal lines without an exit.
+/// The current members, their last process events, fatal lines without an exit, and the changes of their files.
 fn open_observations(run: &Run<'_>) -> Vec<ObservationRecord> {
     let members = run.roster().members();
     let last = |member: &&str| {
@@ -53,6 +53,7 @@ fn open_observations(run: &Run<'_>) -> Vec<ObservationRecord> {
     }
     let lines = run.fatal_lines().filter(|line| run.awaits_exit(line));
     records.extend(lines.cloned().map(ObservationRecord::FatalLog));
+    records.extend(run.file_events().into_iter().map(ObservationRecord::Files));
     records
 }
 

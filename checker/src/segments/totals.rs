@@ -1,14 +1,11 @@
 //! Combines the verdicts of a long run's segments.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::history::words::{and, count};
-use crate::judge::{combine, summary};
+use crate::judge::{parts, summary};
 use crate::run::Run;
-use crate::verdict::{CheckReport, Exit, FINDINGS_MAX, Finding, Guarantee, Judgement, Verdict};
-
-/// Figures that describe a state. The run's value is the highest of any segment; other figures are summed.
-const GAUGES: [&str; 5] = ["keys", "members", "members_judged", "slowest_ms", "voters"];
+use crate::verdict::{CheckReport, Exit, Finding, Guarantee, Judgement, Verdict};
 
 /// How many reasons for an inconclusive verdict are kept for each check.
 const REASONS_MAX: usize = 5;
@@ -52,23 +49,7 @@ pub fn ends_run(own: &Judgement) -> bool {
 
 /// The totals for the next segment. Their findings name their segment, and cite no operations.
 pub(super) fn after(run: &Run<'_>, own: &Judgement) -> Judgement {
-    let (mut own, number) = (own.clone(), segment_number(run));
-    let by_scenario = own.known.iter().rfind(|known| known.likely && own.new == 0);
-    for check in &mut own.checks {
-        if !matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
-            check.findings.clear();
-            continue;
-        }
-        check.summary = format!("in segment {number}: {}", check.summary);
-        for finding in &mut check.findings {
-            finding.title = format!("in segment {number}: {}", finding.title);
-            finding.operations.clear();
-            finding.observations.clear();
-            if finding.kind.is_some() && finding.issue.is_none() {
-                finding.issue = by_scenario.map(|known| known.issue.clone());
-            }
-        }
-    }
+    let own = parts::labelled(own.clone(), &format!("in segment {}", segment_number(run)));
     let mut total = add_earlier(run, own);
     total.checks.iter_mut().for_each(condense);
     total
@@ -78,95 +59,20 @@ fn segment_number(run: &Run<'_>) -> usize {
     run.carryover().map_or(0, |earlier| earlier.sealed as usize) + 1
 }
 
-fn add_earlier(run: &Run<'_>, mut total: Judgement) -> Judgement {
+fn add_earlier(run: &Run<'_>, own: Judgement) -> Judgement {
     let Some(earlier) = run.earlier.totals else {
-        return total;
+        return own;
     };
-    for before in &earlier.checks {
-        match total
-            .checks
-            .iter_mut()
-            .find(|check| check.guarantee == before.guarantee)
-        {
-            Some(check) => add_check(check, before, segment_number(run)),
-            None => total.checks.push(before.clone()),
-        }
-    }
-    crate::judge::mark_unfinished(run, &mut total.checks);
-    for bug in &earlier.known {
-        match total
-            .known
-            .iter_mut()
-            .find(|known| known.issue == bug.issue)
-        {
-            Some(known) => known.answers += bug.answers,
-            None => total.known.push(bug.clone()),
-        }
-    }
-    for option in &earlier.options {
-        if total.options.iter().all(|(name, _)| *name != option.0) {
-            total.options.push(option.clone());
-        }
-    }
-    total.new += earlier.new;
-    let mut operations = BTreeMap::from_iter(total.operations);
-    for (name, number) in &earlier.operations {
-        *operations.entry(name.clone()).or_default() += number;
-    }
-    total.operations = operations.into_iter().collect();
-
-    let exits = [total.exit, earlier.exit].map(Exit::of);
-    let has_failed = exits.contains(&Exit::HarnessFault);
-    let (verdict, guarantee, mut exit) = combine(&total.checks, total.complete, has_failed);
-    let is_broken = |exit: &Exit| matches!(exit, Exit::Violated | Exit::Liveness);
-    if is_broken(&exit) && !exits.iter().any(is_broken) {
-        let ran = exits.into_iter().filter(|exit| *exit != Exit::NothingRan);
-        exit = ran.fold(Exit::Known, Exit::merge);
-    }
-    (total.verdict, total.guarantee, total.exit) = (verdict, guarantee, exit.code());
-    total
-}
-
-fn severity(verdict: Verdict) -> u8 {
-    match verdict {
-        Verdict::NotRun => 0,
-        Verdict::Holds => 1,
-        Verdict::Inconclusive => 2,
-        Verdict::Violated => 3,
-    }
-}
-
-/// Adds the earlier segments' report to this segment's.
-fn add_check(check: &mut CheckReport, earlier: &CheckReport, segments: usize) {
-    let rests = [&*check, earlier].map(|report| report.rest.unwrap_or(report.verdict));
-    if severity(earlier.verdict) > severity(check.verdict) {
-        if check.verdict == Verdict::NotRun {
-            check.findings.clear();
-        }
-        check.verdict = earlier.verdict;
-        check.summary.clone_from(&earlier.summary);
-        check
-            .findings
-            .splice(0..0, earlier.findings.iter().cloned());
-    } else {
-        check.findings.extend_from_slice(&earlier.findings);
-    }
-    if check.verdict == Verdict::Violated {
-        let rests = rests.into_iter().filter(|rest| *rest != Verdict::Violated);
-        check.rest = rests.max_by_key(|rest| severity(*rest));
-        check.findings.sort_by_key(|finding| finding.kind.is_none());
-    }
-    check.findings_omitted += earlier.findings_omitted;
-    check.truncate(FINDINGS_MAX);
-    check.coverage.add_earlier(&earlier.coverage);
-    for (name, value) in &earlier.figures {
-        match check.figures.iter_mut().find(|(other, _)| other == name) {
-            Some((_, own)) if GAUGES.contains(&name.as_str()) => *own = *value.max(own),
-            Some((_, own)) => *own += value,
-            None => check.figures.push((name.clone(), *value)),
-        }
-    }
-    if check.verdict == Verdict::Holds {
+    let segments = segment_number(run);
+    let mut total = parts::merge(run, own, earlier);
+    let is_sum = |check: &&mut CheckReport| {
+        check.verdict == Verdict::Holds
+            && earlier
+                .checks
+                .iter()
+                .any(|before| before.guarantee == check.guarantee)
+    };
+    for check in total.checks.iter_mut().filter(is_sum) {
         let judged = check.coverage.judged.iter();
         let judged = Vec::from_iter(judged.map(|cases| {
             // Every segment counts the same members again.
@@ -183,6 +89,7 @@ fn add_check(check: &mut CheckReport, earlier: &CheckReport, segments: usize) {
         );
         (_, check.summary) = check.coverage.verdict(holds);
     }
+    total
 }
 
 /// Keeps one violation for each kind, known bug and set of members, and a few other findings.

@@ -52,26 +52,27 @@ impl Guarantee {
             Assumption::KnownWrites => {
                 self != Self::Linearizable && self.is_limited_by(UnmodelledEffect::Keys)
             }
-            // A scenario's limits state how the store must react to damage.
-            Assumption::IntactFiles => self != Self::Limits,
+            // A scenario's limits state how the store must react to damage. Crashes have a narrower excuse.
+            Assumption::IntactFiles => !matches!(self, Self::Limits | Self::ProcessStaysUp),
             // One failed member can make all unavailable, but no lack of resources permits a wrong response.
             Assumption::SoundMachine => self == Self::Live,
         }
     }
 
-    /// The assumptions that a violation of this guarantee proves false. Wrong keys in one response prove none.
-    pub(crate) fn disproves(self, finding: &Finding) -> &'static [Assumption] {
+    /// The assumption that a violation of this guarantee proves false. Wrong keys in one response prove none.
+    pub(crate) fn disproves(self, finding: &Finding) -> Option<Assumption> {
         use Assumption::{IntactAccounts, IntactData};
         use FindingKind::{Content, Count, LimitBeforeSort, More, Order, Presence, Previous};
         match (self, finding.finding_kind()) {
             (
                 Self::Linearizable,
                 Some(Content | Count | LimitBeforeSort | More | Order | Presence | Previous),
-            ) => &[],
-            (Self::Linearizable | Self::Serializable, _) => &[IntactData],
-            (Self::Durable | Self::Converges, _) => &[IntactData, IntactAccounts],
-            (Self::AuthConsistent, _) => &[IntactAccounts],
-            _ => &[],
+            ) => None,
+            (Self::Linearizable | Self::Serializable | Self::Durable | Self::Converges, _) => {
+                Some(IntactData)
+            }
+            (Self::AuthConsistent, _) => Some(IntactAccounts),
+            _ => None,
         }
     }
 

@@ -14,13 +14,13 @@ use checker::verdict::Verdict::{self, Inconclusive, NotRun, Violated};
 use checker::verdict::{Assumption, Exit, Finding, Judgement, Kind};
 use testkit::cluster::{ALL, End, Sim, get, put};
 
-fn sound_run() -> Recorded {
+pub(super) fn sound_run() -> Recorded {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     sim.finish()
 }
 
-fn violation(kind: K, member: &str, at: u64, assumes: Option<Assumption>) -> Finding {
+pub(super) fn violation(kind: K, member: &str, at: u64, assumes: Option<Assumption>) -> Finding {
     let mut finding = Finding::new(kind.meaning(), Vec::new());
     (finding.kind, finding.at, finding.facts.assumes) = (Some(Kind::new(kind)), Some(at), assumes);
     (finding.members, finding.odd) = (vec![member.into()], vec![member.into()]);

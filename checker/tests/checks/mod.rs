@@ -9,6 +9,7 @@ mod converges;
 mod damaged;
 mod durable;
 mod errors;
+mod excuses;
 mod headers;
 mod judge;
 mod lease;

@@ -8,7 +8,7 @@ use checker::history::{
     Expectation, ExpectationOutcome, FaultPhase, FaultRecord, LogMatches, ObservationRecord,
     ResourceSample,
 };
-use checker::run::Run;
+use checker::run::{Run, released};
 use checker::verdict::{
     CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Gap, Guarantee, Kind, Verdict,
 };
@@ -24,8 +24,7 @@ use crate::{Totals, catalog, read_all, resources, seconds};
 
 const ENGINE: &str = "stated-limits 1";
 
-/// The start of the detail of a step whose expectation was skipped. The reason follows. This marker is part of the
-/// format of `faults.jsonl`, and must not be reworded.
+/// The start of the detail of a step whose expectation was skipped. The reason follows.
 pub const NOT_CHECKED: &str = "not checked: ";
 
 /// The reason for skipping an expectation after a step has failed or an expectation was not met.
@@ -150,11 +149,7 @@ fn evaluate(run: &Run<'_>, settings: &Settings<'_>, earlier: &Totals) -> LimitCh
             .coverage
             .add_gap(Gap::NotExposed, skipped, "limit", why);
     }
-    let start = crate::segment_start(run);
-    let is_own =
-        |record: &&FaultRecord| matches!(record, FaultRecord::Fault { at, .. } if *at >= start);
-    let faults = run.recorded.faults.list.iter().filter(is_own);
-    for why in faults.filter_map(reason_not_checked) {
+    for why in run.unchecked_steps().into_values() {
         checker
             .coverage
             .add_gap(Gap::NotExposed, 1, "expectation", why);
@@ -164,11 +159,7 @@ fn evaluate(run: &Run<'_>, settings: &Settings<'_>, earlier: &Totals) -> LimitCh
 
 /// Why a step's expectation was skipped, if this is the record of such a step.
 pub fn reason_not_checked(record: &FaultRecord) -> Option<&str> {
-    let FaultRecord::Fault { detail, .. } = record else {
-        return None;
-    };
-    // The detail has one part for each target.
-    detail.strip_prefix(NOT_CHECKED)?.split("; ").next()
+    released::reason_not_checked(record)
 }
 
 /// What distinguishes an unmet expectation from others, and is the same in each run: its subject with the status or
@@ -176,7 +167,7 @@ pub fn reason_not_checked(record: &FaultRecord) -> Option<&str> {
 fn identity(expectation: &Expectation) -> String {
     let outcome = expectation
         .outcome
-        .or_else(|| legacy_outcome(&expectation.observed));
+        .or_else(|| released::expectation_outcome(&expectation.observed));
     let outcome = match outcome {
         Some(ExpectationOutcome::Success) => "success".to_owned(),
         Some(ExpectationOutcome::Code(code)) => format!("code {code}"),
@@ -184,19 +175,6 @@ fn identity(expectation: &Expectation) -> String {
         Some(ExpectationOutcome::Other) | None => expectation.expected.clone(),
     };
     format!("{}:{outcome}", expectation.subject)
-}
-
-/// Recovers the outcome from the description in a run that has no `outcome` field.
-fn legacy_outcome(observed: &str) -> Option<ExpectationOutcome> {
-    if observed == "success" {
-        return Some(ExpectationOutcome::Success);
-    }
-    if let Some(rest) = observed.strip_prefix("status ") {
-        let status = rest.split(' ').next()?;
-        return status.parse().ok().map(ExpectationOutcome::Status);
-    }
-    let code = observed.rsplit_once(" (code ")?.1.trim_end_matches(')');
-    code.parse().ok().map(ExpectationOutcome::Code)
 }
 
 /// The likely reason why a limit's value is missing.

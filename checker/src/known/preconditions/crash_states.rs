@@ -1,6 +1,7 @@
 //! A finding about crash states reports a crash that never happened in the cluster. It counts as the kill or the power
 //! loss that a signature asks for.
 
+use super::defragmentation::has_committed;
 use super::{SECOND_NS, Trigger, compaction_before};
 use crate::history::words::moment;
 use crate::run::Run;
@@ -19,6 +20,7 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
     let callers = || window.first.functions.iter().chain(&window.last.functions);
     let is_met = match name {
         "killed" => true,
+        "killed-before-commit" => !has_committed(run, &window.member, began),
         "power_loss" => {
             crash != "kill"
                 || window
@@ -28,10 +30,10 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
         }
         "killed-alone" => run.roster().voters.len() == 1,
         // The callers tell, unless the store is not a Go program.
-        "killed-in-compaction" if callers().next().is_some() => {
+        "killed-in-compaction" | "killed-compacting-delete" if callers().next().is_some() => {
             callers().any(|name| name.contains("ompact"))
         }
-        "killed-in-compaction" => follows_compaction(SECOND_NS),
+        "killed-in-compaction" | "killed-compacting-delete" => follows_compaction(SECOND_NS),
         "interrupted-compaction" => follows_compaction(10 * SECOND_NS),
         _ => false,
     };

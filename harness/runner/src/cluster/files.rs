@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use checker::history::FaultAction;
+use checker::history::{FaultAction, FileChange, FileEvent, ObservationRecord};
 use failpoints::Pattern;
 use nix::unistd::{Whence, lseek};
 use scenarios::plan::{Damage, DamageFiles, FileChoice};
@@ -30,9 +30,24 @@ pub(super) struct Alterations {
     /// Whether the content of a file was damaged that a member does not read completely when it starts.
     is_latent: bool,
     /// The directory as it was before the first alteration.
-    original: Option<TempDir>,
+    original: Option<Original>,
     /// The latest copy that `copy_files` made.
     copy: Option<TempDir>,
+}
+
+struct Original {
+    dir: TempDir,
+    copied_at: u64,
+    /// Whether the member has served since, so that the copy may lack what it acknowledged.
+    is_outdated: bool,
+}
+
+/// What `damage_files` did to one directory.
+#[derive(Debug)]
+struct DamageDone {
+    /// The files that still exist, with other content.
+    changed: Vec<PathBuf>,
+    description: String,
 }
 
 impl Alterations {
@@ -40,6 +55,9 @@ impl Alterations {
     pub(super) fn end(&mut self) -> bool {
         let has_ended = self.by.take_if(|_| !self.is_latent).is_some();
         self.original.take_if(|_| has_ended);
+        if let Some(original) = &mut self.original {
+            original.is_outdated = true;
+        }
         has_ended
     }
 }
@@ -84,7 +102,11 @@ impl Cluster {
         let original = if has_original {
             None
         } else {
-            Some(self.copy_of(name).await?)
+            Some(Original {
+                dir: self.copy_of(name).await?,
+                copied_at: self.inner.recorder.clock().now(),
+                is_outdated: false,
+            })
         };
         let mut members = self.inner.members.lock().await;
         let initial_cluster = self.initial_cluster(&members);
@@ -108,13 +130,24 @@ impl Cluster {
         );
         let done = spawn_blocking(move || damage_dir(&data, &damage)).await?;
         let done = done.with_context(|| format!("cannot damage the files of {name}"))?;
-        let is_latent = |part: &str| {
-            part.contains(" at byte ") && !part.contains(".wal at") && !part.contains(".snap at")
+        let is_latent = |path: &PathBuf| {
+            path.extension()
+                .is_none_or(|kind| kind != "wal" && kind != "snap")
         };
         find_mut(&mut *self.inner.members.lock().await, name)?
             .alterations
-            .is_latent |= done.split(", ").any(is_latent);
-        Ok(format!("{name}: {done}"))
+            .is_latent |= done.changed.iter().any(is_latent);
+        if done.changed.iter().any(|path| path.ends_with("snap/db")) {
+            self.record_files(name, FileChange::DamagedDatabase).await?;
+        }
+        Ok(format!("{name}: {}", done.description))
+    }
+
+    pub(crate) async fn record_files(&self, name: &str, change: FileChange) -> anyhow::Result<()> {
+        let recorder = &self.inner.recorder;
+        let event = FileEvent::new(recorder.clock().now(), name, change);
+        recorder.observe(ObservationRecord::Files(event)).await?;
+        Ok(())
     }
 
     pub(crate) async fn roll_back(&self, name: &str) -> anyhow::Result<()> {
@@ -137,7 +170,8 @@ impl Cluster {
         .await?
     }
 
-    /// Gives a stopped member the directory that it had before its first alteration.
+    /// Gives a stopped member the directory that it had before its first alteration. That ends the excuse for its
+    /// exits, unless it thereby loses entries that it has acknowledged since.
     pub(crate) async fn undo_alterations(&self, name: &str) -> anyhow::Result<()> {
         let (original, data) = {
             let mut members = self.inner.members.lock().await;
@@ -148,7 +182,24 @@ impl Cluster {
         let Some(original) = original else {
             return Ok(());
         };
-        spawn_blocking(move || replace_dir(original.path(), &data)).await?
+        let Original {
+            dir,
+            copied_at,
+            is_outdated,
+        } = original;
+        let acknowledged = self.last_entry(name).await;
+        spawn_blocking(move || replace_dir(dir.path(), &data)).await??;
+        let (by, change) = if is_outdated || acknowledged > self.last_entry(name).await {
+            (Some(FaultAction::RollBack), FileChange::Unprotected)
+        } else {
+            (None, FileChange::PutBack { copied_at })
+        };
+        self.record_files(name, change).await?;
+        let mut members = self.inner.members.lock().await;
+        let alterations = &mut find_mut(&mut members, name)?.alterations;
+        alterations.by = by;
+        alterations.is_latent = false;
+        Ok(())
     }
 
     /// The members that may refuse to run on their altered files.
@@ -243,7 +294,7 @@ fn replace_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
     copy_dir(from, to)
 }
 
-fn damage_dir(data: &Path, damage: &DamageFiles) -> anyhow::Result<String> {
+fn damage_dir(data: &Path, damage: &DamageFiles) -> anyhow::Result<DamageDone> {
     let (pattern, all) = (Pattern::new(&damage.paths)?, list_files(data)?);
     // A pattern that names a directory selects everything in it.
     let matching = Vec::from_iter(
@@ -268,8 +319,13 @@ fn damage_dir(data: &Path, damage: &DamageFiles) -> anyhow::Result<String> {
         (FileChoice::Last, all) => &all[all.len() - 1..],
     };
     let mut done = Vec::new();
-    for path in chosen {
-        done.extend(damage_file(data, path, damage.how, damage.at)?);
+    let mut changed = Vec::new();
+    for &path in chosen {
+        let description = damage_file(data, path, damage.how, damage.at)?;
+        if description.is_some() && damage.how != Damage::Remove {
+            changed.push(path.clone());
+        }
+        done.extend(description);
     }
     ensure!(
         !done.is_empty(),
@@ -277,12 +333,13 @@ fn damage_dir(data: &Path, damage: &DamageFiles) -> anyhow::Result<String> {
         damage.paths
     );
     if done.len() > LISTED_MAX {
-        // The database is the only file whose damage identifies a known bug.
-        done.sort_by_key(|text| !text.contains("snap/db"));
         let more = done.split_off(LISTED_MAX).len();
         done.push(format!("and {more} more"));
     }
-    Ok(done.join(", "))
+    Ok(DamageDone {
+        changed,
+        description: done.join(", "),
+    })
 }
 
 /// Returns a description of the damage, or `None` if the file has no data to damage.
@@ -363,7 +420,7 @@ mod tests {
 
     fn damage(dir: &TempDir, paths: &str, how: &str, files: &str) -> anyhow::Result<String> {
         let step = serde_json::json!({"target": "all", "paths": paths, "how": how, "files": files, "at": 50});
-        damage_dir(dir.path(), &serde_json::from_value(step).unwrap())
+        damage_dir(dir.path(), &serde_json::from_value(step).unwrap()).map(|done| done.description)
     }
 
     #[test]

@@ -58,9 +58,8 @@ pub(crate) fn limit_settings(plan: &Plan) -> Settings<'_> {
 /// it.
 pub(super) fn check_limits(plan: &Plan, run: &Run<'_>, earlier: &Totals) -> Option<CheckReport> {
     let mut records = run.recorded.observations.list.iter();
-    let mut faults = run.recorded.faults.list.iter();
     let applies = !plan.limits.is_empty()
-        || faults.any(|record| measure::limits::reason_not_checked(record).is_some())
+        || !run.unchecked_steps().is_empty()
         || plan.tests.contains(&Guarantee::Limits)
         || records.any(|record| matches!(record, ObservationRecord::Expectation(_)));
     applies.then(|| measure::limits::check_after(run, &limit_settings(plan), earlier))

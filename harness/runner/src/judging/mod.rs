@@ -18,7 +18,6 @@
 //! # Ok::<(), anyhow::Error>(())
 //! ```
 
-mod abandoned;
 mod conformance;
 pub mod expiry;
 mod known_bugs;
@@ -51,7 +50,6 @@ pub use self::segment::Sealed;
 use self::segment::Segment;
 pub(crate) use self::segment::judge_sealed;
 pub use self::symptoms::{Symptoms, has_served};
-pub(crate) use self::test_record::VALUES_NOTE;
 pub use self::test_record::{TEST_RECORD, TEST_SCENARIO, read_test_record, write_test_record};
 use crate::BUILD;
 
@@ -184,9 +182,7 @@ fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
 fn judge_segment(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     let plan = &segment.plan;
     run.about.releases = known_bugs::member_releases(plan, run);
-    let mut seen = expiry::without_expiry_effects(run, seen);
-    let abandoned = abandoned::judge(segment);
-    seen.extend(abandoned.iter().flat_map(abandoned::violations));
+    let seen = expiry::without_expiry_effects(run, seen);
     let usual = linearizable::Options::default();
     let steps_max = if plan.is_hunt() {
         // Hunt sequences are short. A longer search means a store so broken that other checks report it too.
@@ -212,11 +208,15 @@ fn judge_segment(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgem
         bugs: known_bugs::of_plan(plan),
         ..Default::default()
     };
-    let mut judgement = checker::judge::judge(run, &options);
+    let mut judgement = match &segment.abandoned {
+        None => checker::judge::judge(run, &options),
+        Some(records) => {
+            let mut discarded = segment.pair_records(records);
+            discarded.about.releases.clone_from(&run.about.releases);
+            checker::judge::judge_restored(run, &mut discarded, &options)
+        }
+    };
     count_digested(run, &mut judgement);
-    if let Some(abandoned) = &abandoned {
-        abandoned::add_coverage(abandoned, &mut judgement);
-    }
     judgement
 }
 

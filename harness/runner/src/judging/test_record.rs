@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use checker::history::{FaultPhase, FaultRecord, Folder, ObservationRecord};
-use checker::run::{About, Recorded, Run};
+use checker::run::{About, Recorded, Run, released};
 use checker::verdict::Judgement;
 use reports::Report;
 use reports::test_result::{TestOutcome, TestRecord, TestResult};
@@ -17,9 +17,6 @@ pub const TEST_RECORD: &str = "test.json";
 
 /// The scenario name in the plans of `gauntlet test`.
 pub const TEST_SCENARIO: &str = "test";
-
-/// The prefix of the first note that every `gauntlet test` run records.
-pub(crate) const VALUES_NOTE: &str = "Values are recorded as";
 
 pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> {
     output::write_own(&dir.join(TEST_RECORD), &serde_json::to_vec_pretty(record)?)
@@ -33,8 +30,11 @@ pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>
 }
 
 pub(super) fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
-    let is_values_note = |record: &ObservationRecord| matches!(record, ObservationRecord::Note { text, .. } if text.starts_with(VALUES_NOTE));
-    plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(is_values_note)
+    let marks_test = |record| {
+        matches!(record, &ObservationRecord::ExternalClients { .. })
+            || released::is_note_of_test(record)
+    };
+    plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(marks_test)
 }
 
 /// Adjusts the plan's summary to the faults that were actually injected. They can differ from the plan, because steps

@@ -94,14 +94,35 @@ struct LastAttempt {
 }
 
 impl Nemesis {
-    pub(super) async fn reason_to_skip(&self, since: &FirstReleases) -> Option<String> {
+    /// Skips a step whose expectation does not apply, and then returns its description.
+    pub(super) async fn skip_if_inapplicable(
+        &self,
+        step: usize,
+        since: &FirstReleases,
+    ) -> anyhow::Result<Option<String>> {
         // An expectation relies on the state that the earlier steps were meant to create.
         if self.off_course.load(Ordering::Relaxed) {
-            return Some(format!("{NOT_CHECKED}{AFTER_FAILURE}"));
+            return self
+                .skip_expectation(step, AFTER_FAILURE.to_owned())
+                .await
+                .map(Some);
         }
         let release = self.admin.cluster().release().await;
-        let applies = since.is_all() || release.is_ok_and(|release| since.includes(&release));
-        (!applies).then(|| format!("{NOT_CHECKED}only for etcd {since} and later"))
+        if since.is_all() || release.is_ok_and(|release| since.includes(&release)) {
+            return Ok(None);
+        }
+        let why = format!("only for etcd {since} and later");
+        self.skip_expectation(step, why).await.map(Some)
+    }
+
+    async fn skip_expectation(&self, step: usize, why: String) -> anyhow::Result<String> {
+        let detail = format!("{NOT_CHECKED}{why}");
+        let recorder = self.admin.recorder();
+        let at = recorder.clock().now();
+        recorder
+            .observe(ObservationRecord::NotChecked { at, step, why })
+            .await?;
+        Ok(detail)
     }
 
     /// Repeats `read` until the expectation is met or `within` has passed, and records the result. A later response does
@@ -223,7 +244,7 @@ impl Nemesis {
     ) -> anyhow::Result<String> {
         // The harness itself rejects writes from then on.
         if !met && let Some(why) = self.admin.cluster().shortage() {
-            return Ok(format!("{NOT_CHECKED}{why}"));
+            return self.skip_expectation(claim.step, why.to_string()).await;
         }
         self.off_course.fetch_or(!met, Ordering::Relaxed);
         let detail = format!("{} on {}: {observed}", claim.subject, claim.member);
@@ -249,7 +270,7 @@ impl Nemesis {
         expect: &ExpectStep,
         member: &str,
     ) -> anyhow::Result<String> {
-        if let Some(reason) = self.reason_to_skip(&expect.since).await {
+        if let Some(reason) = self.skip_if_inapplicable(step, &expect.since).await? {
             return Ok(reason);
         }
         let (subject, expected) = describe(&expect.condition);

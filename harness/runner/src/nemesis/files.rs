@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use checker::history::FaultAction;
+use checker::history::{FaultAction, FileChange};
 
 use super::Nemesis;
 
@@ -15,7 +15,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Nemesis {
-    /// Runs `alter` on the files of `targets`, and adds to its description if the data is then unprotected.
+    /// Runs `alter` on the files of `targets`, and records if the data is then unprotected.
     pub(super) async fn alter_files(
         &self,
         targets: &[String],
@@ -23,11 +23,16 @@ impl Nemesis {
     ) -> anyhow::Result<String> {
         let is_protected = self.protect(targets).await;
         let done = alter.await?;
-        Ok(if is_protected {
-            done
-        } else {
-            unprotected(&done)
-        })
+        if is_protected {
+            return Ok(done);
+        }
+        let cluster = self.admin.cluster();
+        for target in targets {
+            cluster
+                .record_files(target, FileChange::Unprotected)
+                .await?;
+        }
+        Ok(unprotected(&done))
     }
 
     /// Waits until every majority has an intact voter with all that `targets` have acknowledged. Returns whether it does.
@@ -74,7 +79,7 @@ impl Nemesis {
     }
 }
 
-/// Marks a step's description, so that the checker does not blame the store for lost data.
+/// Adds to a step's description that the data is unprotected.
 pub(super) fn unprotected(detail: &str) -> String {
     format!("{detail}; {}", FaultAction::UNPROTECTED)
         .trim_start_matches("; ")

@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use api::errors::{is_member_not_found, is_member_not_learner, messages};
-use checker::history::{Bytes, ClusterRequest, Purpose, RangeRequest, Request, Response};
+use checker::history::{
+    Bytes, ClusterRequest, FileChange, Purpose, RangeRequest, Request, Response,
+};
 use futures_util::future::{join_all, try_join_all};
 use scenarios::plan::SurveyScope;
 
@@ -172,10 +174,15 @@ impl Nemesis {
                 cluster.removed(&other).await?;
             }
         }
+        if was_removed {
+            // It lacks the writes since its removal.
+            cluster
+                .record_files(member, FileChange::Unprotected)
+                .await?;
+        }
         let done = self
             .restart(member, Some("--force-new-cluster"), true)
             .await?;
-        // It lacks the writes since its removal.
         Ok(if was_removed {
             super::files::unprotected(&done)
         } else {

@@ -67,7 +67,7 @@ impl Nemesis {
         step: &RequestStep,
         member: &str,
     ) -> anyhow::Result<String> {
-        if let Some(reason) = self.reason_to_skip(&step.since).await {
+        if let Some(reason) = self.skip_if_inapplicable(index, &step.since).await? {
             return Ok(reason);
         }
         let mut details = Vec::new();

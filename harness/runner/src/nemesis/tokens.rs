@@ -25,7 +25,10 @@ const USER: &str = "root";
 
 impl Nemesis {
     pub(super) async fn token_lifetime(&self, step: usize, member: &str) -> anyhow::Result<String> {
-        if let Some(reason) = self.reason_to_skip(&FirstReleases::default()).await {
+        if let Some(reason) = self
+            .skip_if_inapplicable(step, &FirstReleases::default())
+            .await?
+        {
             return Ok(reason);
         }
         let ttl = self.token_ttl.context("--auth-token-ttl is not set")?;

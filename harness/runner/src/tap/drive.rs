@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use checker::history::Phase;
+use checker::history::{ObservationRecord, Phase};
 use checker::verdict::Guarantee;
 use futures_util::future::LocalBoxFuture;
 use scenarios::plan::Plan;
 
-use crate::judging::VALUES_NOTE;
 use crate::nemesis::Nemesis;
 use crate::run::progress::Progress;
 use crate::run::{self, Driven, RunOptions, come_to_rest, record, unless_store_fails};
@@ -116,9 +115,13 @@ async fn set_up(plan: &Plan, admin: &Admin, record_values: bool) -> anyhow::Resu
     } else {
         "hashes; members' data directories have the real values"
     };
-    admin
-        .recorder()
-        .note(format!("{VALUES_NOTE} {how}."))
+    let recorder = admin.recorder();
+    let at = recorder.clock().now();
+    recorder
+        .observe(ObservationRecord::ExternalClients { at })
+        .await?;
+    recorder
+        .note(format!("Values are recorded as {how}."))
         .await?;
     let nemesis = Nemesis::new(plan, admin.clone(), Gate::default());
     nemesis.expect_external_clients();

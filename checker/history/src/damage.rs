@@ -1,0 +1,31 @@
+//! What the harness did to the files of a stopped member.
+
+use serde::{Deserialize, Serialize};
+
+/// Recorded after the files were changed, and before the member starts on them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FileEvent {
+    pub at: u64,
+    pub member: String,
+    pub change: FileChange,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FileChange {
+    /// The content of the bbolt file was changed.
+    DamagedDatabase,
+    /// The member may lack entries that it acknowledged, and members that lack them can form a majority.
+    Unprotected,
+    /// The member got back the files that it had at this time, and has acknowledged nothing since.
+    PutBack { copied_at: u64 },
+}
+
+impl FileEvent {
+    pub fn new(at: u64, member: &str, change: FileChange) -> Self {
+        let member = member.to_owned();
+        Self { at, member, change }
+    }
+}

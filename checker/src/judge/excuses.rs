@@ -1,0 +1,199 @@
+//! Derives the excuses that set violations aside, because they may be only consequences of something else.
+//!
+//! Each rule declares what it [assumes](Assumption), such as intact data. An assumption is false only if that is proven:
+//! by another violation, or by a record of damage, an untracked write or an exhausted machine.
+
+use super::planned::flipped;
+use crate::history::{FaultAction, FaultRecord, FileChange};
+use crate::known::{BugExcuse, Excuse, Members, Names, Part, Violation, involved};
+use crate::linearizable::{DROPPED_WRITE, has_stray_event};
+use crate::run::{Damage, Run};
+use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
+
+/// The findings about which events a watch delivers and which leases exist. A lost write causes them too.
+const EVENTS_AND_LEASES: &[FindingKind] = &[
+    FindingKind::Reliable,
+    FindingKind::Resumable,
+    FindingKind::Atomic,
+    FindingKind::Bookmarkable,
+    FindingKind::PrevKv,
+    FindingKind::IsCreate,
+    FindingKind::WatchHeader,
+    FindingKind::Prompt,
+    FindingKind::EndedEarly,
+    FindingKind::Outlived,
+    FindingKind::RenewedWhenGone,
+    FindingKind::ShownWhenGone,
+];
+
+/// Why an assumption is false.
+#[derive(Clone, Debug)]
+pub(super) enum Cause {
+    Exhaustion(Box<Finding>),
+    DroppedWrite,
+    FlippedBits(String),
+    UnprotectedChange(String),
+    WrongData(Guarantee),
+    WrongAccounts(Guarantee),
+}
+
+impl Cause {
+    /// The reason for which a check is inconclusive once `finding` is set aside.
+    pub(super) fn describe(&self, finding: &Finding) -> Finding {
+        let cause = match self {
+            Self::Exhaustion(reason) => return (**reason).clone(),
+            Self::DroppedWrite => DROPPED_WRITE.to_owned(),
+            Self::FlippedBits(member) => {
+                format!("the plan flipped bits in data that {member} read")
+            }
+            Self::UnprotectedChange(member) => {
+                format!(
+                    "the plan changed the data of {member} while {}",
+                    FaultAction::UNPROTECTED
+                )
+            }
+            Self::WrongData(by) => format!("`{by}` found that a member may have wrong data"),
+            Self::WrongAccounts(by) => {
+                format!("`{by}` found that a member may have wrong accounts")
+            }
+        };
+        let title = format!(
+            "as {cause}, this may be only a consequence: {}",
+            finding.title
+        );
+        Finding::new(title, Vec::new())
+    }
+}
+
+/// The excuses that the run's records prove without any violation.
+pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse<Cause>> {
+    // Members share the machine, and a shortage is noticed only when one fails. A dropped write precedes the segment.
+    let of_whole_run = |cause, assumption| Excuse {
+        cause,
+        members: Members::All,
+        since: 0,
+        until: None,
+        part: Part::Assumed(assumption),
+    };
+    let mut excuses = Vec::new();
+    if let Some(exhaustion) = run.exhaustion().first() {
+        let cause = Cause::Exhaustion(Box::new(Finding::of_exhaustion(exhaustion)));
+        excuses.push(of_whole_run(cause, Assumption::SoundMachine));
+    }
+    for (member, since) in flipped(run) {
+        let damage = Damage {
+            member: member.to_owned(),
+            since,
+            until: None,
+        };
+        let members = if may_have_flipped_wal(run, member) {
+            Members::All
+        } else {
+            Members::affected_by(run, Names::from([member.to_owned()]), since)
+        };
+        excuses.extend(of_damage(
+            &Cause::FlippedBits(member.to_owned()),
+            &damage,
+            members,
+        ));
+    }
+    for damage in run.damage(FileChange::Unprotected) {
+        let cause = Cause::UnprotectedChange(damage.member.clone());
+        excuses.extend(of_damage(&cause, &damage, Members::All));
+    }
+    if needs_dropped_write || has_stray_event(run) {
+        excuses.push(of_whole_run(Cause::DroppedWrite, Assumption::KnownWrites));
+    }
+    excuses
+}
+
+/// Whether more than a value may be damaged. Entries that one member loses from its WAL can be lost to all.
+fn may_have_flipped_wal(run: &Run<'_>, member: &str) -> bool {
+    run.all_faults().any(|record| {
+        matches!(record, FaultRecord::Fault { step, action, targets, .. }
+            if run.about.flips.contains(step)
+                && action != "corrupt_value"
+                && targets.iter().any(|target| target == member))
+    })
+}
+
+/// Damage excuses wrong state on the members that it reaches, but only the damaged member's crashes. The alarm that it
+/// raises stops all members.
+fn of_damage(cause: &Cause, damage: &Damage, reached: Members) -> [Excuse<Cause>; 3] {
+    let damaged = Members::Only(Names::from([damage.member.clone()]));
+    [
+        (reached, Part::Assumed(Assumption::IntactFiles)),
+        (damaged, Part::Guarantees(vec![Guarantee::ProcessStaysUp])),
+        (Members::All, Part::Guarantees(vec![Guarantee::Live])),
+    ]
+    .map(|(members, part)| Excuse {
+        cause: cause.clone(),
+        members,
+        since: damage.since,
+        until: damage.until,
+        part,
+    })
+}
+
+/// The excuses that follow if a known bug caused a violation. They reach as far as the bug, and only to what it breaks.
+pub(super) fn of_bug(violation: &Violation<'_>, excuse: &BugExcuse<'_>) -> Vec<Excuse<Cause>> {
+    let by = violation.guarantee;
+    let bug = excuse.cause.bug;
+    let breaks = |guarantee| bug.breaks.contains(&guarantee);
+    let disproved = by.disproves(violation.finding);
+    // Signatures limit what a bug causes that only makes responses wrong.
+    let can_cause_any = bug.damages_state() || bug.shows.is_empty();
+    let has_wrong_data = disproved == Some(Assumption::IntactData) && can_cause_any
+        || by == Guarantee::Linearizable && breaks(Guarantee::Durable);
+    let mut parts = Vec::new();
+    if has_wrong_data {
+        parts.push((Cause::WrongData(by), Part::Kinds(bug.caused_kinds())));
+        parts.push((Cause::WrongData(by), Part::Assumed(Assumption::IntactData)));
+    }
+    if has_wrong_data && bug.can_break(Guarantee::Durable) {
+        parts.push((
+            Cause::WrongData(by),
+            Part::Kinds(EVENTS_AND_LEASES.to_vec()),
+        ));
+    }
+    if (has_wrong_data || disproved.is_some()) && breaks(Guarantee::AuthConsistent) {
+        parts.push((
+            Cause::WrongAccounts(by),
+            Part::Assumed(Assumption::IntactAccounts),
+        ));
+    }
+    let to_excuse = |(cause, part)| Excuse {
+        cause,
+        members: excuse.members.clone(),
+        since: excuse.since,
+        until: excuse.until,
+        part,
+    };
+    parts.into_iter().map(to_excuse).collect()
+}
+
+/// The excuse that follows from a violation whose cause is unknown. It starts with the first request of the proof.
+pub(super) fn of_violation(run: &Run<'_>, violation: &Violation<'_>) -> Option<Excuse<Cause>> {
+    let Violation {
+        guarantee, finding, ..
+    } = *violation;
+    let assumption = guarantee.disproves(finding)?;
+    let cause = if assumption == Assumption::IntactData {
+        Cause::WrongData(guarantee)
+    } else {
+        Cause::WrongAccounts(guarantee)
+    };
+    let faulty = if finding.odd.is_empty() {
+        involved(run, finding)
+    } else {
+        finding.odd.iter().cloned().collect()
+    };
+    let since = run.start_of_proof(finding);
+    Some(Excuse {
+        cause,
+        members: Members::affected_by(run, faulty, since),
+        since,
+        until: None,
+        part: Part::Assumed(assumption),
+    })
+}

@@ -1,0 +1,147 @@
+//! Rules once on each violation: it is a known bug, is set aside by an excuse, or stands.
+//!
+//! A violation that is set aside is not a pass either, so its check is at best inconclusive.
+
+use std::collections::BTreeSet;
+
+use super::excuses::{self, Cause};
+use crate::known::{self, Attribution, Excuse, KnownBug, Unmatched, Violation};
+use crate::run::Run;
+use crate::verdict::{Guarantee, Known};
+
+pub(super) enum Ruling {
+    /// The violation matches a signature of the bug with this name, or follows from one that does.
+    Known(String),
+    SetAside(Cause),
+    /// The violation is new, unless the scenario's bugs explain all that stand.
+    Stands,
+}
+
+#[derive(Default)]
+pub(super) struct Rulings {
+    /// One for each violation, in the same order.
+    pub(super) each: Vec<Ruling>,
+    pub(super) known: Vec<Known>,
+    /// The number of violations that no known bug explains.
+    pub(super) new: u64,
+    /// Bugs that occasionally cause the new violations in this scenario.
+    pub(super) possible: Vec<String>,
+    /// The guarantees whose checks are expected to be inconclusive after the known bugs of this run.
+    pub(super) tainted: BTreeSet<Guarantee>,
+}
+
+pub(super) fn rule(
+    run: &Run<'_>,
+    violations: &[Violation<'_>],
+    bugs: &[KnownBug],
+    needs_dropped_write: bool,
+) -> Rulings {
+    if violations.is_empty() {
+        return Rulings::default();
+    }
+    let attributions = known::attribute(run, violations, bugs);
+    let cases: Vec<_> = violations.iter().zip(&attributions).collect();
+    let excuses = gather_excuses(run, &cases, needs_dropped_write);
+    let excuse_for =
+        |violation: &Violation<'_>| excuses.iter().find(|excuse| excuse.covers(violation));
+    let unmatched: Vec<_> = cases
+        .iter()
+        .filter_map(|(violation, attribution)| match attribution {
+            Attribution::Matched(_) => None,
+            Attribution::Candidates(candidates) => Some(Unmatched {
+                violation,
+                candidates,
+                has_excuse: excuse_for(violation).is_some(),
+            }),
+        })
+        .collect();
+    let (by_scenario, possible) = known::attribute_by_scenario(run, &unmatched, bugs);
+
+    let mut rulings = Rulings {
+        possible,
+        ..Rulings::default()
+    };
+    let mut set_aside = BTreeSet::new();
+    for (violation, attribution) in cases {
+        // A violation that a bug of this run is known to cause stays attributed to it.
+        let is_expected = attribution.excuses().iter().any(|excuse| {
+            let bug = excuse.cause.bug;
+            let has_occurred = matches!(attribution, Attribution::Matched(_))
+                || by_scenario.iter().any(|known| known.issue == bug.name);
+            has_occurred && bug.breaks.contains(&violation.guarantee)
+        });
+        let ruling = match (excuse_for(violation), attribution) {
+            (Some(excuse), _) if !is_expected => {
+                set_aside.insert(violation.guarantee);
+                Ruling::SetAside(excuse.cause.clone())
+            }
+            (_, Attribution::Matched(excuse)) => {
+                let bug = excuse.cause.bug;
+                let answers = 1 + violation.finding.more;
+                add_known(
+                    &mut rulings.known,
+                    Known {
+                        answers,
+                        ..excuse.cause.known.clone()
+                    },
+                );
+                if violation.guarantee != Guarantee::Recovers {
+                    rulings
+                        .tainted
+                        .extend(bug.breaks.iter().filter(|broken| bug.can_break(**broken)));
+                }
+                Ruling::Known(bug.name.clone())
+            }
+            (_, Attribution::Candidates(_)) => {
+                rulings.new += u64::from(by_scenario.is_empty());
+                Ruling::Stands
+            }
+        };
+        rulings.each.push(ruling);
+    }
+    for known in by_scenario {
+        add_known(&mut rulings.known, known);
+    }
+    let has_occurred = |bug: &&KnownBug| rulings.known.iter().any(|known| known.issue == bug.name);
+    if bugs
+        .iter()
+        .filter(has_occurred)
+        .any(KnownBug::damages_state)
+    {
+        rulings.tainted.extend(set_aside);
+    }
+    rulings
+}
+
+fn gather_excuses(
+    run: &Run<'_>,
+    cases: &[(&Violation<'_>, &Attribution<'_>)],
+    needs_dropped_write: bool,
+) -> Vec<Excuse<Cause>> {
+    let recorded = excuses::of_records(run, needs_dropped_write);
+    let mut proven = Vec::new();
+    // Members that differ are the most direct proof, so reasons cite the later checks first.
+    for (violation, attribution) in cases.iter().rev() {
+        // A violation that may itself be a consequence proves nothing.
+        if violation.finding.facts.assumes.is_some() {
+            continue;
+        }
+        for bug in attribution.excuses() {
+            proven.extend(excuses::of_bug(violation, bug));
+        }
+        if attribution.excuses().is_empty()
+            && !recorded.iter().any(|excuse| excuse.covers(violation))
+        {
+            proven.extend(excuses::of_violation(run, violation));
+        }
+    }
+    [recorded, proven].concat()
+}
+
+/// Adds a bug to a list that has each bug once.
+pub(super) fn add_known(list: &mut Vec<Known>, bug: Known) {
+    match list.iter_mut().find(|known| known.issue == bug.issue) {
+        Some(known) => known.answers += bug.answers,
+        None => list.push(bug),
+    }
+}

@@ -1,0 +1,165 @@
+//! Which members a finding suspects, and which members a cause affects.
+
+use std::collections::BTreeSet;
+
+use super::preconditions::{AWAY, steps};
+use crate::history::{Request, Response};
+use crate::run::{Class, Op, Run, Write};
+use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
+
+pub(crate) type Names = BTreeSet<String>;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Members {
+    All,
+    Only(Names),
+}
+
+impl Members {
+    /// The members that findings can blame if the state of `faulty` is wrong from `since` on. Checks blame the minority, so
+    /// half of the voters count as all.
+    pub(crate) fn affected_by(run: &Run<'_>, faulty: Names, since: u64) -> Self {
+        let affected = with_copies(run, faulty, since);
+        let current = run.rosters().filter(|(at, _)| *at <= since).last();
+        let later = run.rosters().filter(|(at, _)| *at > since);
+        for (_, members) in current.into_iter().chain(later) {
+            let voters = || members.iter().filter(|member| !member.learner);
+            let wrong = voters().filter(|voter| affected.contains(&voter.name));
+            if 2 * wrong.count() >= voters().count() {
+                return Self::All;
+            }
+        }
+        Self::Only(affected)
+    }
+
+    pub(super) fn include(&self, group: &Names) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(names) => group.is_subset(names),
+        }
+    }
+}
+
+/// Adds the members that may have got the state of a faulty one, from its backup or as its follower.
+pub(super) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names {
+    let is_of_faulty = |targets: &[String]| targets.iter().any(|target| faulty.contains(target));
+    if steps(run, &["backup", "restore"], since).any(|(_, targets, _)| is_of_faulty(targets)) {
+        faulty.extend(every_member(run));
+    } else if leaders(run).any(|status| status.call >= since && faulty.contains(status.member)) {
+        let behind = steps(run, AWAY, since).chain(steps(run, &["member_add"], since));
+        faulty.extend(behind.flat_map(|(_, targets, _)| targets).cloned());
+    }
+    faulty
+}
+
+/// The members that the cluster had at any time.
+pub(super) fn every_member(run: &Run<'_>) -> Names {
+    let members = run.rosters().flat_map(|(_, members)| members);
+    members.map(|member| member.name.clone()).collect()
+}
+
+/// The Status calls in which a member reported itself as the leader.
+fn leaders<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = &'r Op<'a>> {
+    run.all_ops().filter(|op| {
+        matches!(op.response(), Some(Response::Status(status)) if status.leader == status.header.member_id)
+    })
+}
+
+/// The last member that was seen to lead before a finding.
+pub(super) fn leader_before<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a str> {
+    let earlier = leaders(run).filter(|status| finding.at.is_none_or(|at| status.call <= at));
+    Some(earlier.max_by_key(|status| status.call)?.member)
+}
+
+/// The members that a finding names, or whose responses it cites.
+pub(crate) fn involved(run: &Run<'_>, finding: &Finding) -> Names {
+    let cited = finding
+        .cited()
+        .filter_map(|id| Some(run.op(id)?.member.to_owned()));
+    finding.members.iter().cloned().chain(cited).collect()
+}
+
+/// The groups of members whose wrong state would explain a finding. A contradiction needs only one faulty member, but a
+/// wrong final state needs all that have it.
+pub(super) fn suspects(run: &Run<'_>, finding: &Finding) -> Vec<Names> {
+    use FindingKind::{FromNowhere, Lost, Undeleted};
+    if !finding.odd.is_empty() {
+        return vec![finding.odd.iter().cloned().collect()];
+    }
+    if matches!(finding.finding_kind(), Some(Lost | Undeleted | FromNowhere)) {
+        let wrong: Names = finding.members.iter().cloned().collect();
+        let mut groups = each_alone(&deciders(run, finding) - &wrong);
+        groups.push(wrong);
+        return groups;
+    }
+    let involved = involved(run, finding);
+    if involved.is_empty() {
+        return vec![involved];
+    }
+    each_alone(involved)
+}
+
+/// The members whose wrong state can make a correct response of another member look wrong.
+pub(super) fn indirect_suspects(
+    run: &Run<'_>,
+    guarantee: Guarantee,
+    finding: &Finding,
+) -> Vec<Names> {
+    let mut names = Names::new();
+    // These rules compare a response with the state that the other responses imply.
+    if finding.facts.assumes == Some(Assumption::IntactData)
+        || guarantee == Guarantee::Linearizable && finding.odd.is_empty()
+    {
+        names.extend(involved(run, finding));
+        names.extend(deciders(run, finding));
+    }
+    // Only the leader renews and expires leases.
+    if guarantee == Guarantee::Lease {
+        names.extend(leader_before(run, finding).map(str::to_owned));
+    }
+    each_alone(names)
+}
+
+/// The members that told a client whether a conditional or rejected write of a finding's keys took effect. If such a member
+/// has diverged, the others may have decided differently.
+fn deciders(run: &Run<'_>, finding: &Finding) -> Names {
+    let is_decision = |op: &&Op<'_>| {
+        let depends_on_state = match (op.class, op.request) {
+            (Class::Unknown, _) => false,
+            (Class::Ok, Request::Put(put)) => {
+                put.lease != 0 || put.ignore_value || put.ignore_lease
+            }
+            _ => op.request.writes(),
+        };
+        depends_on_state
+            && finding.at.is_none_or(|at| op.call <= at)
+            && may_write(op, &finding.keys)
+    };
+    run.ops
+        .iter()
+        .filter(is_decision)
+        .map(|op| op.member.to_owned())
+        .collect()
+}
+
+/// Whether any branch of a request can change one of `keys`. An empty list stands for all keys.
+fn may_write(op: &Op<'_>, keys: &[String]) -> bool {
+    let mut found = keys.is_empty();
+    Op {
+        outcome: None,
+        ..*op
+    }
+    .visit_writes(&mut |write, _| {
+        found |= match write {
+            Write::Put(put) => keys.contains(&put.key.to_string()),
+            Write::Delete(delete) => {
+                !delete.range_end.is_empty() || keys.contains(&delete.key.to_string())
+            }
+        }
+    });
+    found
+}
+
+fn each_alone(names: Names) -> Vec<Names> {
+    names.into_iter().map(|name| Names::from([name])).collect()
+}

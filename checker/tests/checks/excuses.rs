@@ -1,0 +1,346 @@
+//! No excuse covers an earlier time, an unaffected member or another part of the state.
+
+use checker::history::{
+    FaultPhase, FaultRecord, FileChange, FileEvent, MaintenanceRequest, ObservationRecord, Outcome,
+    ProcessEventKind, Record, Request, Response, Return,
+};
+use checker::judge::{Options, judge_restored};
+use checker::known::{Frequency, KnownBug, Signature};
+use checker::run::{About, Recorded, Run};
+use checker::verdict::Assumption::{IntactAccounts, IntactData};
+use checker::verdict::{Assumption, Exit, Finding, FindingKind as K, Guarantee as G, Judgement};
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+use testkit::cluster::{ALL, Sim};
+
+use super::consequences::{bug, judged, sound_run, violation};
+
+#[derive(Clone, Copy, Debug)]
+enum Cause {
+    DataBug(Frequency),
+    AccountsBug,
+    NewDivergence,
+    DamagedDatabase,
+    CorruptValue,
+}
+
+const CAUSES: &[Cause] = &[
+    Cause::DataBug(Frequency::Unknown),
+    Cause::DataBug(Frequency::Always),
+    Cause::AccountsBug,
+    Cause::NewDivergence,
+    Cause::DamagedDatabase,
+    Cause::CorruptValue,
+];
+
+/// Violations in different parts of the state.
+const PROBES: &[(G, K, Option<Assumption>)] = &[
+    (G::Durable, K::Lost, None),
+    (G::Headers, K::HeaderRevision, Some(IntactData)),
+    (G::Headers, K::Term, None),
+    (G::Watch, K::Reliable, None),
+    (G::Watch, K::NotCreated, None),
+    (G::Permitted, K::WrongLogin, Some(IntactAccounts)),
+    (G::Membership, K::Missing, None),
+];
+
+fn step(records: &mut Recorded, action: &str, member: &str, at: u64) {
+    let record = |phase| FaultRecord::Fault {
+        step: 0,
+        at,
+        action: action.into(),
+        targets: vec![member.into()],
+        phase,
+        detail: String::new(),
+    };
+    records
+        .faults
+        .list
+        .extend([FaultPhase::Begin, FaultPhase::End].map(record));
+}
+
+fn change_files(records: &mut Recorded, member: &str, at: u64, change: FileChange) {
+    let event = FileEvent::new(at, member, change);
+    records
+        .observations
+        .list
+        .push(ObservationRecord::Files(event));
+}
+
+fn bug_after(precondition: &str, kind: K, breaks: &[G]) -> KnownBug {
+    let signature = Signature {
+        what: vec![kind.to_string()],
+        after: vec![precondition.into()],
+        ..Signature::default()
+    };
+    KnownBug {
+        shows: vec![signature],
+        ..bug(kind, breaks)
+    }
+}
+
+impl Cause {
+    fn can_cause(self, kind: K) -> bool {
+        match self {
+            Self::DataBug(_) | Self::DamagedDatabase => {
+                matches!(kind, K::Lost | K::HeaderRevision | K::Reliable)
+            }
+            Self::AccountsBug => kind == K::WrongLogin,
+            Self::NewDivergence => kind == K::HeaderRevision,
+            Self::CorruptValue => true,
+        }
+    }
+
+    /// Judges a run in which this strikes `member` at `since`, and which also has the violations `seen`.
+    fn judge(self, member: &str, since: u64, mut seen: Vec<(G, Finding)>) -> Judgement {
+        let mut records = sound_run();
+        let mut about = About::default();
+        let mut bugs = Vec::new();
+        let data_bug = |after| bug_after(after, K::Revision, &[G::Durable, G::Converges]);
+        let divergence = |at| (G::Converges, violation(K::Revision, member, at, None));
+        match self {
+            Self::DataBug(here) => {
+                step(&mut records, "kill", member, since);
+                seen.push(divergence(since + 100));
+                bugs.push(KnownBug {
+                    here,
+                    ..data_bug("kill")
+                });
+            }
+            Self::AccountsBug => {
+                step(&mut records, "kill", member, since);
+                seen.push((
+                    G::AuthConsistent,
+                    violation(K::Probe, member, since + 100, None),
+                ));
+                bugs.push(bug_after("kill", K::Probe, &[G::AuthConsistent]));
+            }
+            Self::NewDivergence => seen.push(divergence(since)),
+            Self::DamagedDatabase => {
+                change_files(&mut records, member, since, FileChange::DamagedDatabase);
+                seen.push(divergence(since + 100));
+                bugs.push(data_bug("damaged-database"));
+            }
+            Self::CorruptValue => {
+                step(&mut records, "corrupt_value", member, since);
+                about.flips = vec![0];
+            }
+        }
+        judged(&records, about, seen, bugs)
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(1_500)
+    })]
+
+    #[test]
+    fn an_excuse_covers_exactly_its_members_time_and_part(
+        cause in select(CAUSES),
+        faulty in select(ALL),
+        since in 1_u64..6,
+        (guarantee, kind, assumes) in select(PROBES),
+        member in select(ALL),
+        at in 0_u64..10,
+    ) {
+        let alone = cause.judge(faulty, since, Vec::new());
+        let probe = (guarantee, violation(kind, member, at, assumes));
+        let both = cause.judge(faulty, since, vec![probe]);
+        let is_covered = member == faulty && at >= since && cause.can_cause(kind);
+        prop_assert_eq!(both.new == alone.new, is_covered, "{}", both.summary);
+        prop_assert!(is_covered || Exit::of(both.exit) == Exit::Violated);
+        prop_assert_ne!(Exit::of(both.exit), Exit::Holds);
+    }
+}
+
+#[test]
+fn a_damaged_database_explains_no_loss_on_other_members() {
+    for (losers, expected) in [
+        (&["m3"][..], Exit::Known),
+        (&["m1"], Exit::Violated),
+        (&["m1", "m2"], Exit::Violated),
+        (ALL, Exit::Violated),
+    ] {
+        let mut sim = Sim::new();
+        sim.put("m3", "k", "v");
+        for member in losers {
+            sim.stores.get_mut(member).unwrap().keys.clear();
+        }
+        let mut records = sim.finish();
+        change_files(&mut records, "m3", 0, FileChange::DamagedDatabase);
+        let mut damage = bug_after(
+            "damaged-database",
+            K::Lost,
+            &[G::Linearizable, G::Durable, G::Converges],
+        );
+        damage.shows[0].what.clear();
+        let judgement = judged(&records, About::default(), Vec::new(), vec![damage]);
+        assert_eq!(
+            Exit::of(judgement.exit),
+            expected,
+            "{losers:?}: {}",
+            judgement.summary
+        );
+    }
+}
+
+#[test]
+fn files_that_are_put_back_end_the_excuses_since_their_copy() {
+    for change in [FileChange::Unprotected, FileChange::DamagedDatabase] {
+        for (copied_at, at, new) in [(5, 15, 0), (5, 25, 1), (12, 25, 0)] {
+            let mut records = sound_run();
+            change_files(&mut records, "m1", 10, change);
+            change_files(&mut records, "m1", 20, FileChange::PutBack { copied_at });
+            let seen = vec![(G::Durable, violation(K::Lost, "m1", at, None))];
+            let bugs = vec![bug_after("damaged-database", K::Lost, &[G::Durable])];
+            let judgement = judged(&records, About::default(), seen, bugs);
+            assert_eq!(
+                judgement.new, new,
+                "{change:?}, copied at {copied_at}, lost at {at}"
+            );
+        }
+    }
+}
+
+#[test]
+fn damage_is_read_from_the_sentences_of_released_runs() {
+    for (sentence, expected) in [
+        (
+            "m1: flipped a bit of member/snap/db at byte 5 of 9",
+            Exit::Known,
+        ),
+        ("m1: removed member/snap/db", Exit::Violated),
+        (
+            "m1: removed member/snap/db; too few members are known to have all committed entries",
+            Exit::Inconclusive,
+        ),
+    ] {
+        let mut records = sound_run();
+        step(&mut records, "damage_files", "m1", 10);
+        if let Some(FaultRecord::Fault { detail, .. }) = records.faults.list.last_mut() {
+            *detail = sentence.into();
+        }
+        let seen = vec![(G::Durable, violation(K::Lost, "m1", 20, None))];
+        let bugs = vec![bug_after("damaged-database", K::Lost, &[G::Durable])];
+        assert_eq!(
+            Exit::of(judged(&records, About::default(), seen, bugs).exit),
+            expected
+        );
+    }
+}
+
+fn defragment(sim: &mut Sim, member: &str) {
+    let id = sim.invoke(
+        member,
+        None,
+        Request::Maintenance(MaintenanceRequest::Defragment),
+    );
+    let response = Response::Defragment {
+        header: sim.header(member),
+    };
+    let at = sim.tick();
+    sim.history.push(Record::Return(Return {
+        id,
+        at,
+        outcome: Outcome::Ok { response },
+    }));
+}
+
+/// Sends puts through a member, one every 100 ms.
+fn write(sim: &mut Sim, member: &str, puts: usize) {
+    for _ in 0..puts {
+        sim.now += 100_000_000;
+        sim.put(member, "k", &sim.now.to_string());
+    }
+}
+
+/// Kills m1, and returns whether its divergence then meets a precondition.
+fn kill_meets(mut sim: Sim, precondition: &str) -> bool {
+    sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
+    sim.process("m1", ProcessEventKind::Started, true);
+    let seen = vec![(G::Converges, violation(K::Revision, "m1", sim.tick(), None))];
+    let bugs = vec![bug_after(precondition, K::Revision, &[G::Converges])];
+    !judged(&sim.finish(), About::default(), seen, bugs)
+        .known
+        .is_empty()
+}
+
+#[test]
+fn a_defragmentation_is_a_cause_only_until_the_next_commit() {
+    for (puts, is_cause) in [(0, true), (2, true), (15, false)] {
+        let mut sim = Sim::new();
+        defragment(&mut sim, "m1");
+        // An idle member commits nothing.
+        sim.now += 5_000_000_000;
+        write(&mut sim, "m1", puts);
+        assert_eq!(kill_meets(sim, "killed-before-commit"), is_cause, "{puts}");
+    }
+}
+
+#[test]
+fn only_a_member_that_is_behind_can_defragment_over_a_snapshot() {
+    for (writer, is_cause) in [("m2", true), ("m1", false)] {
+        let mut sim = Sim::new();
+        write(&mut sim, "m1", 1);
+        write(&mut sim, writer, 10);
+        defragment(&mut sim, "m1");
+        assert_eq!(kill_meets(sim, "defragmented-behind"), is_cause, "{writer}");
+    }
+}
+
+#[test]
+fn a_discarded_history_counts_with_its_own_preconditions() {
+    let mut sim = Sim::new();
+    sim.watch_that_goes_back("m1");
+    let wrong = sim.finish();
+    let mut killed = wrong.clone();
+    step(&mut killed, "kill", "m1", 0);
+    let mut damaged = wrong.clone();
+    change_files(&mut damaged, "m1", 0, FileChange::Unprotected);
+    let mut ours = bug_after("kill", K::Ordered, &[G::Watch]);
+    ours.shows[0].what.clear();
+    let options = Options {
+        bugs: vec![ours],
+        ..Options::default()
+    };
+    for (discarded, expected) in [
+        (sound_run(), Exit::Holds),
+        (wrong, Exit::Violated),
+        (killed, Exit::Known),
+        (damaged, Exit::Inconclusive),
+    ] {
+        let judgement = judge_restored(
+            &mut Run::of(&sound_run(), About::default()),
+            &mut Run::of(&discarded, About::default()),
+            &options,
+        );
+        assert_eq!(Exit::of(judgement.exit), expected, "{}", judgement.summary);
+    }
+}
+
+#[test]
+fn a_message_before_a_loss_is_excused_only_if_a_later_response_contradicts_it() {
+    let mut sim = Sim::new();
+    let before = sim.put("m1", "k", "1");
+    let killed_at = sim.tick();
+    let after = sim.put("m1", "k", "2");
+    let mut records = sim.finish();
+    step(&mut records, "kill", "m1", killed_at);
+    for (cited, expected) in [(before, Exit::Violated), (after, Exit::Known)] {
+        let mut event = violation(K::WatchHeader, "m1", killed_at - 1, None);
+        event.operations.push(cited);
+        let seen = vec![
+            (G::Durable, violation(K::Lost, "m1", killed_at + 1, None)),
+            (G::Watch, event),
+        ];
+        let bugs = vec![bug_after("kill", K::Lost, &[G::Durable])];
+        assert_eq!(
+            Exit::of(judged(&records, About::default(), seen, bugs).exit),
+            expected
+        );
+    }
+}
