@@ -32,7 +32,11 @@ pub(crate) fn summary(record: &CrashStates) -> String {
             printable(&record.ended_early)
         );
     }
-    if !record.windows.is_empty() {
+    if record
+        .windows
+        .iter()
+        .any(|window| window.failed_control.is_none())
+    {
         text += &format!(
             " Found {} of bad states.",
             count(record.windows.len(), "window")

@@ -1,10 +1,11 @@
 //! The result of restarting members from the states that a crash could have left.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
+use super::{MachineProblem, is_default};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -18,13 +19,16 @@ pub struct CrashStates {
     pub restarted: u64,
     /// How many of those resulted from a second crash, during a recovery.
     pub second_crashes: u64,
-    /// The votes, append responses and acknowledged puts that were compared with what was durable.
+    /// The votes, append responses and acknowledged changes that were compared with what was durable.
     pub promises: u64,
     /// The constants that were changed in the members' memory.
     pub shrunk: Vec<String>,
-    /// The numbers of states that were not judged, by reason.
+    /// The numbers of chosen states that were not compared with the cluster, by reason. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub uncompared: Vec<(Uncompared, u64)>,
+    /// Those of them in which the member was not seen to start, by the reason's text.
     pub not_judged: BTreeMap<String, u64>,
-    /// The numbers of restarted members that were judged only by whether they started, by reason.
+    /// The others, which were judged only by whether the member started.
     pub not_compared: BTreeMap<String, u64>,
     /// Why the messages to peers were not judged, if they were not.
     #[serde(skip_serializing_if = "is_default")]
@@ -32,11 +36,79 @@ pub struct CrashStates {
     /// Why the recording ended before the run, if it did.
     #[serde(skip_serializing_if = "is_default")]
     pub ended_early: String,
-    /// Why nothing can be concluded, such as a write that the recording could not see.
+    /// Why the search is incomplete, such as a write that the recording could not see.
     #[serde(skip_serializing_if = "is_default")]
     pub inconclusive: String,
     pub windows: Vec<CrashWindow>,
     pub strips: Vec<CrashStrip>,
+}
+
+/// Why a restarted member was not compared with the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "reason", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Uncompared {
+    /// It had acknowledged and served nothing before the crash.
+    NoData,
+    Removed,
+    /// A store other than etcd waits for its peers, or has a CORRUPT alarm.
+    DoesNotServeAlone,
+    /// The records lack keys, as with a preload.
+    KeysNotRecorded,
+    /// Its keys differ from those of one valid order of the history, and there may be others.
+    KeysAmbiguous,
+    NoLog,
+    NoReference,
+    /// It may have elected itself, or expired a lease.
+    ReadTooLate,
+    /// It did not serve in time, and was waiting for a processor or the disk.
+    Starved,
+    Machine {
+        problem: MachineProblem,
+    },
+    Unreadable {
+        error: String,
+    },
+    /// Too many earlier members did not serve in time. A newer format's reasons are read as this one.
+    #[serde(other)]
+    NotTried,
+}
+
+impl Uncompared {
+    /// Whether the member was seen to start.
+    pub fn has_started(&self) -> bool {
+        matches!(
+            self,
+            Self::NoData
+                | Self::DoesNotServeAlone
+                | Self::KeysNotRecorded
+                | Self::KeysAmbiguous
+                | Self::NoLog
+        )
+    }
+}
+
+impl fmt::Display for Uncompared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoData => "it had no data yet",
+            Self::Removed => "the member was not part of the cluster",
+            Self::DoesNotServeAlone => "it does not serve without its peers",
+            Self::KeysNotRecorded => "the history does not determine its keys",
+            Self::KeysAmbiguous => {
+                "its keys are unexpected, but a timed-out write or an expiry may explain them"
+            }
+            Self::NoLog => "the cluster's log could not be rebuilt",
+            Self::NoReference => "a member that never crashed could not be read",
+            Self::ReadTooLate | Self::Starved => "the machine was too slow",
+            Self::Machine {
+                problem: MachineProblem::DiskFull,
+            } => "the temporary directory was full: free some space in TMPDIR",
+            Self::Machine { problem } => return f.write_str(&problem.describe("the member")),
+            Self::Unreadable { error } => error,
+            Self::NotTried => "earlier members did not serve in time",
+        })
+    }
 }
 
 /// Consecutive operations after which a crash has the same bad result.
@@ -60,6 +132,12 @@ pub struct CrashWindow {
     /// For a window within a recovery: the kind of the earlier crash, and the operation that it followed.
     #[serde(skip_serializing_if = "is_default")]
     pub first_crash: Option<(String, FileOperation)>,
+    /// Whether the cluster may have had only one voter. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_one_voter: Option<bool>,
+    /// What went wrong when the member was started in the same way on an intact directory, if anything.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed_control: Option<CrashProblem>,
     /// Whether the run directory has one of the bad states.
     pub is_kept: bool,
     /// The operations before and in the window. Long windows have only their ends.
@@ -67,6 +145,24 @@ pub struct CrashWindow {
 }
 
 impl CrashStates {
+    #[doc(hidden)]
+    pub fn add_uncompared(&mut self, reason: &Uncompared) {
+        match self
+            .uncompared
+            .iter_mut()
+            .find(|(other, _)| other == reason)
+        {
+            Some((_, count)) => *count += 1,
+            None => self.uncompared.push((reason.clone(), 1)),
+        }
+        let by_text = if reason.has_started() {
+            &mut self.not_compared
+        } else {
+            &mut self.not_judged
+        };
+        *by_text.entry(reason.to_string()).or_default() += 1;
+    }
+
     /// The window that a finding of this kind, member and time reports.
     pub fn window(&self, kind: &str, members: &[String], at: Option<u64>) -> Option<&CrashWindow> {
         self.windows.iter().find(|window| {

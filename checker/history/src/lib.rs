@@ -38,7 +38,9 @@ pub mod words;
 pub use archive::is_tar;
 pub use bytes::Bytes;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
-pub use crash_states::{CrashProblem, CrashStates, CrashStrip, CrashWindow, FileOperation};
+pub use crash_states::{
+    CrashProblem, CrashStates, CrashStrip, CrashWindow, FileOperation, Uncompared,
+};
 pub use damage::{FileChange, FileEvent};
 pub use duration::parse_duration;
 pub use ended::{
@@ -78,7 +80,7 @@ use serde::{Deserialize, Serialize};
 /// ignores unknown fields.
 pub const SCHEMA_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const SCHEMA_MINOR: u32 = 10;
+pub const SCHEMA_MINOR: u32 = 11;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

@@ -30,6 +30,8 @@ use self::findings::Findings;
 pub(crate) use self::lease::CarriedLeases;
 pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;
+#[doc(hidden)]
+pub use self::recovers::crash_message;
 pub(crate) use self::watch::CarriedWatches;
 use crate::run::{Requests, Run, State};
 pub use crate::verdict::Guarantee;

@@ -1,13 +1,17 @@
 //! Recovers: after a crash at any point, a member starts, has the cluster's state, and has all that it acknowledged.
 //!
 //! Evidence: the harness's record of the [crash states](CrashStates) from which it restarted members. Each window of bad
-//! states is one finding.
+//! states is one finding, unless the machine or the way of restarting explains it. The guarantee holds only if every
+//! chosen state was compared with the cluster, or has a [tolerated reason](gap_of).
 
 use super::findings::Findings;
 use super::process_stays_up::{fatal_message, quote_message, site};
 use crate::history::words::{count, moment};
-use crate::history::{CrashStates, CrashWindow, FileOperation, is_fatal_line, is_panic_line};
-use crate::run::Run;
+use crate::history::{
+    CrashProblem, CrashStates, CrashWindow, FileOperation, MachineProblem, Uncompared,
+    is_fatal_line, is_panic_line,
+};
+use crate::run::{Run, released};
 use crate::verdict::{Finding, FindingKind, Gap, Kind};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
@@ -15,6 +19,10 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         return findings.not_run("no crash states were derived in this run");
     };
     for window in &record.windows {
+        if let Some(reason) = find_other_cause(window) {
+            findings.inconclusive(reason);
+            continue;
+        }
         let kind = Kind {
             what: window.problem.kind.clone(),
             field: window.problem.field.clone(),
@@ -30,16 +38,34 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }
     findings.judged(record.restarted as usize, "crash state");
     findings.judged(record.promises as usize, "acknowledgement");
-    for (why, states) in &record.not_judged {
-        findings.not_judged(Gap::NothingToJudge, *states as usize, "crash state", why);
+    let uncompared = if record.uncompared.is_empty() {
+        &released::uncompared_states(record)
+    } else {
+        &record.uncompared
+    };
+    let mut with_data = record.restarted;
+    for (reason, states) in uncompared {
+        let what = if reason.has_started() {
+            "restarted member's state"
+        } else {
+            "crash state"
+        };
+        findings.not_judged(gap_of(reason), *states as usize, what, &reason.to_string());
+        if *reason == Uncompared::NoData {
+            with_data = with_data.saturating_sub(*states);
+        }
     }
-    for (why, states) in &record.not_compared {
-        findings.not_judged(
-            Gap::NotExposed,
-            *states as usize,
-            "restarted member's state",
-            why,
-        );
+    let is_explained = !record.inconclusive.is_empty()
+        || uncompared
+            .iter()
+            .any(|(reason, _)| !gap_of(reason).is_tolerated());
+    if with_data == 0 && !is_explained {
+        let why = if record.states == 0 {
+            "no member wrote to its data directory"
+        } else {
+            "no restarted member had any data: restart more crash states"
+        };
+        findings.inconclusive(Finding::new(why, vec![]));
     }
     for (why, what) in [
         (&record.without_promises, "kind of message"),
@@ -58,6 +84,54 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         ),
     ];
     findings.finish(summarize(record), &figures);
+}
+
+fn gap_of(reason: &Uncompared) -> Gap {
+    match reason {
+        Uncompared::NoData | Uncompared::Removed => Gap::NothingToJudge,
+        Uncompared::DoesNotServeAlone | Uncompared::KeysNotRecorded => Gap::NotExposed,
+        _ => Gap::Missing,
+    }
+}
+
+/// Why a window's failure need not be the result of a crash.
+fn find_other_cause(window: &CrashWindow) -> Option<Finding> {
+    let member = &window.member;
+    if let Some(control) = &window.failed_control {
+        let title = format!(
+            "{member} cannot be restarted on its own even from an intact directory, so its crash states were not judged"
+        );
+        let mut lines = vec![control.text.clone()];
+        if !control.lines.is_empty() {
+            lines.push(format!(
+                "It logged {}.",
+                quote_message(&crash_message(control))
+            ));
+        }
+        return Some(Finding::new(title, lines));
+    }
+    let problem = window
+        .problem
+        .lines
+        .iter()
+        .find_map(|line| MachineProblem::in_log_line(line))?;
+    let reason = Uncompared::Machine { problem };
+    Some(Finding::new(
+        format!("{member} could not be restarted: {reason}"),
+        vec![],
+    ))
+}
+
+/// The message with which a restarted member exited, or else its last log line.
+pub fn crash_message(problem: &CrashProblem) -> String {
+    let cause = problem
+        .lines
+        .iter()
+        .find(|line| is_fatal_line(line) || is_panic_line(line));
+    cause
+        .or(problem.lines.last())
+        .map(|line| fatal_message(line))
+        .unwrap_or_default()
 }
 
 fn summarize(record: &CrashStates) -> String {
@@ -96,14 +170,7 @@ fn describe(window: &CrashWindow) -> Finding {
         last,
         ..
     } = window;
-    let cause = problem
-        .lines
-        .iter()
-        .find(|line| is_fatal_line(line) || is_panic_line(line));
-    let says = cause
-        .or(problem.lines.last())
-        .map(|line| fatal_message(line))
-        .unwrap_or_default();
+    let says = crash_message(problem);
     let result = match (
         FindingKind::from_name(&problem.kind),
         problem.field.as_str(),
@@ -117,6 +184,7 @@ fn describe(window: &CrashWindow) -> Finding {
             "without entries that it has acknowledged to the leader".into()
         }
         (Some(FindingKind::EarlyResponse), _) => "without a write that it has acknowledged".into(),
+        (_, "identity") => "without its data".into(),
         (_, "ahead") => "at a higher revision than the cluster".into(),
         (_, "behind") => "at a lower revision than the cluster".into(),
         (_, field) => format!("with the wrong {field}"),

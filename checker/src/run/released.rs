@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use crate::history::{
-    Cause, ExpectationOutcome, FaultAction, FaultPhase, FaultRecord, FileChange, FileEvent, How,
-    ObservationRecord, ProcessEvent,
+    Cause, CrashStates, ExpectationOutcome, FaultAction, FaultPhase, FaultRecord, FileChange,
+    FileEvent, How, ObservationRecord, ProcessEvent, Uncompared,
 };
 
 /// The changes of files that the steps' details describe, before format 1.11.
@@ -92,4 +92,19 @@ pub(crate) fn upgrade_causes(event: &mut ProcessEvent) {
             (how, _) => how,
         };
     }
+}
+
+/// Why crash states were not compared, from the texts of format 1.10.
+pub(crate) fn uncompared_states(record: &CrashStates) -> Vec<(Uncompared, u64)> {
+    let reason = |text: &str| match text {
+        "it had no WAL yet" => Uncompared::NoData,
+        "the member was not part of the cluster" => Uncompared::Removed,
+        "it does not serve without its peers" => Uncompared::DoesNotServeAlone,
+        "the history does not determine its keys" => Uncompared::KeysNotRecorded,
+        other => Uncompared::Unreadable {
+            error: other.to_owned(),
+        },
+    };
+    let counts = record.not_judged.iter().chain(&record.not_compared);
+    counts.map(|(text, count)| (reason(text), *count)).collect()
 }

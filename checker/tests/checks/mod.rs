@@ -21,6 +21,7 @@ mod membership;
 mod permitted;
 mod process_stays_up;
 mod quota;
+mod recovers;
 mod refused_has_no_effect;
 mod segmented;
 mod serializable;

@@ -28,7 +28,9 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
                     .as_ref()
                     .is_some_and(|(first, _)| first != "kill")
         }
-        "killed-alone" => run.roster().voters.len() == 1,
+        "killed-alone" => window
+            .has_one_voter
+            .unwrap_or_else(|| run.roster().voters.len() == 1),
         // The callers tell, unless the store is not a Go program.
         "killed-in-compaction" | "killed-compacting-delete" if callers().next().is_some() => {
             callers().any(|name| name.contains("ompact"))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use checker::history::words::printable;
 use checker::known::Failure;
@@ -11,15 +11,14 @@ use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
 use reports::quoted;
 use runner::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps, resolve};
-use runner::crash::{Focus, with_focus};
+use runner::crash::{Focus, KEPT_STATE, with_focus};
 use runner::run::progress::Progress;
 use runner::subject::{Subject, fit_flags};
 use runner::system::console::errln;
 use runner::system::usage::usage;
 use scenarios::plan::{Plan, StoreKind, StorePin};
-use tempfile::TempPath;
 
-use crate::original::{Original, Selector};
+use crate::original::{KeptState, Original, Selector};
 use crate::replay;
 
 /// The plan to rerun, and what it may execute.
@@ -42,7 +41,7 @@ pub struct Repetition {
     /// The generated requests that replace the plan's traffic, if any.
     replay: Option<(HuntRunner, Sequence)>,
     /// The crash state that the next attempt restarts. Later attempts derive their own.
-    kept_state: Mutex<Option<Arc<TempPath>>>,
+    kept_state: Mutex<Option<KeptState>>,
 }
 
 impl Repetition {
@@ -71,7 +70,7 @@ impl Repetition {
                     .take();
                 let focus = kept
                     .as_ref()
-                    .map(|archive| Focus::Kept(archive.to_path_buf()));
+                    .map(|dir| Focus::Kept(dir.path().join(KEPT_STATE)));
                 with_focus(focus, || self.ready.run(progress))
             }
         }

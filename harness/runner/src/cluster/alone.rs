@@ -2,40 +2,58 @@
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::history::MachineProblem;
 use client::rpc::Endpoint;
 use failpoints::ports::{PortLease, lease};
-use failpoints::process::{Process, SpawnSpec};
-use scenarios::plan::{ClusterPlan, StoreKind};
+use failpoints::process::{ExitStatus, Process, SpawnSpec};
+use scenarios::plan::ClusterPlan;
 
 use super::flags::Flags;
 use super::processes::flag_of;
-use super::{Cluster, RecordedProcess, exhaustion, find, logs, starved};
+use super::{Cluster, MEMBER_BYTES, RecordedProcess, exhaustion, find, free_bytes, logs, starved};
 
-/// Parts of the flags that need the run's certificates, and that every lone member is started without.
+/// Parts of the names of flags that need the run's certificates. Every lone member is started without them.
 const CERTIFICATE_FLAGS: [&str; 5] = ["-file", "cert", "tls", "cipher", "auth-token"];
 
-/// Parts of the flags that make etcd change its state by itself, or only slow it down.
+/// Parts of the names of flags and feature gates that make etcd change its state by itself, or only slow it down.
 const ETCD_BACKGROUND_FLAGS: [&str; 4] = ["compact", "corrupt", "quota", "batch-limit"];
 
 /// Heartbeat interval and election timeout in milliseconds. etcd must wait for a leader, and other stores must not.
 pub(crate) const ETCD_TIMING: (u64, u64) = (5_000, 50_000);
 const OTHER_TIMING: (u64, u64) = (20, 100);
 
+#[derive(Clone, Copy)]
+pub(crate) struct LoneSetup<'a> {
+    pub(crate) name: &'a str,
+    /// The parent of the data directory `data`.
+    pub(crate) dir: &'a Path,
+    /// Whether it is etcd, and waits for a stand-in leader, which has no TLS.
+    pub(crate) has_stand_in: bool,
+    /// Whether it gets the breakpoints of the run's [`ReachProbe`](super::ReachProbe), which take time.
+    pub(crate) is_probed: bool,
+}
+
 pub(crate) struct LoneMember {
+    pub(crate) name: String,
     pub(crate) process: Process,
-    client: PortLease,
+    pub(crate) started: Instant,
+    endpoint: Endpoint,
+    _client: PortLease,
     peer: PortLease,
     dir: PathBuf,
 }
 
 impl LoneMember {
     pub(crate) fn endpoint(&self) -> Endpoint {
-        Endpoint {
-            address: format!("127.0.0.1:{}", self.client.port()),
-            tls: None,
+        self.endpoint.clone()
+    }
+
+    pub(crate) async fn wait_until_listening(&self) {
+        while !deploy::accepts_connections(&self.endpoint.address).await {
+            tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 
@@ -57,8 +75,29 @@ impl LoneMember {
             .collect()
     }
 
-    pub(crate) fn machine_problem(&self) -> Option<(MachineProblem, String)> {
-        exhaustion::find_problem(&self.dir.join("log"), 0)
+    /// The problem of the machine that may have made the member fail.
+    pub(crate) fn machine_problem(&self) -> Option<MachineProblem> {
+        if self.process.exited() == Some(ExitStatus::Signal(9)) {
+            return Some(MachineProblem::Killed);
+        }
+        let log = self.dir.join("log");
+        // A full disk cuts the log off at the end of a block, and other members may have freed their space since.
+        let is_cut_off = log
+            .metadata()
+            .is_ok_and(|log| log.len().is_multiple_of(1024));
+        let needed = if is_cut_off {
+            10 * MEMBER_BYTES
+        } else {
+            MEMBER_BYTES
+        };
+        if free_bytes(&log).is_ok_and(|free| free < needed) {
+            return Some(MachineProblem::DiskFull);
+        }
+        exhaustion::find_problem(&log, 0).map(|(problem, _)| problem)
+    }
+
+    pub(crate) fn processor_time(&self) -> Duration {
+        starved::processor_time(&self.process)
     }
 
     pub(crate) async fn is_idle(&self) -> bool {
@@ -66,18 +105,40 @@ impl LoneMember {
     }
 }
 
+/// The flag as a lone member gets it, if at all.
+fn lone_flag(flag: &str, has_stand_in: bool) -> Option<String> {
+    let background: &[&str] = if has_stand_in {
+        &ETCD_BACKGROUND_FLAGS
+    } else {
+        &[]
+    };
+    let is_kept = |setting: &&str| {
+        let name = setting.split('=').next().unwrap_or_default().to_lowercase();
+        !CERTIFICATE_FLAGS
+            .iter()
+            .chain(background)
+            .any(|part| name.contains(part))
+    };
+    let Some(gates) = flag.strip_prefix("--feature-gates=") else {
+        return is_kept(&flag).then(|| flag.to_owned());
+    };
+    let kept: Vec<_> = gates.split(',').filter(is_kept).collect();
+    (!kept.is_empty()).then(|| format!("--feature-gates={}", kept.join(",")))
+}
+
 impl Cluster {
-    fn lone_plan(&self) -> ClusterPlan {
-        let options = &self.inner.options;
-        let mut plan = options.plan.clone();
-        let is_etcd = options.store.kind == StoreKind::Etcd;
-        (plan.heartbeat_ms, plan.election_ms) = if is_etcd { ETCD_TIMING } else { OTHER_TIMING };
-        let omitted = || {
-            let background = ETCD_BACKGROUND_FLAGS.iter().filter(|_| is_etcd);
-            CERTIFICATE_FLAGS.iter().chain(background)
+    fn lone_plan(&self, has_stand_in: bool) -> ClusterPlan {
+        let mut plan = self.inner.options.plan.clone();
+        (plan.heartbeat_ms, plan.election_ms) = if has_stand_in {
+            ETCD_TIMING
+        } else {
+            OTHER_TIMING
         };
-        plan.flags
-            .retain(|flag| !omitted().any(|part| flag.to_lowercase().contains(part)));
+        plan.flags = plan
+            .flags
+            .iter()
+            .filter_map(|flag| lone_flag(flag, has_stand_in))
+            .collect();
         // etcd's assertions would double the time, and a release runs without them.
         let is_replaced = |variable: &String| {
             ["GOMAXPROCS=", "GOGC=", "ETCD_VERIFY="]
@@ -85,21 +146,35 @@ impl Cluster {
                 .any(|name| variable.starts_with(name))
         };
         plan.env.retain(|variable| !is_replaced(variable));
-        plan.env.extend(["GOMAXPROCS=2".into(), "GOGC=400".into()]);
+        plan.env
+            .extend(["GOMAXPROCS=2", "GOGC=400", "GAUNTLET_STORE_SERVE_ALONE=1"].map(String::from));
         plan
     }
 
     async fn lone_spec(
         &self,
-        name: &str,
-        dir: &Path,
-    ) -> anyhow::Result<(SpawnSpec, PortLease, PortLease)> {
-        let (options, plan, client, peer) =
-            (&self.inner.options, self.lone_plan(), lease()?, lease()?);
+        setup: LoneSetup<'_>,
+        client: &PortLease,
+        peer: &PortLease,
+    ) -> anyhow::Result<SpawnSpec> {
+        let LoneSetup {
+            name,
+            dir,
+            has_stand_in,
+            ..
+        } = setup;
+        let options = &self.inner.options;
+        let plan = self.lone_plan(has_stand_in);
+        let tls = if has_stand_in {
+            None
+        } else {
+            self.inner.tls.as_ref()
+        };
+        let scheme = if tls.is_some() { "https" } else { "http" };
         let members = self.inner.members.lock().await;
         // A kept state may be that of a member which this cluster never had.
         let member = find(&members, name).or_else(|_| find(&members, "m1"))?;
-        let initial_cluster = format!("{name}=http://127.0.0.1:{}", peer.port());
+        let initial_cluster = format!("{name}={scheme}://127.0.0.1:{}", peer.port());
         let flags = Flags {
             data_dir: dir.join("data"),
             client_port: client.port(),
@@ -109,7 +184,7 @@ impl Cluster {
             advertised_peer_port: peer.port(),
             initial_cluster: &initial_cluster,
             existing: false,
-            tls: None,
+            tls,
             plan: &plan,
             ..self.flags(
                 name,
@@ -127,59 +202,78 @@ impl Cluster {
         } else {
             dir.join("data")
         });
-        Ok((spec, client, peer))
+        Ok(spec)
     }
 
-    /// Starts the member `name` on the directory `data` in `dir`. It must be [ended](Self::end_alone). If `is_probed`, it
-    /// gets the breakpoints of the run's [`ReachProbe`](super::ReachProbe), which take time.
-    pub(crate) async fn start_alone(
-        &self,
-        name: &str,
-        dir: &Path,
-        is_probed: bool,
-    ) -> anyhow::Result<LoneMember> {
-        let (spec, client, peer) = self.lone_spec(name, dir).await?;
-        let (inner, binary) = (&self.inner, spec.binary.clone());
-        let process = if is_probed && inner.tracing.reach.is_some() {
-            let process = inner.spawner.spawn_paused(spec).await?;
-            inner.tracing.let_start(&process, &binary).await;
-            process
-        } else {
-            inner.spawner.spawn_unsynced(spec).await?
-        };
-        Ok(LoneMember {
-            process,
-            client,
-            peer,
-            dir: dir.to_owned(),
-        })
+    /// Starts a member, which must be [ended](Self::end_alone).
+    pub(crate) async fn start_alone(&self, setup: LoneSetup<'_>) -> anyhow::Result<LoneMember> {
+        Ok(self.launch_alone(setup, None).await?.0)
     }
 
     /// Like [`start_alone`](Self::start_alone), and records the process.
     pub(crate) async fn record_alone(
         &self,
-        name: &str,
-        dir: &Path,
-    ) -> anyhow::Result<(LoneMember, RecordedProcess)> {
-        let (spec, client, peer) = self.lone_spec(name, dir).await?;
-        let (binary, data) = (spec.binary.clone(), dir.join("data"));
-        let recording = self
-            .recordings()
-            .context("nothing is recorded")?
-            .prepare(name, &binary, &data)
+        setup: LoneSetup<'_>,
+    ) -> anyhow::Result<(LoneMember, Option<RecordedProcess>)> {
+        let recordings = self.recordings().context("nothing is recorded")?;
+        let binary = &self.inner.options.program.binary;
+        let recording = recordings
+            .prepare(setup.name, binary, &setup.dir.join("data"))
             .await?;
-        let process = self.inner.spawner.spawn_recorded(spec).await?;
-        let recording = self.record(recording, &data, &process, None).await?;
-        self.inner.tracing.let_start(&process, &binary).await;
-        Ok((
-            LoneMember {
-                process,
-                client,
-                peer,
-                dir: dir.to_owned(),
+        self.launch_alone(
+            LoneSetup {
+                is_probed: true,
+                ..setup
             },
-            recording,
-        ))
+            Some(recording),
+        )
+        .await
+    }
+
+    async fn launch_alone(
+        &self,
+        setup: LoneSetup<'_>,
+        mut recording: Option<RecordedProcess>,
+    ) -> anyhow::Result<(LoneMember, Option<RecordedProcess>)> {
+        let inner = &self.inner;
+        let binary = &inner.options.program.binary;
+        let client = lease()?;
+        let peer = lease()?;
+        let spec = self.lone_spec(setup, &client, &peer).await?;
+        let started = Instant::now();
+        let process = match recording {
+            Some(_) => inner.spawner.spawn_recorded(spec).await?,
+            None => inner.spawner.spawn_unsynced_paused(spec).await?,
+        };
+        if inner.options.plan.shrink {
+            inner.shrinker.apply(binary, &process).await;
+        }
+        if let Some(prepared) = recording {
+            recording = Some(
+                self.record(prepared, &setup.dir.join("data"), &process, None)
+                    .await?,
+            );
+        }
+        if setup.is_probed {
+            inner.tracing.let_start(&process, binary).await;
+        } else {
+            // This fails only if the process has exited.
+            let _ = process.resume();
+        }
+        let mut endpoint = self.endpoint_at(&client);
+        if setup.has_stand_in {
+            endpoint.tls = None;
+        }
+        let member = LoneMember {
+            name: setup.name.to_owned(),
+            process,
+            started,
+            endpoint,
+            _client: client,
+            peer,
+            dir: setup.dir.to_owned(),
+        };
+        Ok((member, recording))
     }
 
     pub(crate) async fn end_alone(&self, member: LoneMember) {
@@ -202,5 +296,28 @@ impl Cluster {
     /// The data directory of a member of the cluster.
     pub(crate) async fn data_dir(&self, name: &str) -> Option<PathBuf> {
         self.of(name, super::Member::data_dir).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_and_gates_are_omitted_by_their_names_only() {
+        for (flag, expected) in [
+            ("--client-cert-auth=true", None),
+            (
+                "--cors=https://tls.example",
+                Some("--cors=https://tls.example"),
+            ),
+            ("--feature-gates=CompactHashCheck=true", None),
+            (
+                "--feature-gates=InitialCorruptCheck=true,LeaseCheckpoint=true",
+                Some("--feature-gates=LeaseCheckpoint=true"),
+            ),
+        ] {
+            assert_eq!(lone_flag(flag, true).as_deref(), expected);
+        }
     }
 }

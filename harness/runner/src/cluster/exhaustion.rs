@@ -9,6 +9,14 @@ use super::{Cluster, LogTail};
 /// With less free space than this, etcd cannot create a WAL segment.
 const FULL_BELOW_BYTES: u64 = 64_000_000;
 
+/// Disk space a member needs: etcd preallocates WAL files of 64 MiB each, two at a time.
+pub(crate) const MEMBER_BYTES: u64 = 160 << 20;
+
+pub(crate) fn free_bytes(path: &Path) -> nix::Result<u64> {
+    let disk = nix::sys::statvfs::statvfs(path)?;
+    Ok(disk.blocks_available() * disk.fragment_size())
+}
+
 /// Looks for a machine problem in a process's log, which begins at offset `from`, and on the disk that holds it.
 /// A member cannot log that the disk is full if its log is on that disk.
 pub(super) fn find_problem(log: &Path, from: u64) -> Option<(MachineProblem, String)> {
@@ -23,8 +31,7 @@ pub(super) fn find_problem(log: &Path, from: u64) -> Option<(MachineProblem, Str
         });
     }
     logged.or_else(|| {
-        let disk = nix::sys::statvfs::statvfs(log).ok()?;
-        let free = disk.blocks_available() * disk.fragment_size();
+        let free = free_bytes(log).ok()?;
         let evidence = format!("Its disk had {} KiB free.", free >> 10);
         (free < FULL_BELOW_BYTES).then_some((MachineProblem::DiskFull, evidence))
     })

@@ -64,9 +64,10 @@ use failpoints::trace::ReleasedBy;
 use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
-pub(crate) use self::alone::{ETCD_TIMING, LoneMember};
+pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
 pub(crate) use self::database::has_valid_checksum;
 use self::environment::Environment;
+pub(crate) use self::exhaustion::{MEMBER_BYTES, free_bytes};
 pub(crate) use self::exit_watch::ExitWatch;
 pub use self::exits::MemberEnded;
 pub(crate) use self::exits::{ExitAfterFault, MemberExit};

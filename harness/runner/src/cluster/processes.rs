@@ -103,7 +103,7 @@ impl Cluster {
         spec.namespaces.extend(disks);
         ::tracing::debug!(member = name, binary = %binary.display(), args = ?spec.args, "starting a member");
         let started = Instant::now();
-        let recording = self.prepare_recording(name, member).await?;
+        let recording = self.prepare_recording(name, member).await;
         let mut pending = std::mem::take(&mut member.armed_at_start);
         pending.retain(PendingArm::is_wanted);
         let is_paused = !pending.is_empty()

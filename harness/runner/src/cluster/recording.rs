@@ -13,9 +13,9 @@ use failpoints::recording::Options;
 use failpoints::symbol::Symbols;
 use tempfile::TempDir;
 
-use super::Cluster;
 use super::member::Member;
 use super::tracing::symbols;
+use super::{Cluster, MEMBER_BYTES, free_bytes};
 
 /// The size at which the recording of one process ends.
 const PROCESS_BYTES_MAX: u64 = 64 << 20;
@@ -23,7 +23,7 @@ const PROCESS_BYTES_MAX: u64 = 64 << 20;
 /// Once the recordings are larger than this, no further process is recorded.
 const RUN_BYTES_MAX: u64 = 512 << 20;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct RecordedProcess {
     pub(crate) member: String,
     dir: PathBuf,
@@ -48,6 +48,8 @@ pub(crate) struct Recordings {
     processes: Mutex<Vec<RecordedProcess>>,
     /// When and why the recordings stopped being usable.
     end: Mutex<Option<(u64, String)>>,
+    /// Why a process could not be recorded.
+    failure: Mutex<Option<anyhow::Error>>,
 }
 
 impl Recordings {
@@ -63,12 +65,24 @@ impl Recordings {
             scratch,
             processes: Mutex::default(),
             end: Mutex::default(),
+            failure: Mutex::default(),
         })
     }
 
     /// A new directory that is deleted when it is dropped, or else with the recordings.
     pub(crate) fn scratch(&self) -> std::io::Result<TempDir> {
         tempfile::tempdir_in(self.scratch.path())
+    }
+
+    /// The number of restarted members for which the temporary directory has space.
+    pub(crate) fn room_for_members(&self) -> usize {
+        (free_bytes(self.scratch.path()).unwrap_or(0) / MEMBER_BYTES) as usize
+    }
+
+    /// Fails if a process ran without being recorded.
+    pub(crate) fn take_failure(&self) -> anyhow::Result<()> {
+        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        failure.take().map_or(Ok(()), Err)
     }
 
     /// The members' processes, in the order of their starts.
@@ -139,25 +153,31 @@ impl Cluster {
         &self,
         name: &str,
         member: &Member,
-    ) -> anyhow::Result<Option<RecordedProcess>> {
-        let Some(recordings) = self
+    ) -> Option<RecordedProcess> {
+        let recordings = self
             .recordings()
-            .filter(|recordings| recordings.end().is_none())
-        else {
-            return Ok(None);
-        };
+            .filter(|recordings| recordings.end().is_none())?;
         let data = member.data_dir();
         if allocated_bytes(recordings.scratch.path()) > RUN_BYTES_MAX {
             self.end_recording(format!(
                 "the recordings reached {} MiB",
                 RUN_BYTES_MAX >> 20
             ));
-            return Ok(None);
+            return None;
         }
-        recordings
+        match recordings
             .prepare(name, &member.program.binary, &data)
             .await
-            .map(Some)
+        {
+            Ok(recording) => Some(recording),
+            Err(error) => {
+                *recordings
+                    .failure
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner) = Some(error);
+                None
+            }
+        }
     }
 
     pub(super) async fn record_member(

@@ -104,6 +104,10 @@ impl Waits {
     }
 }
 
+pub(super) fn processor_time(process: &Handle) -> Duration {
+    CpuTimes::of(process).running
+}
+
 /// Whether all threads of a process are seen asleep several times within a second. If so, the process is not waiting
 /// for a CPU or a disk, even if its scheduler statistics make it look starved.
 pub(super) async fn is_idle(process: &Handle) -> bool {

@@ -1,116 +1,142 @@
-//! What the run's own records say about crash states: which writes were acknowledged, and what the store held.
+//! What the run's own records say about crash states: which changes were acknowledged, and what the store held.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use checker::history::{Bytes, FaultPhase, FaultRecord, ObservationRecord, Request};
+use anyhow::ensure;
+use checker::history::{FaultPhase, FaultRecord, MaintenanceRequest, ObservationRecord, Request};
 use checker::linearizable::{self, OrderStep, Outcome};
 use checker::model::Store;
-use checker::run::{About, Class, Recorded, Run};
+use checker::run::{About, Class, Op, Recorded, Run};
 use scenarios::plan::Plan;
+use serde::{Deserialize, Serialize};
 
+use super::acknowledged::{self, Acknowledged};
 use super::served::Served;
+use super::voters::Voters;
+use crate::judging::sealed;
 
 /// The keys of a store other than etcd are compared only in a run with at most this many operations.
 const MODELLED_MAX: usize = 50_000;
 
-/// A put that a client saw succeed.
-pub(super) struct Acknowledged {
-    pub at: u64,
-    pub member: String,
-    pub key: Bytes,
-    pub value: Bytes,
-    pub revision: u64,
-}
+/// No further segment of a long run is read once the history has this many records.
+const RECORDS_MAX: usize = 400_000;
 
 pub(super) struct History {
     recorded: Recorded,
     /// In the order of their responses.
-    pub puts: Vec<Acknowledged>,
+    pub acknowledged: Vec<Acknowledged>,
+    pub voters: Voters,
+    /// When each member first responded after the cluster's first change. From then on, it has data to lose.
+    pub serving_since: BTreeMap<String, u64>,
     /// When each step began.
     pub steps: Vec<u64>,
-    /// The lowest and the highest number of voters.
-    pub voters: (usize, usize),
+    /// When the last segment that was read ends, if the run has more.
+    pub end: Option<u64>,
 }
 
 /// What a restarted member is compared with, besides the cluster's log.
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Expectations {
-    /// For a store other than etcd: its keys at each revision, if the checker's model describes them.
+    /// For a store other than etcd: its keys at each revision, if the checker's model describes them. `u64::MAX` stands
+    /// for the end of the run.
     pub by_revision: BTreeMap<u64, Served>,
+    /// The revisions at which the history also allows other keys.
+    pub ambiguous: BTreeSet<u64>,
+    pub cluster_id: Option<u64>,
+    /// Whether a client raised a CORRUPT alarm, under which members reject reads.
+    pub has_corrupt_alarm: bool,
     /// How long a member may run alone before it changes its state by itself.
     pub alone_max: Option<Duration>,
 }
 
+/// Joins the first segments of a run. Also returns when they end, if the run has more.
+fn read_segments(dir: &Path) -> anyhow::Result<(Recorded, Option<u64>)> {
+    let segments = sealed::kept(dir);
+    ensure!(
+        segments.first().is_none_or(|(number, _)| *number == 1)
+            && segments.windows(2).all(|pair| pair[0].0 + 1 == pair[1].0),
+        "the run's first segments were deleted: shorten the run, or raise GAUNTLET_SEGMENT_BUDGET"
+    );
+    let mut all = Recorded::default();
+    let mut end = None;
+    for dir in segments.iter().map(|(_, dir)| dir.as_path()).chain([dir]) {
+        if all.history.list.len() > RECORDS_MAX {
+            break;
+        }
+        let segment = Recorded::read(dir)?;
+        all.history.list.extend(segment.history.list);
+        all.faults.list.extend(segment.faults.list);
+        for record in segment.observations.list {
+            match record {
+                ObservationRecord::Boundary(boundary) => end = Some(boundary.at),
+                ObservationRecord::Continued { .. } => end = None,
+                record => all.observations.list.push(record),
+            }
+        }
+    }
+    all.add_implied_requests();
+    // The recordings end before a restore.
+    Ok((all.split_at_restore().unwrap_or(all), end))
+}
+
 impl History {
+    /// A history without requests.
+    pub(super) fn new(members: u32) -> Self {
+        Self {
+            recorded: Recorded::default(),
+            acknowledged: Vec::new(),
+            voters: Voters::initial(members),
+            serving_since: BTreeMap::new(),
+            steps: Vec::new(),
+            end: None,
+        }
+    }
+
     pub(super) fn read(dir: &Path, plan: &Plan) -> anyhow::Result<Self> {
-        let recorded = Recorded::read(dir)?;
-        let run = Run::of(&recorded, About::default());
-        let mut puts = Vec::from_iter(
-            run.ops
-                .iter()
-                .filter(|op| op.class == Class::Ok)
-                .filter_map(|op| {
-                    let Request::Put(put) = op.request else {
-                        return None;
-                    };
-                    let (member, key, value) =
-                        (op.member.to_owned(), put.key.clone(), put.value.clone());
-                    Some(Acknowledged {
-                        at: op.ret?,
-                        member,
-                        key,
-                        value,
-                        revision: op.revision()?.try_into().ok()?,
-                    })
-                }),
-        );
-        puts.sort_by_key(|put| put.at);
-        let steps = recorded
-            .faults
-            .list
+        let mut history = Self::new(plan.cluster.members);
+        (history.recorded, history.end) = read_segments(dir)?;
+        let run = Run::of(&history.recorded, About::default());
+        history.acknowledged = acknowledged::list(&run, plan);
+        history.voters.follow(&run, &history.acknowledged);
+        let first_change = history
+            .acknowledged
+            .first()
+            .map_or(u64::MAX, |change| change.at);
+        for op in run
+            .ops
             .iter()
-            .filter_map(|record| match record {
-                FaultRecord::Fault {
-                    at,
-                    phase: FaultPhase::Begin,
-                    ..
-                } => Some(*at),
-                _ => None,
-            });
-        let voters = recorded
-            .observations
-            .list
-            .iter()
-            .filter_map(|record| match record {
-                ObservationRecord::Membership { members, .. } => {
-                    Some(members.iter().filter(|member| !member.learner).count())
-                }
-                _ => None,
-            });
-        let initial = plan.cluster.members as usize;
-        let voters = voters.fold((initial, initial), |(low, high), count| {
-            (low.min(count), high.max(count))
-        });
-        let steps = steps.collect();
+            .filter(|op| op.revision() > Some(1) && op.latest() >= first_change)
+        {
+            let since = history
+                .serving_since
+                .entry(op.member.to_owned())
+                .or_insert(u64::MAX);
+            *since = op.latest().min(*since);
+        }
         drop(run);
-        Ok(Self {
-            recorded,
-            puts,
-            steps,
-            voters,
-        })
+        for record in &history.recorded.faults.list {
+            if let FaultRecord::Fault {
+                at,
+                phase: FaultPhase::Begin,
+                ..
+            } = record
+            {
+                history.steps.push(*at);
+            }
+        }
+        Ok(history)
     }
 
     pub(super) fn expectations(&self, is_etcd: bool) -> Expectations {
+        let mut expectations = Expectations::default();
         if is_etcd {
             // An only voter elects itself at its first tick, after 5 s.
-            let alone_max = (self.voters.0 <= 1).then_some(Duration::from_secs(4));
-            return Expectations {
-                alone_max,
-                ..Expectations::default()
-            };
+            let may_elect_itself = self.voters.may_have_one_voter(0..=u64::MAX);
+            expectations.alone_max = may_elect_itself.then_some(Duration::from_secs(4));
+            return expectations;
         }
         let run = Run::of(&self.recorded, About::default());
         let ttls = run.ops.iter().filter_map(|op| match op.request {
@@ -119,68 +145,75 @@ impl History {
             }
             _ => None,
         });
-        Expectations {
-            by_revision: self.model(&run).unwrap_or_default(),
-            alone_max: ttls.min(),
-        }
-    }
-
-    /// Replays the checker's order of the history. `None` if the records do not determine every key at every revision.
-    fn model(&self, run: &Run<'_>) -> Option<BTreeMap<u64, Served>> {
-        let (history, observations) = (
-            &self.recorded.history.list,
-            &self.recorded.observations.list,
-        );
-        let is_partial = observations
+        expectations.alone_max = ttls.min();
+        let first_write = run
+            .ops
             .iter()
-            .any(|record| matches!(record, ObservationRecord::Continued { .. }));
-        if is_partial
-            || run.preload().is_some()
-            || run.has_external_clients()
-            || run.ops.len() > MODELLED_MAX
-        {
-            return None;
+            .filter(|op| op.request.writes())
+            .min_by_key(|op| op.latest());
+        expectations.cluster_id =
+            first_write.and_then(|op| Some(op.response()?.header()?.cluster_id));
+        expectations.has_corrupt_alarm = run.ops.iter().any(|op| {
+            matches!(
+                op.request,
+                Request::Maintenance(MaintenanceRequest::AlarmRaise { corrupt: true, .. })
+            )
+        });
+        expectations.add_keys(&run);
+        expectations
+    }
+}
+
+impl Expectations {
+    /// Replays the checker's order of the history. Adds nothing if the records lack keys or have no such order.
+    fn add_keys(&mut self, run: &Run<'_>) {
+        if run.preload().is_some() || run.has_external_clients() || run.ops.len() > MODELLED_MAX {
+            return;
         }
-        let Outcome::Holds { order } =
-            linearizable::check(history, observations, &linearizable::Options::default())
-        else {
-            return None;
+        let Recorded {
+            history,
+            observations,
+            ..
+        } = run.recorded;
+        let Outcome::Holds { order } = linearizable::check(
+            &history.list,
+            &observations.list,
+            &linearizable::Options::default(),
+        ) else {
+            return;
         };
         let mut store = Store::new();
         let served =
             |store: &Store| Served::of_digest(store.revision(), store.key_values().map(|kv| &**kv));
-        let mut by_revision = BTreeMap::from([(1, served(&store))]);
+        self.by_revision.insert(1, served(&store));
+        // The order may place expiries and writes with unknown outcomes in several ways that no client could tell apart.
+        let mut follows_guess = false;
         for step in order {
-            // A rejected request changes nothing.
-            let _ = match step {
-                OrderStep::Operation(id) => store.apply_unanswered(run.op(id)?.request),
-                OrderStep::Expiry { lease } => store.revoke(lease).map(drop),
+            let op = match step {
+                OrderStep::Operation(id) => run.op(id),
+                OrderStep::Expiry { lease } => {
+                    let _ = store.revoke(lease);
+                    None
+                }
             };
+            if let Some(op) = op {
+                // A rejected request changes nothing.
+                let _ = store.apply_unanswered(op.request);
+            }
             store.forget_changes();
-            by_revision
-                .entry(store.revision().cast_unsigned())
-                .or_insert_with(|| served(&store));
+            let revision = store.revision().cast_unsigned();
+            self.by_revision.entry(revision).or_insert_with(|| {
+                follows_guess |= op.is_some_and(|op| op.class != Class::Ok);
+                if follows_guess || op.is_none() {
+                    self.ambiguous.insert(revision);
+                }
+                served(&store)
+            });
         }
-        // The order may place writes with unknown outcomes in several ways that no client could tell apart.
-        let has_unknown =
-            |op: &checker::run::Op<'_>| op.class == Class::Unknown && op.request.writes();
-        if let Some(first) = run
-            .ops
-            .iter()
-            .filter(|op| has_unknown(op))
-            .map(|op| op.call)
-            .min()
-        {
-            let certain = self
-                .puts
-                .iter()
-                .take_while(|put| put.at < first)
-                .map(|put| put.revision)
-                .max();
-            by_revision.split_off(&(certain.unwrap_or(1) + 1));
-        } else {
-            by_revision.insert(u64::MAX, served(&store));
+        self.by_revision.insert(u64::MAX, served(&store));
+        let may_write_later = |op: &Op<'_>| op.class == Class::Unknown && op.request.writes();
+        if run.ops.iter().any(may_write_later) || store.leases_with_keys().next().is_some() {
+            self.ambiguous.insert(u64::MAX);
         }
-        Some(by_revision)
     }
 }

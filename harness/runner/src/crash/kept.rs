@@ -1,20 +1,21 @@
-//! Keeps one bad state in the run directory, and judges it again.
+//! Keeps one bad state in the run directory, and restarts it again.
 //!
 //! The archive has the data directory `data`, and all else that is needed to judge it: `log`, with the cluster's entries,
 //! and `state.json`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read as _;
+use std::io;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use api::pb::storagepb::Entry;
+use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
 use checker::history::{CrashStates, CrashWindow, limits};
 use flate2::Compression;
-use flate2::read::GzDecoder;
+use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use prost::Message as _;
-use scenarios::plan::Plan;
 use serde::{Deserialize, Serialize};
 
 use super::history::Expectations;
@@ -22,7 +23,8 @@ use super::log::{ClusterLog, Ids};
 use super::promises::Promised;
 use super::raft::Message;
 use super::restart::{Restarter, StateResult};
-use super::served::Served;
+use super::windows::symptom;
+use super::{FULL_DISK_ADVICE, is_disk_full};
 use crate::cluster::Cluster;
 use crate::system::usage::usage;
 
@@ -33,142 +35,195 @@ pub const KEPT_STATE: &str = "crash-state.tar.gz";
 const FILES_MAX: usize = 10_000;
 const BYTES_MAX: u64 = limits::UNPACKED_MAX;
 
+/// More entries than a recording can hold.
+const ENTRIES_MAX: usize = 4_000_000;
+
+/// The byte before each entry of an encoded [`Message`].
+const ENTRY_KEY: u8 = 0x3a;
+
+/// `state.json` has these fields, and those of [`Expectations`].
 #[derive(Serialize, Deserialize)]
 struct Description {
     window: CrashWindow,
     promised: Promised,
     ids: BTreeMap<String, Ids>,
-    by_revision: BTreeMap<u64, Served>,
+    /// It is read separately, because serde cannot read the numeric keys of a flattened field.
+    #[serde(flatten, skip_deserializing)]
+    expectations: Expectations,
 }
 
-/// Archives the state in `state`. Returns false if it exceeds the limits.
+/// Archives the state in `state`. If that fails or exceeds the limits, no archive is left.
 pub(super) fn save(
     restarter: &Restarter<'_>,
     state: &Path,
-    (window, promised): (&CrashWindow, Promised),
+    window: &CrashWindow,
+    promised: Promised,
     dir: &Path,
-) -> anyhow::Result<bool> {
-    let (ids, by_revision) = (
-        restarter.log.ids.clone(),
-        restarter.expectations.by_revision.clone(),
-    );
+) -> anyhow::Result<()> {
     let description = Description {
         window: window.clone(),
         promised,
-        ids,
-        by_revision,
+        ids: restarter.log.ids.clone(),
+        expectations: restarter.expectations.clone(),
     };
     std::fs::write(state.join("state.json"), serde_json::to_vec(&description)?)?;
-    std::fs::write(
-        state.join("log"),
-        Message {
-            entries: restarter.log.entries.clone(),
-            ..Message::default()
-        }
-        .encode_to_vec(),
-    )?;
+    let log = Message {
+        entries: restarter.log.entries.clone(),
+        ..Message::default()
+    };
+    std::fs::write(state.join("log"), log.encode_to_vec())?;
     let path = dir.join(KEPT_STATE);
-    let mut archive = tar::Builder::new(GzEncoder::new(File::create(&path)?, Compression::fast()));
-    archive.append_dir_all(".", state)?;
-    archive.into_inner()?.finish()?;
-    if visit(&path, |_| Ok(())).is_err() {
-        std::fs::remove_file(&path)?;
-    }
-    Ok(path.exists())
+    let write = || {
+        let mut archive =
+            tar::Builder::new(GzEncoder::new(File::create(&path)?, Compression::fast()));
+        archive.append_dir_all(".", state)?;
+        archive.into_inner()?.finish()?;
+        verify(&path)
+    };
+    Ok(write().inspect_err(|_| drop(std::fs::remove_file(&path)))?)
 }
 
-/// Visits the files and directories of an archive, within its limits.
-fn visit(
-    path: &Path,
-    mut act: impl FnMut(&mut tar::Entry<'_, Box<dyn std::io::Read>>) -> std::io::Result<()>,
-) -> anyhow::Result<()> {
-    let input: Box<dyn std::io::Read> =
-        Box::new(GzDecoder::new(File::open(path)?).take(2 * BYTES_MAX));
-    let (mut archive, mut bytes) = (tar::Archive::new(input), 0_u64);
-    for (count, entry) in archive.entries()?.enumerate() {
-        let mut entry = entry?;
-        let kind = entry.header().entry_type();
-        bytes = bytes.saturating_add(entry.size());
+/// Checks an archive's checksum and limits.
+fn verify(path: &Path) -> io::Result<()> {
+    let mut files = 0;
+    let mut bytes = 0_u64;
+    read_tar(
+        &mut Codec::Gzip.decode(File::open(path)?, FREE_BYTES),
+        &mut |entry| {
+            files += 1;
+            bytes = bytes.saturating_add(entry.size);
+            if entry.kind == EntryKind::Link {
+                return Err(io::Error::other("it has a link or a special file"));
+            }
+            if files > FILES_MAX || bytes > BYTES_MAX {
+                let size = limits::size(BYTES_MAX);
+                return Err(io::Error::other(format!(
+                    "it has more than {FILES_MAX} files or {size}"
+                )));
+            }
+            Ok(())
+        },
+    )
+}
+
+fn decode_log(mut bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    while let [key, rest @ ..] = bytes {
+        bytes = rest;
+        let entry = Entry::decode_length_delimited(&mut bytes)?;
         ensure!(
-            kind.is_file() || kind.is_dir() || kind.is_gnu_sparse(),
-            "it has a link or a special file"
+            *key == ENTRY_KEY && entry.index == entries.len() as u64 + 1,
+            "its log has a gap"
         );
         ensure!(
-            count < FILES_MAX && bytes <= BYTES_MAX,
-            "it has more than {FILES_MAX} files or {}",
-            limits::size(BYTES_MAX)
+            entries.len() < ENTRIES_MAX,
+            "its log has more than {ENTRIES_MAX} entries"
         );
-        act(&mut entry)?;
+        entries.push(entry);
     }
-    Ok(())
+    Ok(entries)
 }
 
 fn unpack(archive: &Path, into: &Path) -> anyhow::Result<(Description, ClusterLog)> {
-    visit(archive, |entry| entry.unpack_in(into).map(drop))?;
-    let description: Description =
-        serde_json::from_str(&checker::history::read_text(&into.join("state.json"))?)?;
-    let entries = Message::decode(std::fs::read(into.join("log"))?.as_slice())?.entries;
-    ensure!(
-        entries
-            .iter()
-            .zip(1..)
-            .all(|(entry, index)| entry.index == index),
-        "its log has a gap"
-    );
+    verify(archive)?;
+    tar::Archive::new(MultiGzDecoder::new(File::open(archive)?)).unpack(into)?;
+    ensure!(into.join("data").is_dir(), "it has no data directory");
+    let json = checker::history::read_text(&into.join("state.json")).context("state.json")?;
+    let description = Description {
+        expectations: serde_json::from_str(&json)?,
+        ..serde_json::from_str(&json)?
+    };
+    let entries = decode_log(&std::fs::read(into.join("log")).context("log")?)?;
     std::fs::remove_file(into.join("log"))?;
     let log = ClusterLog::new(entries, description.ids.clone());
     Ok((description, log))
 }
 
-/// Restarts a member from the state in `archive`, and keeps the state in `dir` if it is still bad.
-pub(super) async fn judge(
+/// Restarts a member from the state in `archive`. Returns the observation if it fails as it did before.
+pub(crate) async fn restart_kept(
     cluster: &Cluster,
-    plan: &Plan,
     archive: &Path,
-    dir: &Path,
-    record: &mut CrashStates,
-) -> anyhow::Result<()> {
-    let scratch = cluster
+) -> anyhow::Result<Option<CrashStates>> {
+    let recordings = cluster
         .recordings()
-        .context("nothing was recorded")?
-        .scratch()?;
-    let unpacked = tokio::task::block_in_place(|| unpack(archive, scratch.path()));
-    let (
-        Description {
-            mut window,
-            promised,
-            by_revision,
-            ..
-        },
-        log,
-    ) = unpacked.map_err(|error| {
-        usage(format!(
-            "cannot use the run's {KEPT_STATE}: {error:#}; delete it to derive new crash states"
-        ))
-    })?;
-    let restarter = Restarter::new(
-        cluster,
-        plan,
-        log,
-        Expectations {
-            by_revision,
-            alone_max: None,
-        },
-    )?;
+        .context("the plan has no crash states")?;
+    let scratch = recordings.scratch()?;
+    let (description, log) = tokio::task::block_in_place(|| unpack(archive, scratch.path()))
+        .map_err(|error| {
+            let advice = if is_disk_full(&error) {
+                FULL_DISK_ADVICE
+            } else {
+                "delete it to derive new crash states"
+            };
+            usage(format!(
+                "cannot use the run's {KEPT_STATE}: {error:#}; {advice}"
+            ))
+        })?;
+    cluster.close_proxies().await;
+    let restarter = Restarter::new(cluster, recordings, log, description.expectations);
+    let mut window = description.window;
     let restarted = restarter
-        .restart(&window.member, scratch.path(), promised, true)
+        .restart(&window.member, scratch.path(), description.promised, true)
         .await?;
-    let results = restarter.compare(vec![(&window.member, restarted)]).await?;
-    record.states = 1;
-    record.ended_early =
-        "only the kept state of an earlier run was restarted; the operations are that run's".into();
-    for result in results {
-        result.add_to(record);
-        if let StateResult::Bad(problem) = result {
-            (window.problem, window.is_kept) = (problem, true);
-            record.windows.push(window.clone());
-            std::fs::copy(archive, dir.join(KEPT_STATE))?;
+    match restarter
+        .compare(vec![(&window.member, restarted)])
+        .await?
+        .pop()
+    {
+        // The original run had its control. Another symptom may be due to this machine, or to an edited archive.
+        Some(StateResult::Bad(problem)) if symptom(&problem) == symptom(&window.problem) => {
+            window.problem = problem
         }
+        _ => return Ok(None),
     }
-    Ok(())
+    window.is_kept = true;
+    let mut record = CrashStates::default();
+    record.states = 1;
+    record.restarted = 1;
+    record.ended_early =
+        "only the kept state of an earlier run was restarted; all other records are that run's"
+            .into();
+    record.windows.push(window);
+    Ok(Some(record))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_is_rejected_at_its_first_wrong_entry() {
+        let entries = [1, 2]
+            .map(|index| Entry {
+                index,
+                data: vec![7; 200],
+                ..Entry::default()
+            })
+            .to_vec();
+        let bytes = Message {
+            entries: entries.clone(),
+            ..Message::default()
+        }
+        .encode_to_vec();
+        assert_eq!(decode_log(&bytes).unwrap(), entries);
+        assert!(decode_log(&bytes[..bytes.len() - 1]).is_err());
+        assert!(decode_log(&[ENTRY_KEY, 0].repeat(1_000)).is_err());
+    }
+
+    #[test]
+    fn an_archive_with_a_wrong_or_missing_checksum_is_rejected() {
+        let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+        archive.append_dir("data", ".").unwrap();
+        let mut bytes = archive.into_inner().unwrap().finish().unwrap();
+        let is_valid = |bytes: &[u8]| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            verify(file.path()).is_ok()
+        };
+        assert!(is_valid(&bytes));
+        let checksum = bytes.len() - 8;
+        assert!(!is_valid(&bytes[..checksum]));
+        bytes[checksum] ^= 1;
+        assert!(!is_valid(&bytes));
+    }
 }

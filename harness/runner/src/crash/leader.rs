@@ -25,6 +25,11 @@ const POLL: Duration = Duration::from_millis(2);
 /// How long to wait for the response to a request for a vote, which a learner may ignore.
 const VOTE_LIMIT: Duration = Duration::from_secs(2);
 
+/// The member belongs to another cluster than before its restart.
+#[derive(Debug, thiserror::Error)]
+#[error("the member rejected its cluster's ID")]
+pub(super) struct OtherCluster;
+
 /// What a member had when it started.
 pub(super) struct Position {
     pub term: u64,
@@ -115,16 +120,11 @@ async fn listen(listener: TcpListener, inbox: mpsc::Sender<Message>) {
 }
 
 impl<'a> Leader<'a> {
-    /// `port` is the member's peer port, and `version` its release.
-    pub(super) async fn new(
-        log: &'a ClusterLog,
-        ids: Ids,
-        port: u16,
-        version: &str,
-    ) -> anyhow::Result<Self> {
+    /// `port` is the member's peer port. Every release accepts peers of version 3.4.
+    pub(super) async fn new(log: &'a ClusterLog, ids: Ids, port: u16) -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let headers = format!(
-            "POST /raft HTTP/1.1\r\nX-Server-From: {ID:x}\r\nX-Server-Version: {version}\r\nX-Min-Cluster-Version: 3.0.0\r\n\
+            "POST /raft HTTP/1.1\r\nX-Server-From: {ID:x}\r\nX-Server-Version: 3.4.0\r\nX-Min-Cluster-Version: 3.0.0\r\n\
              X-Etcd-Cluster-ID: {:x}\r\nX-PeerURLs: http://{}\r\n",
             ids.cluster,
             listener.local_addr()?
@@ -167,6 +167,7 @@ impl<'a> Leader<'a> {
             // etcd closes idle connections, and Raft tolerates repeated messages.
             match exchange(&mut connection, &self.headers, &body).await {
                 Ok(status) => {
+                    ensure!(!status.contains(" 412"), OtherCluster);
                     ensure!(
                         status.contains(" 204"),
                         "the member rejected a Raft message: {status}"

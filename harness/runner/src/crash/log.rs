@@ -3,7 +3,7 @@
 //! An index and a term identify an entry, and with it all entries before it. The last entry of the highest term is in
 //! the log of the last leader, which has every committed entry.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::path::Path;
 
@@ -29,29 +29,36 @@ pub(super) struct Ids {
     pub cluster: u64,
 }
 
+struct WrittenEntry {
+    entry: Entry,
+    /// The term of the entry before it.
+    previous: Option<u64>,
+    /// When a member first wrote it.
+    at: u64,
+}
+
 /// The entries of all members.
 #[derive(Default)]
 pub(super) struct Logs {
-    /// By term and index, each with the term of the entry before it.
-    entries: BTreeMap<(u64, u64), (Entry, Option<u64>)>,
+    /// By term and index.
+    entries: BTreeMap<(u64, u64), WrittenEntry>,
     pub ids: BTreeMap<String, Ids>,
 }
 
 /// Follows the WAL of one process.
 #[derive(Default)]
 pub(super) struct MemberWal {
+    member: String,
     cursors: HashMap<u64, WalCursor>,
     terms: BTreeMap<u64, u64>,
     written: WalState,
-    /// After each write that is not durable yet: its file, whether that has been synced since, and the state.
-    unsynced: VecDeque<(u64, bool, WalState)>,
+    /// The writes that are not durable yet, each with its number in the replay and the state after it.
+    unsynced: VecDeque<(u64, WalState)>,
     pub durable: WalState,
 }
 
 fn is_wal(path: &Path) -> bool {
-    let is_in_wal = path
-        .parent()
-        .is_some_and(|dir| dir.ends_with("wal") || dir.ends_with("wal.tmp"));
+    let is_in_wal = path.starts_with("member/wal") || path.starts_with("member/wal.tmp");
     is_in_wal
         && path
             .extension()
@@ -59,14 +66,22 @@ fn is_wal(path: &Path) -> bool {
 }
 
 impl MemberWal {
-    /// Reads the WAL with which a replay starts.
-    pub(super) fn start(replay: &Replay, member: &str, logs: &mut Logs) -> io::Result<Self> {
-        let mut wal = Self::default();
+    /// Reads the WAL with which a process starts, and which counts as durable.
+    pub(super) fn start(
+        replay: &Replay,
+        member: &str,
+        at: u64,
+        logs: &mut Logs,
+    ) -> io::Result<Self> {
+        let mut wal = Self {
+            member: member.to_owned(),
+            ..Self::default()
+        };
         for (path, file) in replay.files() {
             if path.starts_with("member/wal")
                 && path.extension().is_some_and(|extension| extension == "wal")
             {
-                wal.read(replay, file, member, logs)?;
+                wal.read(replay, file, at, logs)?;
             }
         }
         wal.durable = wal.written;
@@ -77,36 +92,30 @@ impl MemberWal {
         &mut self,
         replay: &Replay,
         replayed: &Replayed,
-        member: &str,
+        at: u64,
         logs: &mut Logs,
     ) -> io::Result<()> {
-        match (replayed.verb, replayed.file) {
-            ("write", Some(file)) if is_wal(&replayed.path) => {
-                self.read(replay, file, member, logs)?;
-                self.unsynced.push_back((file, false, self.written));
-            }
-            ("sync", synced) => {
-                let is_everything = replayed.path == Path::new(".");
-                for (file, is_synced, _) in &mut self.unsynced {
-                    *is_synced |= is_everything || Some(*file) == synced;
-                }
-                while let Some(&(_, true, state)) = self.unsynced.front() {
-                    self.durable = state;
-                    self.unsynced.pop_front();
-                }
-            }
-            _ => {}
+        if let ("write", Some(file)) = (replayed.verb, replayed.file)
+            && is_wal(&replayed.path)
+        {
+            self.read(replay, file, at, logs)?;
+            self.unsynced
+                .push_back((replay.last_change(), self.written));
         }
         Ok(())
     }
 
-    fn read(
-        &mut self,
-        replay: &Replay,
-        file: u64,
-        member: &str,
-        logs: &mut Logs,
-    ) -> io::Result<()> {
+    /// Makes the WAL durable up to the first of its writes that is among `unsynced`.
+    pub(super) fn sync(&mut self, unsynced: &BTreeSet<u64>) {
+        while let Some(&(change, state)) = self.unsynced.front()
+            && !unsynced.contains(&change)
+        {
+            self.durable = state;
+            self.unsynced.pop_front();
+        }
+    }
+
+    fn read(&mut self, replay: &Replay, file: u64, at: u64, logs: &mut Logs) -> io::Result<()> {
         for record in self
             .cursors
             .entry(file)
@@ -117,7 +126,7 @@ impl MemberWal {
             match record {
                 WalRecord::Metadata(ids) => {
                     logs.ids.insert(
-                        member.to_owned(),
+                        self.member.clone(),
                         Ids {
                             member: ids.node_id,
                             cluster: ids.cluster_id,
@@ -147,11 +156,16 @@ impl MemberWal {
                     self.terms.split_off(&entry.index);
                     let previous = self.terms.get(&entry.index.saturating_sub(1)).copied();
                     self.terms.insert(entry.index, entry.term);
-                    let (_, known) = logs
-                        .entries
-                        .entry((entry.term, entry.index))
-                        .or_insert((entry, None));
-                    *known = known.or(previous);
+                    let known =
+                        logs.entries
+                            .entry((entry.term, entry.index))
+                            .or_insert(WrittenEntry {
+                                entry,
+                                previous,
+                                at,
+                            });
+                    known.previous = known.previous.or(previous);
+                    known.at = known.at.min(at);
                 }
                 _ => {}
             }
@@ -164,16 +178,30 @@ impl Logs {
     /// The log of the last leader. Empty if one of its entries is in no recorded WAL.
     pub(super) fn finish(mut self) -> ClusterLog {
         let mut entries = Vec::new();
+        let mut times = Vec::new();
         let mut next = self.entries.keys().next_back().copied();
-        while let Some((entry, previous)) = next.and_then(|key| self.entries.remove(&key)) {
+        while let Some(WrittenEntry {
+            entry,
+            previous,
+            at,
+        }) = next.and_then(|key| self.entries.remove(&key))
+        {
             next = previous.map(|term| (term, entry.index - 1));
             entries.push(entry);
+            times.push(at);
         }
         entries.reverse();
         if entries.first().is_some_and(|entry| entry.index != 1) {
             entries.clear();
         }
-        ClusterLog::new(entries, self.ids)
+        let written = times.into_iter().rev().scan(0, |latest, at| {
+            *latest = at.max(*latest);
+            Some(*latest)
+        });
+        ClusterLog {
+            written: written.collect(),
+            ..ClusterLog::new(entries, self.ids)
+        }
     }
 }
 
@@ -181,6 +209,8 @@ impl Logs {
 pub(super) struct ClusterLog {
     /// From index 1 on.
     pub entries: Vec<Entry>,
+    /// For each entry, the time by which it and all before it had been written. Empty for a kept state.
+    pub written: Vec<u64>,
     pub ids: BTreeMap<String, Ids>,
     changes: Vec<(u64, Change)>,
     /// The index of the first request of a client, by which the cluster has agreed on its version.
@@ -207,6 +237,7 @@ impl ClusterLog {
             .map_or(entries.len() as u64, |entry| entry.index);
         Self {
             entries,
+            written: Vec::new(),
             ids,
             changes,
             first_request,
@@ -267,14 +298,15 @@ mod tests {
         ] {
             logs.entries.insert(
                 (term, index),
-                (
-                    Entry {
+                WrittenEntry {
+                    entry: Entry {
                         term,
                         index,
                         ..Entry::default()
                     },
                     previous,
-                ),
+                    at: 0,
+                },
             );
         }
         assert_eq!(

@@ -4,16 +4,19 @@
 //! stopped:
 //!
 //! 1. `timeline` replays the recordings, and lists the states after each operation. On the way, `log` rebuilds the
-//!    cluster's Raft log from the WAL writes, and `promises` compares what members sent with what was durable.
+//!    cluster's Raft log from the WAL writes, and what was durable is compared with what members sent (`promises`) and
+//!    with what clients saw succeed (`acknowledged`, `voters`).
 //! 2. `sample` chooses states, so that rare kinds of window come first.
-//! 3. `restart` starts the real binary on each. For etcd, `leader` stands in for the cluster, and `served` reads the
-//!    member's state. It must equal that of a member which got the same log and never crashed. Other stores are compared
-//!    with the checker's model (`history`).
+//! 3. `export` writes each, and `restart` starts the real binary on it.
+//!    For etcd, `leader` stands in for the cluster, and `served` reads the member's state. It must equal that of a
+//!    member which got the same log and never crashed. Other stores are compared with the checker's model (`history`).
 //! 4. Some recoveries are recorded in turn, for states after a second crash.
 //! 5. `windows` groups the bad states, and asks for the states that show where a window begins and ends.
 //!
 //! The result is one observation, from which the checker derives the verdict. `kept` saves one bad state.
 
+mod acknowledged;
+mod export;
 mod history;
 mod kept;
 mod leader;
@@ -24,21 +27,26 @@ mod restart;
 mod sample;
 mod served;
 mod timeline;
+mod voters;
 mod windows;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use checker::history::{CrashStates, CrashWindow, ObservationRecord};
 use futures_util::future::BoxFuture;
 use scenarios::plan::{Plan, StoreKind};
 use scenarios::stream::Stream;
+use tokio::task::block_in_place;
 
+use self::export::export_one;
 use self::history::History;
 pub use self::kept::KEPT_STATE;
+pub(crate) use self::kept::restart_kept;
 use self::restart::{Restarter, StateResult};
-use self::timeline::{State, Timeline};
+use self::timeline::{Reader, State, Timeline};
 use crate::workload::admin::Admin;
 
 /// One in this many states is the result of a second crash.
@@ -53,11 +61,14 @@ const NARROWING_ROUNDS: usize = 5;
 /// The number of states that are restarted to look for an earlier run's window.
 const NEAR_STATES: usize = 24;
 
+const FULL_DISK_ADVICE: &str = "free some space in TMPDIR";
+
 /// Narrows the search of a run to what an earlier run has found.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Focus {
-    /// Only the state in this archive is restarted. The run must use the binary that left it.
+    /// The state in this archive is restarted, and judged by the records beside it. The plan runs only if the state is no
+    /// longer bad. The run must use the binary that left it.
     Kept(PathBuf),
     /// Only a few states like those in this window are restarted.
     Near(Box<CrashWindow>),
@@ -72,10 +83,14 @@ pub fn with_focus<T>(focus: Option<Focus>, run: impl FnOnce() -> T) -> T {
     FOCUS.sync_scope(focus, run)
 }
 
+pub(crate) fn focus() -> Option<Focus> {
+    FOCUS.try_with(Clone::clone).ok().flatten()
+}
+
 type Results = BTreeMap<State, StateResult>;
 type OnProgress<'a> = &'a (dyn Fn(&str) + Sync);
 
-/// Judges the crash states of a run whose members have stopped, and records the result. Does nothing unless the plan
+/// Restarts the crash states of a run whose members have stopped, and records the result. Does nothing unless the plan
 /// asks for crash states.
 pub(crate) fn check<'a>(
     admin: &'a Admin,
@@ -91,50 +106,11 @@ pub(crate) fn check<'a>(
         let mut record = CrashStates::default();
         record.shrunk = admin.cluster().shrunk().await;
         admin.cluster().close_proxies().await;
-        match (
-            admin.cluster().recordings(),
-            FOCUS.try_with(Clone::clone).ok().flatten(),
-        ) {
-            (None, _) => {
-                record.inconclusive =
-                    "the store does not keep its data in its members' directories on this machine"
-                        .into()
+        if let Err(error) = explore(admin, plan, dir, on_progress, &mut record).await {
+            record.inconclusive = format!("{error:#}");
+            if is_disk_full(&error) {
+                record.inconclusive += &format!("; {FULL_DISK_ADVICE}");
             }
-            (Some(_), Some(Focus::Kept(archive))) => {
-                kept::judge(admin.cluster(), plan, &archive, dir, &mut record).await?
-            }
-            (Some(_), Some(Focus::Near(window))) => {
-                explore(admin, plan, Some(&window), (dir, on_progress), &mut record).await?
-            }
-            (Some(_), None) => explore(admin, plan, None, (dir, on_progress), &mut record).await?,
-        }
-        let failures: u64 = record
-            .not_judged
-            .iter()
-            .filter(|(why, _)| *why != restart::REMOVED)
-            .map(|(_, count)| count)
-            .sum();
-        if record.inconclusive.is_empty()
-            && (record.restarted == 0 || 4 * failures > record.restarted)
-        {
-            let why = record
-                .not_judged
-                .iter()
-                .max_by_key(|(_, count)| **count)
-                .map(|(why, _)| why.as_str());
-            record.inconclusive = format!(
-                "too few crash states were judged: {}",
-                why.unwrap_or("no member wrote to its data directory")
-            );
-        }
-        let only_started: u64 = record.not_compared.values().sum();
-        if record.inconclusive.is_empty()
-            && plan.store.kind == StoreKind::Etcd
-            && only_started == record.restarted
-        {
-            record.inconclusive =
-                "no restarted member could be compared with the cluster: restart more crash states"
-                    .into();
         }
         Ok(admin
             .recorder()
@@ -143,101 +119,110 @@ pub(crate) fn check<'a>(
     })
 }
 
+fn is_disk_full(error: &anyhow::Error) -> bool {
+    let mut causes = error
+        .chain()
+        .filter_map(|cause| cause.downcast_ref::<io::Error>());
+    causes.any(|cause| cause.kind() == io::ErrorKind::StorageFull)
+}
+
+/// Fails if the search is incomplete. The record then has what was found until then.
 async fn explore(
     admin: &Admin,
     plan: &Plan,
-    near: Option<&CrashWindow>,
-    (dir, on_progress): (&Path, OnProgress<'_>),
+    dir: &Path,
+    on_progress: OnProgress<'_>,
     record: &mut CrashStates,
 ) -> anyhow::Result<()> {
     let cluster = admin.cluster();
-    let recordings = cluster.recordings().context("nothing was recorded")?;
+    let recordings = cluster
+        .recordings()
+        .context("the store does not keep its data in its members' directories on this machine")?;
     admin.recorder().flush().await?;
-    let history = tokio::task::block_in_place(|| History::read(dir, plan))?;
-    let mut timeline = Timeline::new(plan, admin.recorder().clock(), recordings.end());
-    timeline.steps.clone_from(&history.steps);
+    let history = block_in_place(|| History::read(dir, plan))?;
+    let mut reader = Reader::new(plan, recordings, history, admin.recorder().clock());
     let mut final_dirs = BTreeMap::new();
     for process in recordings.processes() {
-        final_dirs.insert(
-            process.member.clone(),
-            cluster.data_dir(&process.member).await,
-        );
+        let data = cluster.data_dir(&process.member).await;
+        final_dirs.insert(process.member, data);
     }
-    if let Err(why) = tokio::task::block_in_place(|| timeline.add_members(recordings, &final_dirs))
-    {
-        record.inconclusive = format!("the file operations were not recorded completely: {why:#}");
-        return Ok(());
+    let log = recordings
+        .take_failure()
+        .and_then(|()| block_in_place(|| reader.add_members(&final_dirs)))
+        .context("the file operations were not recorded completely")?;
+    let is_etcd = restart::is_etcd(cluster, &log);
+    reader.add_acknowledged(is_etcd.then_some(&log));
+    record.ended_early = reader.ended_early();
+    record.without_promises = match (reader.never_syncs, log.ids.is_empty(), plan.cluster.tls) {
+        (true, ..) => "--unsafe-no-fsync makes nothing durable",
+        (_, true, _) => "only etcd's peer protocol can be read",
+        (.., true) => "TLS hides the votes and append responses",
+        _ => "",
     }
-    let is_etcd = plan.store.kind == StoreKind::Etcd;
-    let log = std::mem::take(&mut timeline.logs).finish();
-    let broken = timeline.check_promises(&history, &log, record);
-    let restarter = Restarter::new(cluster, plan, log, history.expectations(is_etcd))?;
-
-    let mut stream = Stream::new(plan.seed.parse().unwrap_or_default(), "crash states");
+    .into();
+    let expectations = block_in_place(|| reader.timeline.history.expectations(is_etcd));
+    let restarter = Restarter::new(cluster, recordings, log, expectations);
     let mut results = Results::new();
-    if let Some(window) = near.filter(|window| window.first_crash.is_none()) {
-        let states = sample::near(&timeline, window, NEAR_STATES, &mut stream);
-        restarter
-            .judge(&timeline, states, &mut results, (0, on_progress))
-            .await?;
-    } else {
-        let budget = plan.cluster.crash_states as usize;
-        search(
-            &restarter,
-            &mut timeline,
-            (budget, &mut stream),
-            &mut results,
-            on_progress,
-        )
-        .await?;
-    }
-    count(&timeline, &results, record);
-    for (mut window, state, promised) in windows::describe(&timeline, &results, &broken, record) {
-        if record.windows.is_empty() {
-            let exported = timeline.export_one(recordings, state)?;
-            window.is_kept = tokio::task::block_in_place(|| {
-                kept::save(&restarter, exported.path(), (&window, promised), dir)
-            })?;
-        }
-        record.windows.push(window);
-    }
+    let searched = search(&restarter, &mut reader, plan, &mut results, on_progress).await;
+    count(&reader.timeline, &results, record);
+    add_windows(&restarter, &reader.timeline, &results, dir, record).await?;
+    searched?;
+    ensure!(
+        is_etcd
+            || plan.store.kind != StoreKind::Etcd
+            || results.is_empty()
+            || results.values().any(|result| *result == StateResult::Good),
+        "the members have no WAL in member/wal, and do not serve without their peers: start them without --wal-dir"
+    );
     Ok(())
 }
 
-/// Restarts about `budget` states, some of them after a second crash, and then those at the ends of windows.
+/// Restarts a sample of the states, some of them after a second crash, and then those at the ends of windows.
 async fn search(
     restarter: &Restarter<'_>,
-    timeline: &mut Timeline,
-    (budget, stream): (usize, &mut Stream),
+    reader: &mut Reader<'_>,
+    plan: &Plan,
     results: &mut Results,
     on_progress: OnProgress<'_>,
 ) -> anyhow::Result<()> {
+    let stream = &mut Stream::new(plan.seed.parse().unwrap_or_default(), "crash states");
+    let timeline = &reader.timeline;
+    if let Some(Focus::Near(window)) = focus()
+        && window.first_crash.is_none()
+    {
+        let states = sample::near(timeline, &window, NEAR_STATES, stream);
+        return restarter
+            .judge(timeline, states, results, 0, on_progress)
+            .await;
+    }
+    let budget = plan.cluster.crash_states as usize;
     let later = budget / SECOND_CRASH_SHARE;
-    let first = sample::choose(timeline, 0, budget - later, stream);
+    let first = sample::choose_first(timeline, budget - later, stream);
     restarter
-        .judge(timeline, first.clone(), results, (later, on_progress))
+        .judge(timeline, first.clone(), results, later, on_progress)
         .await?;
 
     let members = timeline.processes.len();
-    let good = first
-        .iter()
-        .filter(|state| matches!(results.get(state), Some(StateResult::Good(_))));
-    let recrashed = Vec::from_iter(good.copied().take(later.div_ceil(CRASHES_PER_RECOVERY)));
+    let good = first.iter().filter(|state| results[state].has_started());
+    let recrashed = good
+        .copied()
+        .take(later.div_ceil(CRASHES_PER_RECOVERY))
+        .collect();
     for (state, recovery) in restarter.record_recoveries(timeline, recrashed).await? {
-        tokio::task::block_in_place(|| {
-            timeline.add_recovery(restarter.recordings, recovery, state)
-        });
+        // A recovery that cannot be replayed only makes the sample smaller.
+        let _ = block_in_place(|| reader.add_recovery(&recovery, state));
     }
-    let mut next = sample::choose(timeline, members, budget - first.len(), stream);
+    let timeline = &reader.timeline;
+    let mut next = sample::choose(
+        timeline,
+        members,
+        later.max(budget.saturating_sub(first.len())),
+        stream,
+    );
     for _ in 0..NARROWING_ROUNDS {
-        next.extend(windows::next_to_edges(timeline, results));
+        next.extend(windows::states_at_edges(timeline, results));
         restarter
-            .judge(
-                timeline,
-                std::mem::take(&mut next),
-                results,
-                (0, on_progress),
-            )
+            .judge(timeline, std::mem::take(&mut next), results, 0, on_progress)
             .await?;
     }
     Ok(())
@@ -250,11 +235,54 @@ fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
         .map(|process| process.operations.len() as u64)
         .sum();
     record.states = timeline.states(0).count() as u64;
-    record.ended_early = timeline.ended_early();
+    record.promises = timeline.promises;
     for (state, result) in results {
-        if result.add_to(record) {
+        if let StateResult::Uncompared(reason) = result {
+            record.add_uncompared(reason);
+        }
+        if result.has_started() || result.is_bad() {
+            record.restarted += 1;
             record.second_crashes +=
                 u64::from(timeline.processes[state.process].first_crash.is_some());
         }
     }
+}
+
+/// Records each window with the result of its member's control, and keeps a state of the first.
+async fn add_windows(
+    restarter: &Restarter<'_>,
+    timeline: &Timeline,
+    results: &Results,
+    dir: &Path,
+    record: &mut CrashStates,
+) -> anyhow::Result<()> {
+    let export = |state| export_one(timeline, restarter.recordings, state);
+    let mut controls = BTreeMap::new();
+    for (mut window, state, promised) in windows::describe(timeline, results, record) {
+        let name = timeline.member(state);
+        // A broken promise is seen in the recording, and does not depend on how members are restarted.
+        if timeline
+            .broken
+            .iter()
+            .all(|broken| broken.problem != window.problem)
+        {
+            if !controls.contains_key(name) {
+                let intact = timeline.intact_state(name).unwrap_or(state);
+                let failure = restarter
+                    .control(name, export(intact)?.path(), timeline.promised(intact))
+                    .await?;
+                controls.insert(name, failure);
+            }
+            window.failed_control.clone_from(&controls[name]);
+        }
+        if record.windows.is_empty() && window.failed_control.is_none() {
+            // The finding stands without its state, for example if the disk is full.
+            let saved = export(state).and_then(|files| {
+                block_in_place(|| kept::save(restarter, files.path(), &window, promised, dir))
+            });
+            window.is_kept = saved.is_ok();
+        }
+        record.windows.push(window);
+    }
+    Ok(())
 }

@@ -2,8 +2,8 @@
 //!
 //! * A granted vote, or a request for votes, needs its term and vote in the synced WAL.
 //! * An append response that is not a rejection needs its term and its entries there.
-//! * A put that a client saw succeed must be in the synced WALs of a majority. The member that responded need not be
-//!   one of them.
+//! * A change that a client saw succeed must be durable on a majority of the voters of that moment. The member that
+//!   responded need not be one of them.
 //!
 //! A leader may send entries before it has synced them, so its appends promise nothing.
 //!
@@ -21,17 +21,28 @@ use super::restart::problem;
 
 /// What a member must still have after a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Promised {
     /// The highest term in which the member has voted or acknowledged entries.
     pub term: u64,
     pub has_voted: bool,
     /// The highest index that it has acknowledged in that term.
     pub index: u64,
-    /// The highest index of a put that it has acknowledged as the only voter. For another store than etcd, the revision.
+    /// If it is the only voter, the highest index of a change that clients saw succeed. For another store than etcd, the
+    /// revision.
     pub write: u64,
+    /// Whether it has served the cluster's data to a client.
+    pub has_served: bool,
+    /// Whether its removal has been requested, after which it may exit at its start.
+    pub may_be_removed: bool,
 }
 
 impl Promised {
+    /// Whether others rely on the member, so that it must not start afresh.
+    pub(super) fn has_data(self) -> bool {
+        self.term > 0 || self.write > 0 || self.has_served
+    }
+
     /// Adds a message that the member has sent. Returns whether it is a promise.
     pub(super) fn add(&mut self, message: &Message) -> bool {
         let is_vote = matches!(message.kind, raft::VOTE | raft::VOTE_RESPONSE);
@@ -41,7 +52,6 @@ impl Promised {
         if message.term > self.term {
             *self = Self {
                 term: message.term,
-                write: self.write,
                 ..Self::default()
             };
         }

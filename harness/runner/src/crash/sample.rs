@@ -1,5 +1,8 @@
 //! Chooses the states to restart if there are too many.
 //!
+//! A rename replaces a whole file, as at the end of a defragmentation or of a snapshot. The states around rare renames
+//! are always restarted.
+//!
 //! A state is *settled* unless its thread is in the middle of a batch of writes. Three lists take turns:
 //!
 //! 1. One torn or reordered state for each kind of operation.
@@ -16,6 +19,47 @@ use failpoints::disk::Crash;
 use scenarios::stream::Stream;
 
 use super::timeline::{State, Timeline};
+
+/// A kind of rename is rare if the run has it at most this often.
+const RARE_MAX: usize = 12;
+
+/// Returns the states around rare events, and others up to `budget`. The others get at least half of it.
+pub(super) fn choose_first(timeline: &Timeline, budget: usize, stream: &mut Stream) -> Vec<State> {
+    let rare = around_rare_events(timeline);
+    let mut chosen = choose(timeline, 0, budget + rare.len(), stream);
+    chosen.retain(|state| !rare.contains(state));
+    chosen.truncate(budget - rare.len().min(budget / 2));
+    chosen.extend(rare);
+    chosen
+}
+
+/// For each rare rename of a member that has served: a kill before it, a kill after it, and the rename without the
+/// unsynced data.
+fn around_rare_events(timeline: &Timeline) -> Vec<State> {
+    let kills: Vec<_> = timeline
+        .states(0)
+        .filter(|state| state.crash == Crash::Kill)
+        .collect();
+    let mut renames: HashMap<u64, Vec<Vec<State>>> = HashMap::new();
+    for pair in kills.windows(2) {
+        let operation = timeline.operation(pair[1]);
+        if operation.verb == "rename" && timeline.promised(pair[1]).has_data() {
+            let mut around = pair.to_vec();
+            if operation.crashes.contains(&Crash::Alone) {
+                around.push(State {
+                    crash: Crash::Alone,
+                    ..pair[1]
+                });
+            }
+            renames.entry(operation.kind).or_default().push(around);
+        }
+    }
+    let rare = renames.into_values().filter(|all| all.len() <= RARE_MAX);
+    let mut states: Vec<_> = rare.flatten().flatten().collect();
+    states.sort();
+    states.dedup();
+    states
+}
 
 /// Returns at most `budget` states of the processes from `from` on, most important first.
 pub(super) fn choose(
@@ -120,4 +164,23 @@ fn take_turns(lists: &[Vec<&State>], rest: &[State], budget: usize) -> Vec<State
         .filter(|state| chosen.insert(*state))
         .take(budget)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::timeline::tests::{state, timeline};
+    use super::*;
+
+    #[test]
+    fn the_states_around_a_rare_rename_are_chosen_whatever_the_budget_and_seed() {
+        let mut verbs = vec!["write"; 500];
+        verbs[300] = "rename";
+        let mut timeline = timeline(1, &verbs);
+        timeline.history.serving_since.insert("m1".into(), 0);
+        for budget in 1..20 {
+            let chosen = choose_first(&timeline, budget, &mut Stream::new(budget as u64, "test"));
+            assert!(chosen.ends_with(&[299, 300].map(|operation| state(operation, Crash::Kill))));
+            assert!(budget < 4 || chosen.len() == budget);
+        }
+    }
 }

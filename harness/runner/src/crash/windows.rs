@@ -2,10 +2,16 @@
 //!
 //! A window has the consecutive bad states of one process with the same symptom. A good state ends it only if it is like
 //! one of those: that a torn database page is harmless says nothing about a torn WAL record.
+//!
+//! * Every bad state is in exactly one window, and a window's states are in order.
+//! * A state in which the member was not seen to start neither ends nor widens a window.
+//! * Different symptoms never share a window, so that a known bug cannot hide another failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checker::checks::crash_message;
 use checker::history::{CrashProblem, CrashStates, CrashStrip, CrashWindow};
+use checker::verdict::FindingKind;
 use failpoints::disk::Crash;
 
 use super::Results;
@@ -45,18 +51,18 @@ fn likeness(timeline: &Timeline, state: State) -> (&'static str, u64) {
     )
 }
 
-fn symptom(problem: &CrashProblem) -> (&str, &str, String) {
-    let message = problem
-        .lines
-        .first()
-        .and_then(|line| line.split(r#""msg":""#).nth(1)?.split('"').next());
-    (
-        &problem.kind,
-        &problem.field,
-        message
-            .unwrap_or_default()
-            .replace(|letter: char| letter.is_ascii_digit(), ""),
-    )
+pub(super) fn symptom(problem: &CrashProblem) -> (&str, &str, String) {
+    // The last log line of a member that hangs is arbitrary.
+    let is_hang = problem.kind == FindingKind::RecoveryHang.name();
+    let message = if is_hang {
+        String::new()
+    } else {
+        crash_message(problem)
+    };
+    // Indexes, addresses and IDs differ between the states of one window.
+    let words = message.split_inclusive(|letter: char| !letter.is_alphanumeric());
+    let constant = words.filter(|word| !word.contains(|letter: char| letter.is_ascii_digit()));
+    (&problem.kind, &problem.field, constant.collect())
 }
 
 fn find<'a>(timeline: &Timeline, results: &'a Results) -> Vec<Window<'a>> {
@@ -64,7 +70,7 @@ fn find<'a>(timeline: &Timeline, results: &'a Results) -> Vec<Window<'a>> {
     let mut open: Vec<(usize, BTreeSet<_>)> = Vec::new();
     for (state, result) in results {
         let like = likeness(timeline, *state);
-        let is_good = matches!(result, StateResult::Good(_));
+        let is_good = result.has_started();
         open.retain(|(index, likes)| {
             windows[*index].bad[0].process == state.process && !(is_good && likes.contains(&like))
         });
@@ -103,7 +109,11 @@ impl Window<'_> {
             if has_kill {
                 state.crash == Crash::Kill
             } else {
-                likes.contains(&likeness(timeline, *state))
+                // A power loss after a sync often leaves the same files as a kill before it.
+                let precedes = state.crash == Crash::Kill
+                    && state.operation + 1 == first.operation
+                    && !results.contains_key(state);
+                precedes || likes.contains(&likeness(timeline, *state))
             }
         };
         let like = Vec::from_iter(
@@ -127,7 +137,7 @@ impl Window<'_> {
 }
 
 /// The states to judge next, to find the ends of the first window of each symptom.
-pub(super) fn next_to_edges(timeline: &Timeline, results: &Results) -> Vec<State> {
+pub(super) fn states_at_edges(timeline: &Timeline, results: &Results) -> Vec<State> {
     let mut symptoms = BTreeSet::new();
     let firsts = find(timeline, results)
         .into_iter()
@@ -144,9 +154,9 @@ pub(super) fn next_to_edges(timeline: &Timeline, results: &Results) -> Vec<State
 fn marks(results: &Results, broken: &[BrokenPromise], process: usize) -> BTreeMap<usize, bool> {
     let mut marks = BTreeMap::new();
     for (state, result) in results.iter().filter(|(state, result)| {
-        state.process == process && !matches!(result, StateResult::NotJudged(_))
+        state.process == process && (result.has_started() || result.is_bad())
     }) {
-        *marks.entry(state.operation).or_default() |= matches!(result, StateResult::Bad(_));
+        *marks.entry(state.operation).or_default() |= result.is_bad();
     }
     marks.extend(
         broken
@@ -198,9 +208,9 @@ fn strip(timeline: &Timeline, process: usize, marks: &BTreeMap<usize, bool>) -> 
 pub(super) fn describe(
     timeline: &Timeline,
     results: &Results,
-    broken: &[BrokenPromise],
     record: &mut CrashStates,
 ) -> Vec<(CrashWindow, State, Promised)> {
+    let broken = &timeline.broken;
     let of_members = (0..timeline.processes.len())
         .filter(|process| timeline.processes[*process].first_crash.is_none());
     record.strips = of_members
@@ -249,6 +259,12 @@ pub(super) fn describe(
         let mut described = CrashWindow::default();
         described.member = timeline.member(first).to_owned();
         described.steps_before = timeline.steps_before(first) as u64;
+        let has_one_voter = timeline
+            .history
+            .voters
+            .may_have_one_voter(timeline.possible_during(example));
+        described.has_one_voter =
+            Some(promise.map_or(has_one_voter, |promise| promise.has_one_voter));
         described.problem = match results.get(&example) {
             Some(StateResult::Bad(problem)) if promise.is_none() => problem.clone(),
             _ => window.problem.clone(),
@@ -283,4 +299,61 @@ pub(super) fn describe(
         )
     };
     all.into_iter().take(WINDOWS_MAX).map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::history::Uncompared;
+
+    use super::super::restart::problem;
+    use super::super::timeline::tests::{state, timeline};
+    use super::*;
+
+    /// A result for the kill after each operation: `o` is good, `?` was not read, `.` was not restarted, and any other
+    /// letter is a panic with that message.
+    fn results(letters: &str) -> Results {
+        let result = |letter, operation| match letter {
+            'o' => StateResult::Good,
+            '?' => StateResult::Uncompared(Uncompared::Starved),
+            _ => {
+                let mut problem = problem(FindingKind::CannotRecover, "", String::new());
+                problem.lines = vec![format!("panic: {letter} at 0xc0{operation}f")];
+                StateResult::Bad(problem)
+            }
+        };
+        let restarted = letters.char_indices().filter(|(_, letter)| *letter != '.');
+        restarted
+            .map(|(operation, letter)| (state(operation, Crash::Kill), result(letter, operation)))
+            .collect()
+    }
+
+    fn operations(states: &[State]) -> Vec<usize> {
+        states.iter().map(|state| state.operation).collect()
+    }
+
+    fn windows(letters: &str) -> Vec<Vec<usize>> {
+        let timeline = timeline(1, &vec!["write"; letters.len()]);
+        find(&timeline, &results(letters))
+            .iter()
+            .map(|window| operations(&window.bad))
+            .collect()
+    }
+
+    #[test]
+    fn only_a_good_state_ends_a_window() {
+        assert_eq!(windows("ox.x?xox"), [vec![1, 3, 5], vec![7]]);
+    }
+
+    #[test]
+    fn different_panics_have_their_own_windows() {
+        assert_eq!(windows("xxyyx"), [vec![0, 1, 4], vec![2, 3]]);
+    }
+
+    #[test]
+    fn narrowing_ends_when_both_neighbours_were_restarted() {
+        let timeline = timeline(1, &["write"; 7]);
+        let next = |letters| operations(&states_at_edges(&timeline, &results(letters)));
+        assert_eq!(next("o..x.o."), [1, 2, 4]);
+        assert_eq!(next("..oxo.."), [0; 0]);
+    }
 }

@@ -175,7 +175,7 @@ fn extract_file(entry: Entry<'_>, root: &Path, room: &mut u64) -> io::Result<()>
 
 fn is_named(entry: &Entry<'_>, names: &[&str]) -> bool {
     let file = entry.name.file_name().unwrap_or_default().to_string_lossy();
-    names.contains(&file.strip_suffix(".gz").unwrap_or(&file))
+    names.contains(&&*file) || names.contains(&file.strip_suffix(".gz").unwrap_or(&file))
 }
 
 fn too_large(last: &str) -> io::Error {

@@ -5,6 +5,7 @@ pub mod archive;
 pub mod capabilities;
 mod failure;
 pub(crate) mod footprint;
+mod kept_state;
 mod phases;
 pub mod progress;
 pub mod run_dir;
@@ -30,12 +31,14 @@ use scenarios::plan::{Action, Plan};
 use tracing::debug;
 
 pub use self::failure::{StoreFailed, unless_store_fails};
+#[doc(hidden)]
+pub use self::kept_state::{KEPT_FILES, copy_kept_files};
 pub use self::phases::phases;
 pub(crate) use self::phases::{come_to_rest, set_up};
 use crate::BUILD;
 use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;
-use crate::cluster::{self, Cluster, Program, SERVICES_DIR};
+use crate::cluster::{self, Cluster, MEMBER_BYTES, Program, SERVICES_DIR, free_bytes};
 use crate::crash;
 pub use crate::judging::{self, measurements};
 use crate::judging::{StoredRun, sealed};
@@ -119,7 +122,10 @@ async fn run_and_judge(
         dir,
         operations,
         result: faults,
-    } = record(plan, options, progress, phases).await?;
+    } = match Box::pin(kept_state::record(plan, options, progress)).await? {
+        Some(driven) => driven,
+        None => record(plan, options, progress, phases).await?,
+    };
 
     progress.now("judging");
     let judged_dir = dir.clone();
@@ -183,6 +189,17 @@ pub async fn record<T>(
     progress: &Progress,
     phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
 ) -> anyhow::Result<Driven<T>> {
+    let work = async |admin: &Admin| drive(plan, admin, progress, phases).await;
+    record_cluster(plan, options, progress, work).await
+}
+
+/// Runs `work` on a cluster whose members have not been started, and records it in a new run directory.
+async fn record_cluster<T>(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+    work: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+) -> anyhow::Result<Driven<T>> {
     let _held = signals::held();
     // Teardown has its own time limits.
     let _deferred = signals::defer_exit(Duration::MAX);
@@ -210,8 +227,14 @@ pub async fn record<T>(
     let (recorder, writer) = Recorder::create(&dir, clock, BUILD)?;
     let wordings = plan.store.errors.clone();
     recorder.set_translator(move |outcome| dialect::wording::translate(&wordings, outcome));
+    progress.now("starting members");
+    let driven = async {
+        let options = cluster_options(plan, options, &dir);
+        let cluster = prepare_cluster(environment.clone(), options, recorder.clone()).await?;
+        Box::pin(work(&Admin::new(cluster, recorder.clone()))).await
+    };
     let driven = tokio::select! {
-        driven = drive(plan, options, (&dir, &environment), recorder.clone(), progress, phases) => driven,
+        driven = driven => driven,
         reason = recorder.failed() => Err(anyhow::anyhow!(reason)),
         alarm = environment.wait_for_alarm() => Err(Interrupted { signal: alarm.description(), dir: dir.clone() }.into()),
         signal = signals::ended() => Err(Interrupted { signal, dir: dir.clone() }.into()),
@@ -245,16 +268,8 @@ pub async fn record<T>(
     }
 }
 
-async fn drive<T>(
-    plan: &Plan,
-    options: &RunOptions,
-    (dir, environment): (&Path, &Environment),
-    recorder: Recorder,
-    progress: &Progress,
-    phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    progress.now("starting members");
-    let cluster_options = cluster::Options {
+fn cluster_options(plan: &Plan, options: &RunOptions, dir: &Path) -> cluster::Options {
+    cluster::Options {
         program: options.program.clone(),
         swaps: options.swaps.clone(),
         store: plan.store.clone(),
@@ -270,13 +285,20 @@ async fn drive<T>(
         users: certificate_users(plan),
         dir: dir.to_owned(),
         first_port: options.first_port,
-    };
-    let cluster = prepare_cluster(environment.clone(), cluster_options, recorder.clone()).await?;
+    }
+}
+
+async fn drive<T>(
+    plan: &Plan,
+    admin: &Admin,
+    progress: &Progress,
+    phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let cluster = admin.cluster();
     if !phases::has_start_phase(plan) {
         Box::pin(cluster.start_members()).await?;
     }
-    let admin = Admin::new(cluster.clone(), recorder);
-    let result = phases(&admin).await;
+    let result = phases(admin).await;
     if cluster.planted_hits() == Some(0) {
         let why = "the planted bug was never triggered: the function call that it skips never ran";
         let step = plan.first_unplanned_step();
@@ -289,7 +311,10 @@ async fn drive<T>(
     cluster.stop().await?;
     let result = result?;
     cluster.record_fatal_lines().await?;
-    crash::check(&admin, plan, dir, &|text| progress.now(text)).await?;
+    crash::check(admin, plan, &cluster.options().dir, &|text| {
+        progress.now(text)
+    })
+    .await?;
     Ok(result)
 }
 
@@ -315,12 +340,8 @@ fn certificate_users(plan: &Plan) -> Vec<String> {
     users.chain(["root".into(), String::new()]).collect()
 }
 
-/// Disk space a member needs: etcd preallocates WAL files of 64 MiB each, two at a time.
-const MEMBER_BYTES: u64 = 160 << 20;
-
 fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {
-    let stat = nix::sys::statvfs::statvfs(out)?;
-    let free = stat.blocks_available() * stat.fragment_size();
+    let free = free_bytes(out)?;
     let needed = u64::from(members) * MEMBER_BYTES;
     anyhow::ensure!(
         free >= needed,

@@ -9,16 +9,17 @@ use checker::history::limits;
 use checker::history::words::printable;
 use checker::known::Failure;
 use checker::verdict::{Guarantee, Judgement, Verdict};
+use failpoints::process::Temporary;
 use hunter::sequence::Sequence;
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
 use runner::crash::KEPT_STATE;
 use runner::run::run_dir::if_readable;
-use runner::run::{archive, judging};
+use runner::run::{KEPT_FILES, archive, copy_kept_files, judging};
 use runner::system::console::{causes, errln};
 use runner::system::usage::usage;
 use scenarios::plan::Plan;
-use tempfile::TempPath;
+use tempfile::TempDir;
 
 use self::artifact::{Artifact, RESULTS};
 use crate::replay;
@@ -27,6 +28,8 @@ use crate::rerun::wanted_failures;
 const PLAN: &str = "plan.toml";
 const VERDICT: &str = "verdict.json";
 const REQUESTS: &str = "requests.jsonl";
+
+pub(crate) type KeptState = Arc<Temporary<TempDir>>;
 
 /// A stored run. Its content is untrusted.
 #[derive(Debug)]
@@ -40,8 +43,8 @@ pub struct Original {
     pub hits: HitCount,
     /// The requests, if they were generated and so are not part of the plan.
     pub(crate) requests: Option<Sequence>,
-    /// A copy of the run's bad crash state, if that is among the failures to reproduce.
-    pub(crate) kept_state: Option<Arc<TempPath>>,
+    /// A copy of the run's bad crash state and its records, if that state is among the failures to reproduce.
+    pub(crate) kept_state: Option<KeptState>,
 }
 
 /// Chooses among the runs of an artifact.
@@ -67,8 +70,7 @@ impl Original {
             return Self::from_artifact(&Artifact::scan(path, &name, false)?, selector);
         }
         if !path.is_dir()
-            && let Some(dir) =
-                archive::extract(path, &[PLAN, VERDICT, REQUESTS, RESULTS, KEPT_STATE])?
+            && let Some(dir) = archive::extract(path, &[PLAN, VERDICT, REQUESTS, RESULTS])?
         {
             let temporary = dir.path().display().to_string();
             return Artifact::scan(dir.path(), &name, true)
@@ -79,7 +81,9 @@ impl Original {
             return Err(usage(format!("{name} is a single run: omit --run")));
         }
         if path.is_dir() {
-            return Self::from_dir(path, name, Some(current_judgement(path)?)).map(Some);
+            let mut original = Self::from_dir(path, name, Some(current_judgement(path)?))?;
+            original.copy_kept_state(path)?;
+            return Ok(Some(original));
         }
         Self::from_file(path, name).map(Some)
     }
@@ -131,19 +135,40 @@ impl Original {
         if !own.is_empty() {
             original.outcome.shown = own;
         }
+        if !artifact.is_extracted {
+            original.copy_kept_state(&dir)?;
+        } else if original.wants_kept_state() {
+            // The records of all runs may exceed the limits of an archive.
+            match archive::extract(Path::new(artifact.name), &KEPT_FILES) {
+                Ok(Some(root)) => original.copy_kept_state(&root.path().join(&run.dir))?,
+                Ok(None) => {}
+                Err(error) => errln!("The kept crash state is not used: {}", causes(&error)),
+            }
+        }
         Ok(Some(original))
+    }
+
+    /// A kept state comes with the old records, in which a new violation of another guarantee would only seem to reproduce.
+    fn wants_kept_state(&self) -> bool {
+        let is_of_state = |failure: &Failure| failure.guarantee == Some(Guarantee::Recovers);
+        wanted_failures(&self.outcome).any(is_of_state)
+            && wanted_failures(&self.outcome)
+                .all(|failure| is_of_state(failure) || !failure.is_new())
+    }
+
+    fn copy_kept_state(&mut self, dir: &Path) -> anyhow::Result<()> {
+        if self.wants_kept_state() && dir.join(KEPT_STATE).is_file() {
+            let copy = Temporary::create(tempfile::tempdir)?;
+            copy_kept_files(dir, copy.path())?;
+            self.kept_state = Some(Arc::new(copy));
+        }
+        Ok(())
     }
 
     fn from_dir(dir: &Path, name: String, judgement: Option<Judgement>) -> anyhow::Result<Self> {
         let mut original = Self::new(name, judging::read_plan(dir)?);
         if let Some(judgement) = judgement {
             original.outcome = Outcome::of_judgement(&original.plan, &judgement);
-        }
-        let is_of_state = |failure: &Failure| failure.guarantee == Some(Guarantee::Recovers);
-        if dir.join(KEPT_STATE).is_file() && wanted_failures(&original.outcome).any(is_of_state) {
-            let copy = tempfile::NamedTempFile::with_suffix(KEPT_STATE)?.into_temp_path();
-            std::fs::copy(dir.join(KEPT_STATE), &copy)?;
-            original.kept_state = Some(Arc::new(copy));
         }
         if original.plan.is_hunt() {
             original.requests = Some(replay::read(&dir.join(REQUESTS))?);

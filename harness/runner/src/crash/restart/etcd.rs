@@ -1,0 +1,260 @@
+//! Reads a restarted etcd member through a stand-in leader, and compares it with a *reference*: the same binary, started
+//! with an empty WAL, which gets the cluster's log and never crashes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use checker::history::{CrashProblem, Uncompared};
+use checker::verdict::FindingKind;
+use client::rpc::Session;
+use datadir::{Database, Meta, WalWriter, wal_files};
+
+use super::{LIMIT, POLL, Restarted, Restarter, StateResult, problem};
+use crate::cluster::LoneMember;
+use crate::crash::leader::{Leader, OtherCluster, Position, wait_for_peer_port};
+use crate::crash::log::{ClusterLog, Ids};
+use crate::crash::promises::Promised;
+use crate::crash::served::{Served, log_in};
+
+/// A member that continues gets the cluster's next entries, up to a multiple of this number. That shows what it has
+/// recovered wrongly but does not serve, such as the keys of a lease.
+const CONTINUATION: u64 = 64;
+
+/// What a data directory held before the member started on it.
+#[derive(Clone, Copy)]
+pub(super) struct FoundFiles {
+    has_wal: bool,
+    consistent_index: u64,
+}
+
+impl FoundFiles {
+    pub(super) fn read(data: &Path) -> Self {
+        let meta = Database::find(data).and_then(|database| Meta::read(&database));
+        Self {
+            has_wal: wal_files(&data.join("member/wal")).is_ok_and(|files| !files.is_empty()),
+            consistent_index: meta.map_or(0, |meta| meta.consistent_index),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Reference {
+    pub served: BTreeMap<u64, Served>,
+    /// Why it did not reach all indexes.
+    pub failure: Option<StateResult>,
+}
+
+/// An etcd member with its stand-in leader.
+struct Follower<'a> {
+    member: &'a LoneMember,
+    id: u64,
+    leader: Leader<'a>,
+    session: Session,
+    /// Whether the leader has promoted the member only to read it.
+    was_learner: bool,
+}
+
+impl Follower<'_> {
+    async fn read_at(&mut self, index: u64) -> anyhow::Result<Served> {
+        self.leader.send_until(index).await?;
+        while self
+            .leader
+            .serve(log_in(&mut self.session, 2 * LIMIT))
+            .await?
+            .is_some_and(|error| error.contains("learner"))
+        {
+            if !std::mem::replace(&mut self.was_learner, true) {
+                self.leader.promote().await?;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        self.leader
+            .serve(Served::read(
+                &self.session,
+                &self.member.data_dir(),
+                (self.id, self.was_learner),
+            ))
+            .await?
+    }
+
+    /// Whether the cluster's entries up to an index have the same effect as without the promotion.
+    fn can_reach(&self, log: &ClusterLog, index: u64) -> bool {
+        !self.was_learner || !log.has_change(self.leader.sent, index)
+    }
+}
+
+impl Restarter<'_> {
+    async fn follow<'m>(
+        &'m self,
+        member: &'m LoneMember,
+        ids: Ids,
+    ) -> anyhow::Result<Follower<'m>> {
+        Ok(Follower {
+            member,
+            id: ids.member,
+            leader: Leader::new(&self.log, ids, member.peer_port()).await?,
+            session: Session::new(&member.endpoint())?,
+            was_learner: false,
+        })
+    }
+
+    pub(super) async fn read_etcd(
+        &self,
+        member: &LoneMember,
+        found: FoundFiles,
+        promised: Promised,
+        continues: bool,
+        restarted: &mut Restarted,
+    ) -> anyhow::Result<Option<StateResult>> {
+        let uncompared = |reason| Ok(Some(StateResult::Uncompared(reason)));
+        let is_new = !promised.has_data() && (!found.has_wal || self.log.last() == 0);
+        let ids = match self.log.ids.get(&member.name) {
+            Some(ids) if !is_new && self.log.last() >= found.consistent_index.max(1) => *ids,
+            _ => {
+                wait_for_peer_port(member.peer_port()).await;
+                return uncompared(if is_new {
+                    Uncompared::NoData
+                } else {
+                    Uncompared::NoLog
+                });
+            }
+        };
+        let serving = self.log.serving(ids.member);
+        if serving.is_empty() || found.consistent_index >= serving.end {
+            return uncompared(Uncompared::Removed);
+        }
+        let mut follower = self.follow(member, ids).await?;
+        let voted_in = promised.has_voted.then_some(promised.term);
+        let position = match follower.leader.take_over(voted_in).await {
+            Err(error) if error.is::<OtherCluster>() => {
+                return Ok(Some(StateResult::started_afresh(promised)));
+            }
+            position => position?,
+        };
+        if self.has_run_too_long(member) {
+            return uncompared(Uncompared::ReadTooLate);
+        }
+        let index = position.matched.max(found.consistent_index);
+        if let Some(problem) = find_broken_promise(promised, &position, index, &self.log) {
+            return Ok(Some(StateResult::Bad(problem)));
+        }
+        let index = index.max(serving.start);
+        if index > self.log.last() {
+            return uncompared(Uncompared::NoLog);
+        }
+        if index >= serving.end {
+            return uncompared(Uncompared::Removed);
+        }
+        let later = (index + CONTINUATION / 4)
+            .next_multiple_of(CONTINUATION)
+            .min(serving.end - 1);
+        for index in [index]
+            .into_iter()
+            .chain((continues && later > index).then_some(later))
+        {
+            if follower.can_reach(&self.log, index) {
+                restarted.heading_for = Some(index);
+                restarted
+                    .served
+                    .push((index, follower.read_at(index).await?));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What a member that never crashed serves at these indexes. Ends at the first that it does not reach.
+    pub(super) async fn read_reference(
+        &self,
+        name: &str,
+        indexes: &BTreeSet<u64>,
+    ) -> anyhow::Result<Reference> {
+        let mut reference = Reference::default();
+        let Some(&ids) = self.log.ids.get(name) else {
+            reference.failure = Some(StateResult::Uncompared(Uncompared::NoReference));
+            return Ok(reference);
+        };
+        let mut indexes = indexes.iter().copied().peekable();
+        while indexes.peek().is_some() && reference.failure.is_none() {
+            let dir = self.recordings.scratch()?;
+            let mut wal = WalWriter::create(
+                &dir.path().join("data/member/wal"),
+                ids.member,
+                ids.cluster,
+                0,
+            )?;
+            wal.snapshot(0, 0)?;
+            wal.finish()?;
+            let member = self
+                .cluster
+                .start_alone(self.setup(name, dir.path()))
+                .await?;
+            let mut follower = self.follow(&member, ids).await?;
+            let visit = async {
+                self.supervise(&member, follower.leader.take_over(None))
+                    .await?;
+                while let Some(index) =
+                    indexes.next_if(|index| follower.can_reach(&self.log, *index))
+                {
+                    let served = self.supervise(&member, follower.read_at(index)).await?;
+                    reference.served.insert(index, served);
+                }
+                Ok(())
+            };
+            reference.failure = visit.await.err();
+            tracing::debug!(name, failure = ?reference.failure, "read a reference");
+            drop(follower);
+            self.cluster.end_alone(member).await;
+        }
+        Ok(reference)
+    }
+}
+
+/// `index` is the last index that the member has in its WAL or its database.
+pub(super) fn find_broken_promise(
+    promised: Promised,
+    position: &Position,
+    index: u64,
+    log: &ClusterLog,
+) -> Option<CrashProblem> {
+    let term = promised.term;
+    let lacks_entries = position.term == term
+        && position.matched < promised.index
+        && log.term(promised.index) == term;
+    if promised.has_voted && (position.term < term || position.has_voted_again) {
+        let text = format!(
+            "The member had voted in term {term}. After the restart, it can vote in that term again."
+        );
+        return Some(problem(FindingKind::LostVote, "", text));
+    }
+    if position.term < term || lacks_entries {
+        let text = format!(
+            "The member had acknowledged index {} in term {term}. After the restart, its log ends at index {} and its term is {}.",
+            promised.index, position.matched, position.term
+        );
+        return Some(problem(FindingKind::LostEntries, "", text));
+    }
+    (index < promised.write).then(|| {
+        let text = format!("A change at index {} had been acknowledged. After the restart, the log ends at index {index}.", promised.write);
+        problem(FindingKind::EarlyResponse, "", text)
+    })
+}
+
+pub(super) fn compare(restarted: Restarted, reference: &BTreeMap<u64, Served>) -> StateResult {
+    for (index, served) in &restarted.served {
+        let Some(expected) = reference.get(index) else {
+            return StateResult::Uncompared(Uncompared::NoReference);
+        };
+        if let Some(problem) = served.compare(expected, &format!("At index {index}")) {
+            return StateResult::Bad(problem);
+        }
+    }
+    // If the reference fails at the same entries, they are to blame, and not the crash.
+    if restarted
+        .heading_for
+        .is_some_and(|index| !reference.contains_key(&index))
+    {
+        return StateResult::Uncompared(Uncompared::NoReference);
+    }
+    debug_assert!(restarted.result.is_some() || !restarted.served.is_empty());
+    restarted.result.unwrap_or(StateResult::Good)
+}

@@ -1,0 +1,96 @@
+//! Repeats a run by restarting its kept crash state.
+//!
+//! Which known bug explains a state depends on what preceded it. So the new run directory gets the records of the run that
+//! left the state, in which only the observation of crash states is new.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufWriter, Write as _};
+use std::path::Path;
+
+use anyhow::Context as _;
+use checker::history::{
+    CrashStates, FaultRecord, Folder, ObservationRecord, Record, StreamRecord as _, in_either_form,
+};
+use scenarios::plan::Plan;
+
+use super::progress::Progress;
+use super::{Driven, RunOptions, record_cluster};
+use crate::crash::{self, Focus, KEPT_STATE};
+use crate::judging::sealed::{START, SUMMARIES, remove_if_present};
+use crate::nemesis::Tally;
+use crate::system::console::errln;
+use crate::workload::admin::Admin;
+
+/// The files of a run that are needed to judge its kept state. Each may also be compressed.
+pub const KEPT_FILES: [&str; 7] = [
+    KEPT_STATE,
+    "plan.toml",
+    Record::NAME,
+    FaultRecord::NAME,
+    ObservationRecord::NAME,
+    START,
+    SUMMARIES,
+];
+
+/// Replaces the [`KEPT_FILES`] in `to` with those in `from`.
+pub fn copy_kept_files(from: &Path, to: &Path) -> anyhow::Result<()> {
+    for name in KEPT_FILES {
+        remove_if_present(&in_either_form(to, name))?;
+        let source = in_either_form(from, name);
+        if source.is_file() {
+            let mut copy = File::create(to.join(source.strip_prefix(from)?))?;
+            io::copy(&mut File::open(&source)?, &mut copy)
+                .with_context(|| format!("cannot copy {}", source.display()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `None` if the plan must run, because the focus is not on a kept state that still fails.
+pub(super) async fn record(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+) -> anyhow::Result<Option<Driven<Tally>>> {
+    let Some(Focus::Kept(archive)) = crash::focus() else {
+        return Ok(None);
+    };
+    let has_records = |dir: &&Path| in_either_form(dir, ObservationRecord::NAME).is_file();
+    let Some(original) = archive.parent().filter(has_records) else {
+        return Ok(None);
+    };
+    let restart = async |admin: &Admin| crash::restart_kept(admin.cluster(), &archive).await;
+    let Driven {
+        dir,
+        operations,
+        result,
+    } = record_cluster(plan, options, progress, restart).await?;
+    let Some(states) = result else {
+        errln!("The kept crash state did not fail in the same way, so the plan runs again.");
+        fs::remove_dir_all(&dir)?;
+        return Ok(None);
+    };
+    copy_kept_files(original, &dir)?;
+    write_observations(original, &dir, states)?;
+    Ok(Some(Driven {
+        dir,
+        operations,
+        result: Tally::default(),
+    }))
+}
+
+fn write_observations(original: &Path, dir: &Path, states: CrashStates) -> anyhow::Result<()> {
+    let name = ObservationRecord::NAME;
+    let new = serde_json::to_string(&ObservationRecord::CrashStates(Box::new(states)))?;
+    remove_if_present(&in_either_form(dir, name))?;
+    let mut output = BufWriter::new(File::create(dir.join(name))?);
+    for line in Folder::Dir(original).open(name)?.lines() {
+        let line = line?;
+        let is_replaced = matches!(
+            serde_json::from_str(&line),
+            Ok(ObservationRecord::CrashStates(_))
+        );
+        writeln!(output, "{}", if is_replaced { &new } else { &line })?;
+    }
+    Ok(output.flush()?)
+}
