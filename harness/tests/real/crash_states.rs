@@ -46,6 +46,7 @@ fn with_scenario() -> Gauntlet {
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
 fn the_planted_defragmentation_bug_is_found_without_a_crash_and_reproduced_from_its_state() {
     let gauntlet = with_scenario();
     let (runs, code) = gauntlet.run(&["defragments.toml", "--crash-states=60", "--bug=14685"]);
@@ -66,9 +67,16 @@ fn the_planted_defragmentation_bug_is_found_without_a_crash_and_reproduced_from_
     assert_eq!(code, 0, "{printed}");
     let report = text(&gauntlet.out.path().join("runs/latest/report.html"));
     assert!(report.contains("The kept crash state"), "{printed}");
+    let again = gauntlet.out.path().join("runs/latest");
+    assert_eq!(
+        text(&again.join("faults.jsonl")),
+        text(&dir.join("faults.jsonl"))
+    );
+    assert!(!again.join("members/m1/log").exists(), "the workload ran");
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
 fn a_sound_store_recovers_from_its_states() {
     let gauntlet = with_scenario();
     let (runs, code) = gauntlet.run(&["defragments.toml", "--crash-states=30"]);
@@ -78,6 +86,28 @@ fn a_sound_store_recovers_from_its_states() {
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+fn a_member_that_cannot_start_on_an_intact_copy_is_not_blamed() {
+    let gauntlet = with_scenario();
+    let body = format!(
+        "case $* in *gauntlet-states-*) exit 1 ;; esac\n{}",
+        embedded_store()
+    );
+    wrapper(&gauntlet, "3.5.16", "--none", &body);
+    let (runs, code) = gauntlet.run(&[
+        "defragments.toml",
+        "--crash-states=5",
+        "--store=cmd:./etcd {etcd_flags}",
+    ]);
+    let check = recovers(&runs[0]).to_string();
+    assert!(
+        code == 2 && check.contains("even from an intact directory"),
+        "{code} {check}"
+    );
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
 fn a_write_by_another_process_makes_the_run_inconclusive() {
     let gauntlet = with_scenario();
     // The test writes into the data directory once the member has named it.
