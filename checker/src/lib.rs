@@ -21,6 +21,7 @@
 //! | `linearizable/verify.rs`, with [`model`] | An order counts only after a replay has confirmed every response. |
 //! | `state/register.rs` | A response fits a value that the recorded changes allow. |
 //! | `checks/findings.rs`, `verdict/gap.rs` | A check that judged nothing, or has a gap that is not tolerated, does not hold. |
+//! | `checks/recovers.rs`, with the runner's `crash/` | A crash state counts as good only if its member was read and compared. |
 //! | `run/optional.rs` | A rule that is off is listed. |
 //! | `judge/decision.rs` | A check whose finding was set aside does not hold. |
 //! | `judge.rs`, `judge/planned.rs` | Nothing holds if records are missing, or the plan was not carried out. |
