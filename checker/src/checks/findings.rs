@@ -97,6 +97,8 @@ struct Violation {
     rule: Rule,
     /// `None` if no other violation counts as its repetition.
     rank: Option<Rank>,
+    /// If set, only violations by this member count as its repetitions.
+    member: Option<String>,
     finding: Finding,
 }
 
@@ -128,6 +130,7 @@ impl Findings {
         self.violations.push(Violation {
             rule,
             rank: None,
+            member: None,
             finding: rule.classify(finding),
         });
     }
@@ -141,6 +144,7 @@ impl Findings {
         self.violations.push(Violation {
             rule,
             rank: None,
+            member: None,
             finding,
         });
     }
@@ -154,7 +158,12 @@ impl Findings {
     ) {
         // A watch can get messages after its end.
         if !self.judged_earlier.contains(op) || matches!(op.request, Request::Watch(_)) {
-            self.add_ranked(rule.into(), (false, op.ret.unwrap_or(u64::MAX)), describe);
+            self.add_ranked_by(
+                Some(op.member),
+                rule.into(),
+                (false, op.ret.unwrap_or(u64::MAX)),
+                describe,
+            );
         }
     }
 
@@ -165,15 +174,31 @@ impl Findings {
         rank: Rank,
         describe: impl FnOnce() -> Finding,
     ) {
+        self.add_ranked_by(None, rule, rank, describe);
+    }
+
+    /// Like [`Self::add_ranked`]. If the rule has an assumption, each member gets its own finding, so that the excuse for
+    /// one member cannot hide the violation of another.
+    pub(super) fn add_ranked_by(
+        &mut self,
+        member: Option<&str>,
+        rule: Rule,
+        rank: Rank,
+        describe: impl FnOnce() -> Finding,
+    ) {
+        let member = rule.assumes.and(member);
         let mut ranked = self
             .violations
             .iter_mut()
             .filter(|other| other.rank.is_some());
-        let Some(best) = ranked.find(|other| other.rule == rule) else {
+        let Some(best) =
+            ranked.find(|other| other.rule == rule && other.member.as_deref() == member)
+        else {
             let finding = rule.classify(describe());
             return self.violations.push(Violation {
                 rule,
                 rank: Some(rank),
+                member: member.map(str::to_owned),
                 finding,
             });
         };
@@ -206,6 +231,7 @@ impl Findings {
             |Violation { rule, finding, .. }| Violation {
                 rule,
                 rank: None,
+                member: None,
                 finding: complete(rule.kind, finding),
             },
         ));
@@ -350,6 +376,25 @@ mod tests {
         let report = findings.report(Guarantee::Serializable, "test");
         assert_eq!(report.verdict, Verdict::Inconclusive);
         assert_eq!(report.summary, "not judged: 1 read (no response)");
+    }
+
+    #[test]
+    fn violations_that_can_be_excused_are_counted_for_each_member() {
+        let plain = Rule::from(FindingKind::WrongLogin);
+        for (rule, expected) in [
+            (plain, vec![2]),
+            (plain.assuming(Assumption::IntactAccounts), vec![1, 0]),
+        ] {
+            let mut findings = Findings::default();
+            for (member, at) in ["m1", "m2", "m1"].into_iter().zip(0..) {
+                findings.add_ranked_by(Some(member), rule, (false, at), Finding::default);
+            }
+            let repetitions: Vec<_> = findings
+                .violations()
+                .map(|(_, finding)| finding.more)
+                .collect();
+            assert_eq!(repetitions, expected);
+        }
     }
 
     #[test]

@@ -202,7 +202,7 @@ impl<'b> BugExcuse<'b> {
 /// The known bugs that can have caused one violation.
 pub(crate) enum Attribution<'b> {
     /// It matches a signature of this bug, or is a consequence of a violation that does.
-    Matched(BugExcuse<'b>),
+    Matched(Box<BugExcuse<'b>>),
     /// The scenario is known to reproduce these bugs, if any. See [`attribute_by_scenario`].
     Candidates(Vec<BugExcuse<'b>>),
 }
@@ -210,7 +210,7 @@ pub(crate) enum Attribution<'b> {
 impl<'b> Attribution<'b> {
     pub(crate) fn excuses(&self) -> &[BugExcuse<'b>] {
         match self {
-            Self::Matched(excuse) => std::slice::from_ref(excuse),
+            Self::Matched(excuse) => std::slice::from_ref(&**excuse),
             Self::Candidates(excuses) => excuses,
         }
     }
@@ -257,7 +257,7 @@ pub(crate) fn attribute<'b>(
                 .find(|excuse| excuse.explains(run, violation))
         };
         if let Some(excuse) = found.or_else(|| cause().cloned()) {
-            return Attribution::Matched(excuse);
+            return Attribution::Matched(Box::new(excuse));
         }
         let candidates = of_scenario
             .iter()

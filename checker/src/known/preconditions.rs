@@ -8,6 +8,7 @@ mod emptied;
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds as _;
+use std::ops::RangeInclusive;
 
 use api::errors::{self, Stage};
 
@@ -22,6 +23,7 @@ use crate::history::{
     Event, FaultAction, FaultPhase, FaultRecord, FileChange, ProcessEventKind, Request, TxnOp,
 };
 use crate::model::bounds;
+use crate::model::in_range;
 use crate::run::{self, Class, Op, OperationId, Run, Watch, Write, rule_of};
 use crate::state::accounts::Accounts;
 use crate::verdict::{Finding, FindingKind};
@@ -115,7 +117,7 @@ preconditions! {
         = killed_before_commit;
     DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it was behind the others, and stopped later"
         = defragmented_behind;
-    KilledCompactingDelete "killed-compacting-delete" "a faulty member was killed within a second of a compaction at a revision that may have only deletes"
+    KilledCompactingDelete "killed-compacting-delete" "a faulty member was killed within a second of a compaction at a revision that may have only deletes, and kept the revisions of existing keys"
         = killed_compacting_delete;
     NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
         = newcomer_leads_with_auth;
@@ -582,7 +584,7 @@ fn compaction_before<'r, 'a>(
 }
 
 fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    killed_compacting(run, finding, since, &BTreeSet::new())
+    killed_compacting(run, finding, since, |_, _, _| true)
 }
 
 fn killed_compacting_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
@@ -596,21 +598,55 @@ fn killed_compacting_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Opt
         }
     }
     // A member that lost the revision of a delete uses it again.
-    killed_compacting(run, finding, since, &(&puts - &deleted))
+    let without_delete = &puts - &deleted;
+    killed_compacting(run, finding, since, |member, at, revision| {
+        let later = run
+            .all_ops()
+            .filter(|op| op.member == member && op.call > at && op.revision() > Some(0));
+        let recovered = later.min_by_key(|op| op.latest()).and_then(Op::revision);
+        !without_delete.contains(&revision)
+            && !recovered.is_some_and(|recovered| has_live_put(run, recovered + 1..=revision, at))
+    })
 }
 
-/// Finds a kill right after a compaction at any revision but those of `except`.
+/// Whether one of these revisions is a put whose key cannot have been deleted before `at`. A compaction keeps such a key, so
+/// it cannot take a member back to an earlier revision.
+fn has_live_put(run: &Run<'_>, revisions: RangeInclusive<i64>, at: u64) -> bool {
+    let earlier = || run.all_ops().filter(|op| op.call <= at);
+    earlier().any(|op| {
+        let Request::Put(put) = op.request else {
+            return false;
+        };
+        let may_delete = |other: &Op<'_>| {
+            other.latest() >= op.call
+                && (run::deletes(other.request)
+                    .any(|delete| in_range(&put.key, &delete.key, &delete.range_end))
+                    || other.request.puts().any(|other| {
+                        other.key == put.key && (other.lease != 0 || other.ignore_lease)
+                    }))
+        };
+        op.latest() <= at
+            && op
+                .revision()
+                .is_some_and(|revision| revisions.contains(&revision))
+            && !earlier().any(may_delete)
+    })
+}
+
+/// Finds a kill right after a compaction. `fits` takes the member, the time of its kill and the compacted revision.
 fn killed_compacting(
     run: &Run<'_>,
     finding: &Finding,
     since: u64,
-    except: &BTreeSet<i64>,
+    fits: impl Fn(&str, u64, i64) -> bool,
 ) -> Option<Trigger> {
-    let counts = |op: &&Op<'_>| matches!(op.request, Request::Compact { revision, .. } if !except.contains(revision));
     kills(run, finding)
         .filter(|(_, at)| *at >= since)
         .find_map(|(member, at)| {
-            let compaction = compaction_before(run.all_ops().filter(counts), at, SECOND_NS)?;
+            let compaction = run.all_ops().find(|op| {
+                compaction_before(std::iter::once(*op), at, SECOND_NS).is_some()
+                    && matches!(op.request, Request::Compact { revision, .. } if fits(member, at, *revision))
+            })?;
             Some(Trigger {
                 at,
                 text: format!(

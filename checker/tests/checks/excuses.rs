@@ -12,7 +12,7 @@ use checker::verdict::{Assumption, Exit, Finding, FindingKind as K, Guarantee as
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
-use testkit::cluster::{ALL, Sim};
+use testkit::cluster::{ALL, End, Sim, delete, everything};
 
 use super::consequences::{bug, judged, sound_run, violation};
 
@@ -262,6 +262,10 @@ fn write(sim: &mut Sim, member: &str, puts: usize) {
 fn kill_meets(mut sim: Sim, precondition: &str) -> bool {
     sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
     sim.process("m1", ProcessEventKind::Started, true);
+    divergence_meets(sim, precondition)
+}
+
+fn divergence_meets(mut sim: Sim, precondition: &str) -> bool {
     let seen = vec![(G::Converges, violation(K::Revision, "m1", sim.tick(), None))];
     let bugs = vec![bug_after(precondition, K::Revision, &[G::Converges])];
     !judged(&sim.finish(), About::default(), seen, bugs)
@@ -342,5 +346,28 @@ fn a_message_before_a_loss_is_excused_only_if_a_later_response_contradicts_it() 
             Exit::of(judged(&records, About::default(), seen, bugs).exit),
             expected
         );
+    }
+}
+
+#[test]
+fn a_compaction_cannot_take_a_member_back_before_an_existing_key() {
+    for (recovered, is_cause) in [(2, true), (1, false)] {
+        let mut sim = Sim::new();
+        sim.put("m1", "kept", "1");
+        sim.put("m1", "gone", "2");
+        sim.client("m1", None, delete("gone"), ALL, End::Ok);
+        sim.invoke(
+            "m1",
+            None,
+            Request::Compact {
+                revision: 4,
+                physical: false,
+            },
+        );
+        sim.stores.get_mut("m1").unwrap().revision = recovered;
+        sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
+        sim.process("m1", ProcessEventKind::Started, true);
+        sim.client("m1", None, everything(true), &[], End::Ok);
+        assert_eq!(divergence_meets(sim, "killed-compacting-delete"), is_cause);
     }
 }

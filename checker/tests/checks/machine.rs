@@ -134,7 +134,7 @@ fn a_failed_join_is_quoted_and_is_not_called_planned() {
     exit(&mut sim, 7, EXITED, &[How::Unheard], &[line]);
     let report = expect(&sim.finish(), ProcessStaysUp, Holds);
     assert!(report.findings[0].says.ends_with("count is unequal"));
-    let text = format!("{report:?}");
+    let text = format!("{}; {}", report.summary, report.findings[0].title);
     assert!(
         text.contains("could not join") && !text.contains("plan"),
         "{text}"

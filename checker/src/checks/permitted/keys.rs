@@ -234,9 +234,12 @@ impl Violation<'_> {
             rule = rule.assuming(Assumption::IntactAccounts);
         }
         // A violation that names a user and a key is the better example.
-        findings.add_ranked(rule, (self.need.is_none(), self.at), || {
-            self.describe(context)
-        });
+        findings.add_ranked_by(
+            Some(self.op.member),
+            rule,
+            (self.need.is_none(), self.at),
+            || self.describe(context),
+        );
     }
 
     /// For a TimeToLive response that listed a forbidden key: whether the member had applied every put that can have

@@ -130,7 +130,7 @@ fn known_case(bug: &'static Bug, seed: u64) -> Option<Case> {
         return None;
     }
     let mut additions = vec![Addition::Watchers, Addition::Maintenance];
-    // A discarded history is not checked for the final state or for leases.
+    // A discarded history is not checked for the final state.
     if bug.breaks == [Guarantee::Watch] {
         additions.push(Addition::Restore);
     }

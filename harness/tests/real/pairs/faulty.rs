@@ -101,15 +101,16 @@ impl Features {
 
     fn is_feasible(&self) -> bool {
         let is_embedded = self.store.release().is_none();
-        // A command's member cannot be read without its peers, and with them it may get its data back.
-        let is_loss_visible = self.store.is_etcd_binary() || self.shape == Shape::One;
         let is_visible = match self.fault {
             Fault::RecoveryExits => true,
-            Fault::RecoveryLosesData => is_loss_visible,
+            // A command's member may get its data back from its peers.
+            Fault::RecoveryLosesData => {
+                self.crash_states || self.store.is_etcd_binary() || self.shape == Shape::One
+            }
             // A kill loses no unsynced data.
-            Fault::SkippedSync => is_loss_visible && self.crash_states,
+            Fault::SkippedSync => self.crash_states,
             // Go does not sync through the C library.
-            Fault::LateSync => is_loss_visible && self.crash_states && is_embedded,
+            Fault::LateSync => self.crash_states && is_embedded,
         };
         let lacks_known_bug = is_embedded && self.excuse == Excuse::KnownBug;
         is_visible && !lacks_known_bug && self.scenario().plan(self.store).is_some()
