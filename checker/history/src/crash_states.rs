@@ -135,6 +135,9 @@ pub struct CrashWindow {
     /// Whether the cluster may have had only one voter. From format 1.11 on.
     #[serde(skip_serializing_if = "is_default")]
     pub has_one_voter: Option<bool>,
+    /// The most changes that were acknowledged one after another while none of them was durable. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub loss_depth: usize,
     /// What went wrong when the member was started in the same way on an intact directory, if anything.
     #[serde(skip_serializing_if = "is_default")]
     pub failed_control: Option<CrashProblem>,
@@ -193,6 +196,9 @@ pub struct CrashProblem {
     pub field: String,
     /// What the member did, as a sentence.
     pub text: String,
+    /// The Raft index at which it differs from the reference. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub index: Option<u64>,
     /// The last log lines of a member that exited.
     #[serde(skip_serializing_if = "is_default")]
     pub lines: Vec<String>,

@@ -99,7 +99,7 @@ fn find_other_cause(window: &CrashWindow) -> Option<Finding> {
     let member = &window.member;
     if let Some(control) = &window.failed_control {
         let title = format!(
-            "{member} cannot be restarted on its own even from an intact directory, so its crash states were not judged"
+            "{member} fails when it is restarted on its own, even from an intact directory, so its crash states were not judged"
         );
         let mut lines = vec![control.text.clone()];
         if !control.lines.is_empty() {
@@ -239,7 +239,7 @@ fn describe(window: &CrashWindow) -> Finding {
         problem.field.as_str(),
     ) {
         (Some(FindingKind::CannotRecover), _) => general(FindingKind::Exit, ""),
-        (Some(FindingKind::EarlyResponse), _) => general(FindingKind::Lost, ""),
+        (Some(FindingKind::EarlyResponse), "") => general(FindingKind::Lost, ""),
         (_, field @ ("ahead" | "behind")) => general(FindingKind::Revision, field),
         _ => None,
     };

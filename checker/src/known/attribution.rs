@@ -348,8 +348,13 @@ fn best_match<'b>(
                 .in_release(run, finding, Scope::ProducersSince(0))
                 .is_some()
     });
+    let window = run
+        .crash_states()
+        .and_then(|record| finding.crash_window(record));
+    let depth = window.map_or(0, |window| window.loss_depth);
     let (signature, cause, since) = bugs
         .iter()
+        .filter(|bug| bug.loses_max.is_none_or(|limit| depth <= limit))
         .flat_map(|&bug| bug.signatures().map(move |signature| (bug, signature)))
         .filter(|(bug, signature)| {
             (!signature.what.is_empty() || bug.breaks.contains(&guarantee))

@@ -7,8 +7,7 @@ mod defragmentation;
 mod emptied;
 
 use std::collections::BTreeSet;
-use std::ops::RangeBounds as _;
-use std::ops::RangeInclusive;
+use std::ops::{RangeBounds as _, RangeInclusive};
 
 use api::errors::{self, Stage};
 
@@ -22,8 +21,7 @@ use crate::history::words::{and, moment};
 use crate::history::{
     Event, FaultAction, FaultPhase, FaultRecord, FileChange, ProcessEventKind, Request, TxnOp,
 };
-use crate::model::bounds;
-use crate::model::in_range;
+use crate::model::{bounds, in_range};
 use crate::run::{self, Class, Op, OperationId, Run, Watch, Write, rule_of};
 use crate::state::accounts::Accounts;
 use crate::verdict::{Finding, FindingKind};
@@ -121,6 +119,8 @@ preconditions! {
         = killed_compacting_delete;
     NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
         = newcomer_leads_with_auth;
+    LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is still a learner"
+        = learner_with_auth;
 }
 
 impl Precondition {
@@ -237,6 +237,15 @@ fn newcomer_leads_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Opt
         steps(run, &["member_add"], since).find(|(_, added, _)| added.contains(&leader))?;
     let is_suspect = finding.odd.is_empty() || finding.odd.contains(&leader);
     (is_suspect && run.auth_was_on()).then(|| step(name, of, at))
+}
+
+fn learner_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let learners = run.roster().learners;
+    let is_faulty_learner =
+        |name: &String| learners.contains(name.as_str()) && concerned(finding).contains(name);
+    let (name, of, at) = steps(run, &["member_add"], since)
+        .find(|(_, added, _)| added.iter().any(is_faulty_learner))?;
+    run.auth_was_on().then(|| step(name, of, at))
 }
 
 /// The actions after which a member can be behind the others.

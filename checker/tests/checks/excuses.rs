@@ -68,7 +68,7 @@ fn change_files(records: &mut Recorded, member: &str, at: u64, change: FileChang
         .push(ObservationRecord::Files(event));
 }
 
-fn bug_after(precondition: &str, kind: K, breaks: &[G]) -> KnownBug {
+pub(super) fn bug_after(precondition: &str, kind: K, breaks: &[G]) -> KnownBug {
     let signature = Signature {
         what: vec![kind.to_string()],
         after: vec![precondition.into()],

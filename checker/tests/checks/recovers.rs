@@ -1,11 +1,16 @@
 //! The verdict on recorded restarts.
 
 use checker::history::ObservationRecord;
-use checker::verdict::Guarantee::Recovers;
+use checker::known::KnownBug;
+use checker::run::About;
+use checker::verdict::FindingKind;
+use checker::verdict::Guarantee::{Durable, Recovers};
 use checker::verdict::Verdict::{self, Holds, Inconclusive, Violated};
 use serde_json::{Value, json};
 use testkit::cluster::Sim;
 
+use super::consequences::judged;
+use super::excuses::bug_after;
 use crate::checks::expect;
 
 /// Asserts the verdict on 100 restarts with these further fields.
@@ -59,4 +64,51 @@ fn a_member_is_not_blamed_for_a_full_disk_or_if_its_control_fails() {
     assert_verdict(json!({"windows": [full]}), Inconclusive);
     assert_verdict(json!({"windows": [misconfigured]}), Inconclusive);
     assert_verdict(json!({"windows": [full, misconfigured, panic]}), Violated);
+}
+
+#[test]
+fn a_known_bug_explains_only_the_windows_that_it_can_cause() {
+    let late_sync = KnownBug {
+        loses_max: Some(4),
+        ..bug_after("killed-alone", FindingKind::Lost, &[Durable])
+    };
+    let applied_twice = bug_after(
+        "killed-before-commit",
+        FindingKind::WrongRecovery,
+        &[Durable],
+    );
+    let early = json!({"kind": "early-response"});
+    for (problem, loss_depth, has_one_voter, is_known) in [
+        (early.clone(), 4, true, true),
+        (early.clone(), 5, true, false),
+        (early, 1, false, false),
+        (
+            json!({"kind": "early-response", "field": "synced"}),
+            0,
+            true,
+            false,
+        ),
+        (
+            json!({"kind": "wrong-recovery", "field": "ahead", "index": 9}),
+            0,
+            true,
+            true,
+        ),
+        (
+            json!({"kind": "wrong-recovery", "field": "keys", "index": 9}),
+            0,
+            true,
+            false,
+        ),
+    ] {
+        let window = json!({"member": "m1", "crashes": ["power loss"], "problem": problem,
+            "loss_depth": loss_depth, "has_one_voter": has_one_voter});
+        let record = serde_json::from_value(json!({"restarted": 1, "windows": [window]})).unwrap();
+        let mut sim = Sim::new();
+        sim.observations
+            .push(ObservationRecord::CrashStates(record));
+        let bugs = vec![late_sync.clone(), applied_twice.clone()];
+        let judgement = judged(&sim.finish(), About::default(), Vec::new(), bugs);
+        assert_eq!(judgement.new == 0, is_known, "{window}");
+    }
 }

@@ -169,3 +169,24 @@ fn an_only_member_that_responds_before_its_sync_is_found_and_its_fix_passes() {
         recovers(&runs[0])
     );
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_wrapper_that_fixes_a_port_passes_and_one_that_moves_the_wal_is_inconclusive() {
+    let port = failpoints::ports::lease().unwrap();
+    let metrics = format!("--listen-metrics-urls=http://127.0.0.1:{}", port.port());
+    for (flag, expected) in [(metrics.as_str(), 0), ("--wal-dir=data/other", 2)] {
+        let gauntlet = with_scenario();
+        call(&gauntlet, "etcd install 3.7.4");
+        let (_, etcd) = call(&gauntlet, "etcd path 3.7.4");
+        wrapper(
+            &gauntlet,
+            "3.7.4",
+            "--none",
+            &format!("exec '{}' {flag} \"$@\"", etcd.trim_end()),
+        );
+        let (runs, code) =
+            gauntlet.run(&["defragments.toml", "--crash-states=20", "--store=./etcd"]);
+        assert_eq!(code, expected, "{}", recovers(&runs[0]));
+    }
+}

@@ -24,7 +24,7 @@ pub(crate) const TOURS: [(&str, &str); 8] = [
         do = 'move_leader', target = 'a'
         do = 'pause', when = { leads = 'a' }, target = 'follower', as = 'b'
         do = 'resume', when = { revision = 2 }, target = 'b'
-        do = 'terminate', target = 'b'
+        do = 'terminate', when = { writes = 2 }, target = 'b'
         do = 'restart', target = 'b'
         do = 'power_cycle'",
     ),

@@ -20,6 +20,12 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
     let callers = || window.first.functions.iter().chain(&window.last.functions);
     let is_met = match name {
         "killed" => true,
+        // A member that repeats writes has a higher revision at the same index, and not only other keys.
+        "killed-before-commit"
+            if window.problem.index.is_some() && window.problem.field == "keys" =>
+        {
+            false
+        }
         "killed-before-commit" => !has_committed(run, &window.member, began),
         "power_loss" => {
             crash != "kill"

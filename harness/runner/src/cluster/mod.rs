@@ -84,7 +84,7 @@ pub(crate) use self::recording::{RecordedProcess, Recordings};
 pub(crate) use self::retention::compact_logs;
 pub(crate) use self::settings::CONFIG_FILE;
 pub(crate) use self::starved::Waits;
-pub(crate) use self::template::member_placeholders;
+pub(crate) use self::template::{ETCD_FLAGS, member_placeholders};
 pub use self::template::{Program, Template, TemplateError};
 pub use self::tracing::{Armed, Happenings, tracer_killed};
 

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use semver::Version;
 
-use super::{Cluster, Program, find_mut};
+use super::{Cluster, Options, Program, find_mut};
 
 impl Cluster {
     /// Makes the member use this store's binary from its next start.
@@ -29,6 +29,15 @@ impl Cluster {
 
     /// The oldest release that any member will run after its next start.
     pub async fn release(&self) -> anyhow::Result<Version> {
+        // A command without a version has that of the etcd that it starts.
+        let Options { program, store, .. } = &self.inner.options;
+        if program.version.is_empty()
+            && program.arguments.takes_etcd_flags()
+            && self.inner.options.swaps.is_empty()
+            && let Ok(release) = store.wrapped_etcd.parse()
+        {
+            return Ok(release);
+        }
         let members = self.inner.members.lock().await;
         let present = members.values().filter(|m| m.is_present());
         let releases: anyhow::Result<Vec<_>> = present.map(|m| m.program.release()).collect();

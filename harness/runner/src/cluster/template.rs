@@ -11,7 +11,7 @@ use super::environment::Topology;
 use super::flags::{Flags, PLACEHOLDERS};
 
 /// The placeholder that expands to all the flags that gauntlet would pass to etcd.
-const ETCD_FLAGS: &str = "{etcd_flags}";
+pub(crate) const ETCD_FLAGS: &str = "{etcd_flags}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {

@@ -44,7 +44,7 @@ pub(super) fn list(run: &Run<'_>, plan: &Plan) -> Vec<Acknowledged> {
         .filter(|op| !(is_digested && op.purpose == Some(Purpose::Setup)));
     let describe = |op: &Op<'_>| Acknowledged {
         member: op.member.to_owned(),
-        name: op.name(),
+        name: format!("{}, {}", op.request.kind(), op.id),
         sent: op.call,
         at: op.latest(),
         revision: match op.revision() {

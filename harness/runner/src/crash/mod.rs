@@ -36,6 +36,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use checker::history::{CrashStates, CrashWindow, ObservationRecord};
+use datadir::Database;
 use futures_util::future::BoxFuture;
 use scenarios::plan::{Plan, StoreKind};
 use scenarios::stream::Stream;
@@ -150,6 +151,15 @@ async fn explore(
         .take_failure()
         .and_then(|()| block_in_place(|| reader.add_members(&final_dirs)))
         .context("the file operations were not recorded completely")?;
+    let claims_etcd = plan.store.kind == StoreKind::Etcd || !plan.store.wrapped_etcd.is_empty();
+    let has_database = final_dirs
+        .values()
+        .flatten()
+        .any(|data| Database::find(data).is_ok());
+    ensure!(
+        !(claims_etcd && has_database && log.ids.is_empty()),
+        "no WAL was recorded in member/wal: crash states need etcd without --wal-dir"
+    );
     let is_etcd = restart::is_etcd(cluster, &log);
     reader.add_acknowledged(is_etcd.then_some(&log));
     record.ended_early = reader.ended_early();
@@ -166,15 +176,7 @@ async fn explore(
     let searched = search(&restarter, &mut reader, plan, &mut results, on_progress).await;
     count(&reader.timeline, &results, record);
     add_windows(&restarter, &reader.timeline, &results, dir, record).await?;
-    searched?;
-    ensure!(
-        is_etcd
-            || plan.store.kind != StoreKind::Etcd
-            || results.is_empty()
-            || results.values().any(|result| *result == StateResult::Good),
-        "the members have no WAL in member/wal, and do not serve without their peers: start them without --wal-dir"
-    );
-    Ok(())
+    searched
 }
 
 /// Restarts a sample of the states, some of them after a second crash, and then those at the ends of windows.

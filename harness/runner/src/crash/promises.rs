@@ -31,6 +31,8 @@ pub(super) struct Promised {
     /// If it is the only voter, the highest index of a change that clients saw succeed. For another store than etcd, the
     /// revision.
     pub write: u64,
+    /// The last index in its synced WAL.
+    pub synced: u64,
     /// Whether it has served the cluster's data to a client.
     pub has_served: bool,
     /// Whether its removal has been requested, after which it may exit at its start.

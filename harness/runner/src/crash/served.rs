@@ -187,9 +187,7 @@ impl Served {
                         response,
                         (id, was_learner),
                     )),
-                    Err(message) => {
-                        served.add(part, format!("the response when a client {name}"), message)
-                    }
+                    Err(message) => served.add(part, format!("the response to {name:?}"), message),
                 }
             }
         }
@@ -227,7 +225,7 @@ impl Served {
             }
             Response::Range(range) => self.add(
                 part,
-                format!("the response when a client {name}"),
+                format!("the response to {name:?}"),
                 digest(range.kvs.iter()),
             ),
             Response::HashKv(hash) => {
@@ -287,7 +285,7 @@ impl Served {
                     auth_revision.map(|revision| format!(" at auth revision {revision}"));
                 self.add(
                     part,
-                    format!("the response when a client {name}"),
+                    format!("the response to {name:?}"),
                     format!("{listed:?}{}", revision.unwrap_or_default()),
                 );
                 let details = listed

@@ -221,7 +221,7 @@ pub(super) fn describe(
     windows.retain(|window| {
         !broken.iter().any(|broken| {
             broken.state.process == window.bad[0].process
-                && broken.problem.kind == window.problem.kind
+                && symptom(&broken.problem) == symptom(window.problem)
         })
     });
     let of_restarts = windows.into_iter().map(|window| (window, None));
@@ -265,6 +265,7 @@ pub(super) fn describe(
             .may_have_one_voter(timeline.possible_during(example));
         described.has_one_voter =
             Some(promise.map_or(has_one_voter, |promise| promise.has_one_voter));
+        described.loss_depth = promise.map_or(0, |promise| promise.loss_depth);
         described.problem = match results.get(&example) {
             Some(StateResult::Bad(problem)) if promise.is_none() => problem.clone(),
             _ => window.problem.clone(),

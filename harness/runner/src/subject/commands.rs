@@ -10,7 +10,7 @@ use scenarios::stores::{Feature, Without};
 use semver::Version;
 
 use super::{SubjectError, deployed, embedded_release};
-use crate::cluster::{Program, Template};
+use crate::cluster::{ETCD_FLAGS, Program, Template};
 
 pub(super) fn resolve(
     spec: &str,
@@ -19,7 +19,7 @@ pub(super) fn resolve(
 ) -> Result<(StorePin, Program), SubjectError> {
     let wrapped = wrapped_etcd([command], Path::new(""));
     let flags = match &wrapped {
-        Some(etcd) => etcd.probe_flags(),
+        Some(etcd) => etcd.flags_for(command),
         None => FlagSet::of_release(&embedded_release()),
     };
     let (name, arguments) = Template::with_flags(command, &flags)?;
@@ -51,7 +51,11 @@ pub(super) struct WrappedEtcd {
 }
 
 impl WrappedEtcd {
-    pub(super) fn probe_flags(&self) -> FlagSet {
+    /// The binary is probed only if the command passes it etcd's flags.
+    pub(super) fn flags_for(&self, command: &str) -> FlagSet {
+        if !command.contains(ETCD_FLAGS) {
+            return FlagSet::of_release(&self.release);
+        }
         FlagSet::of_binary(&self.binary, &self.release, false)
     }
 }

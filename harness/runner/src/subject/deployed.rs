@@ -39,7 +39,7 @@ pub(super) fn resolve(
     let local_commands = file.command.iter().chain(of_services).map(String::as_str);
     let wrapped = wrapped_etcd(local_commands, &deployment.dir).map(|etcd| etcd.release);
     let flags = match wrapped_etcd(file.command.as_deref(), &deployment.dir) {
-        Some(etcd) => etcd.probe_flags(),
+        Some(etcd) => etcd.flags_for(file.command.as_deref().unwrap_or_default()),
         None => FlagSet::of_release(
             release
                 .as_ref()

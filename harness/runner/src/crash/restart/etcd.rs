@@ -235,7 +235,9 @@ pub(super) fn find_broken_promise(
     }
     (index < promised.write).then(|| {
         let text = format!("A change at index {} had been acknowledged. After the restart, the log ends at index {index}.", promised.write);
-        problem(FindingKind::EarlyResponse, "", text)
+        // A late sync does not explain the loss of an entry that was synced.
+        let field = if index < promised.synced { "synced" } else { "" };
+        problem(FindingKind::EarlyResponse, field, text)
     })
 }
 
@@ -244,7 +246,8 @@ pub(super) fn compare(restarted: Restarted, reference: &BTreeMap<u64, Served>) -
         let Some(expected) = reference.get(index) else {
             return StateResult::Uncompared(Uncompared::NoReference);
         };
-        if let Some(problem) = served.compare(expected, &format!("At index {index}")) {
+        if let Some(mut problem) = served.compare(expected, &format!("At index {index}")) {
+            problem.index = Some(*index);
             return StateResult::Bad(problem);
         }
     }

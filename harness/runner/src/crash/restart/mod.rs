@@ -5,7 +5,7 @@
 //!
 //! * A state is good only if the member served, and all that it served was compared. Any other ending is bad or has a
 //!   [reason](Uncompared), and the checker decides which reasons allow a pass.
-//! * A bad state is never restarted again. A state that the machine may have spoilt is, once and on its own.
+//! * A state is restarted a second time, on its own, only if the machine or another restart may have spoilt the first.
 //! * A member is blamed only if its [control](Restarter::control) starts.
 
 mod etcd;
@@ -15,10 +15,10 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use checker::history::{CrashProblem, Uncompared};
+use checker::history::{CrashProblem, MachineProblem, Uncompared};
 use checker::verdict::FindingKind;
 use futures_util::stream::iter;
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
@@ -114,6 +114,8 @@ pub(super) struct Restarter<'a> {
     pub expectations: Expectations,
     is_etcd: bool,
     timeouts: AtomicUsize,
+    /// Whether members have competed for a port, as they do if a wrapper adds a fixed one.
+    shares_port: AtomicBool,
 }
 
 /// Whether members are restarted as etcd, with a stand-in leader. That depends on their files, not on how the store
@@ -136,6 +138,7 @@ impl<'a> Restarter<'a> {
             log,
             expectations,
             timeouts: AtomicUsize::new(0),
+            shares_port: AtomicBool::new(false),
         }
     }
 
@@ -185,6 +188,16 @@ impl<'a> Restarter<'a> {
                 .collect();
             let compared = self.compare(named).await?;
             results.extend(states.iter().copied().zip(compared));
+            if width > 1 && self.shares_port.load(Ordering::Relaxed) {
+                // etcd can panic before it logs that its port is taken.
+                let has_exited =
+                    |problem: &CrashProblem| problem.kind == FindingKind::CannotRecover.name();
+                states.retain(|state| match &results[state] {
+                    StateResult::Bad(problem) => has_exited(problem),
+                    other => other.deserves_retry(),
+                });
+                continue;
+            }
             states.retain(|state| results[state].deserves_retry());
             if !(1..=RETRIES_MAX).contains(&states.len()) {
                 break;
@@ -195,6 +208,9 @@ impl<'a> Restarter<'a> {
 
     /// The number of members that the processors and the temporary directory have room for.
     fn width(&self) -> usize {
+        if self.shares_port.load(Ordering::Relaxed) {
+            return 1;
+        }
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         self.recordings
             .room_for_members()
@@ -319,7 +335,7 @@ impl<'a> Restarter<'a> {
         // Requests fail shortly before the exit is noticed.
         Err(
             match tokio::time::timeout(Duration::from_secs(2), member.process.exit()).await {
-                Ok(status) => with_log(
+                Ok(status) => self.with_log(
                     member,
                     FindingKind::CannotRecover,
                     format!("The restarted member ended with {status}."),
@@ -342,7 +358,7 @@ impl<'a> Restarter<'a> {
             "The restarted member {activity}, and did not serve within {} s.",
             limit.as_secs()
         );
-        with_log(member, FindingKind::RecoveryHang, text)
+        self.with_log(member, FindingKind::RecoveryHang, text)
     }
 
     fn has_run_too_long(&self, member: &LoneMember) -> bool {
@@ -424,13 +440,15 @@ impl<'a> Restarter<'a> {
         self.cluster.end_alone(member).await;
         Ok(if has_recovered { recording } else { None })
     }
-}
 
-fn with_log(member: &LoneMember, kind: FindingKind, text: String) -> StateResult {
-    if let Some(problem) = member.machine_problem() {
-        return StateResult::Uncompared(Uncompared::Machine { problem });
+    fn with_log(&self, member: &LoneMember, kind: FindingKind, text: String) -> StateResult {
+        if let Some(problem) = member.machine_problem() {
+            self.shares_port
+                .fetch_or(problem == MachineProblem::AddressInUse, Ordering::Relaxed);
+            return StateResult::Uncompared(Uncompared::Machine { problem });
+        }
+        let mut problem = problem(kind, "", text);
+        problem.lines = member.last_lines();
+        StateResult::Bad(problem)
     }
-    let mut problem = problem(kind, "", text);
-    problem.lines = member.last_lines();
-    StateResult::Bad(problem)
 }

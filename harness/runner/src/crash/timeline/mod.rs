@@ -11,7 +11,7 @@ mod reader;
 #[cfg(test)]
 pub(super) mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -67,6 +67,8 @@ pub(super) struct BrokenPromise {
     pub count: u64,
     /// Whether the cluster may have had only one voter.
     pub has_one_voter: bool,
+    /// The value of [`CrashWindow::loss_depth`](checker::history::CrashWindow::loss_depth).
+    pub loss_depth: usize,
 }
 
 /// Values that change over time, in the order of their times.
@@ -101,12 +103,12 @@ struct Member {
 }
 
 impl Member {
-    /// Whether a change can have been durable when it was acknowledged. In any store, that takes a write after the
+    /// Whether a change can have been durable at this time. In any store, that takes a write after the
     /// request was sent.
-    fn may_hold(&self, change: &Acknowledged) -> bool {
+    fn may_hold(&self, change: &Acknowledged, at: u64) -> bool {
         match change.index {
-            Some(index) => self.durable_index.at(change.at) >= index,
-            None => self.durable_change.at(change.at) >= change.sent,
+            Some(index) => self.durable_index.at(at) >= index,
+            None => self.durable_change.at(at) >= change.sent,
         }
     }
 }
@@ -144,7 +146,10 @@ impl Timeline {
                 && other.has_one_voter == broken.has_one_voter
         };
         match self.broken.iter_mut().find(is_same) {
-            Some(first) => first.count += 1,
+            Some(first) => {
+                first.count += 1;
+                first.loss_depth = first.loss_depth.max(broken.loss_depth);
+            }
             None => self.broken.push(broken),
         }
     }
@@ -155,6 +160,32 @@ impl Timeline {
             .set(change.at, position.max(self.writes.at(u64::MAX)));
     }
 
+    /// Compares changes, which are in the order of their responses, with what was durable.
+    fn check_changes(&mut self, changes: &[Acknowledged]) {
+        self.promises += changes.len() as u64;
+        // Changes that one power loss would take, each sent after the response to the previous one.
+        let mut lost: VecDeque<&Acknowledged> = VecDeque::new();
+        for change in changes {
+            let Some(broken) = self.check_majority(change) else {
+                continue;
+            };
+            let member = &self.members[self.member(broken.state)];
+            while lost
+                .front()
+                .is_some_and(|earlier| member.may_hold(earlier, change.at))
+            {
+                lost.pop_front();
+            }
+            if lost.back().is_none_or(|earlier| earlier.at < change.sent) {
+                lost.push_back(change);
+            }
+            self.add_broken(BrokenPromise {
+                loss_depth: lost.len(),
+                ..broken
+            });
+        }
+    }
+
     /// The broken promise if no possible majority of voters can have had a change on disk when it was acknowledged.
     fn check_majority(&self, change: &Acknowledged) -> Option<BrokenPromise> {
         let during = change.sent..=change.at;
@@ -162,7 +193,7 @@ impl Timeline {
         let lacks = |name: &&String| {
             self.members
                 .get(*name)
-                .is_some_and(|member| !member.may_hold(change))
+                .is_some_and(|member| !member.may_hold(change, change.at))
         };
         let mut shortfall = None;
         for voters in self.history.voters.possible(during.clone()) {
@@ -180,7 +211,7 @@ impl Timeline {
             .iter()
             .find_map(|name| self.power_loss_at(name, change.at))?;
         let text = format!(
-            "At {} {} acknowledged {}, which {} had synced. A majority is {quorum}.",
+            "At {} {} acknowledged a change ({}) that {} had synced. A majority is {quorum}.",
             moment(change.at),
             change.member,
             change.name,
@@ -195,6 +226,7 @@ impl Timeline {
             },
             problem: problem(FindingKind::EarlyResponse, "", text),
             count: 1,
+            loss_depth: 1,
             has_one_voter: self.history.voters.may_have_one_voter(during),
         })
     }
@@ -298,8 +330,10 @@ impl Timeline {
             serving_since,
             ..
         } = &self.history;
-        let to_peers = self.members.get(name).map(|member| member.promised.at(at));
+        let member = self.members.get(name);
+        let to_peers = member.map(|member| member.promised.at(at));
         Promised {
+            synced: member.map_or(0, |member| member.durable_index.at(*during.start())),
             write: if voters.is_only_voter(name, during) {
                 self.writes.at(at)
             } else {

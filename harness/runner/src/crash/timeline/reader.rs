@@ -369,6 +369,7 @@ impl<'a> Reader<'a> {
                 problem,
                 count: 1,
                 has_one_voter: false,
+                loss_depth: 0,
             });
         }
     }
@@ -388,12 +389,9 @@ impl<'a> Reader<'a> {
                 change.revision
             };
             timeline.add_write(change, position);
-            if !self.never_syncs {
-                timeline.promises += 1;
-                if let Some(broken) = timeline.check_majority(change) {
-                    timeline.add_broken(broken);
-                }
-            }
+        }
+        if !self.never_syncs {
+            timeline.check_changes(&changes);
         }
     }
 }

@@ -85,3 +85,17 @@ fn a_change_needs_a_majority_of_voters_that_synced_it_before_its_response() {
     assert!(is_broken([too_late, in_time, too_late, in_time]));
     assert!(is_broken([older_write, in_time, older_write, too_late]));
 }
+
+#[test]
+fn the_depth_of_a_loss_counts_only_changes_that_were_unsynced_together() {
+    let changes = [20, 30, 40].map(|sent| acknowledged("m1", sent, sent + 5));
+    for (delay, depth) in [(7, 1), (17, 2), (99, 3)] {
+        let mut timeline = timeline(1, &["write"]);
+        let member = timeline.members.entry("m1".into()).or_default();
+        for change in &changes {
+            member.durable_change.set(change.sent + delay, change.sent);
+        }
+        timeline.check_changes(&changes);
+        assert_eq!(timeline.broken[0].loss_depth, depth);
+    }
+}
