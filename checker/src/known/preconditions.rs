@@ -241,8 +241,9 @@ fn newcomer_leads_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Opt
 
 fn learner_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let learners = run.roster().learners;
-    let is_faulty_learner =
-        |name: &String| learners.contains(name.as_str()) && concerned(finding).contains(name);
+    let is_faulty_learner = |name: &String| {
+        learners.contains(name.as_str()) && (finding.odd.is_empty() || finding.odd.contains(name))
+    };
     let (name, of, at) = steps(run, &["member_add"], since)
         .find(|(_, added, _)| added.iter().any(is_faulty_learner))?;
     run.auth_was_on().then(|| step(name, of, at))

@@ -106,10 +106,15 @@ fn an_assertion_that_fails_at_shutdown_is_reported_with_its_message() {
 fn an_upgrade_leads_to_the_store_under_test() {
     let gauntlet = Gauntlet::new();
     let (lines, code) = gauntlet.run(&["upgrade-log", "--store", "etcd@3.7.4"]);
-    assert_eq!(code, 0);
+    // On a busy machine, these releases can really crash through that bug.
+    assert!(
+        code == 0 || code == 5 && lines[0]["known"] == serde_json::json!(["etcd PR 22188"]),
+        "{}",
+        lines[0]
+    );
     assert_eq!(lines[0]["store"], "etcd@3.7.4");
-    let sentence = lines[0]["sentence"].as_str().unwrap();
-    assert!(sentence.contains("etcd 3.6.17 to 3.7.4"), "{sentence}");
+    let report = text(&dir_of(&lines[0]).join("report.html"));
+    assert!(report.contains("etcd 3.6.17 to 3.7.4"));
 }
 
 #[test]

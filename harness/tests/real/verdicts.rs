@@ -190,3 +190,22 @@ fn bisect_finds_nothing_if_both_ends_behave_the_same() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_learner_that_skips_the_writes_of_users_has_the_known_bug() {
+    let scenario = r#"
+        name = "own"
+        title = "A learner joins with auth on"
+        cluster = { members = 1, snapshot_count = 20 }
+        traffic = { profile = "writes", time = "1 s", clients = 2, rate = 30, users = ["alice"] }
+        auth.users.alice = ["k/"]
+        step = [
+          { do = "member_add", learner = true, when = { writes = 30, within = "1 min" }, as = "new" },
+          { do = "wait_caught_up", target = "new", when = { writes = 10, within = "1 min" } },
+        ]"#;
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("own.toml"), scenario).unwrap();
+    let (runs, code) = gauntlet.run(&["own.toml", "--store=etcd@3.5.5"]);
+    assert_eq!((code, &runs[0]["known"][0]), (5, &"etcd #14571".into()));
+}
