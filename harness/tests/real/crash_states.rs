@@ -79,7 +79,13 @@ fn the_planted_defragmentation_bug_is_found_without_a_crash_and_reproduced_from_
 #[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
 fn a_sound_store_recovers_from_its_states() {
     let gauntlet = with_scenario();
-    let (runs, code) = gauntlet.run(&["defragments.toml", "--crash-states=30"]);
+    // The store chooses the IDs of these leases.
+    let with_leases = DEFRAGMENTS.replace(
+        "step = [",
+        r#"step = [{ do = "lease_churn", count = 2, prefix = "k/" },"#,
+    );
+    std::fs::write(gauntlet.out.path().join("leases.toml"), with_leases).unwrap();
+    let (runs, code) = gauntlet.run(&["leases.toml", "--crash-states=30"]);
     let check = recovers(&runs[0]);
     assert_eq!((code, &check["verdict"]), (0, &"holds".into()), "{check}");
     assert!(!dir_of(&runs[0]).join("crash-state.tar.gz").exists());

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use checker::history::{FaultPhase, FaultRecord, MaintenanceRequest, ObservationRecord, Request};
+use checker::history::{
+    FaultPhase, FaultRecord, MaintenanceRequest, ObservationRecord, Request, Response,
+};
 use checker::linearizable::{self, OrderStep, Outcome};
 use checker::model::Store;
 use checker::run::{About, Class, Op, Recorded, Run};
@@ -198,7 +200,11 @@ impl Expectations {
             };
             if let Some(op) = op {
                 // A rejected request changes nothing.
-                let _ = store.apply_unanswered(op.request);
+                let _ = match op.response() {
+                    // The store may have chosen the ID.
+                    Some(Response::LeaseGrant { id, .. }) => store.grant(*id).map(drop),
+                    _ => store.apply_unanswered(op.request),
+                };
             }
             store.forget_changes();
             let revision = store.revision().cast_unsigned();
