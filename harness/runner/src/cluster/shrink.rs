@@ -87,10 +87,15 @@ impl Program {
 impl Shrinker {
     /// Changes a process that was started paused. Any other program than an etcd executable stays as it is.
     pub(super) async fn apply(&self, binary: &Path, process: &Handle) {
+        let mut by_binary = self.by_binary.lock().await;
+        // A binary without symbols would otherwise be read again at every start.
+        if by_binary.get(binary).is_some_and(Vec::is_empty) {
+            return;
+        }
         let Ok(symbols) = symbols(binary).await else {
+            by_binary.insert(binary.to_owned(), Vec::new());
             return;
         };
-        let mut by_binary = self.by_binary.lock().await;
         let found = by_binary
             .entry(binary.to_owned())
             .or_insert_with(|| find(&symbols));
