@@ -33,6 +33,9 @@ pub struct CrashStates {
     /// Why the messages to peers were not judged, if they were not.
     #[serde(skip_serializing_if = "is_default")]
     pub without_promises: String,
+    /// Whether restarted members were compared only by their keys, because the store is not etcd. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compares_only_keys: bool,
     /// Why the recording ended before the run, if it did.
     #[serde(skip_serializing_if = "is_default")]
     pub ended_early: String,

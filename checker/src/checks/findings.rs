@@ -58,6 +58,16 @@ impl Rule {
         Self { skipped, ..self }
     }
 
+    /// Whether an excuse can cover one member's violations of the rule, and not another's.
+    fn is_excused_by_member(self) -> bool {
+        use FindingKind::{EndedEarly, Outlived, RenewedWhenGone, ShownWhenGone};
+        self.assumes.is_some()
+            || matches!(
+                self.kind,
+                EndedEarly | Outlived | RenewedWhenGone | ShownWhenGone
+            )
+    }
+
     fn classify(self, mut finding: Finding) -> Finding {
         finding.kind = Some(Kind {
             request: self.request.to_owned(),
@@ -177,7 +187,7 @@ impl Findings {
         self.add_ranked_by(None, rule, rank, describe);
     }
 
-    /// Like [`Self::add_ranked`]. If the rule has an assumption, each member gets its own finding, so that the excuse for
+    /// Like [`Self::add_ranked`]. If the rule can be excused, each member gets its own finding, so that the excuse for
     /// one member cannot hide the violation of another.
     pub(super) fn add_ranked_by(
         &mut self,
@@ -186,7 +196,11 @@ impl Findings {
         rank: Rank,
         describe: impl FnOnce() -> Finding,
     ) {
-        let member = rule.assumes.and(member);
+        let member = if rule.is_excused_by_member() {
+            member
+        } else {
+            None
+        };
         let mut ranked = self
             .violations
             .iter_mut()
@@ -383,6 +397,7 @@ mod tests {
         let plain = Rule::from(FindingKind::WrongLogin);
         for (rule, expected) in [
             (plain, vec![2]),
+            (FindingKind::EndedEarly.into(), vec![1, 0]),
             (plain.assuming(Assumption::IntactAccounts), vec![1, 0]),
         ] {
             let mut findings = Findings::default();

@@ -73,6 +73,10 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     ] {
         findings.not_judged(Gap::NotExposed, usize::from(!why.is_empty()), what, why);
     }
+    if record.compares_only_keys {
+        let why = "leases and accounts are compared after a restart only on etcd";
+        findings.not_judged(Gap::NotExposed, 2, "state component", why);
+    }
     let figures = [
         ("file_operations", record.operations),
         ("crash_states", record.states),

@@ -254,13 +254,13 @@ impl<'a> Run<'a> {
         observations.any(|record| matches!(record, ObservationRecord::OwnRevisions(_)))
     }
 
-    /// How often members commit their backends, if the plan determines that.
-    pub(crate) fn batch_interval(&self) -> Option<Duration> {
-        match Flags::parse(&self.conformance.flags).get("backend-batch-interval") {
-            Some(text) => parse_duration(text).ok(),
-            None if self.conformance.has_own_command => None,
-            None => Some(Duration::from_millis(100)),
-        }
+    /// How often members commit their backends, according to the plan. A wrapper may set a longer interval, but that
+    /// possibility must not widen an excuse.
+    pub(crate) fn batch_interval(&self) -> Duration {
+        Flags::parse(&self.conformance.flags)
+            .get("backend-batch-interval")
+            .and_then(|text| parse_duration(text).ok())
+            .unwrap_or(Duration::from_millis(100))
     }
 
     /// The steps of this segment whose expectations were skipped, each with the reason.

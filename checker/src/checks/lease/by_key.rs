@@ -156,7 +156,12 @@ fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findin
             .of_key(key)
             .of_revisions(&[*revision])
             .seen(*at);
-        findings.add_ranked(FindingKind::EndedEarly.into(), (false, *at), || found);
+        findings.add_ranked_by(
+            Some(watch.member),
+            FindingKind::EndedEarly.into(),
+            (false, *at),
+            || found,
+        );
     }
     expired.len()
 }

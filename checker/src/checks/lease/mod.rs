@@ -143,7 +143,8 @@ fn judge<'a>(
         findings.add_response(kind, op, || still_alive(gone, op));
     }
     for (deadline, gone) in early {
-        findings.add_ranked(
+        findings.add_ranked_by(
+            Some(gone.member),
             FindingKind::EndedEarly.into(),
             (false, response_time(gone)),
             || ended_early_finding(&deadline, gone),
@@ -267,7 +268,8 @@ fn judge_expiry(
     let mut excused = 0;
     for (id, lease) in leases.iter().filter(|(_, lease)| !lease.granted.is_empty()) {
         match deadlines.judge(lease) {
-            Expiry::Late(late) => findings.add_ranked(
+            Expiry::Late(late) => findings.add_ranked_by(
+                late.members.first().cloned().as_deref(),
                 FindingKind::Outlived.into(),
                 (false, late.at.unwrap_or(0)),
                 || *late,

@@ -114,7 +114,7 @@ fn report(
         rule => rule.assuming(Assumption::IntactData),
     };
     let at = call.ret.unwrap_or(call.call);
-    findings.add_ranked(rule, (false, at), || {
+    findings.add_ranked_by(Some(call.member), rule, (false, at), || {
         Finding::new(title, ops.iter().map(|op| describe(op)).collect())
             .citing(ops.iter().map(|op| op.id))
             .about(&[call.member])

@@ -162,6 +162,7 @@ async fn explore(
     );
     let is_etcd = restart::is_etcd(cluster, &log);
     reader.add_acknowledged(is_etcd.then_some(&log));
+    record.compares_only_keys = !is_etcd;
     record.ended_early = reader.ended_early();
     record.without_promises = match (reader.never_syncs, log.ids.is_empty(), plan.cluster.tls) {
         (true, ..) => "--unsafe-no-fsync makes nothing durable",

@@ -49,7 +49,7 @@ impl Addition {
     }
 }
 
-fn copy_of(scenario: &str) -> ScenarioFile {
+pub(super) fn copy_of(scenario: &str) -> ScenarioFile {
     let text = scenarios::find(scenario).unwrap().text;
     ScenarioFile::default()
         .set(&text)

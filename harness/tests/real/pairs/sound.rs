@@ -7,6 +7,7 @@ use scenarios::stream::Stream;
 use scenarios::{PROFILES, TOPICS};
 
 use super::array::{cover, missing_pairs, shuffle};
+use super::bugs::copy_of;
 use super::case::{Case, SMALL_SEGMENTS, ScenarioFile, Shape, Truth};
 use super::episodes::{EPISODES, Episode, OMITTED};
 use super::machine::Machine;
@@ -177,6 +178,30 @@ pub(super) fn cases(seed: u64) -> Vec<Case> {
         }
     };
     rows(seed).into_iter().enumerate().map(case).collect()
+}
+
+/// The generated workloads, which are much longer than an episode. The embedded store and a release take turns.
+pub(super) fn workload_cases(seed: u64) -> Vec<Case> {
+    let mut stream = Stream::new(seed, "sound/workloads");
+    let stores = [Store::Embedded, STORES[0]]
+        .into_iter()
+        .cycle()
+        .skip(seed as usize % 2);
+    scenarios::library()
+        .iter()
+        .filter(|scenario| scenarios::workloads::is_workload(scenario))
+        .zip(stores)
+        .map(|(workload, store)| Case {
+            name: format!("workload-{}", workload.name),
+            features: format!("store={store:?}"),
+            scenario: copy_of(&workload.name).set("cluster.crash_states = 12"),
+            seed: stream.bits(),
+            store,
+            machine: Machine::Plain,
+            segment_size: None,
+            truth: Truth::Sound,
+        })
+        .collect()
 }
 
 #[test]

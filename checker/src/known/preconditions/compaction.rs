@@ -1,0 +1,204 @@
+//! Preconditions about the revision at which a compaction ran, and about members that stopped during one.
+
+use std::collections::BTreeSet;
+use std::ops::{RangeBounds as _, RangeInclusive};
+
+use super::{SECOND_NS, Trigger, kills, may_have_acted};
+use crate::history::words::moment;
+use crate::history::{ProcessEventKind, Request};
+use crate::model::{bounds, in_range};
+use crate::run::{self, Class, Op, OperationId, Run, Write};
+use crate::verdict::Finding;
+
+pub(super) fn compacted_past(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let missed = finding.revisions.iter().min()?;
+    let past = |op: &&Op<'_>| {
+        let beyond = matches!(op.request, Request::Compact { revision, .. } if revision >= missed);
+        op.call >= since && beyond && may_have_acted(op)
+    };
+    run.all_ops().find(past).map(|op| Trigger {
+        at: op.call,
+        text: format!("a compaction ({}) beyond revision {missed}", op.id),
+    })
+}
+
+/// The keys that a transaction deleted and then put again.
+pub(super) fn rewritten(op: &Op<'_>) -> BTreeSet<String> {
+    let (mut deleted, mut keys) = (Vec::new(), BTreeSet::new());
+    op.visit_writes(&mut |write, execution| match write {
+        _ if !execution.is_taken || execution.is_empty => {}
+        Write::Delete(delete) => deleted.extend(bounds(&delete.key, &delete.range_end)),
+        Write::Put(put) if deleted.iter().any(|span| span.contains(&put.key)) => {
+            _ = keys.insert(put.key.to_string())
+        }
+        Write::Put(_) => {}
+    });
+    keys
+}
+
+pub(super) fn compacted_rewrite(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let rewrites = run.all_ops().filter_map(|op| {
+        let keys = rewritten(op);
+        let concerns = finding.keys.is_empty() || finding.keys.iter().any(|key| keys.contains(key));
+        (!keys.is_empty() && concerns).then_some((op.revision()?, op.id))
+    });
+    let rewrites: Vec<_> = rewrites.collect();
+    run.all_ops().filter(|op| op.call >= since).find_map(|op| {
+        let Request::Compact { revision, .. } = op.request else {
+            return None;
+        };
+        let at_it = |(made, _): &&(i64, OperationId)| made == revision;
+        let (_, rewrite) = rewrites.iter().find(at_it).filter(|_| may_have_acted(op))?;
+        Some(Trigger {
+            at: op.call,
+            text: format!(
+                "a compaction ({}) at revision {revision}, at which a transaction deleted and put a key ({rewrite})",
+                op.id
+            ),
+        })
+    })
+}
+
+/// The first compaction that was sent at most `within` before `at`.
+pub(super) fn compaction_before<'r, 'a>(
+    mut ops: impl Iterator<Item = &'r Op<'a>>,
+    at: u64,
+    within: u64,
+) -> Option<&'r Op<'a>> {
+    ops.find(|op| {
+        matches!(op.request, Request::Compact { .. })
+            && (op.call..=op.call.saturating_add(within)).contains(&at)
+    })
+}
+
+pub(super) fn killed_in_compaction(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    killed_compacting(run, finding, since, |_, _, _| true)
+}
+
+pub(super) fn killed_compacting_delete(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    let mut puts = BTreeSet::new();
+    let mut deleted = BTreeSet::new();
+    for op in run.all_ops() {
+        if deletes(op.request) {
+            deleted.extend(op.revision());
+        } else {
+            op.visit_writes(&mut |_, _| puts.extend(op.revision()));
+        }
+    }
+    // A member that lost the revision of a delete uses it again.
+    let without_delete = &puts - &deleted;
+    killed_compacting(run, finding, since, |member, at, revision| {
+        let later = run
+            .all_ops()
+            .filter(|op| op.member == member && op.call > at && op.revision() > Some(0));
+        let recovered = later.min_by_key(|op| op.latest()).and_then(Op::revision);
+        !without_delete.contains(&revision)
+            && !recovered.is_some_and(|recovered| has_live_put(run, recovered + 1..=revision, at))
+    })
+}
+
+/// Whether one of these revisions is a put whose key cannot have been deleted before `at`. A compaction keeps such a key, so
+/// it cannot take a member back to an earlier revision.
+fn has_live_put(run: &Run<'_>, revisions: RangeInclusive<i64>, at: u64) -> bool {
+    let earlier = || run.all_ops().filter(|op| op.call <= at);
+    earlier().any(|op| {
+        let Request::Put(put) = op.request else {
+            return false;
+        };
+        let may_delete = |other: &Op<'_>| {
+            other.latest() >= op.call
+                && (run::deletes(other.request)
+                    .any(|delete| in_range(&put.key, &delete.key, &delete.range_end))
+                    || other.request.puts().any(|other| {
+                        other.key == put.key && (other.lease != 0 || other.ignore_lease)
+                    }))
+        };
+        op.latest() <= at
+            && op
+                .revision()
+                .is_some_and(|revision| revisions.contains(&revision))
+            && !earlier().any(may_delete)
+    })
+}
+
+/// Finds a kill right after a compaction. `fits` takes the member, the time of its kill and the compacted revision.
+fn killed_compacting(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+    fits: impl Fn(&str, u64, i64) -> bool,
+) -> Option<Trigger> {
+    kills(run, finding)
+        .filter(|(_, at)| *at >= since)
+        .find_map(|(member, at)| {
+            let compaction = run.all_ops().find(|op| {
+                compaction_before(std::iter::once(*op), at, SECOND_NS).is_some()
+                    && matches!(op.request, Request::Compact { revision, .. } if fits(member, at, *revision))
+            })?;
+            Some(Trigger {
+                at,
+                text: format!(
+                    "{member} was killed at {}, right after a compaction ({})",
+                    moment(at),
+                    compaction.id
+                ),
+            })
+        })
+}
+
+/// Finds a compaction that was interrupted on any member, faulty or not: one member's wrong hash raises an alarm that
+/// stops all of them.
+pub(super) fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let mut stops = run.all_processes().filter(|event| {
+        event.planned && event.event != ProcessEventKind::Started && event.at >= since
+    });
+    stops.find_map(|stop| {
+        let compaction = compaction_before(run.all_ops(), stop.at, 10 * SECOND_NS)?;
+        let (member, at, id) = (&stop.member, stop.at, compaction.id);
+        let text = format!(
+            "{member} was stopped at {}, soon after a compaction ({id})",
+            moment(at)
+        );
+        Some(Trigger { at, text })
+    })
+}
+
+pub(super) fn deletes(request: &Request) -> bool {
+    matches!(request, Request::LeaseRevoke { .. }) || run::deletes(request).next().is_some()
+}
+
+pub(super) fn compacted_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    // The other revision of a skipped event is merely how far its watch went.
+    let is_skipped = finding.facts.missing.is_some() && !finding.facts.watch.is_empty();
+    let own = finding
+        .revisions
+        .iter()
+        .take(if is_skipped { 1 } else { usize::MAX });
+    let deleted = |revision: i64| {
+        run.all_ops().find(|op| {
+            deletes(op.request) && op.class == Class::Ok && op.revision() == Some(revision)
+        })
+    };
+    run.all_ops().filter(|op| op.call >= since).find_map(|op| {
+        let Request::Compact { revision, .. } = op.request else {
+            return None;
+        };
+        let concerns = may_have_acted(op) && own.clone().any(|own| own == revision);
+        let delete = deleted(*revision).filter(|_| concerns)?;
+        Some(Trigger {
+            at: op.call,
+            text: format!(
+                "a compaction ({}) at revision {revision}, that of a delete ({})",
+                op.id, delete.id
+            ),
+        })
+    })
+}
