@@ -238,7 +238,9 @@ pub(crate) fn attribute<'b>(
             occurred.extend(found.clone());
         }
     }
+    let masked = masked_excuses(run, &occurred);
     occurred.extend(joint_excuses(run, &occurred));
+    occurred.extend(masked);
 
     let kinds = findings()
         .flat_map(Finding::kinds)
@@ -289,6 +291,33 @@ fn joint_excuses<'b>(run: &Run<'_>, occurred: &[BugExcuse<'b>]) -> Vec<BugExcuse
         .filter(|excuse| excuse.cause.bug.damages_state())
         .map(join)
         .collect()
+}
+
+/// If a bug that has occurred strikes two more members equally often, their revisions agree, and only their hashes differ.
+/// Returns an excuse for the hashes of the members that have met the preconditions of such a bug.
+fn masked_excuses<'b>(run: &Run<'_>, occurred: &[BugExcuse<'b>]) -> Vec<BugExcuse<'b>> {
+    let mut seen = BTreeSet::new();
+    let mut excuses = Vec::new();
+    for excuse in occurred
+        .iter()
+        .filter(|excuse| seen.insert(&excuse.cause.bug.name))
+    {
+        let exposed = excuse
+            .cause
+            .bug
+            .signatures()
+            .filter(|signature| {
+                signature.admits(FindingKind::Revision) && !signature.after.is_empty()
+            })
+            .flat_map(|signature| faulty_members(run, signature, &Finding::default()));
+        excuses.push(Excuse {
+            members: Members::Only(exposed.collect()),
+            part: Part::Kinds(vec![FindingKind::Hash]),
+            ..excuse.clone()
+        });
+    }
+    excuses.retain(|excuse| excuse.cause.bug.breaks.contains(&Guarantee::Converges));
+    excuses
 }
 
 /// A cluster that fails before any step or traffic has met nothing of its scenario.

@@ -371,3 +371,21 @@ fn a_compaction_cannot_take_a_member_back_before_an_existing_key() {
         assert_eq!(divergence_meets(sim, "killed-compacting-delete"), is_cause);
     }
 }
+
+#[test]
+fn a_bug_that_has_occurred_explains_a_hash_only_on_members_that_met_its_precondition() {
+    for (killed, expected_new) in [("m2", 0), ("m3", 1)] {
+        let mut sim = Sim::new();
+        for member in ["m1", killed] {
+            sim.process(member, ProcessEventKind::Signalled { signal: 9 }, true);
+            sim.process(member, ProcessEventKind::Started, true);
+        }
+        let seen = vec![
+            (G::Converges, violation(K::Revision, "m1", sim.tick(), None)),
+            (G::Converges, violation(K::Hash, "m2", sim.tick(), None)),
+        ];
+        let bugs = vec![bug_after("killed", K::Revision, &[G::Converges])];
+        let judgement = judged(&sim.finish(), About::default(), seen, bugs);
+        assert_eq!(judgement.new, expected_new, "{killed}");
+    }
+}

@@ -227,7 +227,10 @@ impl Violation<'_> {
         // Some releases serve other calls without a login, but none serves keys.
         let names_keys =
             is_key_request(self.op.request) || matches!(self.op.request, Request::Watch(_));
-        if rule.kind == FindingKind::Unguarded && names_keys {
+        // A delete reads the previous values. A bug that lets it through must not excuse a range.
+        let is_read_by_delete =
+            rule.kind == FindingKind::Read && matches!(self.op.request, Request::Delete(_));
+        if rule.kind == FindingKind::Unguarded && names_keys || is_read_by_delete {
             rule = rule.for_request(&self.op);
         }
         if !matches!(self.op.purpose, None | Some(Purpose::AuthDenied)) {

@@ -5,7 +5,7 @@ use std::ops::{RangeBounds as _, RangeInclusive};
 
 use super::{SECOND_NS, Trigger, kills, may_have_acted};
 use crate::history::words::moment;
-use crate::history::{ProcessEventKind, Request};
+use crate::history::{Bytes, ProcessEventKind, Request, StartState};
 use crate::model::{bounds, in_range};
 use crate::run::{self, Class, Op, OperationId, Run, Write};
 use crate::verdict::Finding;
@@ -109,24 +109,28 @@ pub(super) fn killed_compacting_delete(
 /// it cannot take a member back to an earlier revision.
 fn has_live_put(run: &Run<'_>, revisions: RangeInclusive<i64>, at: u64) -> bool {
     let earlier = || run.all_ops().filter(|op| op.call <= at);
-    earlier().any(|op| {
-        let Request::Put(put) = op.request else {
-            return false;
-        };
-        let may_delete = |other: &Op<'_>| {
-            other.latest() >= op.call
-                && (run::deletes(other.request)
-                    .any(|delete| in_range(&put.key, &delete.key, &delete.range_end))
-                    || other.request.puts().any(|other| {
-                        other.key == put.key && (other.lease != 0 || other.ignore_lease)
-                    }))
-        };
-        op.latest() <= at
-            && op
-                .revision()
-                .is_some_and(|revision| revisions.contains(&revision))
-            && !earlier().any(may_delete)
-    })
+    let may_be_deleted = |key: &Bytes, since: u64| {
+        earlier().filter(|op| op.latest() >= since).any(|op| {
+            run::deletes(op.request).any(|delete| in_range(key, &delete.key, &delete.range_end))
+                || op
+                    .request
+                    .puts()
+                    .any(|put| put.key == *key && (put.lease != 0 || put.ignore_lease))
+        })
+    };
+    let start = StartState::of(&run.recorded.observations.list);
+    let inherited = start
+        .keys
+        .iter()
+        .filter(|kv| kv.lease == 0)
+        .map(|kv| (&kv.key, kv.mod_revision, start.at));
+    let written = earlier().filter_map(|op| match op.request {
+        Request::Put(put) if op.latest() <= at => Some((&put.key, op.revision()?, op.call)),
+        _ => None,
+    });
+    inherited
+        .chain(written)
+        .any(|(key, revision, since)| revisions.contains(&revision) && !may_be_deleted(key, since))
 }
 
 /// Finds a kill right after a compaction. `fits` takes the member, the time of its kill and the compacted revision.
