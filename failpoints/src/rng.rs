@@ -30,6 +30,12 @@ impl SplitMix64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
 
+    /// A value from 0 to 1.
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) fn fraction(&mut self) -> f64 {
+        self.next() as f64 / u64::MAX as f64
+    }
+
     pub(crate) fn coin(&mut self) -> bool {
         self.next() >> 63 == 1
     }

@@ -140,6 +140,7 @@ pub(crate) fn describe_triggers(plan: &Plan, spans: &mut [FaultSpan<'_>]) {
             Some(Action::Gofail { failpoint, .. }) => {
                 Some(format!("reached failpoint {failpoint}"))
             }
+            Some(Action::DelayThreads(_)) => Some("had its threads delayed".into()),
             Some(Action::DiskFault(_)) => Some("had a disk fault".into()),
             _ => None,
         };
@@ -194,7 +195,9 @@ pub(crate) fn count_effective(plan: &Plan, spans: &[FaultSpan<'_>]) -> u64 {
         _ if span.state != FaultState::Done => false,
         None => false,
         Some(Action::Arm(arm)) => span.kind() == Some(FaultAction::Hit) && arm.act != Act::Report,
-        Some(Action::Gofail { .. }) => span.kind() == Some(FaultAction::Hit),
+        Some(Action::Gofail { .. } | Action::DelayThreads(_)) => {
+            span.kind() == Some(FaultAction::Hit)
+        }
         Some(Action::DiskFault(fault)) => !fault.optional,
         Some(
             Action::MemberRemove { .. } | Action::AlarmRaise { .. } | Action::CorruptAlarm { .. },

@@ -37,6 +37,7 @@ const LEFT_OUT: &[&str] = &[
     "disarm",
     "release",
     "gofail",
+    "delay_threads",
     "swap",
     "downgrade",
     "downgrade_cancel",

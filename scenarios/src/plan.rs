@@ -17,7 +17,7 @@ pub use crate::steps::{
     PowerLoss, RecordPart, Shape, SlowLink, Step, StepPhase, Target, When, about,
 };
 pub use crate::steps::{Condition, ExpectStep, FirstReleases, RequestStep, Rpc};
-pub use crate::steps::{Damage, DamageFiles, FileChoice};
+pub use crate::steps::{Damage, DamageFiles, DelayThreads, FileChoice};
 pub use crate::steps::{UnhelpfulClients, UnhelpfulKind};
 pub use crate::stores::pin::{StoreKind, StorePin};
 pub use crate::survey::SurveyScope;

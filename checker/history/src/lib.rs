@@ -52,8 +52,8 @@ pub use large::{KeySpan, Modelled, Page, Preload, time_allowance};
 pub use locks::{LeaderKey, LockRequest, LockResponse};
 pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{
-    Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, OwnRevisions, Phase,
-    Purpose,
+    Asked, FaultPhase, FaultRecord, HeldThread, LogLine, MemberInfo, ObservationRecord,
+    OwnRevisions, Phase, Purpose,
 };
 pub use operation_id::OperationId;
 pub use plain::{plain, truncated_at};

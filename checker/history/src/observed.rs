@@ -110,6 +110,20 @@ pub enum ObservationRecord {
     ExternalClients {
         at: u64,
     },
+    Held(HeldThread),
+}
+
+/// One hold of a `delay_threads` step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HeldThread {
+    pub at: u64,
+    pub until: u64,
+    pub step: usize,
+    pub member: String,
+    pub function: String,
+    /// The source line that the thread was about to run, such as `kvstore.go:210`.
+    pub line: String,
 }
 
 /// In a cluster shared with other writers: the revisions that changed the run's own keys since the previous record of

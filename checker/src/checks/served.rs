@@ -88,5 +88,13 @@ fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)>
             spans.entry(*step).or_insert((*at, *at)).1 = *at;
         }
     }
+    for held in run
+        .holds()
+        .filter(|held| member.is_none_or(|member| held.member == member))
+    {
+        let (first, last) = spans.entry(held.step).or_insert((held.at, held.until));
+        *first = held.at.min(*first);
+        *last = held.until.max(*last);
+    }
     spans.into_values()
 }

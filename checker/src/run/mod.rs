@@ -65,7 +65,7 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
-    Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent,
+    Asked, AuthRequest, ClientEvent, HeldThread, LogLine, ObservationRecord, Phase, ProcessEvent,
     ProcessEventKind, Purpose, Request, StartState, parse_duration,
 };
 use crate::verdict::Finding;
@@ -241,6 +241,28 @@ impl<'a> Run<'a> {
             ObservationRecord::Client(event) => Some(event),
             _ => None,
         })
+    }
+
+    /// The holds of `delay_threads` steps.
+    #[doc(hidden)]
+    pub fn holds(&self) -> impl Iterator<Item = &'a HeldThread> + use<'a> {
+        let observations = self.recorded.observations.list.iter();
+        observations.filter_map(|record| match record {
+            ObservationRecord::Held(held) => Some(held),
+            _ => None,
+        })
+    }
+
+    /// The holds that began before a time and ended at most a second before it, the latest first.
+    #[doc(hidden)]
+    pub fn holds_before(&self, at: u64) -> Vec<&'a HeldThread> {
+        let earliest_end = at.saturating_sub(1_000_000_000);
+        let mut holds: Vec<_> = self
+            .holds()
+            .filter(|held| held.at <= at && held.until >= earliest_end)
+            .collect();
+        holds.sort_by_key(|held| std::cmp::Reverse(held.until));
+        holds
     }
 
     /// Whether the clients are a user's programs rather than the harness's own.

@@ -12,7 +12,7 @@ use tokio::sync::{Mutex as AsyncMutex, broadcast};
 use super::wire::{
     CLEAR, Notice, OriginalBytes, Rejection, SUBCOMMAND, TracerRequest, TracerResponse,
 };
-use super::{Arm, ArmId, Event, TraceError};
+use super::{Arm, ArmId, Delays, Event, TraceError};
 use crate::helper::{self, Helper, RequestError, StartError, lock};
 use crate::process::Handle;
 
@@ -92,13 +92,30 @@ impl Tracer {
     ///
     /// If the future is dropped early or the call fails, the fault is not left armed.
     pub async fn arm(&self, arm: Arm) -> Result<ArmId, TraceError> {
-        let id = ArmId(self.last.fetch_add(1, Ordering::Relaxed));
         let name = arm.name.clone();
+        self.add_fault(&name, |id| TracerRequest::Arm(id, arm))
+            .await
+    }
+
+    /// Holds some of the threads that pass these addresses, until it is disarmed. Each hold is reported by
+    /// [`Event::Reached`], directly followed by [`Event::Hit`], and later by [`Event::Released`].
+    #[doc(hidden)]
+    pub async fn delay(&self, addresses: Vec<u64>, delays: Delays) -> Result<ArmId, TraceError> {
+        self.add_fault("delays", |id| TracerRequest::Delay(id, addresses, delays))
+            .await
+    }
+
+    async fn add_fault(
+        &self,
+        name: &str,
+        request: impl FnOnce(ArmId) -> TracerRequest,
+    ) -> Result<ArmId, TraceError> {
+        let id = ArmId(self.last.fetch_add(1, Ordering::Relaxed));
         let mut guard = DisarmGuard {
             helper: &self.helper,
             arm: Some(id),
         };
-        let response = self.request(TracerRequest::Arm(id, arm), &name).await;
+        let response = self.request(request(id), name).await;
         guard.arm = None;
         response.map(|()| id)
     }

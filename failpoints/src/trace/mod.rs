@@ -48,6 +48,7 @@ mod wire;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +113,19 @@ impl Arm {
             go: false,
         }
     }
+}
+
+/// The settings of [`Tracer::delay`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Delays {
+    pub seed: u64,
+    /// The longest hold.
+    pub longest: Duration,
+    /// How many threads may be held at once.
+    pub threads: u32,
+    /// The sum of all holds, in percent of the elapsed time.
+    pub budget_percent: u32,
 }
 
 /// The code location or system call at which a fault triggers.

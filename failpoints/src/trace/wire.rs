@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Arm, ArmId, Event};
+use super::{Arm, ArmId, Delays, Event};
 
 pub(super) const SUBCOMMAND: &str = "__trace";
 
@@ -16,6 +16,7 @@ pub(super) const TARGET: &str = "--target";
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum TracerRequest {
     Arm(ArmId, Arm),
+    Delay(ArmId, Vec<u64>, Delays),
     Disarm(ArmId),
     Release(ArmId),
     Record(crate::recording::Options),

@@ -30,6 +30,7 @@ fn control_for(action: &Action) -> Option<Control> {
         Action::SlowLink(slow) if slow.clients != Clients::Only => Control::Slow,
         Action::DropConnections(drop) if drop.clients != Clients::Only => Control::Reset,
         Action::Arm(_)
+        | Action::DelayThreads(_)
         | Action::Gofail { .. }
         | Action::PowerLoss(_)
         | Action::DiskFault(_)

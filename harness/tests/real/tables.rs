@@ -51,6 +51,8 @@ pub(crate) const TOURS: [(&str, &str); 8] = [
         do = 'sleep', after = '1 ms', when = { in_flight = 'defragment', at = 'm1' }
         do = 'release', when = { hit = 'f' }, fault = 'f'
         do = 'disarm', fault = 'f'
+        do = 'delay_threads', target = 'm1', functions = 'mvcc.(*store).Read', up_to = '5 ms'
+        do = 'disarm', when = { hit = 'delays' }, fault = 'delays'
         do = 'fill_log', megabytes = 1
         do = 'lease_churn', count = 2, prefix = 'l/'
         do = 'sorted_reads', target = 'm1'

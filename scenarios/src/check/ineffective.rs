@@ -253,6 +253,10 @@ impl<'p> Simulation<'p> {
         if let Action::Arm(arm) = action {
             self.acts.insert(&arm.fault, &arm.act);
         }
+        if let Action::DelayThreads(delays) = action {
+            // Its holds end by themselves.
+            self.acts.insert(&delays.fault, &Act::Report);
+        }
         self.failing |= may_exit(action);
         let (change, sure): (Change, bool) = match action {
             Action::Kill { .. } | Action::Terminate { .. } | Action::PowerLoss(_) => (

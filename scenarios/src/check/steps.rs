@@ -380,6 +380,10 @@ impl<'p> StepValidator<'p> {
                         .is_some_and(|stops| stops.affects(&reach));
                 }
             }
+            Action::DelayThreads(delays) => {
+                delays.validate()?;
+                self.armed.insert(&delays.fault);
+            }
             Action::DiskFault(fault) => {
                 if fault.fault.is_empty() {
                     return Err("the fault has no name".into());

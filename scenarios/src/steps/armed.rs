@@ -220,7 +220,7 @@ fn point(field: &Field<'_>) -> String {
 
 /// Reads one function or system call name, or an array of them. Other arrays in a scenario are sampled from, but here
 /// all names are kept, since they differ between releases.
-fn alternatives(field: &Field<'_>) -> Vec<String> {
+pub(super) fn alternatives(field: &Field<'_>) -> Vec<String> {
     let names = field.string_choices().unwrap_or_default();
     if names.iter().any(|name| name.trim().is_empty()) {
         field.problem("a name is empty");

@@ -3,6 +3,7 @@
 mod armed;
 mod choose;
 mod damage;
+mod delays;
 mod disk;
 mod event;
 mod expectation;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub use armed::{Arm, Binding, Place};
 pub use damage::{Damage, DamageFiles, FileChoice};
+pub use delays::DelayThreads;
 pub use disk::{DiskFault, PowerLoss, RecordPart};
 pub(crate) use disk::{MODELS, read_disk};
 pub use event::{Event, When};
@@ -255,6 +257,8 @@ actions! { f;
     RestoreBackup "restore_backup" [needs = &[Feature::Snapshot, Feature::EtcdLog], effect = "was restored from a backup"] {
         target: Target = f.target()
     }
+    /// Hold threads briefly at the lines of some functions, until the fault is disarmed.
+    DelayThreads "delay_threads" (DelayThreads)
 }
 
 impl Action {

@@ -14,7 +14,7 @@ pub const GROUPS: [(&str, &str); 11] = [
         "disks",
         "power_loss disk_fault disk_heal damage_files copy_files roll_back flip_bit corrupt_value repair_value",
     ),
-    ("functions", "arm disarm release gofail"),
+    ("functions", "arm disarm release gofail delay_threads"),
     (
         "membership",
         "member_add member_promote member_remove member_update move_leader force_new_cluster",

@@ -25,7 +25,7 @@ impl Tracee {
         time.map_or(Duration::ZERO, Duration::from)
     }
 
-    /// The earliest time at which a fault must release a thread that it keeps stopped.
+    /// The earliest time at which a fault must release a thread, or set a breakpoint again.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let held = self
             .threads
@@ -34,7 +34,21 @@ impl Tracee {
                 State::Held(held) => held.holds.iter().map(|hold| hold.until).min(),
                 _ => None,
             });
-        held.min()
+        let sites = self
+            .arms
+            .values()
+            .filter_map(|armed| armed.delays.as_ref()?.next_due());
+        held.chain(sites).min()
+    }
+
+    pub(super) fn set_due_sites(&mut self) {
+        let now = Instant::now();
+        for (id, armed) in &mut self.arms {
+            while let Some(site) = armed.delays.as_mut().and_then(|delays| delays.pop_due(now)) {
+                // It fails only if the process is gone.
+                let _ = self.points.add(*id, &[site], false, &self.memory);
+            }
+        }
     }
 
     pub(super) fn end_due_holds(&mut self) {
@@ -184,6 +198,14 @@ impl Tracee {
                 self.out.event(Event::Reached { arm: id, address });
                 self.points.remove_at(id, address, &self.memory);
                 continue;
+            }
+            if let Some(delays) = &mut armed.delays {
+                self.points.remove_at(id, address, &self.memory);
+                let Some(hold) = delays.hit(address, Instant::now()) else {
+                    continue;
+                };
+                self.out.event(Event::Reached { arm: id, address });
+                decision.holds.push((id, armed.arm.name.clone(), hold));
             }
             let (number, acted) = armed.count();
             self.out.event(Event::Hit {

@@ -1,5 +1,6 @@
 //! The tracer process: a single-threaded event loop.
 
+mod delays;
 mod frames;
 mod holds;
 mod out;
@@ -71,6 +72,7 @@ fn run(mut args: impl Iterator<Item = String>) -> Result<(), String> {
         }
         tracee.poll_threads();
         tracee.end_due_holds();
+        tracee.set_due_sites();
         tracee.out.flush();
         for request in requests.read()? {
             tracee.handle_request(request);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signalfd::SignalFd;
 use serde_json::json;
 
+use super::delays::DelaySchedule;
 use super::out::MessageWriter;
 use super::points::{Breakpoints, MemoryFile};
 use super::recorder::Recorder;
@@ -14,7 +15,7 @@ use super::{paths, thread};
 use crate::helper::{Message, Request};
 use crate::pattern::Pattern;
 use crate::trace::wire::{Notice, OriginalBytes, Rejection, TracerRequest};
-use crate::trace::{Act, Arm, ArmId, Edge, Event, Point, ReleasedBy};
+use crate::trace::{Act, Arm, ArmId, Delays, Edge, Event, Point, ReleasedBy};
 
 /// Timeout for threads to stop. Only an uninterruptible system call, such as on a hung disk, takes longer.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,9 +32,35 @@ pub(super) struct ArmedFault {
     pub(super) pattern: Option<Pattern>,
     /// The file descriptor of a write that this fault shortened. The next write to it fails or kills the process.
     pub(super) cut: Option<u64>,
+    /// If set, this decides which breakpoints are set and which hits are held.
+    pub(super) delays: Option<DelaySchedule>,
 }
 
 impl ArmedFault {
+    fn new(arm: Arm) -> Self {
+        Self {
+            arm,
+            matched: 0,
+            acted: 0,
+            calls: BTreeSet::new(),
+            pattern: None,
+            cut: None,
+            delays: None,
+        }
+    }
+
+    fn of_delays(addresses: Vec<u64>, delays: Delays) -> Self {
+        let schedule = DelaySchedule::new(delays, &addresses, Instant::now());
+        let point = Point::Code {
+            addresses,
+            entry: false,
+        };
+        Self {
+            delays: Some(schedule),
+            ..Self::new(Arm::new("delays", point, Act::Report))
+        }
+    }
+
     /// Counts that a thread reached the fault's point. Returns the number of this hit, and whether the fault triggers
     /// on it.
     pub(super) fn count(&mut self) -> (u64, bool) {
@@ -128,7 +155,12 @@ impl Tracee {
 
     pub(super) fn handle_request(&mut self, request: Request<TracerRequest>) {
         let done = match request.what {
-            TracerRequest::Arm(id, arm) => self.arm(id, arm),
+            TracerRequest::Arm(id, arm) => prepare(arm)
+                .map_err(Rejection::Bad)
+                .and_then(|armed| self.arm(id, armed)),
+            TracerRequest::Delay(id, addresses, delays) => {
+                self.arm(id, ArmedFault::of_delays(addresses, delays))
+            }
             TracerRequest::Disarm(id) => self.disarm(id),
             TracerRequest::Record(options) => self.record(options),
             TracerRequest::Release(id) => {
@@ -140,8 +172,7 @@ impl Tracee {
             .send(&Message::Response(request.id, Ok(json!(done))));
     }
 
-    fn arm(&mut self, id: ArmId, arm: Arm) -> Result<(), Rejection> {
-        let armed = prepare(arm).map_err(Rejection::Bad)?;
+    fn arm(&mut self, id: ArmId, armed: ArmedFault) -> Result<(), Rejection> {
         if self.start_time.is_none() || thread::start_time(self.pid) != self.start_time {
             return Err(Rejection::Ended);
         }
@@ -152,7 +183,7 @@ impl Tracee {
         done
     }
 
-    fn activate(&mut self, id: ArmId, armed: ArmedFault) -> Result<(), Rejection> {
+    fn activate(&mut self, id: ArmId, mut armed: ArmedFault) -> Result<(), Rejection> {
         self.detaching = false;
         self.seize()?;
         if let Point::Code { addresses, entry } = &armed.arm.point {
@@ -160,6 +191,10 @@ impl Tracee {
                 .add(id, addresses, *entry, &self.memory)
                 .map_err(Rejection::Bad)?;
             self.report_breakpoints();
+        }
+        if let Some(delays) = &mut armed.delays {
+            delays.original_bytes = self.points.original_bytes();
+            self.points.remove(id, &self.memory);
         }
         self.arms.insert(id, armed);
         self.refresh_threads().map_err(Rejection::Kernel)?;
@@ -174,8 +209,8 @@ impl Tracee {
     /// Disarms a fault. Succeeds if it is already disarmed.
     fn disarm(&mut self, id: ArmId) -> Result<(), Rejection> {
         self.points.remove(id, &self.memory);
-        self.report_breakpoints();
         let known = self.arms.remove(&id).is_some();
+        self.report_breakpoints();
         self.release(id, ReleasedBy::Disarm);
         if self.arms.is_empty() {
             self.detach().map_err(Rejection::Kernel)
@@ -188,7 +223,12 @@ impl Tracee {
 
     /// Reports the breakpoints to the harness, so that another tracer can remove them if this one is killed.
     fn report_breakpoints(&mut self) {
-        let original_bytes = self.points.original_bytes();
+        let mut original_bytes = self.points.original_bytes();
+        for delays in self.arms.values().flat_map(|armed| &armed.delays) {
+            original_bytes.extend(&delays.original_bytes);
+        }
+        original_bytes.sort_unstable();
+        original_bytes.dedup();
         if original_bytes != self.announced {
             self.out
                 .send(&Message::Event(Notice::Breakpoints(original_bytes.clone())));
@@ -253,8 +293,8 @@ impl Tracee {
         for id in arms {
             self.points.remove(id, &self.memory);
         }
-        self.report_breakpoints();
         self.arms.clear();
+        self.report_breakpoints();
         self.restarting.clear();
         self.detaching = self.recorder.is_none();
         self.release_all(ReleasedBy::Disarm);
@@ -301,14 +341,7 @@ fn prepare(arm: Arm) -> Result<ArmedFault, String> {
     if arm.hit == 0 {
         return Err("hits count from 1: `hit` is 0".into());
     }
-    let mut armed = ArmedFault {
-        arm,
-        matched: 0,
-        acted: 0,
-        calls: BTreeSet::new(),
-        pattern: None,
-        cut: None,
-    };
+    let mut armed = ArmedFault::new(arm);
     match &armed.arm.point {
         Point::Code { addresses, entry } => {
             if addresses.is_empty() {

@@ -7,6 +7,8 @@ use std::time::SystemTime;
 use failpoints::symbol::{Function, SymbolError, Symbols};
 use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan};
 
+use super::delays::find_sites;
+
 /// Maximum number of cached binaries. Each uses as much memory as the file's size.
 const CACHE_MAX: usize = 2;
 
@@ -69,6 +71,12 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
             Action::Arm(arm) => {
                 check_fault(plan, arm, binary).map_err(Unfit::Store)?;
                 check_end(plan, arm, binary).map_err(|why| Unfit::Step(index, why))?;
+            }
+            Action::DelayThreads(delays) => {
+                let symbols = of(binary).map_err(anyhow::Error::from);
+                symbols
+                    .and_then(|symbols| find_sites(&symbols, delays))
+                    .map_err(|error| Unfit::Store(format!("threads cannot be delayed: {error}")))?;
             }
             Action::Release { fault } => {
                 let at_point = |arm: &Arm| match arm.binding(&plan.store) {

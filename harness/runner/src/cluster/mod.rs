@@ -10,6 +10,7 @@ mod alone;
 mod client_links;
 mod data_size;
 mod database;
+mod delays;
 mod disks;
 mod ends;
 pub(crate) mod environment;
@@ -66,6 +67,7 @@ use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
 pub(crate) use self::database::has_valid_checksum;
+pub(crate) use self::delays::DelayedProcess;
 use self::environment::Environment;
 pub(crate) use self::exhaustion::{MEMBER_BYTES, free_bytes};
 pub(crate) use self::exit_watch::ExitWatch;

@@ -94,6 +94,7 @@ impl Nemesis {
                 on.each(|member| self.wait_caught_up(member, limit)).await
             }
             Action::Arm(arm) => self.arm(step, arm, targets).await,
+            Action::DelayThreads(delays) => self.delay_threads(step, delays, targets).await,
             Action::Disarm { fault } if self.has_disk_fault(fault).await => {
                 self.clear_disk_fault(fault).await
             }

@@ -86,6 +86,9 @@ pub fn needed(plan: &Plan) -> BTreeSet<Capability> {
     {
         needed.insert(Capability::Symbols);
     }
+    if plan.has_delays() {
+        needed.insert(Capability::Symbols);
+    }
     if plan.cluster.network == Network::Namespaces {
         needed.insert(Capability::Namespaces);
     }

@@ -73,7 +73,10 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
 fn may_block_members(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| match &step.action {
         Action::Arm(arm) => !matches!(arm.act, Act::Skip { .. } | Act::Report),
-        Action::Gofail { .. } | Action::DiskFault(_) | Action::SortedReads { .. } => true,
+        Action::Gofail { .. }
+        | Action::DelayThreads(_)
+        | Action::DiskFault(_)
+        | Action::SortedReads { .. } => true,
         _ => false,
     })
 }

@@ -54,7 +54,12 @@ const SETTINGS: [(&str, &str); 7] = [
 
 /// Episodes of several actions: the action that decides the topic, the [opening](Episode::opening) and the other steps.
 /// `RELEASE` stands for the store's release.
-const SEQUENCES: [(&str, &str, &str); 18] = [
+const SEQUENCES: [(&str, &str, &str); 19] = [
+    (
+        "delay_threads",
+        "do = 'delay_threads', target = 'all', functions = ['mvcc.(*store).Read', '(*EtcdServer).applyAll']",
+        "do = 'sleep', when = { hit = 'delays' }, after = '300 ms'",
+    ),
     ("restore_backup", BACKUP, RESTORE),
     ("alarm_raise", "do = 'alarm_raise', target = 'm1'", "do = 'alarm_clear', target = 'm1'"),
     ("damage_files", "", DAMAGE),

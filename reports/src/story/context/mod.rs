@@ -184,6 +184,7 @@ fn describe(
     let statuses = records::nearest_statuses(recorded, &focus);
     let mut events = records::events(recorded, &focus, &files.logs);
     events.extend(records::alarm_differences(&statuses));
+    events.extend(records::holds(recorded, &focus));
     events.extend(last_write);
     events.extend(logged::events(recorded, &focus, &files.logs));
     events.sort_by_key(|event| (event.relevance, event.at.abs_diff(onset)));

@@ -16,6 +16,9 @@ use crate::{LogEntry, clip, clock};
 /// Earlier repetitions of an event are routine.
 const REPETITIONS_MAX: usize = 2;
 
+/// The number of holds that are listed before a violation.
+const HOLDS_MAX: usize = 4;
+
 const RESTARTED: &str = "was started again";
 
 /// The steps and process events up to the violation.
@@ -58,6 +61,30 @@ pub(super) fn events(
     events
 }
 
+/// The lines at which the faulty members' threads were last held.
+pub(super) fn holds(recorded: &Recorded<'_>, focus: &Focus<'_>) -> Vec<ContextEvent> {
+    recorded
+        .run
+        .holds_before(focus.onset)
+        .into_iter()
+        .filter(|held| focus.includes(&held.member))
+        .take(HOLDS_MAX)
+        .map(|held| {
+            let millis = held.until.saturating_sub(held.at).div_ceil(1_000_000);
+            ContextEvent {
+                at: held.at,
+                members: vec![held.member.clone()],
+                text: format!(
+                    "was held for {millis} ms at {} in {}",
+                    held.line, held.function
+                ),
+                relevance: Relevance::Severe,
+                ..ContextEvent::default()
+            }
+        })
+        .collect()
+}
+
 /// The consistent index that a restarted process read from its database. etcd logs it since 3.6.
 fn restored_index<'a>(
     recorded: &Recorded<'_>,
@@ -83,8 +110,9 @@ fn restored_index<'a>(
 fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Option<ContextEvent> {
     let row = about(span.action);
     let planned = recorded.report.plan.steps.get(span.step);
-    let only_arms =
-        span.trigger.is_none() && planned.is_some_and(|step| matches!(step.action, Action::Arm(_)));
+    let only_arms = span.trigger.is_none()
+        && planned
+            .is_some_and(|step| matches!(step.action, Action::Arm(_) | Action::DelayThreads(_)));
     // The end of a fault is part of the fault's own event.
     let ends_fault = row.is_some_and(|row| row.after.is_some());
     if !span.was_done() || only_arms || ends_fault || span.kind() == Some(FaultAction::NoEffect) {

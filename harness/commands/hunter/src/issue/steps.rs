@@ -230,6 +230,7 @@ fn describe(number: usize, step: &Step) -> String {
         .is_some_and(|when| matches!(when.event, Event::Hit { .. }));
     let what = match &step.action {
         Action::Arm(arm) => &describe_armed(arm),
+        Action::DelayThreads(_) => "holds threads briefly inside functions, as a busy machine can",
         Action::Gofail { .. } => "sets a failpoint",
         Action::Disarm { .. } | Action::Release { .. } | Action::DiskHeal { .. } => {
             "undoes an injected fault"

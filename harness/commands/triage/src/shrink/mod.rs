@@ -1,5 +1,6 @@
 //! Finds the smallest plan that still violates the same guarantee, and writes its issue page.
 
+mod delays;
 mod search;
 mod tester;
 
@@ -229,9 +230,15 @@ impl Shrinker<'_> {
     fn search(&mut self, best: &mut Trial) -> anyhow::Result<()> {
         let (rate, deadline) = (Rate::of(best.seen), self.deadline(SEARCH_END));
         let is_decided = |seen| rate.is_sustained(seen).is_some();
+        let mut plan = best.plan.clone();
+        if let Some(run) = &best.run
+            && plan.has_delays()
+        {
+            delays::list_held_lines(&mut plan, run)?;
+        }
         // The error `None` stands for the deadline.
         let (_, end) = smallest(
-            best.plan.clone(),
+            plan,
             |smaller, change| -> Result<bool, Option<anyhow::Error>> {
                 let mut trial = Trial::of(smaller.clone());
                 self.tester.run(

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use scenarios::plan::Plan;
 
+use super::delays::{count_lines, without_lines};
+
 /// A kind of plan element that can be removed: its name, a function that counts them, and one that removes some.
 type Part = (
     &'static str,
@@ -18,6 +20,8 @@ const CLIENTS: Part = (
     Plan::without_clients,
 );
 
+const LINES: Part = ("delayed lines", count_lines, without_lines);
+
 const HALVINGS: usize = 6;
 
 /// Shrinks a plan as long as `shows` reports that the failure reproduces. An error stops the search, and is returned with
@@ -27,6 +31,8 @@ pub(super) fn smallest<E>(
     mut shows: impl FnMut(&Plan, &str) -> Result<bool, E>,
 ) -> (Plan, Result<(), E>) {
     let mut search = || {
+        // With fewer lines, each is held more often, so the failure becomes easier to reproduce.
+        fewer(&mut plan, LINES, &mut shows)?;
         fewer(&mut plan, STEPS, &mut shows)?;
         fewer(&mut plan, CLIENTS, &mut shows)?;
         for members in [1, 3] {

@@ -1,5 +1,7 @@
 //! Arms faults in a process, follows their hits, and disarms them.
 
+mod delays;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock, Weak};
@@ -67,20 +69,43 @@ struct WatchedFault {
 }
 
 impl Nemesis {
-    pub async fn arm(&self, step: usize, arm: &Arm, targets: &[String]) -> anyhow::Result<String> {
+    /// Disarms any earlier fault of this name, and marks the fault as armed.
+    async fn reset_fault(&self, step: usize, name: &str, is_needed: bool) -> anyhow::Result<()> {
         let before = {
             let mut table = self.faults.table.lock().await;
-            let fault = table.entry(arm.fault.clone()).or_insert_with(|| Fault {
+            let fault = table.entry(name.to_owned()).or_insert_with(|| Fault {
                 step,
                 ..Fault::default()
             });
             fault.is_armed = true;
-            fault.needed |= !arm.optional && arm.act != Act::Report;
+            fault.needed |= is_needed;
             fault.acted_since = 0;
             fault.killed.clear();
             std::mem::take(&mut fault.armed)
         };
-        self.disarm_and_drain(before).await?;
+        self.disarm_and_drain(before).await
+    }
+
+    fn fault_watcher(&self, step: usize, name: &str) -> FaultWatcher {
+        FaultWatcher {
+            step,
+            fault: name.to_owned(),
+            kills: false,
+            table: Arc::downgrade(&self.faults.table),
+            hits: self.faults.hits.clone(),
+            recorder: self.admin.recorder().clone(),
+        }
+    }
+
+    async fn add_watched(&self, name: &str, watched: WatchedFault) {
+        if let Some(fault) = self.faults.table.lock().await.get_mut(name) {
+            fault.armed.push(watched);
+        }
+    }
+
+    pub async fn arm(&self, step: usize, arm: &Arm, targets: &[String]) -> anyhow::Result<String> {
+        let is_needed = !arm.optional && arm.act != Act::Report;
+        self.reset_fault(step, &arm.fault, is_needed).await?;
         let (mut took, mut later) = (Duration::ZERO, Vec::new());
         let cluster = self.admin.cluster();
         for target in targets {
@@ -97,12 +122,8 @@ impl Nemesis {
                 cluster.arm_at_start(target, arm).await?
             };
             let watcher = FaultWatcher {
-                step,
-                fault: arm.fault.clone(),
                 kills: arm.act.kills(),
-                table: Arc::downgrade(&self.faults.table),
-                hits: self.faults.hits.clone(),
-                recorder: self.admin.recorder().clone(),
+                ..self.fault_watcher(step, &arm.fault)
             };
             let ((stop, stopped), slot) = (oneshot::channel(), Arc::default());
             let watched = WatchedFault {
@@ -110,10 +131,7 @@ impl Nemesis {
                 stop,
                 watcher: tokio::spawn(watcher.watch_once_armed(armed, slot, stopped)),
             };
-            let mut table = self.faults.table.lock().await;
-            if let Some(fault) = table.get_mut(&arm.fault) {
-                fault.armed.push(watched);
-            }
+            self.add_watched(&arm.fault, watched).await;
         }
         Ok(if later.is_empty() {
             format!("armed within {} us", took.as_micros())
@@ -302,7 +320,8 @@ impl FaultWatcher {
                     return self.recorder.fail(why);
                 }
                 Some(Happening::Hit { number, times, at }) => {
-                    self.count(armed, times).await;
+                    self.count(times, self.kills.then_some(&armed.process))
+                        .await;
                     recorded += 1;
                     (recorded <= HITS_RECORDED_MAX).then(|| {
                         let mut detail = format!("{}: hit {number}", self.fault);
@@ -354,15 +373,13 @@ impl FaultWatcher {
         }
     }
 
-    async fn count(&self, armed: &Armed, times: u64) {
+    async fn count(&self, times: u64, killed: Option<&Handle>) {
         if let Some(table) = self.table.upgrade()
             && let Some(fault) = table.lock().await.get_mut(&self.fault)
         {
             fault.acted += times;
             fault.acted_since += times;
-            if self.kills {
-                fault.killed.push(armed.process.clone());
-            }
+            fault.killed.extend(killed.cloned());
         }
         self.hits.send_modify(|hits| *hits += 1);
     }

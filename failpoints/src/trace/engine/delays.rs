@@ -1,0 +1,145 @@
+//! Delays threads at many addresses, within a budget.
+//!
+//! Each *site* is a one-shot breakpoint. A hit removes it and holds that thread, so other threads can overtake, and
+//! nothing is single-stepped. The site is set again after a rest that grows with the number of reached sites. A rare site
+//! is thus held at most hits, and a hot one seldom.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use crate::rng::SplitMix64;
+use crate::trace::Delays;
+use crate::trace::wire::OriginalBytes;
+
+/// The ratio of the longest hold to the shortest. Holds are log-uniform between them.
+const SPREAD: f64 = 50.0;
+
+/// Sites are first set at different times, or one request would be held at every site on its path.
+const STAGGER_MAX: Duration = Duration::from_millis(500);
+
+/// The time that a released thread gets to leave its site.
+const REST_MIN: Duration = Duration::from_millis(2);
+
+pub(super) struct DelaySchedule {
+    settings: Delays,
+    rng: SplitMix64,
+    /// The sites without a breakpoint, by the time at which they get one.
+    resting: BTreeSet<(Instant, u64)>,
+    set_since: BTreeMap<u64, Instant>,
+    reached: BTreeSet<u64>,
+    /// When the current holds end.
+    hold_ends: Vec<Instant>,
+    /// The code at all sites, including the resting ones.
+    pub(super) original_bytes: OriginalBytes,
+}
+
+impl DelaySchedule {
+    pub(super) fn new(settings: Delays, sites: &[u64], now: Instant) -> Self {
+        let mut schedule = Self {
+            settings,
+            rng: SplitMix64::new(settings.seed),
+            resting: BTreeSet::new(),
+            set_since: BTreeMap::new(),
+            reached: BTreeSet::new(),
+            hold_ends: Vec::new(),
+            original_bytes: Vec::new(),
+        };
+        let stagger = schedule.mean_rest(sites.len()).min(STAGGER_MAX);
+        for &site in sites {
+            let due = now + stagger.mul_f64(schedule.rng.fraction());
+            schedule.resting.insert((due, site));
+        }
+        schedule
+    }
+
+    /// The rest with which this many hot sites use up the budget.
+    fn mean_rest(&self, sites: usize) -> Duration {
+        let mean_hold = self
+            .settings
+            .longest
+            .mul_f64((1.0 - 1.0 / SPREAD) / SPREAD.ln());
+        mean_hold.mul_f64(100.0 * sites as f64 / f64::from(self.settings.budget_percent.max(1)))
+    }
+
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.resting.first().map(|(due, _)| *due)
+    }
+
+    /// Returns a site whose breakpoint is to be set now.
+    pub(super) fn pop_due(&mut self, now: Instant) -> Option<u64> {
+        if self.next_due()? > now {
+            return None;
+        }
+        let (_, site) = self.resting.pop_first()?;
+        self.set_since.insert(site, now);
+        Some(site)
+    }
+
+    /// Lets a site rest. Returns how long to hold the thread that hit it, unless enough threads are held already.
+    pub(super) fn hit(&mut self, site: u64, now: Instant) -> Option<Duration> {
+        let since = self.set_since.remove(&site)?;
+        self.reached.insert(site);
+        let hold = self
+            .settings
+            .longest
+            .div_f64(SPREAD.powf(self.rng.fraction()));
+        let rest = self
+            .mean_rest(self.reached.len())
+            .mul_f64(2.0 * self.rng.fraction());
+        self.resting
+            .insert(((since + rest).max(now + hold + REST_MIN), site));
+        self.hold_ends.retain(|end| *end > now);
+        if self.hold_ends.len() >= self.settings.threads as usize {
+            return None;
+        }
+        self.hold_ends.push(now + hold);
+        Some(hold)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECONDS: u64 = 100;
+
+    /// The holds in a process that passes all of its set sites at this interval.
+    fn holds(sites: u64, threads: u32, interval_ms: usize) -> Vec<(Instant, Duration)> {
+        let start = Instant::now();
+        let settings = Delays {
+            seed: 1,
+            longest: Duration::from_millis(50),
+            threads,
+            budget_percent: 50,
+        };
+        let mut schedule = DelaySchedule::new(settings, &(0..sites).collect::<Vec<_>>(), start);
+        let mut holds = Vec::new();
+        for millis in (1_000..=SECONDS * 1_000).step_by(interval_ms) {
+            let now = start + Duration::from_millis(millis);
+            while let Some(site) = schedule.pop_due(now) {
+                holds.extend(schedule.hit(site, now).map(|hold| (now, hold)));
+            }
+        }
+        holds
+    }
+
+    #[test]
+    fn hot_sites_share_the_budget_however_many_they_are() {
+        for sites in [3, 30, 300] {
+            let held: Duration = holds(sites, 6, 1).iter().map(|(_, hold)| *hold).sum();
+            assert!((40..60).contains(&held.as_secs()), "{sites}: {held:?}");
+        }
+    }
+
+    #[test]
+    fn a_rare_site_is_held_at_every_hit() {
+        assert_eq!(holds(3, 6, 1_000).len() as u64, 3 * SECONDS);
+    }
+
+    #[test]
+    fn no_more_threads_are_held_than_allowed() {
+        let holds = holds(30, 1, 1);
+        assert!(holds.len() > 100);
+        assert!(holds.is_sorted_by(|(start, hold), (next, _)| *start + *hold <= *next));
+    }
+}

@@ -1,0 +1,166 @@
+//! Starts the delays of a `delay_threads` step in one process, and follows its holds.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use failpoints::fnv1a;
+use failpoints::process::Handle;
+use failpoints::symbol::{LineStart, Symbols, is_standard};
+use failpoints::trace::{ArmId, Delays, Event, Tracer};
+use scenarios::plan::DelayThreads;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+
+use super::tracing::symbols;
+use super::{Cluster, tracer_killed};
+
+/// The addresses must fit into one request to the tracer.
+const SITES_MAX: usize = 1_900;
+
+/// How long after a tracer's failure the exit of its process may be noticed.
+const EXIT_LIMIT: Duration = Duration::from_secs(2);
+
+/// The instructions of a binary at which a step holds threads.
+pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Result<Vec<LineStart>> {
+    let mut functions = Vec::new();
+    for pattern in &step.functions {
+        let mut found = symbols.find_all(pattern);
+        if found.is_empty() && !step.optional {
+            // Its error suggests similar names.
+            symbols.find(pattern)?;
+        }
+        found.retain(|function| !is_standard(function.name));
+        ensure!(
+            !found.is_empty() || step.optional,
+            "{pattern} is in Go's standard library, in which breakpoints are not safe; name its caller"
+        );
+        functions.extend(found);
+    }
+    functions.sort_by_key(|function| function.entry);
+    functions.dedup();
+    let mut sites = symbols.line_starts(&functions);
+    sites.retain(|site| step.lines.is_empty() || step.lines.contains(&site.line));
+    for line in &step.lines {
+        ensure!(
+            sites.iter().any(|site| site.line == *line),
+            "the functions have no code at {line}; line numbers differ between builds, so correct or remove `lines`"
+        );
+    }
+    ensure!(
+        sites.len() <= SITES_MAX,
+        "the functions need {} breakpoints, and the limit is {SITES_MAX}; name fewer functions",
+        sites.len()
+    );
+    Ok(sites)
+}
+
+pub(crate) struct DelayedProcess {
+    member: String,
+    process: Handle,
+    tracer: Arc<Tracer>,
+    id: ArmId,
+    events: Receiver<Event>,
+    /// By address in the process.
+    sites: HashMap<u64, LineStart>,
+    last_reached: u64,
+    /// The address of each held thread.
+    held: HashMap<i32, u64>,
+}
+
+impl DelayedProcess {
+    /// Waits for the end of a hold. Returns `None` once the process has exited.
+    pub(crate) async fn next_hold(&mut self) -> anyhow::Result<Option<(LineStart, u64)>> {
+        loop {
+            match self.events.recv().await {
+                Ok(Event::Reached { arm, address }) if arm == self.id => {
+                    self.last_reached = address
+                }
+                Ok(Event::Hit { arm, tid, .. }) if arm == self.id => {
+                    self.held.insert(tid, self.last_reached);
+                }
+                Ok(Event::Released {
+                    arm, tid, held_ns, ..
+                }) if arm == self.id => {
+                    if let Some(site) = self
+                        .held
+                        .remove(&tid)
+                        .and_then(|address| self.sites.get(&address))
+                    {
+                        return Ok(Some((site.clone(), held_ns)));
+                    }
+                }
+                Ok(Event::TracerEnded) => bail!(tracer_killed(&self.member)),
+                Ok(Event::Ended { .. } | Event::Exec) | Err(RecvError::Closed) => return Ok(None),
+                Ok(_) | Err(RecvError::Lagged(_)) => {}
+            }
+        }
+    }
+
+    pub(crate) async fn stop(&self) -> anyhow::Result<()> {
+        let stopped = self.tracer.disarm(self.id).await.map_err(Into::into);
+        unless_exited(stopped, &self.process).await.map(drop)
+    }
+}
+
+/// Ignores an error that is due to the exit of the traced process.
+async fn unless_exited<T>(
+    result: anyhow::Result<T>,
+    process: &Handle,
+) -> anyhow::Result<Option<T>> {
+    if result.is_err()
+        && tokio::time::timeout(EXIT_LIMIT, process.exit())
+            .await
+            .is_ok()
+    {
+        return Ok(None);
+    }
+    result.map(Some)
+}
+
+impl Cluster {
+    /// Returns `None` if the member is not running.
+    pub(crate) async fn delay_threads(
+        &self,
+        name: &str,
+        step: &DelayThreads,
+    ) -> anyhow::Result<Option<DelayedProcess>> {
+        let running = self.of(name, |member| {
+            let running = member
+                .running
+                .as_ref()
+                .filter(|running| running.ended().is_none())?;
+            running.injected.note_armed_fault();
+            Some((running.process.handle(), running.binary.clone()))
+        });
+        let Some((process, binary)) = running.await.flatten() else {
+            return Ok(None);
+        };
+        let symbols = symbols(&binary).await?;
+        let sites = tokio::task::block_in_place(|| find_sites(&symbols, step))?;
+        let delays = Delays {
+            seed: step.seed.parse::<u64>()? ^ fnv1a(name.as_bytes()),
+            longest: Duration::from_millis(step.up_to_ms),
+            threads: step.threads,
+            budget_percent: step.budget,
+        };
+        let start = async {
+            let bias = symbols.bias_in(process.pid())?;
+            let addresses: Vec<_> = sites.iter().map(|site| site.address + bias).collect();
+            let tracer = self.inner.tracing.tracers.of(&process).await?;
+            let events = tracer.events();
+            Ok(DelayedProcess {
+                id: tracer.delay(addresses.clone(), delays).await?,
+                member: name.to_owned(),
+                process: process.clone(),
+                tracer,
+                events,
+                sites: addresses.into_iter().zip(sites).collect(),
+                last_reached: 0,
+                held: HashMap::new(),
+            })
+        };
+        unless_exited(start.await, &process).await
+    }
+}

@@ -1,0 +1,98 @@
+//! Delays of threads inside functions, which widen races between goroutines.
+
+use serde::{Deserialize, Serialize};
+
+use super::armed::alternatives;
+use super::{Action, Target};
+use crate::draw::{MS, SECOND};
+use crate::fields::Fields;
+use crate::plan::Plan;
+
+/// A held thread keeps its processor (P), and a garbage collection stops all others until it is released.
+const ENVIRONMENT: [(&str, &str); 2] = [("GOMAXPROCS=", "8"), ("GOGC=", "400")];
+
+const THREADS_MAX: u64 = 6;
+const HOLD_MS_MAX: u64 = SECOND / MS;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DelayThreads {
+    pub target: Target,
+    /// The name by which other steps refer to the delays.
+    pub fault: String,
+    /// Name patterns. Every function that matches one is delayed.
+    pub functions: Vec<String>,
+    /// If any are listed, only these lines of the functions are delayed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<String>,
+    /// The longest hold.
+    pub up_to_ms: u64,
+    /// How many threads of a process may be held at once.
+    pub threads: u32,
+    /// The sum of a process's holds, in percent of the elapsed time.
+    pub budget: u32,
+    /// The seed of the holds, as a decimal string.
+    pub seed: String,
+    /// Whether the run can pass even if a function is missing, or no thread is held.
+    #[serde(default)]
+    pub optional: bool,
+}
+
+impl DelayThreads {
+    pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
+        Self {
+            target: f.target(),
+            fault: f.optional("fault").unwrap_or_else(|| "delays".into()),
+            functions: f
+                .require("functions", "one or more patterns, as for gauntlet symbols")
+                .map(|field| alternatives(&field))
+                .unwrap_or_default(),
+            lines: f
+                .take("lines")
+                .map(|field| alternatives(&field))
+                .unwrap_or_default(),
+            up_to_ms: f.millis("up_to", MS..=HOLD_MS_MAX * MS, 50 * MS),
+            threads: f.count("threads", 1..=THREADS_MAX, 3) as u32,
+            budget: f.count("budget", 1..=100 * THREADS_MAX, 50) as u32,
+            seed: f.draft.sub_seed().to_string(),
+            optional: f.boolean("optional", false),
+        }
+    }
+
+    /// Checks the values of a plan file.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        if self.up_to_ms > HOLD_MS_MAX || u64::from(self.threads) > THREADS_MAX {
+            return Err(format!(
+                "at most {THREADS_MAX} threads can be held, for up to {HOLD_MS_MAX} ms"
+            ));
+        }
+        match self.seed.parse::<u64>() {
+            Ok(_) => Ok(()),
+            Err(_) => Err(format!("seed {:?} is not a number", self.seed)),
+        }
+    }
+}
+
+impl Plan {
+    #[doc(hidden)]
+    pub fn has_delays(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step.action, Action::DelayThreads(_)))
+    }
+
+    /// Sets the variables with which other threads run while one is held, unless the plan has its own values.
+    #[doc(hidden)]
+    pub fn add_delay_environment(&mut self) {
+        for (prefix, value) in ENVIRONMENT {
+            if !self
+                .cluster
+                .env
+                .iter()
+                .any(|variable| variable.starts_with(prefix))
+            {
+                self.cluster.env.push(format!("{prefix}{value}"));
+            }
+        }
+    }
+}
