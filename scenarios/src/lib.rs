@@ -69,6 +69,8 @@ mod limits;
 pub mod models;
 mod more_rounds;
 mod names;
+#[doc(hidden)]
+pub mod overlaps;
 mod overrides;
 pub mod plan;
 mod planner;

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::names::suggest;
 use crate::scenario::Scenario;
 use crate::survey::{self, SURVEYS};
-use crate::workloads;
+use crate::{overlaps, workloads};
 
 macro_rules! library {
     ($($name:literal),* $(,)?) => {
@@ -128,6 +128,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
     files
         .into_iter()
         .chain(workloads::files())
+        .chain(overlaps::files())
         .chain(LARGE_FILES)
         .collect()
 }

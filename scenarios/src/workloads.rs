@@ -31,7 +31,9 @@ pub fn is_tuning_flag(plan: &Plan, flag: &str) -> bool {
     let quoted = format!("\"{flag}\"");
     let own_file = format!("generated/{}.toml", plan.scenario);
     flag != NO_COMMIT_TIMER
-        && files().any(|(file, text)| file == own_file && text.contains(&quoted))
+        && files()
+            .chain(crate::overlaps::files())
+            .any(|(file, text)| file == own_file && text.contains(&quoted))
 }
 
 /// Steps are inline tables without their braces. `PUTS` stands for enough entries to need a snapshot, and `WRITTEN` for

@@ -54,7 +54,8 @@ fn every_scenario_is_documented() {
             "{}",
             scenario.name
         );
-        let is_generated = scenarios::workloads::is_workload(scenario);
+        let is_generated = scenarios::workloads::is_workload(scenario)
+            || scenarios::overlaps::is_overlap(scenario);
         let dir = if is_generated {
             "generated"
         } else {

@@ -31,6 +31,7 @@ pub fn plan(shape: Shape) -> Plan {
         seed: (u64::from(id) * 7_919).to_string(),
         user: None,
         rate: 0,
+        only: Vec::new(),
     };
     Plan {
         major: PLAN_MAJOR,

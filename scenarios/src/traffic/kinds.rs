@@ -11,7 +11,8 @@ macro_rules! weights {
         $(#[$about:meta])*
         $variant:ident $name:ident = $default:literal $([$($needs:ident),+])?
     )*) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(rename_all = "snake_case")]
         pub enum Operation { $($(#[$about])* $variant,)* }
 
         /// How likely each operation of a [`Profile`](super::Profile) is.
@@ -165,4 +166,6 @@ weights! {
     LeaseRevokeNewest lease_revoke_newest = 0 [Lease]
     /// A conditional transaction, possibly nested, with serializable reads and a put that keeps the value or the lease.
     TxnOptions txn_options = 0 [Txn, TxnOptions, PutOptions]
+    /// Replaces the client's token. A client without a password reads a key instead.
+    Login login = 0 [Auth]
 }

@@ -70,6 +70,23 @@ pub struct ClientPlan {
     /// Operations per second; 0 means that each request is sent as soon as the previous one completes.
     #[serde(default)]
     pub rate: u32,
+    /// If any are listed, the client sends only these operations of the profile.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub only: Vec<Operation>,
+}
+
+impl ClientPlan {
+    /// The part of a profile that this client sends. `None` if it is empty, because the store lacks those operations.
+    #[doc(hidden)]
+    pub fn own_weights(&self, profile: &Profile) -> Option<Weights> {
+        let mut own = profile.weights.clone();
+        for operation in Operation::ALL {
+            if !self.only.is_empty() && !self.only.contains(operation) {
+                *own.of_mut(*operation) = 0;
+            }
+        }
+        (own != Weights::none()).then_some(own)
+    }
 }
 
 /// A mix of operations. Each is sampled with probability weight / sum of weights.
@@ -139,13 +156,18 @@ pub(crate) fn read(
     let preload_leases = f.count("preload_leases", 0..=100_000, 0) as u32;
     let preload_listers = f.count("preload_listers", 0..=16, 0) as u32;
     let profile = profile_of(&mut f, base.unwrap_or_default());
+    let readers = f.count("readers", 0..=64, 0);
+    let reader_rate = f.count("reader_rate", 0..=100_000, u64::from(rate)) as u32;
+    let reader_operations = reader_operations(&mut f, readers, &profile);
 
     let mut users = f.strings("users").unwrap_or_default();
     if let (Some(auth), true) = (auth, users.is_empty()) {
         users = auth.users.iter().map(|user| user.name.clone()).collect();
     }
     let members = f.draft.cast.members + f.draft.cast.added;
-    let pinned = (1..=members).flat_map(|member| (0..clients as usize).map(move |c| (member, c)));
+    let pinned = (1..=members)
+        .flat_map(|member| (0..(clients + readers) as usize).map(move |c| (member, c)));
+    let is_reader = |index| index >= clients as usize;
     let clients: Vec<_> = pinned
         .zip(1..)
         .map(|((member, c), id)| ClientPlan {
@@ -158,7 +180,12 @@ pub(crate) fn read(
                 .get(c % users.len().max(1))
                 .filter(|user| !user.is_empty())
                 .cloned(),
-            rate,
+            rate: if is_reader(c) { reader_rate } else { rate },
+            only: if is_reader(c) {
+                reader_operations.clone()
+            } else {
+                Vec::new()
+            },
         })
         .collect();
     let watchers = watchers::read(&mut f, &profile.name, members, clients.len() as u32);
@@ -175,6 +202,30 @@ pub(crate) fn read(
         clients,
         watchers,
     }
+}
+
+fn reader_operations(f: &mut Fields<'_, '_>, readers: u64, profile: &Profile) -> Vec<Operation> {
+    let known: Vec<_> = Operation::ALL
+        .iter()
+        .map(|operation| (operation.name(), *operation))
+        .collect();
+    let operations = match f.take("reader_operations") {
+        Some(field) => field.known(
+            &field.string_choices().unwrap_or_default(),
+            "operation",
+            &known,
+        ),
+        None => vec![Operation::GetSerializable],
+    };
+    for operation in &operations {
+        if readers > 0 && profile.weights.of(*operation) == 0 {
+            f.problem(format!(
+                "readers would never send {}; give it a weight in [traffic.weights], or change reader_operations",
+                operation.name()
+            ));
+        }
+    }
+    operations
 }
 
 /// Applies the scenario's settings to a base profile.

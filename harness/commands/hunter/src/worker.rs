@@ -123,12 +123,21 @@ pub(crate) fn run_session(
 /// A request that triggers a finding, and the percentage of sessions that avoid it.
 pub type Avoided = (RequestShape, u64);
 
-/// Composes a scenario at random, and applies each variation that the store supports with a probability of 1 in 8.
+/// Composes a scenario at random or, in one case of three, takes a workload of overlapping requests. Applies each
+/// variation that the store supports with a probability of 1 in 8.
 pub(crate) fn compose_scenario(runner: &HuntRunner, seed: u64) -> anyhow::Result<Reproducer> {
     let mut stream = Stream::new(seed, "hunt/variations");
     let mut text = scenarios::compose(seed);
     if runner.subject.pin.kind == StoreKind::Etcd && stream.below(3) == 0 {
         text = scenarios::with_function_kill(&text, seed);
+    }
+    let overlaps: Vec<_> = scenarios::library()
+        .iter()
+        .filter(|scenario| scenarios::overlaps::is_overlap(scenario))
+        .collect();
+    let index = Stream::new(seed, "hunt/overlaps").below(3 * overlaps.len() as u64);
+    if let Some(workload) = overlaps.get(index as usize) {
+        text.clone_from(&workload.text);
     }
     let composed = Scenario::parse("scenario.toml", &text)?;
     let supported = runner::subject::variations(&[&runner.subject]);

@@ -26,6 +26,8 @@ pub(super) const DAMAGE: &str = "do = 'terminate', target = 'm3'
     do = 'damage_files', target = 'm3', paths = 'db', how = 'flip', at = 1
     do = 'restart', target = 'm3'";
 
+pub(super) const DELAYS: &str = "do = 'delay_threads', target = 'all', functions = ['mvcc.(*store).Read', '(*EtcdServer).applyAll']";
+
 pub(super) const BACKUP: &str = "do = 'backup', target = 'm1'";
 
 pub(super) const RESTORE: &str = "do = 'kill', target = 'all'
@@ -57,7 +59,7 @@ const SETTINGS: [(&str, &str); 7] = [
 const SEQUENCES: [(&str, &str, &str); 19] = [
     (
         "delay_threads",
-        "do = 'delay_threads', target = 'all', functions = ['mvcc.(*store).Read', '(*EtcdServer).applyAll']",
+        DELAYS,
         "do = 'sleep', when = { hit = 'delays' }, after = '300 ms'",
     ),
     ("restore_backup", BACKUP, RESTORE),

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use scenarios::overlaps::is_overlap;
 use scenarios::plan::{Action, Plan};
 use scenarios::stream::Stream;
+use scenarios::workloads::is_workload;
 use scenarios::{PROFILES, TOPICS};
 
 use super::array::{cover, missing_pairs, shuffle};
 use super::bugs::copy_of;
 use super::case::{Case, SMALL_SEGMENTS, ScenarioFile, Shape, Truth};
-use super::episodes::{EPISODES, Episode, OMITTED};
+use super::episodes::{DELAYS, EPISODES, Episode, OMITTED};
 use super::machine::Machine;
 use super::stores::Store;
 
@@ -181,28 +183,33 @@ pub(super) fn cases(seed: u64) -> Vec<Case> {
     rows(seed).into_iter().enumerate().map(case).collect()
 }
 
-/// The generated workloads, which are much longer than an episode. The embedded store and a release take turns.
+/// The generated workloads, which are much longer than an episode. On a release, overlapping requests get delays.
 pub(super) fn workload_cases(seed: u64) -> Vec<Case> {
     let mut stream = Stream::new(seed, "sound/workloads");
-    let stores = [Store::Embedded, STORES[0]]
-        .into_iter()
-        .cycle()
-        .skip(seed as usize % 2);
-    scenarios::library()
-        .iter()
-        .filter(|scenario| scenarios::workloads::is_workload(scenario))
-        .zip(stores)
-        .map(|(workload, store)| Case {
+    let mut cases = Vec::new();
+    for workload in scenarios::library() {
+        let store = [Store::Embedded, STORES[0]][stream.below(2) as usize];
+        let scenario = if is_workload(workload) {
+            copy_of(&workload.name).set("cluster.crash_states = 12")
+        } else if !is_overlap(workload) {
+            continue;
+        } else if store.is_etcd_binary() {
+            copy_of(&workload.name).prepend(DELAYS)
+        } else {
+            copy_of(&workload.name)
+        };
+        cases.push(Case {
             name: format!("workload-{}", workload.name),
             features: format!("store={store:?}"),
-            scenario: copy_of(&workload.name).set("cluster.crash_states = 12"),
+            scenario,
             seed: stream.bits(),
             store,
             machine: Machine::Plain,
             segment_size: None,
             truth: Truth::Sound,
-        })
-        .collect()
+        });
+    }
+    cases
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use checker::history::{ErrorOrigin, Outcome, Request, Response};
 use client::recorder::{Recorder, RecorderGone};
 use client::rpc::{Credentials, Endpoint, RenewalStream, Session};
@@ -64,17 +65,28 @@ impl Client {
         let seed = plan.seed.parse()?;
         let user = plan.user.as_deref().unwrap_or_default();
         let (session, by_certificate) = Session::of(endpoint, user)?;
+        let weights = plan
+            .own_weights(&traffic.profile)
+            .context("a client has no operation to send")?;
+        let mut draw = Draw::new(
+            (seed, plan.id),
+            &traffic.profile,
+            traffic.value_bytes,
+            &shared,
+        );
+        draw.set_weights(&weights);
+        if !by_certificate {
+            draw.login = plan.user.as_deref().map(|user| Request::Authenticate {
+                user: user.to_owned(),
+                password: Credentials::of(user).password_name(),
+            });
+        }
         Ok(Self {
             plan: plan.clone(),
             request_timeout: Duration::from_millis(traffic.request_timeout_ms),
             watch_time: Duration::from_millis(traffic.profile.watch_ms),
             watches_max: traffic.profile.watches_max as usize,
-            draw: Draw::new(
-                (seed, plan.id),
-                &traffic.profile,
-                traffic.value_bytes,
-                &shared,
-            ),
+            draw,
             session,
             renewals: RenewalStream::default(),
             by_certificate,
@@ -147,6 +159,9 @@ impl Client {
                 }
                 continue;
             }
+            if matches!(request, Request::Authenticate { .. }) {
+                self.session.forget_token();
+            }
             if let Request::LeaseGrant { id, .. } = &request {
                 self.shared.track_lease(*id);
             }
@@ -181,11 +196,10 @@ impl Client {
     }
 
     async fn log_in(&mut self) -> Result<bool, RecorderGone> {
-        let Some(user) = self.plan.user.clone() else {
+        let Some(login) = self.draw.login.clone() else {
             return Ok(true);
         };
-        let password = Credentials::of(&user).password_name();
-        let outcome = self.call(Request::Authenticate { user, password }).await?;
+        let outcome = self.call(login).await?;
         Ok(outcome.response().is_some())
     }
 

@@ -57,6 +57,9 @@ impl ClientPool {
         }
         let retries_writes = self.limits_write_pause;
         for client in &traffic.clients {
+            if client.own_weights(&traffic.profile).is_none() {
+                continue;
+            }
             let (plan, traffic) = (client.clone(), traffic.clone());
             let run = async move |endpoint: Endpoint, recorder, shared| {
                 let mut client = Client::new(&plan, &traffic, &endpoint, recorder, shared)?;

@@ -16,7 +16,7 @@ use checker::history::{
 };
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha20Rng;
-use scenarios::plan::{Operation, Profile};
+use scenarios::plan::{Operation, Profile, Weights};
 use tokio::sync::watch;
 
 use super::Shared;
@@ -69,6 +69,8 @@ pub(super) struct Draw {
     streams: Arc<AtomicBool>,
     has_serializable: bool,
     requested_leases: Arc<Mutex<Vec<i64>>>,
+    /// The client's login, if it has a password.
+    pub(super) login: Option<Request>,
 }
 
 impl Draw {
@@ -78,14 +80,11 @@ impl Draw {
         value_bytes: u32,
         shared: &Shared,
     ) -> Self {
-        let weights = profile.weights.entries();
-        let total = weights.iter().map(|(_, weight)| weight).sum();
-        assert!(total > 0, "a profile without weights passed validation");
-        Self {
+        let mut draw = Self {
             rng: ChaCha20Rng::seed_from_u64(seed),
             profile: profile.clone(),
-            weights,
-            total,
+            weights: Vec::new(),
+            total: 0,
             client,
             padding: "x".repeat(value_bytes as usize),
             values: 0,
@@ -103,7 +102,19 @@ impl Draw {
             streams: Arc::clone(&shared.streams),
             has_serializable: shared.has_serializable,
             requested_leases: Arc::clone(&shared.leases),
-        }
+            login: None,
+        };
+        draw.set_weights(&profile.weights);
+        draw
+    }
+
+    pub(super) fn set_weights(&mut self, weights: &Weights) {
+        self.weights = weights.entries();
+        self.total = self.weights.iter().map(|(_, weight)| weight).sum();
+        assert!(
+            self.total > 0,
+            "a profile without weights passed validation"
+        );
     }
 
     /// A linearizable read of one key. A client sends these until its member responds again.
@@ -395,6 +406,7 @@ impl Draw {
             }
             Operation::KubeCompact => self.api_server.compact(),
             Operation::Lock | Operation::Campaign => self.contend(operation),
+            Operation::Login => self.login.clone().unwrap_or_else(|| self.probe()),
             Operation::ElectionLeader => self.ask_for_leader(),
             Operation::LeaseRevokeNewest => self.revoke_newest_lease(),
         }

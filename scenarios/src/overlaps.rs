@@ -1,0 +1,331 @@
+//! Generates the short scenarios in which reads overlap with changes of the state that they read.
+//!
+//! In ordinary traffic every client soon waits for a write, so none enters the window of a race with the apply loop. Here
+//! the [readers](READERS) are clients of their own. Each kind meets every [change](CHANGES), in two workloads: one member
+//! serves far more requests than three, so it gets all changes that need no cluster.
+
+use std::sync::LazyLock;
+
+use crate::Scenario;
+use crate::workloads::CATCH_UP_ENTRIES;
+
+const PREFIX: &str = "overlap-";
+
+/// Whether a scenario of the library is one of these workloads.
+pub fn is_overlap(scenario: &Scenario) -> bool {
+    scenario.name.starts_with(PREFIX)
+}
+
+struct Reader {
+    name: &'static str,
+    title: &'static str,
+    /// Each operation with its weight.
+    operations: &'static [(&'static str, u32)],
+    /// Requests per second of each reading and of each writing client.
+    read_rate: u32,
+    write_rate: u32,
+    keys: u32,
+    has_auth: bool,
+    watchers: &'static str,
+}
+
+const READERS: [Reader; 5] = [
+    Reader {
+        name: "serializable",
+        title: "Serializable reads",
+        operations: &[("get_serializable", 12), ("list_serializable", 4)],
+        read_rate: 120,
+        write_rate: 40,
+        keys: 6,
+        has_auth: true,
+        watchers: "",
+    },
+    Reader {
+        name: "ranges",
+        title: "Long ranges and read-only transactions",
+        operations: &[
+            ("list", 4),
+            ("list_ordered", 2),
+            ("get_at_revision", 4),
+            ("txn_sorted_reads", 2),
+        ],
+        read_rate: 25,
+        write_rate: 60,
+        keys: 40,
+        has_auth: false,
+        watchers: "",
+    },
+    Reader {
+        name: "watches",
+        title: "Crowded watch streams",
+        operations: &[("watch", 2)],
+        read_rate: 5,
+        write_rate: 12,
+        keys: 6,
+        // Watchers do not log in.
+        has_auth: false,
+        watchers: r#"
+  { of = "all", start = "now", together = 64 },
+  { each = 2, lives = "100..400 ms", progress = "2..10 ms", together = "1..3" },
+"#,
+    },
+    Reader {
+        name: "leases",
+        title: "Lease queries",
+        operations: &[
+            ("lease_time_to_live_any", 16),
+            ("lease_keep_alive_any", 2),
+            ("lease_list", 1),
+        ],
+        read_rate: 100,
+        write_rate: 40,
+        keys: 40,
+        has_auth: false,
+        watchers: "",
+    },
+    Reader {
+        name: "logins",
+        title: "Logins",
+        operations: &[("login", 2), ("get_serializable", 12)],
+        read_rate: 60,
+        write_rate: 30,
+        keys: 6,
+        has_auth: true,
+        watchers: "",
+    },
+];
+
+#[derive(Clone, Copy, PartialEq)]
+enum Needs {
+    Nothing,
+    Auth,
+    Cluster,
+}
+
+struct Change {
+    needs: Needs,
+    /// Inline tables without their braces.
+    steps: &'static [&'static str],
+}
+
+/// Commits and compactions need no step: the backend commits every 10 ms, and the writing clients compact.
+const CHANGES: [Change; 7] = [
+    Change {
+        needs: Needs::Nothing,
+        steps: &[
+            r#"do = "puts", when = { writes = 15, within = "30 s" }, count = 16, prefix = "k/""#,
+        ],
+    },
+    Change {
+        needs: Needs::Nothing,
+        steps: &[
+            r#"do = "defragment", after = "20..80 ms", target = "m1""#,
+            r#"do = "snapshot", after = "20..80 ms", target = "m1""#,
+        ],
+    },
+    Change {
+        needs: Needs::Nothing,
+        steps: &[r#"do = "lease_churn", after = "20..80 ms", count = 2, prefix = "k/""#],
+    },
+    Change {
+        needs: Needs::Auth,
+        steps: &[
+            r#"do = "grant_permission", after = "20..80 ms", user = "bob", prefix = "more/""#,
+            r#"do = "revoke_permission", after = "20..80 ms", user = "bob", prefix = "more/""#,
+        ],
+    },
+    // A follower installs a snapshot while it defragments. Its restart shows what it has kept.
+    Change {
+        needs: Needs::Cluster,
+        steps: &[
+            r#"do = "cut", target = "follower", as = "away""#,
+            r#"do = "puts", count = 60, prefix = "k/""#,
+            r#"do = "heal_network", target = "away""#,
+            r#"do = "defragment", after = "0..100 ms", target = "away""#,
+            r#"do = "wait_caught_up", target = "away", timeout = "20 s""#,
+            r#"do = "kill", after = "100 ms", target = "away""#,
+            r#"do = "restart", target = "away""#,
+        ],
+    },
+    Change {
+        needs: Needs::Cluster,
+        steps: &[
+            r#"do = "move_leader", when = { writes = 10, within = "30 s" }, target = "follower""#,
+        ],
+    },
+    // Slow links prolong a new leader's first moment, and deliver responses of the previous term.
+    Change {
+        needs: Needs::Cluster,
+        steps: &[
+            r#"do = "slow_link", target = "follower", as = "slow", delay = "10..30 ms""#,
+            r#"do = "move_leader", after = "50..100 ms", target = "slow""#,
+            r#"do = "heal_network", after = "100 ms", target = "slow""#,
+            r#"do = "wait_caught_up", when = { writes = 10, within = "30 s" }, target = "all", timeout = "20 s""#,
+        ],
+    },
+];
+
+struct Layout {
+    name: &'static str,
+    changes: &'static str,
+    members: u32,
+    /// The number of each member's writing clients, and of its reading clients.
+    clients: u32,
+    rounds: u32,
+    /// Keys that make snapshots and defragmentations last.
+    preload: u32,
+}
+
+const LAYOUTS: [Layout; 2] = [
+    Layout {
+        name: "alone",
+        changes: "writes, compactions and defragmentations",
+        members: 1,
+        clients: 6,
+        rounds: 6,
+        preload: 0,
+    },
+    Layout {
+        name: "cluster",
+        changes: "snapshots and leader changes",
+        members: 3,
+        clients: 2,
+        rounds: 2,
+        preload: 300,
+    },
+];
+
+fn steps(reader: &Reader, is_cluster: bool) -> Vec<String> {
+    CHANGES
+        .iter()
+        .filter(|change| match change.needs {
+            Needs::Nothing => !is_cluster,
+            Needs::Auth => reader.has_auth,
+            Needs::Cluster => is_cluster,
+        })
+        .flat_map(|change| change.steps)
+        .map(|step| format!("  {{ {step} }},"))
+        .collect()
+}
+
+fn to_toml(name: &str, reader: &Reader, layout: &Layout) -> String {
+    let Reader {
+        title,
+        read_rate,
+        write_rate,
+        keys,
+        watchers,
+        ..
+    } = reader;
+    let Layout {
+        changes,
+        members,
+        clients,
+        rounds,
+        preload,
+        ..
+    } = layout;
+    let is_cluster = *members > 1;
+    let steps = steps(reader, is_cluster).join("\n");
+    let (auth, users) = if reader.has_auth {
+        (
+            "[auth.users]\nalice = [\"k/\"]\nbob = [\"k/\"]\n\n",
+            "users = [\"alice\", \"root\"]\n",
+        )
+    } else {
+        ("", "")
+    };
+    let operations: Vec<_> = reader.operations.iter().map(|(name, _)| name).collect();
+    let weights: Vec<_> = reader
+        .operations
+        .iter()
+        .map(|(name, weight)| format!("{name} = {weight}"))
+        .collect();
+    let weights = weights.join("\n");
+    format!(
+        r#"name = "{name}"
+title = "{title} during {changes}"
+about = "Some clients only read, while other clients and the steps change what they read. The readers never wait for a write of their own, so they reach the short windows of races between goroutines. See docs/scenarios.md."
+
+[[step]]
+repeat = {rounds}
+steps = [
+{steps}
+]
+
+[cluster]
+members = {members}
+heartbeat = "50 ms"
+election = "500 ms"
+peer_proxies = {is_cluster}
+shrink = {is_cluster}
+snapshot_count = 25
+flags = ["--backend-batch-interval=10ms", "--snapshot-catchup-entries={CATCH_UP_ENTRIES}", "--pre-vote=true"]
+
+{auth}[traffic]
+profile = "writes"
+time = "2 s"
+request_timeout = "2 s"
+clients = {clients}
+rate = {write_rate}
+keys = {keys}
+value_bytes = 0
+preload = {preload}
+watch = "200 ms"
+readers = {clients}
+reader_rate = {read_rate}
+reader_operations = {operations:?}
+{users}watchers = [{watchers}]
+
+[traffic.weights]
+put_lease = 12
+lease_revoke = 1
+compact = 3
+{weights}
+"#
+    )
+}
+
+/// The name and text of each workload's file.
+pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    static FILES: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+        let mut files = Vec::new();
+        for reader in &READERS {
+            for layout in &LAYOUTS {
+                let name = format!("{PREFIX}{}-{}", reader.name, layout.name);
+                files.push((
+                    format!("generated/{name}.toml"),
+                    to_toml(&name, reader, layout),
+                ));
+            }
+        }
+        files
+    });
+    FILES
+        .iter()
+        .map(|(file, text)| (file.as_str(), text.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_member_has_readers_and_writers() {
+        for scenario in crate::library()
+            .iter()
+            .filter(|scenario| is_overlap(scenario))
+        {
+            let plan = crate::plan(scenario, 1, &Default::default()).unwrap();
+            let members_of = |are_readers: bool| -> Vec<_> {
+                let clients = plan.traffic.clients.iter();
+                clients
+                    .filter(|client| client.only.is_empty() != are_readers)
+                    .map(|client| &client.member)
+                    .collect()
+            };
+            assert_eq!(members_of(true).len(), 6);
+            assert_eq!(members_of(true), members_of(false));
+        }
+    }
+}
