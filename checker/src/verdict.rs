@@ -214,6 +214,9 @@ pub struct Facts {
     /// What the violated rule assumes, besides the assumptions of its whole guarantee.
     #[serde(skip_serializing_if = "is_default")]
     pub assumes: Option<Assumption>,
+    /// The index of the finding's window of crash states, if an earlier window has the same kind, member and time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub window: Option<usize>,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.
@@ -257,7 +260,10 @@ impl Finding {
         &self,
         record: &'a crate::history::CrashStates,
     ) -> Option<&'a crate::history::CrashWindow> {
-        record.window(&self.kind.as_ref()?.what, &self.odd, self.at)
+        match self.facts.window {
+            Some(index) => record.windows.get(index),
+            None => record.window(&self.kind.as_ref()?.what, &self.odd, self.at),
+        }
     }
 
     /// The kind of violation; `None` for a remark or a reason for an inconclusive verdict.

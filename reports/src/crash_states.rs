@@ -74,8 +74,12 @@ pub(crate) fn about(window: &CrashWindow) -> String {
     } else {
         ""
     };
+    let loss = window
+        .describe_loss()
+        .map(|loss| format!(" {loss}"))
+        .unwrap_or_default();
     printable(&format!(
-        "{} The bad states are those {}.{kept}",
+        "{} The bad states are those {}.{loss}{kept}",
         window.problem.text,
         span(window)
     ))

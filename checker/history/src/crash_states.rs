@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MachineProblem, is_default};
+use super::{Loss, MachineProblem, MissingSync, is_default};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -42,6 +42,9 @@ pub struct CrashStates {
     /// Why the search is incomplete, such as a write that the recording could not see.
     #[serde(skip_serializing_if = "is_default")]
     pub inconclusive: String,
+    /// Listed only under the strict model. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub missing_syncs: Vec<MissingSync>,
     pub windows: Vec<CrashWindow>,
     pub strips: Vec<CrashStrip>,
 }
@@ -144,6 +147,12 @@ pub struct CrashWindow {
     /// What went wrong when the member was started in the same way on an intact directory, if anything.
     #[serde(skip_serializing_if = "is_default")]
     pub failed_control: Option<CrashProblem>,
+    /// `None` if neither a kill nor the loss of one change was seen to suffice. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lost: Option<Loss>,
+    /// Whether the same crash is harmless or impossible under the default model of the disk. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub needs_strict_model: bool,
     /// Whether the run directory has one of the bad states.
     pub is_kept: bool,
     /// The operations before and in the window. Long windows have only their ends.

@@ -23,6 +23,7 @@ mod file;
 mod large;
 pub mod limits;
 mod locks;
+mod losses;
 mod machine;
 mod observed;
 mod operation_id;
@@ -50,6 +51,7 @@ pub use fault_action::FaultAction;
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
 pub use large::{KeySpan, Modelled, Page, Preload, time_allowance};
 pub use locks::{LeaderKey, LockRequest, LockResponse};
+pub use losses::{Loss, MissingSync};
 pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{
     Asked, FaultPhase, FaultRecord, HeldThread, LogLine, MemberInfo, ObservationRecord,

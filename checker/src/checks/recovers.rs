@@ -18,7 +18,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let Some(record) = run.crash_states() else {
         return findings.not_run("no crash states were derived in this run");
     };
-    for window in &record.windows {
+    for (index, window) in record.windows.iter().enumerate() {
         if let Some(reason) = find_other_cause(window) {
             findings.inconclusive(reason);
             continue;
@@ -28,10 +28,14 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             field: window.problem.field.clone(),
             ..Kind::default()
         };
-        findings.add_classified(Finding {
+        let mut finding = Finding {
             kind: Some(kind),
             ..describe(window)
-        });
+        };
+        if finding.crash_window(record) != Some(window) {
+            finding.facts.window = Some(index);
+        }
+        findings.add_classified(finding);
     }
     if !record.inconclusive.is_empty() {
         findings.inconclusive(Finding::new(&record.inconclusive, vec![]));
@@ -200,6 +204,7 @@ fn describe(window: &CrashWindow) -> Finding {
     };
     let title = format!("a {crash} {when} would leave {member} {result}");
     let mut lines = vec![problem.text.clone()];
+    lines.extend(window.describe_loss());
     if let Some((crash, before)) = &window.first_crash {
         lines.push(format!(
             "This takes two crashes. The first is a {crash} after {}.",

@@ -130,6 +130,23 @@ impl Journal {
         }
     }
 
+    /// Chooses all directory operations except for the one with this sequence number, and those that need it.
+    pub(super) fn all_without(&self, seq: u64) -> Vec<bool> {
+        let mut lost: Vec<&Change> = Vec::new();
+        let mut chosen = Vec::new();
+        for change in &self.changes {
+            let is_lost = change.seq == seq
+                || lost
+                    .iter()
+                    .any(|older| self.metadata == Metadata::Ordered || change.needs(older));
+            if is_lost {
+                lost.push(change);
+            }
+            chosen.push(!is_lost);
+        }
+        chosen
+    }
+
     pub(super) fn take(&mut self, chosen: &[bool]) -> Vec<Change> {
         let mut taken = Vec::new();
         let mut left = VecDeque::new();

@@ -39,13 +39,17 @@ pub enum Crash {
     Alone,
     /// The changes that [`Survival::Subset`] chooses with this seed survive.
     Subset(u64),
+    /// All survive, except for the change with this sequence number. A directory operation is lost with those that need
+    /// it, and a write with all unsynced data of its file. [`Replay::crashes`] does not list these.
+    #[doc(hidden)]
+    Without(u64),
 }
 
 impl Crash {
     pub fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
-            Self::PowerLoss => "power loss",
+            Self::PowerLoss | Self::Without(_) => "power loss",
             Self::Torn(_) => "torn write",
             Self::Hole(_) | Self::Alone | Self::Subset(_) => "reordered write",
         }
@@ -357,11 +361,12 @@ impl Replay {
         let space = self.volume.space();
         let (survival, seed) = match crash {
             Crash::Kill | Crash::Torn(_) | Crash::Hole(_) => (Survival::Torn, 0),
-            Crash::PowerLoss | Crash::Alone => (Survival::SyncedOnly, 0),
+            Crash::PowerLoss | Crash::Alone | Crash::Without(_) => (Survival::SyncedOnly, 0),
             Crash::Subset(seed) => (Survival::Subset, seed),
         };
         let mut rng = SplitMix64::new(seed);
         let spared = match (survival, crash, &self.last) {
+            (_, Crash::Without(seq), _) => space.journal.all_without(seq),
             (Survival::Subset, ..) => space.journal.subset(&mut rng),
             (Survival::Torn, ..) | (_, Crash::Alone, Last::Name) => vec![true; space.journal.len()],
             _ => vec![false; space.journal.len()],
@@ -403,7 +408,12 @@ impl Replay {
             }
             let file = copy_file(&self.volume.location(&space, ino), &to.join(path))?;
             let content = &inode.data().content;
-            if !content.is_durable() && crash != Crash::Kill {
+            let loses_data = match crash {
+                Crash::Kill => false,
+                Crash::Without(lost) => content.unsynced_changes().any(|seq| seq == lost),
+                _ => !content.is_durable(),
+            };
+            if loses_data {
                 content.clone().lose(
                     &file,
                     space.journal.metadata,
@@ -569,6 +579,41 @@ mod tests {
             states(Metadata::Strict, calls())[2],
             [(Crash::PowerLoss, files(&[("old", b"old")]))]
         );
+    }
+
+    #[test]
+    fn one_change_is_lost_on_its_own_as_far_as_the_model_allows() {
+        let rename = Call::Rename {
+            from: "tmp".into(),
+            to: "old".into(),
+        };
+        let calls = [
+            open(7, "tmp"),
+            (Call::Write { file: 7, at: 0 }, b"new"),
+            (rename, b""),
+            open(8, "later"),
+        ];
+        for (model, lost, content, has_later) in [
+            (Metadata::Strict, 0, "old", true),
+            (Metadata::Strict, 1, "", true),
+            (Metadata::Ordered, 1, "new", true),
+            (Metadata::Ordered, 2, "old", false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let at = |name: &str| dir.path().join(name);
+            fs::create_dir(at("start")).unwrap();
+            fs::write(at("start/old"), "old").unwrap();
+            let mut replay = Replay::new(&at("start"), &at("replay"), model).unwrap();
+            let changes = calls.clone().map(|(call, data)| {
+                replay.apply(&Operation::new(call, data.to_vec())).unwrap();
+                replay.last_change()
+            });
+            replay
+                .export(Crash::Without(changes[lost]), &at("state"))
+                .unwrap();
+            assert_eq!(fs::read_to_string(at("state/old")).unwrap(), content);
+            assert_eq!(at("state/later").exists(), has_later);
+        }
     }
 
     #[test]

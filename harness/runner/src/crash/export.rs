@@ -10,9 +10,12 @@ use tempfile::TempDir;
 use super::timeline::{State, Timeline};
 use crate::cluster::{RecordedProcess, Recordings};
 
+/// Each state with the index of its call in the recording.
+type Calls = Vec<(State, usize)>;
+
 pub(super) struct Exporter {
     /// For each replay, its processes in order, with their states. The last process has at least one.
-    replays: Vec<Vec<(RecordedProcess, Vec<State>)>>,
+    replays: Vec<Vec<(RecordedProcess, Calls)>>,
     model: Metadata,
     scratch: PathBuf,
 }
@@ -29,7 +32,10 @@ impl Exporter {
             let own = states.split_off(states.partition_point(|state| state.process < index));
             let replay = &mut replays[process.replay];
             if !own.is_empty() || !replay.is_empty() {
-                replay.insert(0, (process.recorded.clone(), own));
+                let calls = own
+                    .into_iter()
+                    .map(|state| (state, timeline.operation(state).call));
+                replay.insert(0, (process.recorded.clone(), calls.collect()));
             }
         }
         replays.retain(|replay| !replay.is_empty());
@@ -52,12 +58,13 @@ impl Exporter {
             for (position, (recorded, states)) in processes.iter().enumerate() {
                 let mut operations = recording::read(&recorded.operations())?;
                 let mut applied = 0;
-                for &state in states {
-                    while applied <= state.operation {
+                for &(state, call) in states {
+                    while applied <= call {
                         let operation = operations
                             .next()
                             .context("a recording has become shorter")??;
-                        applied += usize::from(replay.apply(&operation)?.is_some());
+                        replay.apply(&operation)?;
+                        applied += 1;
                     }
                     let dir = tempfile::tempdir_in(&self.scratch)?;
                     replay

@@ -139,11 +139,17 @@ fn unpack(archive: &Path, into: &Path) -> anyhow::Result<(Description, ClusterLo
     Ok((description, log))
 }
 
-/// Restarts a member from the state in `archive`. Returns the observation if it fails as it did before.
-pub(crate) async fn restart_kept(
-    cluster: &Cluster,
-    archive: &Path,
-) -> anyhow::Result<Option<CrashStates>> {
+/// What a member does on a kept state.
+#[doc(hidden)]
+pub enum KeptResult {
+    Recovers,
+    FailsAsBefore(Box<CrashStates>),
+    /// It fails differently, or could not be judged.
+    Other,
+}
+
+/// Restarts a member from the state in `archive`.
+pub(crate) async fn restart_kept(cluster: &Cluster, archive: &Path) -> anyhow::Result<KeptResult> {
     let recordings = cluster
         .recordings()
         .context("the plan has no crash states")?;
@@ -174,7 +180,8 @@ pub(crate) async fn restart_kept(
         Some(StateResult::Bad(problem)) if symptom(&problem) == symptom(&window.problem) => {
             window.problem = problem
         }
-        _ => return Ok(None),
+        Some(StateResult::Good) => return Ok(KeptResult::Recovers),
+        _ => return Ok(KeptResult::Other),
     }
     window.is_kept = true;
     let mut record = CrashStates::default();
@@ -184,7 +191,7 @@ pub(crate) async fn restart_kept(
         "only the kept state of an earlier run was restarted; all other records are that run's"
             .into();
     record.windows.push(window);
-    Ok(Some(record))
+    Ok(KeptResult::FailsAsBefore(Box::new(record)))
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 //!    member which got the same log and never crashed. Other stores are compared with the checker's model (`history`).
 //! 4. Some recoveries are recorded in turn, for states after a second crash.
 //! 5. `windows` groups the bad states, and asks for the states that show where a window begins and ends.
+//! 6. `losses` finds what the crash of each window must lose.
 //!
 //! The result is one observation, from which the checker derives the verdict. `kept` saves one bad state.
 
@@ -21,6 +22,7 @@ mod history;
 mod kept;
 mod leader;
 mod log;
+mod losses;
 mod promises;
 mod raft;
 mod restart;
@@ -30,13 +32,14 @@ mod timeline;
 mod voters;
 mod windows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use checker::history::{CrashStates, CrashWindow, ObservationRecord};
+use checker::history::{CrashStates, CrashWindow, MissingSync, ObservationRecord};
 use datadir::Database;
+use failpoints::disk::Metadata;
 use futures_util::future::BoxFuture;
 use scenarios::plan::{Plan, StoreKind};
 use scenarios::stream::Stream;
@@ -44,10 +47,11 @@ use tokio::task::block_in_place;
 
 use self::export::export_one;
 use self::history::History;
-pub use self::kept::KEPT_STATE;
 pub(crate) use self::kept::restart_kept;
+pub use self::kept::{KEPT_STATE, KeptResult};
 use self::restart::{Restarter, StateResult};
 use self::timeline::{Reader, State, Timeline};
+use self::windows::Described;
 use crate::workload::admin::Admin;
 
 /// One in this many states is the result of a second crash.
@@ -62,6 +66,9 @@ const NARROWING_ROUNDS: usize = 5;
 /// The number of states that are restarted to look for an earlier run's window.
 const NEAR_STATES: usize = 24;
 
+/// The number of states that are restarted for missing syncs.
+const MISSING_SYNC_STATES: usize = 60;
+
 const FULL_DISK_ADVICE: &str = "free some space in TMPDIR";
 
 /// Narrows the search of a run to what an earlier run has found.
@@ -73,6 +80,9 @@ pub enum Focus {
     Kept(PathBuf),
     /// Only a few states like those in this window are restarted.
     Near(Box<CrashWindow>),
+    /// Only states that lack one change are restarted, for the missing syncs that are not among these.
+    #[doc(hidden)]
+    SyncsOtherThan(BTreeSet<MissingSync>),
 }
 
 tokio::task_local! {
@@ -176,8 +186,11 @@ async fn explore(
     let mut results = Results::new();
     let searched = search(&restarter, &mut reader, plan, &mut results, on_progress).await;
     count(&reader.timeline, &results, record);
-    add_windows(&restarter, &reader.timeline, &results, dir, record).await?;
-    searched
+    let timeline = &mut reader.timeline;
+    let mut windows = windows::describe(timeline, &results, record);
+    let explained = losses::explain(&restarter, timeline, results, &mut windows).await;
+    add_windows(&restarter, timeline, windows, dir, record).await?;
+    searched.and(explained)
 }
 
 /// Restarts a sample of the states, some of them after a second crash, and then those at the ends of windows.
@@ -190,10 +203,23 @@ async fn search(
 ) -> anyhow::Result<()> {
     let stream = &mut Stream::new(plan.seed.parse().unwrap_or_default(), "crash states");
     let timeline = &reader.timeline;
-    if let Some(Focus::Near(window)) = focus()
-        && window.first_crash.is_none()
-    {
-        let states = sample::near(timeline, &window, NEAR_STATES, stream);
+    let focused = match focus() {
+        Some(Focus::Near(window)) if window.first_crash.is_none() => {
+            Some(sample::near(timeline, &window, NEAR_STATES, stream))
+        }
+        Some(Focus::SyncsOtherThan(known)) => Some(losses::choose(
+            timeline,
+            &known,
+            MISSING_SYNC_STATES,
+            stream,
+        )),
+        _ => None,
+    };
+    if let Some(mut states) = focused {
+        // A run that restarts no state is inconclusive.
+        if states.is_empty() {
+            states.extend(timeline.intact_state("m1"));
+        }
         return restarter
             .judge(timeline, states, results, 0, on_progress)
             .await;
@@ -239,6 +265,9 @@ fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
         .sum();
     record.states = timeline.states(0).count() as u64;
     record.promises = timeline.promises;
+    if timeline.model == Metadata::Strict {
+        record.missing_syncs = losses::missing_syncs(timeline).into_keys().collect();
+    }
     for (state, result) in results {
         if let StateResult::Uncompared(reason) = result {
             record.add_uncompared(reason);
@@ -255,20 +284,28 @@ fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
 async fn add_windows(
     restarter: &Restarter<'_>,
     timeline: &Timeline,
-    results: &Results,
+    mut windows: Vec<Described>,
     dir: &Path,
     record: &mut CrashStates,
 ) -> anyhow::Result<()> {
     let export = |state| export_one(timeline, restarter.recordings, state);
     let mut controls = BTreeMap::new();
-    for (mut window, state, promised) in windows::describe(timeline, results, record) {
+    // The windows that ask least of the disk come first.
+    windows.sort_by_key(|Described { window, .. }| {
+        (
+            window.needs_strict_model,
+            window.lost_change().map(|change| !change.changes_data()),
+        )
+    });
+    for Described {
+        mut window,
+        example: state,
+        promised,
+        was_restarted,
+    } in windows
+    {
         let name = timeline.member(state);
-        // A broken promise is seen in the recording, and does not depend on how members are restarted.
-        if timeline
-            .broken
-            .iter()
-            .all(|broken| broken.problem != window.problem)
-        {
+        if was_restarted {
             if !controls.contains_key(name) {
                 let intact = timeline.intact_state(name).unwrap_or(state);
                 let failure = restarter

@@ -14,7 +14,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use checker::history::CrashWindow;
+use checker::history::{CrashWindow, FileOperation, Loss};
 use failpoints::disk::Crash;
 use scenarios::stream::Stream;
 
@@ -72,12 +72,7 @@ pub(super) fn choose(
     let kind = |state: &State| timeline.operation(*state).kind;
     let group = |state: &State| (kind(state), timeline.steps_before(*state));
     let is_whole = |state: &State| matches!(state.crash, Crash::Kill | Crash::PowerLoss);
-    let is_settled = |state: &&State| {
-        let next = timeline.processes[state.process]
-            .operations
-            .get(state.operation + 1);
-        !next.is_some_and(|next| next.kind == kind(state) && next.verb == "write")
-    };
+    let is_settled = |state: &&State| is_settled(timeline, **state);
     let settled = all
         .iter()
         .filter(is_settled)
@@ -115,46 +110,81 @@ pub(super) fn choose(
     )
 }
 
-/// Returns at most `budget` states like those in another run's window. One list has the states after the same operations,
-/// and the other those during the same step.
+fn is_settled(timeline: &Timeline, state: State) -> bool {
+    let next = timeline.processes[state.process]
+        .operations
+        .get(state.operation + 1);
+    !next.is_some_and(|next| next.kind == timeline.operation(state).kind && next.verb == "write")
+}
+
+/// The states that lose the same as a window's crash. If that is unknown, those of the same kinds of crash.
+fn with_same_loss(timeline: &Timeline, window: &CrashWindow) -> Vec<State> {
+    let kills = timeline.kills().filter(|kill| is_settled(timeline, *kill));
+    match &window.lost {
+        Some(Loss::Nothing) => kills.collect(),
+        Some(Loss::Change(lost)) => {
+            // The function that made the change may have another name in this build.
+            let change = lost.change();
+            kills
+                .flat_map(|kill| timeline.single_losses(kill))
+                .filter_map(|(state, other)| other.kind.starts_with(&change).then_some(state))
+                .collect()
+        }
+        _ => timeline
+            .states(0)
+            .filter(|state| {
+                window.crashes.is_empty()
+                    || window
+                        .crashes
+                        .iter()
+                        .any(|crash| crash == state.crash.name())
+            })
+            .collect(),
+    }
+}
+
+/// Returns at most `budget` states like those in another run's window. Four lists take turns: the states whose call stacks
+/// are most like that of its first operation, the same for its last, those during the same step, and all.
 pub(super) fn near(
     timeline: &Timeline,
     window: &CrashWindow,
     budget: usize,
     stream: &mut Stream,
 ) -> Vec<State> {
-    let mut all = Vec::from_iter(timeline.states(0).filter(|state| {
-        window.crashes.is_empty()
-            || window
-                .crashes
-                .iter()
-                .any(|crash| crash == state.crash.name())
-    }));
+    let mut all = with_same_loss(timeline, window);
     shuffle(&mut all, stream);
-    all.sort_by_key(|state| (timeline.steps_before(*state) as u64).abs_diff(window.steps_before));
-    let is_same_operation = |state: &&State| {
-        let operation = timeline.operation(**state);
-        [&window.first, &window.last]
-            .iter()
-            .any(|end| end.verb == operation.verb && end.functions == *operation.functions)
+    let sorted_by = |distance: &dyn Fn(State) -> usize| {
+        let mut states: Vec<_> = all.iter().collect();
+        states.sort_by_cached_key(|state| distance(**state));
+        states
     };
-    take_turns(
-        &[
-            all.iter().filter(is_same_operation).collect(),
-            all.iter().collect(),
-        ],
-        &[],
-        budget,
-    )
+    let stack_distance = |end: &FileOperation, state| {
+        let functions = &timeline.operation(state).functions;
+        end.functions
+            .iter()
+            .filter(|name| !functions.contains(name))
+            .count()
+    };
+    let lists = [
+        sorted_by(&|state| stack_distance(&window.first, state)),
+        sorted_by(&|state| stack_distance(&window.last, state)),
+        sorted_by(&|state| {
+            timeline
+                .steps_before(state)
+                .abs_diff(window.steps_before as usize)
+        }),
+        all.iter().rev().collect(),
+    ];
+    take_turns(&lists, &[], budget)
 }
 
-fn shuffle<T>(states: &mut [T], stream: &mut Stream) {
+pub(super) fn shuffle<T>(states: &mut [T], stream: &mut Stream) {
     for index in (1..states.len()).rev() {
         states.swap(index, stream.below(index as u64 + 1) as usize);
     }
 }
 
-fn take_turns(lists: &[Vec<&State>], rest: &[State], budget: usize) -> Vec<State> {
+pub(super) fn take_turns(lists: &[Vec<&State>], rest: &[State], budget: usize) -> Vec<State> {
     let turns = (0..lists.iter().map(Vec::len).max().unwrap_or(0))
         .flat_map(|turn| lists.iter().filter_map(move |list| list.get(turn).copied()));
     let mut chosen = HashSet::new();

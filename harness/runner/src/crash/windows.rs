@@ -5,7 +5,7 @@
 //!
 //! * Every bad state is in exactly one window, and a window's states are in order.
 //! * A state in which the member was not seen to start neither ends nor widens a window.
-//! * Different symptoms never share a window, so that a known bug cannot hide another failure.
+//! * Different symptoms or single losses never share a window, so that a known bug cannot hide another failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,7 @@ use checker::checks::crash_message;
 use checker::history::{CrashProblem, CrashStates, CrashStrip, CrashWindow};
 use checker::verdict::FindingKind;
 use failpoints::disk::Crash;
+use failpoints::fnv1a;
 
 use super::Results;
 use super::promises::Promised;
@@ -38,6 +39,19 @@ struct Window<'a> {
     bad: Vec<State>,
 }
 
+pub(super) struct Described {
+    pub window: CrashWindow,
+    /// One of its bad states, and what the member had acknowledged in it.
+    pub example: State,
+    pub promised: Promised,
+    /// False for a broken promise, which is seen in the recording and does not depend on how members are restarted.
+    pub was_restarted: bool,
+}
+
+fn lost_kind(timeline: &Timeline, state: State) -> Option<&str> {
+    Some(&timeline.lost_change(state)?.kind)
+}
+
 /// Says which states are alike.
 fn likeness(timeline: &Timeline, state: State) -> (&'static str, u64) {
     let is_whole = matches!(state.crash, Crash::Kill | Crash::PowerLoss);
@@ -45,6 +59,8 @@ fn likeness(timeline: &Timeline, state: State) -> (&'static str, u64) {
         state.crash.name(),
         if is_whole {
             0
+        } else if let Some(kind) = lost_kind(timeline, state) {
+            fnv1a(kind.as_bytes())
         } else {
             timeline.operation(state).kind
         },
@@ -77,9 +93,11 @@ fn find<'a>(timeline: &Timeline, results: &'a Results) -> Vec<Window<'a>> {
         let StateResult::Bad(problem) = result else {
             continue;
         };
-        let same = open
-            .iter()
-            .position(|(index, _)| symptom(windows[*index].problem) == symptom(problem));
+        let same = open.iter().position(|(index, _)| {
+            let window = &windows[*index];
+            symptom(window.problem) == symptom(problem)
+                && lost_kind(timeline, window.bad[0]) == lost_kind(timeline, *state)
+        });
         let position = same.unwrap_or_else(|| {
             open.push((windows.len(), BTreeSet::new()));
             windows.push(Window {
@@ -141,6 +159,7 @@ pub(super) fn states_at_edges(timeline: &Timeline, results: &Results) -> Vec<Sta
     let mut symptoms = BTreeSet::new();
     let firsts = find(timeline, results)
         .into_iter()
+        .filter(|window| lost_kind(timeline, window.bad[0]).is_none())
         .filter(|window| symptoms.insert(symptom(window.problem)));
     let gaps = firsts
         .take(NARROWED_MAX)
@@ -203,13 +222,13 @@ fn strip(timeline: &Timeline, process: usize, marks: &BTreeMap<usize, bool>) -> 
     Some(strip)
 }
 
-/// Adds the strips to the record, and returns the windows, each with a bad state and what the member had acknowledged
-/// in it. The first window of each symptom comes before the others.
+/// Adds the strips to the record, and returns the windows. The first window of each symptom and loss comes before the
+/// others.
 pub(super) fn describe(
     timeline: &Timeline,
     results: &Results,
     record: &mut CrashStates,
-) -> Vec<(CrashWindow, State, Promised)> {
+) -> Vec<Described> {
     let broken = &timeline.broken;
     let of_members = (0..timeline.processes.len())
         .filter(|process| timeline.processes[*process].first_crash.is_none());
@@ -235,11 +254,13 @@ pub(super) fn describe(
         )
     });
     let mut symptoms = BTreeSet::new();
-    let mut all = Vec::from_iter(
-        of_promises
-            .chain(of_restarts)
-            .map(|(window, broken)| (!symptoms.insert(symptom(window.problem)), window, broken)),
-    );
+    let mut all = Vec::from_iter(of_promises.chain(of_restarts).map(|(window, broken)| {
+        let cause = (symptom(window.problem), lost_kind(timeline, window.bad[0]));
+        (!symptoms.insert(cause), window, broken)
+    }));
+    all.retain(|(is_repeated, window, _)| {
+        !is_repeated || lost_kind(timeline, window.bad[0]).is_none()
+    });
     all.sort_by_key(|(is_repeated, ..)| *is_repeated);
     let describe = |(_, window, promise): (bool, Window<'_>, Option<&BrokenPromise>)| {
         let (first, last) = (window.bad[0], window.last());
@@ -277,8 +298,9 @@ pub(super) fn describe(
         described.crashes.dedup();
         described.bad_states = promise.map_or(window.bad.len() as u64, |promise| promise.count);
         (described.first, described.last) = (operation(first.operation), operation(last.operation));
-        described.is_exact =
-            promise.is_some() || window.gaps(timeline, results).iter().all(Vec::is_empty);
+        described.is_exact = promise.is_some()
+            || lost_kind(timeline, first).is_none()
+                && window.gaps(timeline, results).iter().all(Vec::is_empty);
         let earlier = timeline.processes[process].first_crash;
         described.first_crash = earlier.map(|state| {
             (
@@ -293,11 +315,13 @@ pub(super) fn describe(
             .into_iter()
             .map(operation)
             .collect();
-        (
-            described,
+        Described {
+            window: described,
             example,
-            promise.map_or_else(|| timeline.promised(example), |promise| promise.promised),
-        )
+            promised: promise
+                .map_or_else(|| timeline.promised(example), |promise| promise.promised),
+            was_restarted: promise.is_none(),
+        }
     };
     all.into_iter().take(WINDOWS_MAX).map(describe).collect()
 }

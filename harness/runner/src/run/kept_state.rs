@@ -15,7 +15,7 @@ use scenarios::plan::Plan;
 
 use super::progress::Progress;
 use super::{Driven, RunOptions, record_cluster};
-use crate::crash::{self, Focus, KEPT_STATE};
+use crate::crash::{self, Focus, KEPT_STATE, KeptResult};
 use crate::judging::sealed::{START, SUMMARIES, remove_if_present};
 use crate::nemesis::Tally;
 use crate::system::console::errln;
@@ -46,6 +46,17 @@ pub fn copy_kept_files(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Starts the plan's binary on the state in `archive`, which another build may have left.
+pub async fn restart_kept(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+    archive: &Path,
+) -> anyhow::Result<Driven<KeptResult>> {
+    let restart = async |admin: &Admin| crash::restart_kept(admin.cluster(), archive).await;
+    record_cluster(plan, options, progress, restart).await
+}
+
 /// Returns `None` if the plan must run, because the focus is not on a kept state that still fails.
 pub(super) async fn record(
     plan: &Plan,
@@ -59,19 +70,18 @@ pub(super) async fn record(
     let Some(original) = archive.parent().filter(has_records) else {
         return Ok(None);
     };
-    let restart = async |admin: &Admin| crash::restart_kept(admin.cluster(), &archive).await;
     let Driven {
         dir,
         operations,
         result,
-    } = record_cluster(plan, options, progress, restart).await?;
-    let Some(states) = result else {
+    } = restart_kept(plan, options, progress, &archive).await?;
+    let KeptResult::FailsAsBefore(states) = result else {
         errln!("The kept crash state did not fail in the same way, so the plan runs again.");
         fs::remove_dir_all(&dir)?;
         return Ok(None);
     };
     copy_kept_files(original, &dir)?;
-    write_observations(original, &dir, states)?;
+    write_observations(original, &dir, *states)?;
     Ok(Some(Driven {
         dir,
         operations,

@@ -32,7 +32,7 @@ use tracing::debug;
 
 pub use self::failure::{StoreFailed, unless_store_fails};
 #[doc(hidden)]
-pub use self::kept_state::{KEPT_FILES, copy_kept_files};
+pub use self::kept_state::{KEPT_FILES, copy_kept_files, restart_kept};
 pub use self::phases::phases;
 pub(crate) use self::phases::{come_to_rest, set_up};
 use crate::BUILD;

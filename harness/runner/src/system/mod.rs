@@ -3,6 +3,8 @@
 
 pub(crate) mod capacity;
 pub mod console;
+#[doc(hidden)]
+pub mod deadline;
 pub mod output;
 pub mod signals;
 pub mod size;

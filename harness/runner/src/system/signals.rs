@@ -34,8 +34,16 @@ static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
     watch::Sender::new("")
 });
 
-/// Waits for a signal, unless one has already arrived, and returns its name. The caller must shut down.
+/// Waits for a signal, unless one has already arrived, and returns its name. The caller must shut down. The run's
+/// deadline, if it has one, counts as a signal.
 pub async fn ended() -> &'static str {
+    tokio::select! {
+        name = signalled() => name,
+        () = super::deadline::passed() => "the time limit",
+    }
+}
+
+async fn signalled() -> &'static str {
     if INTERCEPTED.load(Ordering::Relaxed) {
         return std::future::pending().await;
     }

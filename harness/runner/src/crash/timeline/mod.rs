@@ -46,6 +46,36 @@ pub(super) struct Operation {
     pub crashes: Vec<Crash>,
     /// Whether it made an earlier change, or itself, durable.
     is_sync: bool,
+    /// Its index among the recorded calls. Which of those change something depends on the model.
+    pub call: usize,
+    /// The process's changes that are not durable after it, in order: the latest directory operation of each kind, and the
+    /// first change to each file's data.
+    pub unsynced: Vec<Unsynced>,
+}
+
+impl Operation {
+    fn describe(&self, index: usize) -> FileOperation {
+        let mut described = FileOperation::default();
+        (described.number, described.at, described.verb) =
+            (index as u64 + 1, self.at, self.verb.into());
+        described.path = match self.path.to_string_lossy() {
+            path if !path.is_empty() => path.into_owned(),
+            _ => "a removed file, or the data directory".into(),
+        };
+        described.functions = self.functions.to_vec();
+        described
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Unsynced {
+    /// Its sequence number in the replay.
+    pub change: u64,
+    pub operation: usize,
+    /// The file, if its data was changed.
+    pub file: Option<u64>,
+    /// The value of [`FileOperation::change_with_caller`].
+    pub kind: Arc<str>,
 }
 
 pub(super) struct Process {
@@ -275,6 +305,38 @@ impl Timeline {
             })
     }
 
+    /// A kill after each operation of the members, including the syncs, which leave no new state.
+    pub(super) fn kills(&self) -> impl Iterator<Item = State> + '_ {
+        self.processes
+            .iter()
+            .enumerate()
+            .filter(|(_, process)| process.first_crash.is_none())
+            .flat_map(|(process, recorded)| {
+                (0..recorded.operations.len()).map(move |operation| State {
+                    process,
+                    operation,
+                    crash: Crash::Kill,
+                })
+            })
+    }
+
+    /// The states after the same operation that lack one change.
+    pub(super) fn single_losses(
+        &self,
+        state: State,
+    ) -> impl DoubleEndedIterator<Item = (State, &Unsynced)> {
+        self.operation(state).unsynced.iter().map(move |unsynced| {
+            let crash = Crash::Without(unsynced.change);
+            (State { crash, ..state }, unsynced)
+        })
+    }
+
+    /// The change that a state lacks, if it lacks exactly one.
+    pub(super) fn lost_change(&self, state: State) -> Option<&Unsynced> {
+        self.single_losses(state)
+            .find_map(|(other, change)| (other == state).then_some(change))
+    }
+
     pub(super) fn operation(&self, state: State) -> &Operation {
         &self.processes[state.process].operations[state.operation]
     }
@@ -290,16 +352,7 @@ impl Timeline {
     }
 
     pub(super) fn describe(&self, process: usize, index: usize) -> FileOperation {
-        let operation = &self.processes[process].operations[index];
-        let mut described = FileOperation::default();
-        (described.number, described.at, described.verb) =
-            (index as u64 + 1, operation.at, operation.verb.into());
-        described.path = match operation.path.to_string_lossy() {
-            path if !path.is_empty() => path.into_owned(),
-            _ => "a removed file, or the data directory".into(),
-        };
-        described.functions = operation.functions.to_vec();
-        described
+        self.processes[process].operations[index].describe(index)
     }
 
     /// The crash during the run that leads to a state: that state itself, unless it is the result of a second crash.
@@ -307,13 +360,14 @@ impl Timeline {
         self.processes[state.process].first_crash.unwrap_or(state)
     }
 
-    /// The time during which a crash can leave a state: a kill until the next operation returns, and a power loss until
-    /// the next sync does.
+    /// The time during which a crash can leave a state: a kill or a single loss until the next operation returns, and
+    /// any other until the next sync does.
     pub(super) fn possible_during(&self, state: State) -> RangeInclusive<u64> {
         let state = self.first_crash(state);
         let process = &self.processes[state.process];
         let mut later = process.operations[state.operation + 1..].iter();
-        let next = later.find(|next| next.is_sync || state.crash == Crash::Kill);
+        let next = later
+            .find(|next| next.is_sync || matches!(state.crash, Crash::Kill | Crash::Without(_)));
         let from = self.operation(state).at;
         let until = next.map_or(process.end, |next| next.at);
         debug_assert!(from <= until, "operations are out of order");

@@ -13,7 +13,7 @@ use failpoints::recording::{self, Call};
 use scenarios::plan::{Plan, StoreKind};
 use tempfile::TempDir;
 
-use super::{BrokenPromise, Operation, Process, State, Timeline};
+use super::{BrokenPromise, Operation, Process, State, Timeline, Unsynced};
 use crate::cluster::{RecordedProcess, Recordings};
 use crate::crash::FULL_DISK_ADVICE;
 use crate::crash::acknowledged::find_entries;
@@ -24,6 +24,9 @@ use crate::crash::raft::{Connection, Message};
 
 /// The number of the store's functions that are shown for an operation.
 const FUNCTIONS_MAX: usize = 6;
+
+/// The number of unsynced changes that are kept for an operation.
+const UNSYNCED_MAX: usize = 32;
 
 pub(in crate::crash) struct Reader<'a> {
     pub timeline: Timeline,
@@ -191,7 +194,8 @@ impl<'a> Reader<'a> {
         };
         let mut durability = None;
         let mut is_creating = false;
-        for operation in recording::read(&recorded.operations())? {
+        let mut unsynced = Vec::new();
+        for (call, operation) in recording::read(&recorded.operations())?.enumerate() {
             let operation = operation?;
             let at = operation.monotonic_ns.saturating_sub(self.origin);
             process.end = at.min(until);
@@ -244,18 +248,21 @@ impl<'a> Reader<'a> {
                     self.add_sync(&recorded.member, durability, replay, at);
                 }
             }
-            let Replayed { verb, path, .. } = replayed;
+            let Replayed {
+                verb, path, file, ..
+            } = replayed;
             // bbolt documents that a power loss can corrupt a database while it is being created (etcd #16596).
             if self.plan.store.kind != StoreKind::Embedded && path.ends_with("member/snap/db") {
                 is_creating = verb == "create" || is_creating && !is_sync;
             }
-            crashes.retain(|crash| !self.never_syncs && !is_creating || *crash == Crash::Kill);
+            let may_lose_power = !self.never_syncs && !is_creating;
+            crashes.retain(|crash| may_lose_power || *crash == Crash::Kill);
             let (functions, callers) = self.functions_of(recorded, &operation.stack);
             let file_kind = path
                 .to_string_lossy()
                 .replace(|letter: char| letter.is_ascii_hexdigit(), "");
             let kind = fnv1a(format!("{verb} {file_kind} {callers}").as_bytes());
-            process.operations.push(Operation {
+            let mut operation = Operation {
                 at,
                 verb,
                 path,
@@ -263,7 +270,20 @@ impl<'a> Reader<'a> {
                 kind,
                 crashes,
                 is_sync,
-            });
+                call,
+                unsynced: Vec::new(),
+            };
+            track_unsynced(
+                &mut unsynced,
+                replay,
+                &operation,
+                process.operations.len(),
+                file,
+            );
+            if may_lose_power {
+                operation.unsynced.clone_from(&unsynced);
+            }
+            process.operations.push(operation);
         }
         self.timeline.processes.push(process);
         Ok(())
@@ -393,5 +413,35 @@ impl<'a> Reader<'a> {
         if !self.never_syncs {
             timeline.check_changes(&changes);
         }
+    }
+}
+
+/// Updates the value of [`Operation::unsynced`] after the operation with this index.
+fn track_unsynced(
+    unsynced: &mut Vec<Unsynced>,
+    replay: &Replay,
+    operation: &Operation,
+    index: usize,
+    file: Option<u64>,
+) {
+    let has_unsynced_data = file.is_some() && unsynced.iter().any(|earlier| earlier.file == file);
+    if operation.verb != "sync" && !has_unsynced_data {
+        let described = operation.describe(index);
+        let kind = described.change_with_caller().into();
+        let file = if described.changes_data() { file } else { None };
+        unsynced.retain(|earlier| earlier.file.is_some() || earlier.kind != kind);
+        unsynced.push(Unsynced {
+            change: replay.last_change(),
+            operation: index,
+            file,
+            kind,
+        });
+    }
+    if operation.is_sync {
+        let changes = replay.unsynced_changes();
+        unsynced.retain(|earlier| changes.contains(&earlier.change));
+    }
+    if unsynced.len() > UNSYNCED_MAX {
+        unsynced.remove(0);
     }
 }

@@ -17,6 +17,8 @@ pub(in crate::crash) fn timeline(voters: u32, verbs: &[&'static str]) -> Timelin
             Crash::Kill
         }],
         is_sync: verb == "sync",
+        call: 0,
+        unsynced: Vec::new(),
     };
     let mut recorded = RecordedProcess::default();
     recorded.member = "m1".into();

@@ -1,0 +1,41 @@
+//! Interrupts single runs at a time that their caller can change.
+
+use std::time::Instant;
+
+use tokio::sync::watch;
+
+tokio::task_local! {
+    static CURRENT: Deadline;
+}
+
+/// Clones share their time. By default there is none.
+#[derive(Clone, Debug, Default)]
+pub struct Deadline(watch::Sender<Option<Instant>>);
+
+impl Deadline {
+    pub fn set(&self, end: Option<Instant>) {
+        self.0.send_replace(end);
+    }
+
+    pub fn get(&self) -> Option<Instant> {
+        *self.0.borrow()
+    }
+
+    /// Calls `run`. At the deadline, its runs end as they do at a signal.
+    pub fn limit<T>(&self, run: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(self.clone(), run)
+    }
+}
+
+/// Waits for the deadline of the enclosing [`Deadline::limit`]. Without one, it never returns.
+pub(super) async fn passed() {
+    let deadline = CURRENT.try_with(Deadline::clone).unwrap_or_default();
+    let mut changes = deadline.0.subscribe();
+    loop {
+        let end = *changes.borrow_and_update();
+        tokio::select! {
+            Some(()) = async { tokio::time::sleep_until(end?.into()).await; Some(()) } => return,
+            _ = changes.changed() => {}
+        }
+    }
+}
