@@ -65,6 +65,7 @@ mod field;
 mod fields;
 mod library;
 mod limits;
+mod looped;
 #[cfg(feature = "models")]
 pub mod models;
 mod more_rounds;

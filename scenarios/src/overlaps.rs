@@ -9,11 +9,9 @@ use std::sync::LazyLock;
 use crate::Scenario;
 use crate::workloads::CATCH_UP_ENTRIES;
 
-const PREFIX: &str = "overlap-";
-
-/// Whether a scenario of the library is one of these workloads.
+/// Whether a scenario is one of these workloads.
 pub fn is_overlap(scenario: &Scenario) -> bool {
-    scenario.name.starts_with(PREFIX)
+    files().any(|(file, _)| file == scenario.file)
 }
 
 struct Reader {
@@ -292,7 +290,7 @@ pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
         let mut files = Vec::new();
         for reader in &READERS {
             for layout in &LAYOUTS {
-                let name = format!("{PREFIX}{}-{}", reader.name, layout.name);
+                let name = format!("overlap-{}-{}", reader.name, layout.name);
                 files.push((
                     format!("generated/{name}.toml"),
                     to_toml(&name, reader, layout),

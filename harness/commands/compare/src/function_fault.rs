@@ -1,49 +1,74 @@
 //! Derives scenarios that have an added fault in a changed function.
 
+use checker::history::words::count;
 use scenarios::Scenario;
+use scenarios::plan::{Action, Plan, StepPhase};
 use toml::{Table, Value};
 
-/// The environment setting for members that keeps one paused thread from stopping their other threads.
-const HOLD_ENVIRONMENT: [&str; 2] = ["GOMAXPROCS=8", "GOGC=off"];
+const DELAYS: &str = "aimed delays";
 
-/// A fault in a changed function.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FunctionFault {
-    HoldAtEntry,
-    KillAtReturn,
-    HoldAtReturn,
-    KillAtEntry,
+/// Derives a scenario in which a member is killed at the `entry` or `return` of a function. `None` if the scenario's other
+/// steps do not allow that.
+pub(crate) fn add_kill(scenario: &Scenario, function: &str, edge: &str) -> Option<Scenario> {
+    let step = toml::toml! {
+        "do" = "arm"
+        fault = "changed function"
+        target = "random"
+        symbol = function
+        edge = edge
+        act = "kill"
+        hit = [1, 1, 2, 5, 20]
+        optional = true
+    };
+    add_step(
+        scenario,
+        "kill",
+        &format!("a kill at the {edge} of {function}"),
+        step,
+    )
 }
 
-impl FunctionFault {
-    pub(crate) const ALL: [Self; 4] = [
-        Self::HoldAtEntry,
-        Self::KillAtReturn,
-        Self::HoldAtReturn,
-        Self::KillAtEntry,
-    ];
-
-    /// Derives a scenario that first arms this fault. `None` if the scenario's other steps do not allow it.
-    pub(crate) fn add_to(self, scenario: &Scenario, function: &str) -> Option<Scenario> {
-        let (act, edge) = match self {
-            Self::HoldAtEntry => ("hold", "entry"),
-            Self::KillAtReturn => ("kill", "return"),
-            Self::HoldAtReturn => ("hold", "return"),
-            Self::KillAtEntry => ("kill", "entry"),
-        };
-        let settings = if act == "hold" {
-            "target = \"all\"\nfor = \"50..300 ms\"\ntimes = 3"
-        } else {
-            "target = \"random\"\nhit = [1, 1, 2, 5, 20]"
-        };
-        let step = format!(
-            "do = \"arm\"\nfault = \"changed function\"\nsymbol = {}\nedge = \"{edge}\"\nact = \"{act}\"\n\
-             optional = true\n{settings}",
-            Value::from(function)
-        );
-        let title = format!("a {act} at the {edge} of {function}");
-        add_step(scenario, act, &title, step.parse().ok()?)
+/// Derives a scenario that delays threads in these functions, if there are any. The seed varies the length and the number
+/// of holds, because some races need one long hold and others many short ones.
+pub(crate) fn add_delays(scenario: &Scenario, functions: &[String]) -> Option<Scenario> {
+    if functions.is_empty() {
+        return None;
     }
+    let step = toml::toml! {
+        "do" = "delay_threads"
+        fault = DELAYS
+        target = "all"
+        functions = functions
+        up_to = ["20 ms", "50 ms", "100 ms"]
+        threads = [1, 2, 4]
+        optional = true
+    };
+    add_step(
+        scenario,
+        "hold",
+        &format!("delays in {}", count(functions.len(), "function")),
+        step,
+    )
+}
+
+/// Like [`add_delays`] for a plan. Replaces the delays that a comparison has added before.
+pub(crate) fn with_delays(plan: &Plan, functions: &[String], seed: u64) -> Option<Plan> {
+    let only_delays = add_delays(&scenarios::find("steady").ok()?, functions)?;
+    let step = scenarios::plan(&only_delays, seed, &Default::default())
+        .ok()?
+        .steps
+        .pop()?;
+    let mut plan = plan.clone();
+    plan.steps.retain(
+        |step| !matches!(&step.action, Action::DelayThreads(delays) if delays.fault == DELAYS),
+    );
+    let first = plan
+        .steps
+        .partition_point(|step| step.phase != StepPhase::Traffic);
+    plan.steps.insert(first, step);
+    plan.limits.clear();
+    plan.add_delay_environment();
+    Some(plan)
 }
 
 /// Derives a scenario that starts with `step`. `act` is appended to its name, and `fault` to its title.
@@ -64,28 +89,33 @@ pub(crate) fn add_step(
     let is_setup = |step: &&Value| step.get("phase").and_then(Value::as_str) == Some("setup");
     let first = steps.iter().take_while(is_setup).count();
     steps.insert(first, Value::Table(step));
-    let cluster = file.entry("cluster").or_insert(Value::Table(Table::new()));
-    if act == "hold" {
-        let environment = Value::from(HOLD_ENVIRONMENT.to_vec());
-        cluster.as_table_mut()?.entry("env").or_insert(environment);
-    }
     Scenario::parse("scenario.toml", &toml::to_string(&file).ok()?).ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use scenarios::plan::Action;
-
     use super::*;
 
     #[test]
     fn a_fault_in_a_function_is_armed_before_a_scenarios_own_steps() {
         let scenario = scenarios::find("defrag-crash").unwrap();
-        for fault in FunctionFault::ALL {
-            let derived = fault.add_to(&scenario, "example.org/a.(*T).run").unwrap();
-            let plan = scenarios::plan(&derived, 1, &Default::default()).unwrap();
-            assert!(matches!(&plan.steps[0].action, Action::Arm(arm) if arm.optional));
-            assert_eq!(plan.steps[1].action.name(), "defragment");
+        let functions = ["example.org/a.(*T).run".to_owned()];
+        let plan = |derived: Option<Scenario>| {
+            scenarios::plan(&derived.unwrap(), 1, &Default::default()).unwrap()
+        };
+        let delayed = plan(add_delays(&scenario, &functions));
+        for (plan, added) in [
+            (plan(add_kill(&scenario, &functions[0], "entry")), "arm"),
+            (
+                with_delays(&delayed, &functions, 1).unwrap(),
+                "delay_threads",
+            ),
+            (delayed, "delay_threads"),
+        ] {
+            assert_eq!(
+                [0, 1].map(|step| plan.steps[step].action.name()),
+                [added, "defragment"]
+            );
         }
     }
 }

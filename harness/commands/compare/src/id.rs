@@ -7,6 +7,8 @@ use checker::verdict::Guarantee;
 use measure::Measurement;
 use reports::suite::comparison::DifferenceKind;
 
+use crate::window::WindowId;
+
 /// A value on which two builds can differ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DifferenceId {
@@ -14,6 +16,8 @@ pub(crate) enum DifferenceId {
     Violation {
         guarantee: String,
         detail: String,
+        /// Tells windows of crash states apart. It is not part of the text.
+        window: Option<WindowId>,
     },
     Response {
         call: String,
@@ -51,6 +55,43 @@ impl DifferenceId {
         Self::Violation {
             guarantee: symptom.by.clone(),
             detail: Vec::from_iter(parts.filter(|part| !part.is_empty())).join(":"),
+            window: None,
+        }
+    }
+
+    pub(crate) fn with_window(mut self, id: Option<WindowId>) -> Self {
+        if let Self::Violation { window, .. } = &mut self {
+            *window = id;
+        }
+        self
+    }
+
+    pub(crate) fn is_window(&self) -> bool {
+        matches!(
+            self,
+            Self::Violation {
+                window: Some(_),
+                ..
+            }
+        )
+    }
+
+    /// Whether a run that has the `other` difference has this one.
+    pub(crate) fn is_repeated_by(&self, other: &Self) -> bool {
+        match (self, other) {
+            (
+                Self::Violation {
+                    detail,
+                    window: Some(window),
+                    ..
+                },
+                Self::Violation {
+                    detail: other_detail,
+                    window: Some(other_window),
+                    ..
+                },
+            ) => window.is_repeated_by(other_window, detail.is_empty() || detail == other_detail),
+            _ => self == other || *self == other.family(),
         }
     }
 
@@ -111,13 +152,25 @@ impl DifferenceId {
         }
     }
 
-    /// The ID that covers this one and its siblings: any violation of the guarantee, or the metric without labels.
+    /// The ID that covers this one and its siblings: any violation of the guarantee, any window with the same loss, or the
+    /// metric without labels.
     pub(crate) fn family(&self) -> Self {
         let mut family = self.clone();
-        if let Self::Violation { detail: rest, .. } | Self::Metric { labels: rest, .. } =
-            &mut family
-        {
-            rest.clear();
+        match &mut family {
+            Self::Violation {
+                detail,
+                window: Some(window),
+                ..
+            } => {
+                window.forget_ends();
+                if window.has_known_loss() {
+                    detail.clear();
+                }
+            }
+            Self::Violation { detail: rest, .. } | Self::Metric { labels: rest, .. } => {
+                rest.clear()
+            }
+            _ => {}
         }
         family
     }
@@ -171,7 +224,9 @@ impl fmt::Display for DifferenceId {
         let optional =
             |part: Option<&String>| part.map_or(String::new(), |part| format!(":{part}"));
         match self {
-            Self::Violation { guarantee, detail } => {
+            Self::Violation {
+                guarantee, detail, ..
+            } => {
                 let detail = optional(Some(detail).filter(|detail| !detail.is_empty()));
                 write!(f, "violation:{guarantee}{detail}")
             }

@@ -9,14 +9,44 @@ use reports::suite::comparison::{Difference, DifferenceKind, Effect, Status};
 use reports::{Story, quoted};
 use runner::run::{judging, run_dir};
 
+use crate::changes::Changes;
 use crate::evidence::ErrorBudget;
+use crate::id::DifferenceId;
 use crate::observation::Observation;
+use crate::pursuit::Pursuit;
 use crate::suspect::{BASE, NEW, Suspect};
-use crate::trial::{Builds, Trial};
+use crate::trial::{Aim, Builds, Trial};
 
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";
 const REQUESTS_FILE: &str = "requests.jsonl";
+
+/// One window of crash states, or `None` for all other violations of a run, which probably have one cause.
+type PursuitKey = Option<DifferenceId>;
+
+/// A run, or a pair of runs, of one variant of a pursuit.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    window: PursuitKey,
+    variant: usize,
+    pub(crate) is_rehearsal: bool,
+}
+
+impl Attempt {
+    fn is_for(&self, suspect: &Suspect) -> bool {
+        suspect.kind() == DifferenceKind::Violation && window_of(suspect) == self.window
+    }
+}
+
+fn window_of(suspect: &Suspect) -> PursuitKey {
+    suspect.id.is_window().then(|| suspect.id.clone())
+}
+
+#[derive(Debug)]
+pub(crate) struct Retest {
+    number: u32,
+    attempt: Option<Attempt>,
+}
 
 pub(crate) struct Investigation {
     pub(crate) trial: Arc<Trial>,
@@ -33,7 +63,10 @@ pub(crate) struct Investigation {
     recorded: u32,
     /// Pairs of runs that finished before a pair that started earlier. They wait here, because the order of evidence
     /// must not depend on how long runs take.
-    finished: BTreeMap<u32, [Observation; 2]>,
+    finished: BTreeMap<u32, (Option<Attempt>, [Observation; 2])>,
+    pursuits: BTreeMap<PursuitKey, Pursuit>,
+    /// The directories of retests that kept a state of a window, if the first run kept that of another.
+    examples: BTreeMap<DifferenceId, PathBuf>,
 }
 
 impl Investigation {
@@ -47,6 +80,8 @@ impl Investigation {
             started: 0,
             recorded: 0,
             finished: BTreeMap::new(),
+            pursuits: BTreeMap::new(),
+            examples: BTreeMap::new(),
         }
     }
 
@@ -70,26 +105,114 @@ impl Investigation {
         self.started - self.recorded < limit
     }
 
-    /// Starts a retest, and returns the number of its pair of runs.
-    pub(crate) fn start_pair(&mut self) -> u32 {
+    /// Chooses how to make a violation repeat next.
+    pub(crate) fn attempt(&mut self, suspect: &Suspect, changes: &Changes) -> Attempt {
+        let dir = self.first_pair[NEW].dir.as_deref();
+        let pursuit = self
+            .pursuits
+            .entry(window_of(suspect))
+            .or_insert_with(|| Pursuit::new(&self.trial, suspect, dir, changes));
+        let rehearsed = pursuit.start_rehearsal();
+        Attempt {
+            window: window_of(suspect),
+            variant: rehearsed.unwrap_or_else(|| pursuit.best()),
+            is_rehearsal: rehearsed.is_some(),
+        }
+    }
+
+    pub(crate) fn variant(&self, attempt: Option<&Attempt>) -> (Arc<Trial>, Aim) {
+        let Some(attempt) = attempt else {
+            return (self.trial.clone(), Aim::Window(Box::default()));
+        };
+        let variant = &self.pursuits[&attempt.window].variants[attempt.variant];
+        (variant.trial.clone(), variant.aim.clone())
+    }
+
+    pub(crate) fn start_pair(&mut self, attempt: Option<Attempt>) -> Retest {
         self.started += 1;
-        self.started - 1
+        Retest {
+            number: self.started - 1,
+            attempt,
+        }
+    }
+
+    /// A rehearsal of the base build restarts the kept state, and succeeds if the base recovers.
+    pub(crate) fn record_rehearsal(&mut self, attempt: &Attempt, build: usize, run: &Observation) {
+        if build == BASE {
+            return self.record_attempt(attempt, run.has_verdict() && !run.has_deviated());
+        }
+        let mut has_repeated = false;
+        for suspect in self
+            .suspects
+            .iter_mut()
+            .filter(|suspect| attempt.is_for(suspect))
+        {
+            let is_hit = suspect.repetitions(run).next().is_some();
+            suspect.rehearsals += 1;
+            suspect.rehearsal_hits += u32::from(is_hit);
+            has_repeated |= is_hit;
+        }
+        // The first test gets the largest share of the false-alarm rate.
+        self.suspects
+            .sort_by_key(|suspect| std::cmp::Reverse(suspect.rehearsal_hits));
+        self.record_attempt(attempt, has_repeated);
+    }
+
+    fn record_attempt(&mut self, attempt: &Attempt, has_repeated: bool) {
+        if let Some(pursuit) = self.pursuits.get_mut(&attempt.window) {
+            pursuit.record(attempt.variant, has_repeated);
+        }
+    }
+
+    /// Takes the directory of a retest of the new build, if it is the first to keep a state of a suspected window.
+    pub(crate) fn take_example(&mut self, run: &mut Observation) {
+        for suspect in self
+            .suspects
+            .iter_mut()
+            .filter(|suspect| !suspect.signal.has_kept_state())
+        {
+            let kept = suspect
+                .repetitions(run)
+                .find(|signal| signal.has_kept_state())
+                .cloned();
+            if let Some(signal) = kept
+                && let Some(dir) = run.dir.take()
+            {
+                suspect.signal = signal;
+                self.examples.insert(suspect.id.clone(), dir);
+            }
+        }
     }
 
     /// Records a retest's pair of runs, and returns the suspected differences that are now confirmed or dismissed.
     pub(crate) fn record(
         &mut self,
-        number: u32,
+        retest: Retest,
         pair: [Observation; 2],
         budget: &mut ErrorBudget,
         must_stay: impl Fn(&Suspect) -> bool,
     ) -> Vec<Suspect> {
-        self.finished.insert(number, pair);
+        self.finished.insert(retest.number, (retest.attempt, pair));
         let mut decided = Vec::new();
-        while let Some(pair) = self.finished.remove(&self.recorded) {
+        while let Some((attempt, pair)) = self.finished.remove(&self.recorded) {
             self.recorded += 1;
+            let is_plain = !self.variant(attempt.as_ref()).0.is_derived
+                && attempt
+                    .as_ref()
+                    .is_none_or(|attempt| attempt.window.is_none());
+            let mut has_repeated = false;
             for suspect in &mut self.suspects {
-                suspect.retest(&pair, budget, must_stay(suspect));
+                let is_aimed_at = attempt
+                    .as_ref()
+                    .is_some_and(|attempt| attempt.is_for(suspect));
+                let matches = suspect.matches;
+                if is_aimed_at || is_plain && !suspect.id.is_window() {
+                    suspect.retest(&pair, budget, must_stay(suspect));
+                }
+                has_repeated |= is_aimed_at && suspect.matches > matches;
+            }
+            if let Some(attempt) = &attempt {
+                self.record_attempt(attempt, has_repeated);
             }
             let is_decided = |suspect: &mut Suspect| {
                 suspect.is_confirmed() || suspect.is_dismissed() && !must_stay(suspect)
@@ -110,9 +233,13 @@ impl Investigation {
         if !std::mem::replace(&mut self.is_reported, true) {
             self.complete_run_dirs()?;
         }
-        let relative =
-            |run: &Observation| Some(run.dir.as_ref()?.strip_prefix(builds.out).ok()?.to_owned());
-        let dirs = self.first_pair.each_ref().map(relative);
+        let mut dirs = self.first_pair.each_ref().map(|run| run.dir.clone());
+        let mut story = self.story.clone();
+        if let Some(example) = self.examples.remove(&suspect.id) {
+            story = Some(judging::judge_and_write(&example, false)?.1);
+            dirs[NEW] = Some(example);
+        }
+        let dirs = dirs.map(|dir| Some(dir?.strip_prefix(builds.out).ok()?.to_owned()));
         let file = |name: &str| {
             let dir = dirs[BASE].as_ref().or(dirs[NEW].as_ref());
             shown_out
@@ -154,10 +281,7 @@ impl Investigation {
             base_dir,
             reason: None,
             by_design: false,
-            story: self
-                .story
-                .clone()
-                .filter(|story| is_violation && is_about(story, suspect)),
+            story: story.filter(|story| is_violation && is_about(story, suspect)),
             variations: self.trial.variations.clone(),
             related: None,
         })
@@ -186,6 +310,9 @@ impl Investigation {
 
     /// Deletes the run directories, unless a report refers to them.
     pub(crate) fn close(mut self) -> std::io::Result<()> {
+        self.examples
+            .values()
+            .try_for_each(std::fs::remove_dir_all)?;
         if self.is_reported {
             return Ok(());
         }
@@ -197,7 +324,7 @@ impl Investigation {
 
 /// Whether a run's summary describes a suspect. The windows of crash states in one run may have unrelated causes.
 fn is_about(story: &Story, suspect: &Suspect) -> bool {
-    suspect.signal.window.is_none()
+    !suspect.id.is_window()
         || story
             .sentence
             .to_lowercase()

@@ -5,7 +5,8 @@
 //! - `observation` reduces a run to values, each with an `id`. `comparable` decides which of them a pair of runs can
 //!   compare, and `suspect` finds those that differ.
 //! - `harm`, `noise` and `violations` say how serious and how credible a suspect is.
-//! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides.
+//! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides. For a violation,
+//!   a `pursuit` first makes it repeat, aimed at its `origin`.
 //! - `scheduler` divides the time between new trials and retests.
 #![forbid(unsafe_code)]
 
@@ -21,11 +22,14 @@ mod investigation;
 mod logs;
 mod noise;
 mod observation;
+mod origin;
+mod pursuit;
 mod reach;
 mod scheduler;
 mod suspect;
 mod trial;
 mod violations;
+mod window;
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -41,11 +45,12 @@ use runner::campaign::{self, Jobs};
 use runner::cluster::ReachProbe;
 use runner::run::Interrupted;
 use runner::subject::Subject;
+use runner::system::deadline;
 use scenarios::Scenario;
 
 pub use crate::accept::AcceptedDifferences;
 use crate::changes::Changes;
-use crate::observation::Observation;
+use crate::observation::{Observation, RunStatus};
 pub use crate::reach::reach_key;
 use crate::scheduler::{Job, Scheduler, Unresolved};
 use crate::trial::Builds;
@@ -81,6 +86,7 @@ pub struct Progress<'a> {
     pub runs: u64,
     /// The name of the run's scenario.
     pub scenario: &'a str,
+    /// Includes, as unconfirmed, the violations that are being retested.
     pub differences: &'a [Difference],
 }
 
@@ -91,8 +97,11 @@ pub fn compare(
     options: &Options<'_>,
     mut on_progress: impl FnMut(Progress<'_>),
 ) -> anyhow::Result<(Comparison, Vec<Problem>)> {
+    let subjects = trial::equalize([new, base])?;
+    let changes = Changes::between(&subjects);
     let builds = Builds {
-        subjects: trial::equalize([new, base])?,
+        subjects,
+        changed_functions: changes.short_names(),
         bug: options.bug,
         out: options.out,
     };
@@ -100,7 +109,6 @@ pub fn compare(
     if !options.generates_requests && options.sequences.is_empty() && options.shard.is_none() {
         builds.check_reproduces_bug(options.required)?;
     }
-    let changes = Changes::between(&builds.subjects);
     let scheduler = RefCell::new(Scheduler::new(options, &builds, changes));
     let jobs = std::iter::from_fn(|| scheduler.borrow_mut().next(Instant::now()));
     let execute = |job: &mut Job| execute(job, &builds);
@@ -110,7 +118,7 @@ pub fn compare(
         on_progress(Progress {
             runs: scheduler.coverage.runs,
             scenario: trial.name(),
-            differences: &scheduler.differences(),
+            differences: &scheduler.progress(),
         });
         Ok(None)
     });
@@ -136,7 +144,24 @@ pub fn compare(
 
 fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     let (start, breakpoints) = (Instant::now(), job.breakpoints.take());
-    let run = || job.trial.run(builds, job.build, job.window.as_deref());
+    let run = || match job
+        .deadline
+        .limit(|| job.trial.run(builds, job.build, &job.aim))
+    {
+        Err(error)
+            if error
+                .downcast_ref::<Interrupted>()
+                .is_some_and(|ended| ended.signal == deadline::NAME) =>
+        {
+            // An abandoned check may still write to it.
+            let _ = std::fs::remove_dir_all(error.downcast::<Interrupted>()?.dir);
+            Ok(Observation {
+                status: RunStatus::OutOfTime,
+                ..Observation::default()
+            })
+        }
+        result => result,
+    };
     let (observation, reached) = match breakpoints {
         Some((symbols, addresses)) => {
             let (observation, reached) = ReachProbe::observe(symbols, addresses, run);
@@ -151,7 +176,24 @@ fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     })
 }
 
-fn unresolved_problem(Unresolved { violations, tests }: &Unresolved) -> Option<Problem> {
+fn unresolved_problem(
+    Unresolved {
+        violations,
+        tests,
+        trials,
+    }: &Unresolved,
+) -> Option<Problem> {
+    if violations.is_empty() && tests.is_empty() && !trials.is_empty() {
+        let message = format!(
+            "The time was up before {} finished; a member may hang. Pass a longer --for",
+            and(trials)
+        );
+        return Some(Problem::new(
+            Exit::Inconclusive,
+            "unfinished suite",
+            &message,
+        ));
+    }
     let (title, ids, what) = if violations.is_empty() {
         (
             "unfinished test",

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use checker::history::{CrashWindow, FaultPhase, FaultRecord};
+use checker::history::{FaultPhase, FaultRecord, MissingSync};
 use checker::known::Symptom;
 use checker::run::{About, Recorded, Run};
-use checker::verdict::{CheckReport, Guarantee, Judgement, Verdict};
+use checker::verdict::{Guarantee, Judgement, Verdict};
 use hunter::transcript::Transcript;
 use measure::limits::AFTER_FAILURE;
 use measure::{Measurement, Tolerance, Unit, Worse};
@@ -20,6 +20,9 @@ use runner::survey::Surveyed;
 
 use crate::id::DifferenceId;
 use crate::logs;
+use crate::origin::Origin;
+use crate::trial::{Builds, Trial};
+use crate::window::WindowId;
 
 /// The prefix of etcd's counters of health checks, which count only gauntlet's own probes.
 const HEALTH_COUNTERS: &str = "etcd_server_health";
@@ -42,8 +45,8 @@ pub(crate) struct Signal {
     pub(crate) measurement: Option<Measurement>,
     /// For a violation, the known bug that explains it, if any.
     pub(crate) known_bug: Option<String>,
-    /// For a violation in crash states, their window.
-    pub(crate) window: Option<Box<CrashWindow>>,
+    /// Empty unless this is a violation.
+    pub(crate) origin: Origin,
 }
 
 impl Signal {
@@ -53,8 +56,15 @@ impl Signal {
             text: format!("{text:.600}"),
             measurement: None,
             known_bug: None,
-            window: None,
+            origin: Origin::default(),
         }
+    }
+
+    pub(crate) fn has_kept_state(&self) -> bool {
+        self.origin
+            .window
+            .as_ref()
+            .is_some_and(|window| window.is_kept)
     }
 
     /// Smaller differences between the builds are ignored.
@@ -81,6 +91,8 @@ pub(crate) enum RunStatus {
     Failed(String),
     /// The build or the machine cannot run the scenario, for this reason.
     Skipped(String),
+    /// The run was stopped at its deadline, and not judged.
+    OutOfTime,
 }
 
 /// Everything that is compared of one run.
@@ -104,6 +116,7 @@ pub(crate) struct Observation {
     /// The actions of the plan's faults, and the number of crash states that were restarted.
     pub(crate) faults: BTreeSet<&'static str>,
     pub(crate) crash_states: u64,
+    pub(crate) missing_syncs: Vec<MissingSync>,
     /// The number of steps whose expectations were skipped after an earlier step failed.
     pub(crate) skipped_expectations: u64,
     /// Whether members had to wait for a processor.
@@ -149,8 +162,13 @@ impl Observation {
         Ok(observation)
     }
 
-    /// Reads the values to compare from a scenario's run. With `violations_only`, reads only the violations.
-    pub(crate) fn of_outcome(outcome: &Outcome, violations_only: bool) -> anyhow::Result<Self> {
+    /// Reads the values to compare from a scenario's run.
+    pub(crate) fn of_outcome(
+        outcome: &Outcome,
+        trial: &Trial,
+        builds: &Builds<'_>,
+    ) -> anyhow::Result<Self> {
+        let violations_only = trial.has_added_fault();
         let Some(dir) = &outcome.dir else {
             let why = outcome.why.clone().unwrap_or_default();
             return Ok(if outcome.is_skipped() || violations_only {
@@ -162,15 +180,18 @@ impl Observation {
         let judgement = judging::read_verdict(dir)?;
         let mut observation = match checker::judge::machine_problem(&judgement) {
             Some(problem) => Self::failed(problem.to_owned()),
-            None => Self::of_judgement(&judgement, Symptoms::read(dir, &judgement)?),
+            None => {
+                let mut observation = Self::of_judgement(&judgement);
+                observation.add_violations(dir, &judgement, trial, builds)?;
+                observation
+            }
         };
         observation.dir = Some(dir.clone());
-        let has_crash_states = observation.add_crash_states(dir, &judgement)?;
-        if has_crash_states && judgement.verdict == Verdict::Inconclusive {
+        if trial.is_search() && !violations_only && judgement.verdict == Verdict::Inconclusive {
             observation.add_failures(dir, &judgement)?;
         }
-        // A recording slows members down, so its measurements and logs say little.
-        if !has_crash_states && !violations_only && observation.has_verdict() {
+        // A search slows members down, so its measurements and logs say little.
+        if !trial.is_search() && observation.has_verdict() {
             if judgement.verdict == Verdict::Inconclusive || outcome.faults_failed > 0 {
                 observation.add_failures(dir, &judgement)?;
             }
@@ -197,11 +218,8 @@ impl Observation {
         Ok(observation)
     }
 
-    fn of_judgement(judgement: &Judgement, symptoms: Symptoms<'_>) -> Self {
-        let mut observation = Self {
-            never_served: !symptoms.has_served,
-            ..Self::default()
-        };
+    fn of_judgement(judgement: &Judgement) -> Self {
+        let mut observation = Self::default();
         if judgement.verdict == Verdict::Inconclusive {
             observation.status = RunStatus::Inconclusive;
         }
@@ -215,59 +233,66 @@ impl Observation {
         let skipped = limits.flat_map(|check| &check.coverage.not_judged);
         let skipped = skipped.filter(|cases| cases.why == AFTER_FAILURE);
         observation.skipped_expectations = skipped.map(|cases| cases.count).sum();
-        for (symptom, failure, finding) in symptoms.violations {
-            let known = failure.known.first().cloned();
-            observation.add_violation(&symptom, &finding.title, known);
-        }
         observation
     }
 
-    /// Adds the windows to their violations. Returns whether the run had crash states.
-    fn add_crash_states(&mut self, dir: &Path, judgement: &Judgement) -> anyhow::Result<bool> {
-        let is_recovers = |check: &&CheckReport| {
-            check.guarantee == Guarantee::Recovers && check.verdict != Verdict::NotRun
-        };
-        let Some(check) = judgement.checks.iter().find(is_recovers) else {
-            return Ok(false);
-        };
-        self.crash_states = check
-            .figures
-            .iter()
-            .filter(|(name, _)| name == "restarted")
-            .map(|(_, states)| states)
-            .sum();
-        if check.verdict == Verdict::Violated {
-            let recorded = Recorded::read(dir)?;
-            let record = Run::of(&recorded, About::default())
-                .crash_states()
-                .cloned()
-                .unwrap_or_default();
-            for signal in self.signals.values_mut() {
-                let finding = check
-                    .findings
-                    .iter()
-                    .find(|finding| Signal::event(&finding.title).text == signal.text);
-                signal.window = finding
-                    .and_then(|finding| finding.crash_window(&record))
-                    .cloned()
-                    .map(Box::new);
-            }
+    /// Adds the violations with their origins, and the figures of the crash states.
+    fn add_violations(
+        &mut self,
+        dir: &Path,
+        judgement: &Judgement,
+        trial: &Trial,
+        builds: &Builds<'_>,
+    ) -> anyhow::Result<()> {
+        let symptoms = Symptoms::read(dir, judgement)?;
+        self.never_served = !symptoms.has_served;
+        if symptoms.violations.is_empty() && !trial.has_crash_states() {
+            return Ok(());
         }
-        Ok(true)
+        let recorded = Recorded::read(dir)?;
+        let run = Run::of(&recorded, About::default());
+        if let Some(record) = run.crash_states() {
+            self.crash_states = record.restarted;
+            self.missing_syncs.clone_from(&record.missing_syncs);
+        }
+        for (symptom, failure, finding) in symptoms.violations {
+            if failure.guarantee == Some(Guarantee::Limits) && trial.has_added_delays() {
+                continue;
+            }
+            let origin = Origin::of(finding, &run, &recorded.faults.list);
+            let window = origin
+                .window
+                .as_ref()
+                .map(|window| WindowId::new(window, trial.is_strict, &builds.changed_functions));
+            let signal = Signal {
+                known_bug: failure.known.first().cloned(),
+                origin,
+                ..Signal::event(&finding.title)
+            };
+            self.insert_violation(
+                DifferenceId::of_symptom(&symptom).with_window(window),
+                signal,
+            );
+        }
+        Ok(())
     }
 
     pub(crate) fn add_violation(&mut self, symptom: &Symptom, title: &str, known: Option<String>) {
-        let id = DifferenceId::of_symptom(symptom);
-        // A known bug must not hide an unexplained violation of the same kind.
+        let signal = Signal {
+            known_bug: known,
+            ..Signal::event(title)
+        };
+        self.insert_violation(DifferenceId::of_symptom(symptom), signal);
+    }
+
+    /// A known bug must not hide an unexplained violation of the same kind.
+    fn insert_violation(&mut self, id: DifferenceId, signal: Signal) {
+        let rank = |signal: &Signal| (signal.known_bug.is_none(), signal.has_kept_state());
         if self
             .signals
             .get(&id)
-            .is_none_or(|first| first.known_bug.is_some() && known.is_none())
+            .is_none_or(|first| rank(&signal) > rank(first))
         {
-            let signal = Signal {
-                known_bug: known,
-                ..Signal::event(title)
-            };
             self.signals.insert(id, signal);
         }
     }
@@ -398,9 +423,12 @@ impl Observation {
         limits.find(|signal| signal.known_bug.is_none())
     }
 
-    /// The first violation that no known bug explains.
+    /// The first violation that no known bug explains, other than in crash states.
     pub(crate) fn unexplained_violation(&self) -> Option<&Signal> {
-        let mut signals = self.violations().map(|id| &self.signals[id]);
+        let mut signals = self
+            .violations()
+            .filter(|id| !id.is_window())
+            .map(|id| &self.signals[id]);
         signals.find(|signal| signal.known_bug.is_none())
     }
 
@@ -435,7 +463,7 @@ impl Observation {
             return Some(signal.value);
         }
         let is_absent = match id.kind() {
-            DifferenceKind::Violation if self.violations().any(|own| own.family() == *id) => {
+            DifferenceKind::Violation if self.violations().any(|own| id.is_repeated_by(own)) => {
                 return Some(1.0);
             }
             DifferenceKind::Violation | DifferenceKind::Failure | DifferenceKind::Log => {

@@ -28,6 +28,8 @@ const PAIRS_MAX: u32 = 40;
 /// A suspected violation is dismissed unless it repeats within this many retests. Other differences must repeat in half
 /// of their retests.
 const VIOLATION_PATIENCE: u32 = 4;
+/// About how often a violation must repeat to be confirmed, unless it always does.
+const APPEARANCES_NEEDED: u32 = 10;
 /// A suspected difference is dismissed once its e-value (the evidence for it) falls below this.
 const EVIDENCE_MIN: f64 = 0.1;
 
@@ -51,6 +53,9 @@ pub(crate) struct Suspect {
     /// The number of retests so far, and the number of them that showed the difference again.
     pub(crate) retests: u32,
     pub(crate) matches: u32,
+    /// The same for rehearsals, which are not evidence.
+    pub(crate) rehearsals: u32,
+    pub(crate) rehearsal_hits: u32,
     /// The statistical test. It starts only once the difference has repeated, so noise does not use up the false-alarm
     /// budget.
     test: Option<SequentialTest>,
@@ -149,6 +154,8 @@ impl Suspect {
             samples: values.map(|value| vec![value]),
             retests: 0,
             matches: 0,
+            rehearsals: 0,
+            rehearsal_hits: 0,
             test: None,
         }
     }
@@ -164,10 +171,7 @@ impl Suspect {
         }
         let effect = harm::effect_of_number(id, signal.measurement.as_ref(), [new, base]);
         let mut suspect = Self::new(id.clone(), effect, signal.clone(), [new, base]);
-        if is_violation
-            && signal.window.is_none()
-            && pair.iter().any(|run| run.value(&id.family()) == Some(0.0))
-        {
+        if is_violation && pair.iter().any(|run| run.value(&id.family()) == Some(0.0)) {
             suspect.retested_id = id.family();
         }
         Some(suspect)
@@ -216,7 +220,21 @@ impl Suspect {
 
     /// Whether a difference with this ID counts as a repetition of the suspect.
     pub(crate) fn is_retested_by(&self, id: &DifferenceId) -> bool {
-        *id == self.retested_id || id.family() == self.retested_id
+        self.retested_id.is_repeated_by(id)
+    }
+
+    /// The violations of a run that count as its repetition.
+    pub(crate) fn repetitions<'r>(&self, run: &'r Observation) -> impl Iterator<Item = &'r Signal> {
+        run.violations()
+            .filter(|id| self.is_retested_by(id))
+            .map(|id| &run.signals[id])
+    }
+
+    /// About how many more pairs of runs would confirm a violation.
+    pub(crate) fn pairs_needed(&self) -> f64 {
+        let rate = f64::from(1 + self.matches + self.rehearsal_hits)
+            / f64::from(2 + self.retests + self.rehearsals);
+        f64::from(APPEARANCES_NEEDED.saturating_sub(self.matches).max(1)) / rate
     }
 
     /// Whether two suspected differences are the same, so that retesting one also retests the other.
@@ -405,7 +423,12 @@ impl Suspect {
             None => String::new(),
         });
         match (&self.id, self.kind()) {
-            (DifferenceId::Violation { guarantee, detail }, _) => {
+            (
+                DifferenceId::Violation {
+                    guarantee, detail, ..
+                },
+                _,
+            ) => {
                 let fault = if !self.id.is_violation_of(Guarantee::Limits) {
                     format!("violates {guarantee}")
                 } else if detail.starts_with("expectation") {
@@ -415,7 +438,14 @@ impl Suspect {
                 };
                 let known = self.signal.known_bug.iter();
                 let known = String::from_iter(known.map(|bug| format!(" This is {bug}.")));
-                format!("The {build} build {fault}: {text}.{known}")
+                let loss = self
+                    .signal
+                    .origin
+                    .window
+                    .as_ref()
+                    .and_then(|window| window.describe_loss());
+                let loss = loss.map(|loss| format!(" {loss}")).unwrap_or_default();
+                format!("The {build} build {fault}: {text}.{loss}{known}")
             }
             (DifferenceId::Metric { .. }, _) => {
                 format!("Only the {build} build exports the metric {text}.")

@@ -1,27 +1,30 @@
 //! Runs one workload with one seed on either build, under equal conditions.
 
-use std::path::Path;
-use std::sync::OnceLock;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use checker::history::CrashWindow;
+use checker::history::{CrashWindow, Loss, MissingSync};
+use failpoints::disk::Metadata;
 use hunter::sequence::{Sequence, Setup};
 use hunter::session::HuntRunner;
 use hunter::transcript::Transcript;
 use install::FlagSet;
 use runner::campaign::suite::no_scenario_for_bug;
-use runner::campaign::{Cell, PreparedRun, planting};
+use runner::campaign::{Cell, PreparedRun, planting, runtime};
 use runner::cluster::Template;
-use runner::crash::{Focus, with_focus};
-use runner::run::Interrupted;
+use runner::crash::{Focus, KeptResult, with_focus};
 use runner::run::progress::Progress;
+use runner::run::{Interrupted, restart_kept};
 use runner::subject::Subject;
 use runner::system::console::causes;
 use scenarios::Scenario;
-use scenarios::plan::StoreKind;
+use scenarios::plan::{Plan, StoreKind};
 
 use crate::observation::Observation;
-use crate::suspect::{BASE, NEW};
+use crate::origin::Origin;
+use crate::suspect::{BASE, NEW, Suspect};
 
 /// The name that reports show, instead of a scenario's name, for a sequence of generated requests.
 pub(crate) const REQUESTS: &str = "generated requests";
@@ -56,7 +59,28 @@ impl Workload {
     }
 }
 
-#[derive(Debug)]
+/// The crash states that a run restarts, if its plan has any.
+#[derive(Clone, Debug)]
+pub(crate) enum Aim {
+    Everything,
+    Window(Box<CrashWindow>),
+    SyncsOtherThan(BTreeSet<MissingSync>),
+    /// Only the state in this archive, which showed this suspect. The plan does not run.
+    KeptState(PathBuf, Box<Suspect>),
+}
+
+impl Aim {
+    /// The states that are like those of a violation, or a few of any kind.
+    pub(crate) fn at(origin: &Origin) -> Self {
+        Self::Window(origin.window.clone().unwrap_or_default())
+    }
+
+    pub(crate) fn is_kept_state(&self) -> bool {
+        matches!(self, Self::KeptState(..))
+    }
+}
+
+#[derive(Clone, Debug)]
 pub(crate) struct Trial {
     pub(crate) workload: Workload,
     pub(crate) seed: u64,
@@ -68,8 +92,12 @@ pub(crate) struct Trial {
     pub(crate) is_required: bool,
     /// Whether the base build runs only if the new build reaches a changed function.
     pub(crate) is_probe: bool,
+    /// Whether the strict model of the disk replaces the scenario's.
+    pub(crate) is_strict: bool,
+    /// Whether a pursuit has changed the plans.
+    pub(crate) is_derived: bool,
     /// The plan of the workload's scenario, before it is adapted to a build.
-    outline: OnceLock<Option<scenarios::plan::Plan>>,
+    outline: OnceLock<Option<Plan>>,
     prepared: OnceLock<Result<[PreparedRun; 2], String>>,
 }
 
@@ -79,6 +107,8 @@ pub(crate) struct Builds<'a> {
     /// The ID of a known bug to plant in the new build.
     pub(crate) bug: Option<&'a str>,
     pub(crate) out: &'a Path,
+    /// The functions that differ, named as in call stacks.
+    pub(crate) changed_functions: BTreeSet<String>,
 }
 
 impl Builds<'_> {
@@ -163,6 +193,8 @@ impl Trial {
             seed,
             is_required: false,
             is_probe: false,
+            is_strict: false,
+            is_derived: false,
             outline: OnceLock::new(),
             prepared: OnceLock::new(),
         }
@@ -172,14 +204,44 @@ impl Trial {
         self.workload.name()
     }
 
-    pub(crate) fn has_added_fault(&self) -> bool {
+    /// A trial with both plans changed. `None` if that fails, or this trial has not run.
+    pub(crate) fn derive(&self, change: impl Fn(&Plan) -> Option<Plan>) -> Option<Arc<Self>> {
+        let mut trial = self.clone();
+        let runs = trial.prepared.get_mut()?.as_mut().ok()?;
+        for run in &mut *runs {
+            run.plan = change(&run.plan)?;
+        }
+        trial.outline = Some(runs[NEW].plan.clone()).into();
+        trial.is_derived = true;
+        Some(Arc::new(trial))
+    }
+
+    /// The trial without the steps that a violation's window of crash states does not need.
+    pub(crate) fn until_window(self: &Arc<Self>, origin: &Origin) -> Arc<Self> {
+        let shortened = self.derive(|plan| {
+            let needed = origin.window.as_ref()?.steps_before as usize + 1;
+            plan.without_steps(&(needed..plan.steps.len()).collect())
+        });
+        shortened.unwrap_or_else(|| self.clone())
+    }
+
+    fn has_added_step(&self) -> bool {
         matches!(
             self.workload,
             Workload::FunctionFault(_) | Workload::ErrorFault(_)
         )
     }
 
-    fn outline(&self) -> Option<&scenarios::plan::Plan> {
+    /// Whether the comparison has made the scenario harsher, so that only violations are compared.
+    pub(crate) fn has_added_fault(&self) -> bool {
+        self.has_added_step() || self.is_strict || self.is_derived
+    }
+
+    pub(crate) fn has_added_delays(&self) -> bool {
+        self.has_added_fault() && self.outline().is_some_and(Plan::has_delays)
+    }
+
+    fn outline(&self) -> Option<&Plan> {
         let generate =
             || scenarios::plan(self.workload.scenario()?, self.seed, &Default::default()).ok();
         self.outline.get_or_init(generate).as_ref()
@@ -192,14 +254,20 @@ impl Trial {
 
     /// Whether only violations and failures are compared, so that the base build need not run unless the new one has any.
     pub(crate) fn is_search(&self) -> bool {
-        self.has_added_fault() || self.has_crash_states()
+        self.has_added_fault()
+            || self.has_crash_states()
+            || self.outline().is_some_and(Plan::has_delays)
+            || self
+                .workload
+                .scenario()
+                .is_some_and(scenarios::overlaps::is_overlap)
     }
 
     /// The scenario, if it exists in no file because it was derived from another.
     pub(crate) fn derived_scenario(&self) -> Option<&Scenario> {
         self.workload
             .scenario()
-            .filter(|_| self.has_added_fault() || !self.variations.is_empty())
+            .filter(|_| self.has_added_step() || !self.variations.is_empty())
     }
 
     pub(crate) fn planned_time(&self) -> Duration {
@@ -216,18 +284,17 @@ impl Trial {
         }
     }
 
-    /// Runs the workload on one build. Fails only if a signal interrupts it. With a `window`, the run ends after that
-    /// window's step, and restarts only similar crash states.
+    /// Runs the workload on one build. Fails only if a signal or its deadline interrupts it.
     pub(crate) fn run(
         &self,
         builds: &Builds<'_>,
         build: usize,
-        window: Option<&CrashWindow>,
+        aim: &Aim,
     ) -> anyhow::Result<Observation> {
         let result = match &self.workload {
             Workload::Scenario(scenario)
             | Workload::FunctionFault(scenario)
-            | Workload::ErrorFault(scenario) => self.run_scenario(scenario, builds, build, window),
+            | Workload::ErrorFault(scenario) => self.run_scenario(scenario, builds, build, aim),
             Workload::Requests(sequence) => self.run_requests(sequence, builds, build),
         };
         match result {
@@ -241,17 +308,29 @@ impl Trial {
         scenario: &Scenario,
         builds: &Builds<'_>,
         build: usize,
-        window: Option<&CrashWindow>,
+        aim: &Aim,
     ) -> anyhow::Result<Observation> {
         let prepare = || prepare(scenario, self.seed, builds).map_err(|error| causes(&error));
         match self.prepared.get_or_init(prepare) {
             Ok(runs) => {
                 let mut run = runs[build].clone();
-                if let Some(window) = window.filter(|window| window.bad_states > 0) {
-                    let later = (window.steps_before as usize + 1..run.plan.steps.len()).collect();
-                    run.plan = run.plan.without_steps(&later).unwrap_or(run.plan);
+                if self.is_strict {
+                    run.plan.cluster.crash_model = Metadata::Strict;
                 }
-                let focus = window.map(|window| Focus::Near(Box::new(window.clone())));
+                let focus = match aim {
+                    Aim::Everything => None,
+                    // The base build fails after most whole power losses under that model.
+                    Aim::Window(window) if self.is_strict && window.lost.is_none() => {
+                        let mut window = window.clone();
+                        window.lost = Some(Loss::Nothing);
+                        Some(Focus::Near(window))
+                    }
+                    Aim::Window(window) => Some(Focus::Near(window.clone())),
+                    Aim::SyncsOtherThan(known) => Some(Focus::SyncsOtherThan(known.clone())),
+                    Aim::KeptState(archive, suspect) => {
+                        return restart_state(&run, archive, suspect);
+                    }
+                };
                 let outcome = with_focus(focus, || run.run_unreported(&Progress::new("", true)))?;
                 let steps = run.plan.steps.iter().map(|step| step.action.about());
                 let faults = steps
@@ -261,7 +340,7 @@ impl Trial {
                     .map(|action| action.name);
                 Ok(Observation {
                     faults: faults.collect(),
-                    ..Observation::of_outcome(&outcome, self.has_added_fault())?
+                    ..Observation::of_outcome(&outcome, self, builds)?
                 })
             }
             Err(why) => Ok(Observation::skipped(why.clone())),
@@ -278,6 +357,26 @@ impl Trial {
         let transcript = Transcript::record(&runner, sequence, self.seed)?;
         Observation::of_transcript(transcript)
     }
+}
+
+fn restart_state(
+    run: &PreparedRun,
+    archive: &Path,
+    suspect: &Suspect,
+) -> anyhow::Result<Observation> {
+    let progress = Progress::new("", true);
+    let restarted =
+        runtime()?.block_on(restart_kept(&run.plan, &run.options, &progress, archive))?;
+    std::fs::remove_dir_all(restarted.dir)?;
+    let signals = match restarted.result {
+        KeptResult::Recovers => [].into(),
+        KeptResult::FailsAsBefore(_) => [(suspect.id.clone(), suspect.signal.clone())].into(),
+        KeptResult::Other => anyhow::bail!("the kept crash state had another result"),
+    };
+    Ok(Observation {
+        signals,
+        ..Observation::default()
+    })
 }
 
 /// Generates both builds' plans. Fails if either build cannot run the scenario.
@@ -305,7 +404,7 @@ pub(crate) fn planned_time(scenario: &Scenario, seed: u64) -> Duration {
         .map_or(Duration::ZERO, |plan| time_of_plan(&plan))
 }
 
-fn time_of_plan(plan: &scenarios::plan::Plan) -> Duration {
+fn time_of_plan(plan: &Plan) -> Duration {
     let steps = plan
         .steps
         .iter()

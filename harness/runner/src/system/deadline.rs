@@ -4,6 +4,9 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
+/// Takes the place of a signal's name.
+pub const NAME: &str = "the time limit";
+
 tokio::task_local! {
     static CURRENT: Deadline;
 }

@@ -39,7 +39,7 @@ static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
 pub async fn ended() -> &'static str {
     tokio::select! {
         name = signalled() => name,
-        () = super::deadline::passed() => "the time limit",
+        () = super::deadline::passed() => super::deadline::NAME,
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use checker::history::words::printable;
 use checker::verdict::Exit;
 use compare::{AcceptedDifferences, Options, Progress};
 use hunter::sequence::Sequence;
@@ -81,7 +82,7 @@ pub(super) fn main(
         shown_out: &args.out,
     };
     let _held = signals::held();
-    let (comparison, problems) = compare::compare(builds, &options, progress_printer())?;
+    let (comparison, problems) = compare::compare(builds, &options, progress_printer(&args.out))?;
     suite.problems = problems;
     suite.took_ms = millis(start.elapsed());
     let mut results = Results { suite, comparison };
@@ -139,16 +140,27 @@ fn of_shard(mut scenarios: Vec<Scenario>, args: &Args) -> Vec<Scenario> {
     own.map(|(_, scenario)| scenario).collect()
 }
 
-/// Prints each regression as soon as it is confirmed, and the number of runs at intervals.
-fn progress_printer() -> impl FnMut(Progress<'_>) {
+/// Prints each violation when it is seen, each regression when it is confirmed, and the number of runs at intervals.
+fn progress_printer(out: &Path) -> impl FnMut(Progress<'_>) {
     let (mut last_line, mut printed) = (Instant::now(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
     move |progress| {
+        for found in progress.differences {
+            if let Some(dir) = found.failed_run()
+                && found.pairs == 1
+                && seen.insert(dir.to_owned())
+            {
+                errln!("! {}: {}", found.scenario, printable(&found.summary));
+                errln!("  Report: {}", out.join(dir).join("report.html").display());
+                errln!("  Testing whether the base build does this too.");
+            }
+        }
         let differences = progress.differences.iter();
         for regression in differences
             .filter(|found| found.is_regression() && found.related.is_none())
             .filter(|found| printed.insert(found.id.clone()))
         {
-            let summary = checker::history::words::printable(&regression.summary);
+            let summary = printable(&regression.summary);
             errln!("✕ {}: {summary}", regression.scenario);
         }
         if last_line.elapsed() >= PROGRESS_INTERVAL {

@@ -175,7 +175,7 @@ pub struct Coverage {
     pub scenarios: Vec<String>,
     /// Scenarios that ran only on the new build, because they reached no changed function.
     pub probed: Vec<String>,
-    /// Scenarios with crash states that ran only on the new build, because it had no violation in them.
+    /// Scenarios with crash states or overlapping requests that ran only on the new build, since it had no new violation.
     pub searched: Vec<String>,
     /// The actions of the faults in the runs that executed changed code, and the crash states that those runs restarted.
     pub faults: Vec<String>,
@@ -187,8 +187,10 @@ pub struct Coverage {
     /// The numbers of generated request sequences, and of responses, that were compared.
     pub sequences: u64,
     pub responses: u64,
-    /// The number of trials in which a member was paused or killed inside a changed function.
+    /// The number of trials with delays or a kill in or near a changed function.
     pub function_faults: u64,
+    /// The number of trials that looked for missing syncs under the strict disk model. From results 1.4 on.
+    pub strict_searches: u64,
     /// The number of differences that were seen once and did not repeat. `not_retested` counts those that there was no
     /// time to retest.
     pub dismissed: u64,
@@ -453,12 +455,17 @@ impl Results {
             (
                 coverage.searched.len() as u64,
                 "scenario",
-                "Crash states searched on the new build alone",
+                "Searched on the new build alone",
+            ),
+            (
+                coverage.strict_searches,
+                "trial",
+                "Under the strict disk model",
             ),
             (
                 coverage.function_faults,
                 "trial",
-                "Held or killed a member in a changed function",
+                "With delays or a kill near the change",
             ),
             (
                 coverage.error_faults,

@@ -1,6 +1,7 @@
 //! Chooses which trials (workloads that run once on each build) to run in search of differences, the most promising
 //! first.
 
+mod searches;
 mod variations;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,12 +11,12 @@ use std::time::Duration;
 use runner::subject::Subject;
 use scenarios::Scenario;
 use scenarios::stream::Stream;
-use scenarios::workloads::is_workload;
 
+use self::searches::{BASE_WEIGHT, KINDS, Search};
 use self::variations::Variations;
 use crate::Options;
-use crate::changes::Changes;
-use crate::function_fault::{self, FunctionFault};
+use crate::changes::{Changes, DelayAim};
+use crate::function_fault::{self, add_delays, add_kill};
 use crate::trial::{REQUESTS, Trial, Workload, planned_time};
 
 /// A way to choose a trial.
@@ -29,13 +30,13 @@ enum Strategy {
     Survey,
     /// A failed call that leads to a changed error path.
     ErrorFault,
-    /// A member that is held or killed in a changed function.
+    /// Delays or a kill in a changed function.
     FunctionFault,
     Requests,
 }
 
 /// The order in which strategies take turns. One that has nothing to run is skipped.
-const CYCLE: [Strategy; 18] = {
+const CYCLE: [Strategy; 19] = {
     use Strategy::{Closest, ErrorFault, FunctionFault, Ranked, Requests, Survey};
     [
         Ranked,
@@ -45,6 +46,7 @@ const CYCLE: [Strategy; 18] = {
         Ranked,
         ErrorFault,
         Closest,
+        FunctionFault,
         Ranked,
         Ranked,
         Survey,
@@ -71,9 +73,10 @@ const SURVEY_RELEVANCE: f64 = 0.1;
 const ERROR_FAULTS_MIN: usize = 2;
 /// In how many scenarios a failed call is tried.
 const ERROR_FAULT_ATTEMPTS: usize = 3;
-/// The share of the planned time that crash-state workloads get, unless those that ran reached no changed function.
-const STATES_SHARE: f64 = 0.6;
-const UNRELATED_STATES_SHARE: f64 = 0.1;
+/// The share of the time that the strategies get beside the searches, if all are equally relevant.
+const STRATEGIES_SHARE: f64 = 0.2;
+/// The part of its planned time for which a strategy's trial occupies two processors.
+const STRATEGY_LOAD: f64 = 0.4;
 /// The number of varied trials whose closeness is recorded separately from their scenario's.
 const CANDIDATES_MAX: usize = 500;
 
@@ -91,11 +94,9 @@ pub(crate) struct Agenda<'a> {
     /// The scenarios to repeat while there is time, each with its relevance, the most relevant first.
     scenarios: Vec<(&'a Scenario, f64)>,
     surveys: VecDeque<&'a Scenario>,
-    /// The optional crash-state workloads, which take turns, the most relevant first.
-    workloads: VecDeque<&'a Scenario>,
-    /// The planned time of the trials so far, and the part of it that went to those workloads.
-    planned: Duration,
-    planned_for_workloads: Duration,
+    searches: [Search<'a>; 2],
+    /// The seconds that the strategies' trials have had.
+    spent: f64,
     variations: Variations,
     /// The candidates by the label under which their reach is recorded.
     candidates: BTreeMap<String, Candidate<'a>>,
@@ -128,27 +129,15 @@ impl<'a> Agenda<'a> {
         } else {
             Default::default()
         };
-        let is_workload = |(scenario, _): &(&Scenario, f64)| {
-            is_workload(scenario)
-                && options
-                    .optional
-                    .iter()
-                    .any(|other| std::ptr::eq(other, *scenario))
-        };
-        let (workloads, scenarios): (Vec<_>, _) =
-            rank(options, changes).into_iter().partition(is_workload);
+        let mut scenarios = rank(options, changes);
+        let searches = KINDS.each_ref().map(|kind| Search::new(kind, &scenarios));
+        scenarios.retain(|(scenario, _)| !is_searched(scenario) || !is_optional(options, scenario));
         let mut agenda = Self {
             options,
             subjects,
             scenarios,
-            workloads: alternate(
-                workloads
-                    .into_iter()
-                    .map(|(workload, _)| workload)
-                    .collect(),
-            ),
-            planned: Duration::ZERO,
-            planned_for_workloads: Duration::ZERO,
+            searches,
+            spent: 0.0,
             surveys,
             variations: Variations::new(variations, shard_seed(options)),
             candidates: BTreeMap::new(),
@@ -178,10 +167,7 @@ impl<'a> Agenda<'a> {
         }
         for (scenario, relevance) in order {
             let mut trial = Trial::new(Workload::Scenario(scenario.clone()), options.seed);
-            trial.is_required = !options
-                .optional
-                .iter()
-                .any(|other| std::ptr::eq(other, scenario));
+            trial.is_required = !is_optional(options, scenario);
             trial.is_probe = !trial.is_required && changes.is_fully_watched();
             self.candidates.insert(
                 trial.label.clone(),
@@ -191,7 +177,11 @@ impl<'a> Agenda<'a> {
                     relevance,
                 },
             );
-            self.queue.push_back(trial);
+            self.queue.push_back(trial.clone());
+            if trial.is_required && trial.has_crash_states() {
+                trial.is_strict = true;
+                self.queue.push_back(trial);
+            }
         }
         let related = changes.expected.variations();
         for survey in self.surveys.clone() {
@@ -229,19 +219,23 @@ impl<'a> Agenda<'a> {
     /// Runs a required scenario again with another seed, unless it has had all of its retries.
     pub(crate) fn retry(&mut self, trial: &Trial) {
         let retries = self.retries.entry(trial.name().to_owned()).or_default();
-        if trial.is_required && *retries < RETRIES_MAX {
+        if trial.is_required && !trial.is_strict && *retries < RETRIES_MAX {
             *retries += 1;
             self.require(trial.workload.clone(), trial.seed.wrapping_add(1));
         }
     }
 
     pub(crate) fn exclude(&mut self, trial: &Trial) {
+        if trial.has_added_fault() {
+            return;
+        }
         self.candidates.remove(&trial.label);
         if trial.variations.is_empty() {
             self.excluded.insert(trial.name().to_owned());
             self.surveys.retain(|survey| survey.name != trial.name());
-            self.workloads
-                .retain(|workload| workload.name != trial.name());
+            for search in &mut self.searches {
+                search.exclude(trial.name());
+            }
         }
     }
 
@@ -256,59 +250,39 @@ impl<'a> Agenda<'a> {
 
     pub(crate) fn next_required(&mut self) -> Option<Trial> {
         let index = self.queue.iter().position(|trial| trial.is_required)?;
-        self.queue
-            .remove(index)
-            .inspect(|trial| self.planned += trial.planned_time())
+        self.queue.remove(index)
     }
 
-    /// The next trial that is required, or whose plan takes at most `time_left`. `None` if no strategy has one.
+    /// The next trial that is required, or whose plan takes at most `time_left`. It comes from the search, or from the
+    /// strategies, whichever has had the least of its share.
     pub(crate) fn next(&mut self, changes: &Changes, time_left: Duration) -> Option<Trial> {
+        let relevance = self
+            .scenarios
+            .iter()
+            .map(|(_, relevance)| *relevance)
+            .fold(0.0, f64::max);
+        let usage = |source: &Option<usize>| match source {
+            Some(search) => self.searches[*search].usage(changes),
+            None => self.spent / (STRATEGIES_SHARE * (BASE_WEIGHT + relevance)),
+        };
+        let mut sources = [Some(0), Some(1), None];
+        sources.sort_by(|left, right| usage(left).total_cmp(&usage(right)));
+        sources.into_iter().find_map(|source| match source {
+            Some(search) => {
+                self.searches[search].next(changes, shard_seed(self.options), time_left)
+            }
+            None => self.next_of_strategies(changes, time_left),
+        })
+    }
+
+    fn next_of_strategies(&mut self, changes: &Changes, time_left: Duration) -> Option<Trial> {
         let trial = (0..CYCLE.len()).find_map(|_| {
             let strategy = CYCLE[self.turns % CYCLE.len()];
             self.turns += 1;
             let trial = self.choose(strategy, changes)?;
             (trial.is_required || trial.planned_time() <= time_left).then_some(trial)
         })?;
-        self.planned += trial.planned_time();
-        Some(trial)
-    }
-
-    /// The next crash-state workload, if these have had less than their share of the time.
-    pub(crate) fn next_workload(
-        &mut self,
-        changes: &Changes,
-        time_left: Duration,
-    ) -> Option<Trial> {
-        let workload = *self.workloads.front()?;
-        let is_related = |workload: &&Scenario| {
-            changes.expected.score(&workload.name) > 0.0
-                || changes.reach_score(&workload.name) > 0.0
-        };
-        let is_known = changes.is_fully_watched()
-            && (changes.expected.is_known() || !self.planned_for_workloads.is_zero());
-        let share = if !is_known || self.workloads.iter().any(is_related) {
-            STATES_SHARE
-        } else {
-            UNRELATED_STATES_SHARE
-        };
-        let seed = self
-            .fresh_seed()
-            .wrapping_add(self.uses(&workload.name) as u64);
-        let trial = Trial::new(Workload::Scenario(workload.clone()), seed);
-        let (own, time) = (self.planned_for_workloads, trial.planned_time());
-        // Unrelated workloads wait until others have run.
-        let due = if share < STATES_SHARE {
-            own + time
-        } else {
-            own
-        };
-        if due > self.planned.mul_f64(share) || time > time_left {
-            return None;
-        }
-        self.count_use(&workload.name);
-        self.planned_for_workloads += time;
-        self.planned += time;
-        self.workloads.rotate_left(1);
+        self.spent += STRATEGY_LOAD * trial.planned_time().as_secs_f64();
         Some(trial)
     }
 
@@ -481,14 +455,25 @@ impl<'a> Agenda<'a> {
         ))
     }
 
-    /// Holds or kills a member in the changed function tested least so far.
+    /// Delays threads or kills a member, in a scenario that reaches the changed function tested least so far.
     fn function_fault(&mut self, changes: &Changes) -> Option<Trial> {
         let functions = changes.fault_sites().map(|(function, _)| function);
         let function = functions.min_by_key(|function| self.uses(function))?;
-        let (number, kinds) = (self.count_use(function), FunctionFault::ALL.len());
+        let number = self.count_use(function);
         let scenarios = self.scenarios_reaching(changes, function);
-        let scenario = scenarios.get(number / kinds % scenarios.len().max(1))?;
-        let scenario = FunctionFault::ALL[number % kinds].add_to(scenario, function)?;
+        let scenario = scenarios.get(number / 4 % scenarios.len().max(1))?;
+        let delay = |aim| {
+            add_delays(
+                scenario,
+                &changes.functions_to_delay(aim, self.fresh_seed()),
+            )
+        };
+        let scenario = match number % 4 {
+            0 => delay(DelayAim::Functions(std::slice::from_ref(function))),
+            1 => add_kill(scenario, function, "return"),
+            2 => delay(DelayAim::Neighbours),
+            _ => add_kill(scenario, function, "entry"),
+        }?;
         Some(Trial::new(
             Workload::FunctionFault(scenario),
             self.fresh_seed(),
@@ -496,23 +481,15 @@ impl<'a> Agenda<'a> {
     }
 }
 
-/// Reorders workloads so that each has another event and other traffic than the one before, if possible.
-fn alternate(mut ranked: VecDeque<&Scenario>) -> VecDeque<&Scenario> {
-    let mut ordered: VecDeque<&Scenario> = VecDeque::new();
-    while !ranked.is_empty() {
-        let differs = |next: &&Scenario| {
-            ordered.back().is_none_or(|last| {
-                last.name
-                    .split('-')
-                    .zip(next.name.split('-'))
-                    .skip(1)
-                    .all(|(one, other)| one != other)
-            })
-        };
-        let index = ranked.iter().position(differs).unwrap_or(0);
-        ordered.extend(ranked.remove(index));
-    }
-    ordered
+fn is_searched(scenario: &Scenario) -> bool {
+    KINDS.iter().any(|kind| (kind.has)(scenario))
+}
+
+fn is_optional(options: &Options<'_>, scenario: &Scenario) -> bool {
+    options
+        .optional
+        .iter()
+        .any(|other| std::ptr::eq(other, scenario))
 }
 
 /// Shards that share a seed must generate different requests and variations.
@@ -546,7 +523,7 @@ fn normalize(scores: Vec<f64>) -> Vec<f64> {
 fn rank<'a>(options: &'a Options<'a>, changes: &Changes) -> Vec<(&'a Scenario, f64)> {
     let time = options.time.unwrap_or_default();
     let fits = |scenario: &&Scenario| {
-        is_workload(scenario) || planned_time(scenario, options.seed) * RUNS_PER_SCENARIO < time
+        is_searched(scenario) || planned_time(scenario, options.seed) * RUNS_PER_SCENARIO < time
     };
     let mut scenarios = Vec::from_iter(options.required);
     scenarios.extend(options.optional.iter().filter(fits));

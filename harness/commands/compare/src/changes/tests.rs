@@ -69,7 +69,7 @@ fn inlined_edits_and_deleted_error_paths_are_found_although_lines_shift() {
     );
     assert!(changes.error_faults().is_empty());
 
-    let (symbols, addresses) = changes.breakpoints(NEW).unwrap();
+    let (symbols, addresses) = changes.breakpoints(NEW, false).unwrap();
     let entry = symbols.find("main.save").unwrap().entry;
     changes.record("entry", NEW, &Ok([entry].into()));
     changes.record("lines", NEW, &Ok(BTreeSet::from_iter(addresses)));

@@ -1,17 +1,27 @@
-//! Decides which runs can still finish within the time limit.
+//! Decides which runs can still finish within the time limit, and stops those that do not.
+//!
+//! Only a suite that does not fit may run longer, and only until there is a violation.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use runner::system::deadline::Deadline;
 
 /// The search ends at the time limit, and retests at this multiple of it.
-const RETESTS_END: f64 = 1.12;
-/// How long violations are still retested after the time is up, and other differences after a suite that overran.
+const RETESTS_END: f64 = 1.1;
+/// How long differences are still retested after a suite that overran.
 const GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// The required trials should have started by this fraction of the time limit, and at the latest by `REQUIRED_BY`.
 const REQUIRED_SHARE: f64 = 0.8;
 const REQUIRED_BY: Duration = Duration::from_secs(300);
+/// A run hangs if it takes this many times as long as expected, and at least `HANG_MIN`.
+const HANG_FACTOR: f64 = 3.0;
+const HANG_MIN: Duration = Duration::from_secs(25);
 
 #[derive(Debug, Default)]
 pub(super) struct Clock {
+    /// The end of all runs, except for those of a suite that does not fit.
+    end: Deadline,
+    suite_end: Deadline,
     limit: Option<Duration>,
     pub(super) elapsed: Duration,
     /// When the latest required trial finished.
@@ -22,11 +32,55 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    pub(super) fn new(limit: Option<Duration>) -> Self {
-        Self {
+    pub(super) fn new(start: Instant, limit: Option<Duration>) -> Self {
+        let clock = Self {
             limit,
             ..Self::default()
+        };
+        clock.end.set(start.checked_add(clock.retests_end()));
+        clock
+    }
+
+    fn retests_end(&self) -> Duration {
+        let seconds = self
+            .limit
+            .map_or(f64::INFINITY, |limit| RETESTS_END * limit.as_secs_f64());
+        Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
+    }
+
+    pub(super) fn is_past_end(&self) -> bool {
+        self.elapsed >= self.retests_end()
+    }
+
+    /// The time after which a run with this plan counts as hanging.
+    pub(super) fn hang_time(&self, planned: Duration) -> Duration {
+        planned.mul_f64(HANG_FACTOR * self.slowdown()).max(HANG_MIN)
+    }
+
+    /// The deadline of a run that starts now. A required run is stopped only if it hangs.
+    pub(super) fn deadline(&self, planned: Duration, is_required: bool) -> Deadline {
+        let may_be_late = self.elapsed + self.hang_time(planned) > self.retests_end();
+        if is_required && may_be_late || self.has_overrun() {
+            self.suite_end.clone()
+        } else {
+            self.end.clone()
         }
+    }
+
+    pub(super) fn set_suite_limited(&self, is_limited: bool) {
+        self.suite_end
+            .set(if is_limited { self.end.get() } else { None });
+    }
+
+    pub(super) fn stop_runs(&self) {
+        self.end.set(Some(Instant::now()));
+        self.set_suite_limited(true);
+    }
+
+    fn slowdown(&self) -> f64 {
+        self.taken
+            .div_duration_f64(self.planned.max(Duration::from_secs(1)))
+            .max(1.0)
     }
 
     pub(super) fn record_run(&mut self, planned: Duration, taken: Duration, is_required: bool) {
@@ -45,25 +99,15 @@ impl Clock {
         self.limit.is_some_and(|limit| self.elapsed < limit)
     }
 
-    /// Whether retests have delayed the required trials for as long as they may.
-    pub(super) fn is_past_grace(&self) -> bool {
-        self.limit
-            .is_some_and(|limit| self.elapsed >= limit.saturating_add(GRACE_PERIOD))
-    }
-
     /// Whether the required trials needed more than the time limit.
     pub(super) fn has_overrun(&self) -> bool {
-        self.limit.is_some_and(|limit| self.required_end >= limit)
+        self.required_end >= self.retests_end()
     }
 
     /// The longest plan that would end in time at the machine's current speed. `None` if the time is up.
     pub(super) fn search_time_left(&self) -> Option<Duration> {
-        let slowdown = self
-            .taken
-            .div_duration_f64(self.planned.max(Duration::from_secs(1)))
-            .max(1.0);
         self.has_time()
-            .then(|| (self.limit.unwrap_or_default() - self.elapsed).div_f64(slowdown))
+            .then(|| (self.limit.unwrap_or_default() - self.elapsed).div_f64(self.slowdown()))
     }
 
     /// The share of the required trials that should have started. Most start late, after more relevant ones.
@@ -77,14 +121,11 @@ impl Clock {
     }
 
     /// Whether a retest that takes this long may start.
-    pub(super) fn allows_retest(&self, takes: Duration, is_violation: bool) -> bool {
-        let Some(limit) = self.limit else {
-            return true;
-        };
-        if is_violation || self.has_overrun() {
-            self.elapsed < limit.max(self.required_end).saturating_add(GRACE_PERIOD)
+    pub(super) fn allows_retest(&self, takes: Duration) -> bool {
+        if self.has_overrun() {
+            self.elapsed < self.required_end + GRACE_PERIOD
         } else {
-            (self.elapsed + takes).div_duration_f64(limit) <= RETESTS_END
+            self.elapsed + takes <= self.retests_end()
         }
     }
 }

@@ -136,13 +136,39 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Records the faults of a run of the new build that executed changed code.
-    pub(super) fn count_faults(&mut self, job: &Job, run: &Observation) {
+    /// Records a run that was stopped at its deadline.
+    pub(super) fn count_unfinished(&mut self, job: &Job, run: &Observation, is_required: bool) {
+        let name = job.trial.name();
+        if is_required {
+            self.unfinished.insert(name.to_owned());
+        } else if job.build == NEW && run.took >= self.clock.hang_time(job.trial.planned_time()) {
+            let warning = format!(
+                "A run of {name} on the new build was stopped after {} s, and not judged.",
+                run.took.as_secs()
+            );
+            self.coverage.warnings.push(warning);
+        }
+    }
+
+    /// Records what a run reached and, if it executed changed code of the new build, its faults.
+    pub(super) fn count_run(&mut self, job: &Job, run: &Observation) {
+        self.coverage.runs += u64::from(!matches!(run.status, RunStatus::Skipped(_)));
+        self.exported[job.build].extend(run.metrics().cloned());
+        if let Some(reached) = &run.reached {
+            self.changes.record(&job.trial.label, job.build, reached);
+        }
+        if let Some(Ok(reached)) = &run.reached
+            && job.build == NEW
+            && job.trial.is_search()
+        {
+            self.changes.record_depth(&job.trial.label, reached);
+        }
         if job.build == NEW
             && self
                 .changes
                 .has_reached_change(run.reached.iter().flatten().flatten())
         {
+            self.search_reaches_change |= job.trial.is_search();
             let coverage = &mut self.coverage;
             coverage.crash_states += run.crash_states;
             coverage
@@ -159,12 +185,19 @@ impl Scheduler<'_> {
         match trial.workload {
             Workload::ErrorFault(_) => coverage.error_faults += 1,
             Workload::FunctionFault(_) => coverage.function_faults += 1,
+            _ if trial.is_strict => coverage.strict_searches += 1,
             _ => {
                 self.gaps.add(&name, run.not_checked.clone());
                 coverage
                     .searched
                     .extend((!coverage.searched.contains(&name)).then_some(name));
             }
+        }
+    }
+
+    fn retry(&mut self, trial: &Trial, pair: &[Observation; 2]) {
+        if pair.iter().all(|run| self.clock.allows_retest(run.took)) {
+            self.agenda.retry(trial);
         }
     }
 
@@ -176,18 +209,18 @@ impl Scheduler<'_> {
                 Some(why.clone())
             }
             (RunStatus::Failed(why), _) | (_, RunStatus::Failed(why)) => {
-                self.agenda.retry(trial);
+                self.retry(trial, pair);
                 Some(format!("a run failed: {why}"))
             }
             _ if pair.iter().any(|run| run.never_served) => {
-                self.agenda.retry(trial);
+                self.retry(trial, pair);
                 Some(why_unserved(pair))
             }
             _ if trial.has_added_fault() => None,
             _ => {
                 let reason = why_incomplete(pair);
                 if reason.is_some() || pair.iter().any(|run| !run.incomplete_surveys.is_empty()) {
-                    self.agenda.retry(trial);
+                    self.retry(trial, pair);
                 }
                 reason
             }
@@ -210,6 +243,9 @@ impl Scheduler<'_> {
             coverage.variations.dedup();
         }
         match (&trial.workload, reason) {
+            (_, reason) if trial.is_strict => {
+                coverage.strict_searches += u64::from(reason.is_none())
+            }
             (Workload::ErrorFault(_), reason) => {
                 coverage.error_faults += u64::from(reason.is_none())
             }

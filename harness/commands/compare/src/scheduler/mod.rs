@@ -2,22 +2,21 @@
 
 mod clock;
 mod coverage;
+mod pairs;
 mod retests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-use checker::history::CrashWindow;
-use failpoints::symbol::Symbols;
 use reports::quoted;
-use reports::suite::comparison::{
-    Comparison, Coverage, Difference, DifferenceKind, Effect, Status,
-};
+use reports::suite::comparison::{Comparison, Coverage, Difference, Effect, Status};
 use scenarios::stream::Stream;
 
 use self::clock::Clock;
 use self::coverage::Gaps;
+pub(crate) use self::pairs::Job;
+use self::pairs::PendingPair;
 use crate::Options;
 use crate::agenda::Agenda;
 use crate::changes::Changes;
@@ -25,19 +24,21 @@ use crate::comparable::is_comparable;
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
 use crate::harm::{self, Severity};
 use crate::id::DifferenceId;
-use crate::investigation::Investigation;
+use crate::investigation::{Investigation, Retest};
 use crate::noise::Noise;
-use crate::observation::{Observation, RunStatus, Signal};
+use crate::observation::Observation;
 use crate::suspect::{self, BASE, NEW, Suspect};
-use crate::trial::{Builds, Trial, Workload};
+use crate::trial::{Builds, Trial};
 use crate::violations::BaseViolations;
 
 /// The maximum number of suspected differences kept per trial, and of trials that wait for retests. The weakest are
 /// dropped.
 const SUSPECTS_MAX: usize = 32;
 const INVESTIGATIONS_MAX: usize = 40;
-/// The share of the required trials by which crash-state workloads, and retests of metrics and log lines, may delay them.
+/// The share of the required trials by which retests that will not end the search may delay them.
 const SUITE_LAG_MAX: f64 = 0.25;
+/// The share by which other trials may delay them. It lets the most relevant trials start first.
+const SUITE_LAG_MIN: f64 = 0.001;
 /// The comparison is inconclusive if it ends while an unconfirmed regression has at least this e-value.
 const OPEN_EVIDENCE_MIN: f64 = 8.0;
 
@@ -48,26 +49,8 @@ pub(crate) struct Unresolved {
     pub(crate) violations: BTreeSet<String>,
     /// Probable regressions whose tests did not finish.
     pub(crate) tests: BTreeSet<String>,
-}
-
-/// One run to execute.
-pub(crate) struct Job {
-    pair: u64,
-    pub(crate) build: usize,
-    pub(crate) trial: Arc<Trial>,
-    /// The symbol table and the addresses of the changed code on which this run sets breakpoints.
-    pub(crate) breakpoints: Option<(Arc<Symbols>, Vec<u64>)>,
-    /// The window of crash states that the run looks for, if it does not search all.
-    pub(crate) window: Option<Box<CrashWindow>>,
-}
-
-struct PendingPair {
-    runs: [Option<Observation>; 2],
-    /// For a retest, the ID of its investigation and the number of its pair of runs. `None` for a run that searches for
-    /// new differences.
-    retest: Option<(u64, u32)>,
-    /// Whether the base build runs only if the new build's run turns out to have something to compare.
-    is_probing: bool,
+    /// The names of the required trials that did not finish in time.
+    pub(crate) trials: BTreeSet<String>,
 }
 
 pub(crate) struct Scheduler<'a> {
@@ -91,6 +74,12 @@ pub(crate) struct Scheduler<'a> {
     /// The builds' minor releases, if they differ.
     minor_releases: Option<[String; 2]>,
     differences: Vec<(DifferenceId, Difference)>,
+    /// The violations that were shown to the user before their retests.
+    sightings: Vec<(DifferenceId, Difference)>,
+    /// Whether a search has executed a changed line.
+    search_reaches_change: bool,
+    /// The required trials that were stopped at their deadline.
+    unfinished: BTreeSet<String>,
     gaps: Gaps,
     pub(crate) coverage: Coverage,
 }
@@ -108,12 +97,15 @@ impl<'a> Scheduler<'a> {
             next_pair: 0,
             investigations: BTreeMap::new(),
             budget: ErrorBudget::default(),
-            clock: Clock::new(options.time),
+            clock: Clock::new(options.start, options.time),
             noise: Noise::default(),
             base_violations: BaseViolations::new(&builds.subjects[BASE].pin),
             exported: Default::default(),
             minor_releases: builds.different_minor_releases(),
             differences: Vec::new(),
+            sightings: Vec::new(),
+            search_reaches_change: false,
+            unfinished: BTreeSet::new(),
             gaps: Gaps::default(),
             coverage: Coverage::default(),
         }
@@ -123,8 +115,15 @@ impl<'a> Scheduler<'a> {
         self.differences.iter().map(|(_, found)| found)
     }
 
-    pub(crate) fn differences(&self) -> Vec<Difference> {
-        self.reported().cloned().collect()
+    /// The differences so far, and the violations that are being pursued.
+    pub(crate) fn progress(&self) -> Vec<Difference> {
+        let pursued = self.unresolved().violations;
+        let sightings = self
+            .sightings
+            .iter()
+            .map(|(_, found)| found)
+            .filter(|found| pursued.contains(&found.id));
+        self.reported().chain(sightings).cloned().collect()
     }
 
     fn worst_regression(&self) -> Option<Severity> {
@@ -143,25 +142,27 @@ impl<'a> Scheduler<'a> {
     /// The next run, or `None` if there is none until another finishes.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Job> {
         self.clock.elapsed = now.saturating_duration_since(self.options.start);
-        if self.jobs.is_empty() {
-            if let Some(trial) = self
-                .clock
-                .is_past_grace()
-                .then(|| self.next_trial())
-                .flatten()
-            {
-                self.queue_pair(Arc::new(trial), None, None);
-            } else if let Some(id) = self.next_retest() {
-                self.start_retest(id);
+        let is_over = self.clock.is_past_end() && self.has_violation();
+        if self.jobs.is_empty() && !is_over {
+            if let Some(id) = self.next_retest() {
+                self.start_retest(id)?;
             } else if self.is_about_to_end() {
                 return None;
             } else if let Some(trial) = self.next_trial() {
-                self.queue_pair(Arc::new(trial), None, None);
+                self.start_trial(trial);
             } else if !self.clock.has_limit() {
-                self.start_retest(self.next_background_retest()?);
+                self.start_retest(self.next_background_retest()?)?;
             }
         }
         self.jobs.pop_front()
+    }
+
+    fn update_deadlines(&self) {
+        if self.worst_regression() == Some(Severity::Violation) && self.changes.is_patch() {
+            self.clock.stop_runs();
+        } else {
+            self.clock.set_suite_limited(self.has_violation());
+        }
     }
 
     /// The share of the required trials that should have started, but has not.
@@ -178,128 +179,13 @@ impl<'a> Scheduler<'a> {
                 .filter(|_| !self.changes.is_patch());
         }
 
-        let (time_left, lag) = (self.clock.search_time_left(), self.suite_lag());
-        let trial = time_left.and_then(|time_left| {
-            let workload =
-                (lag <= SUITE_LAG_MAX).then(|| self.agenda.next_workload(&self.changes, time_left));
-            workload
-                .flatten()
-                .or_else(|| (lag <= 0.0).then(|| self.agenda.next(&self.changes, time_left))?)
-        });
+        let trial = match self.clock.search_time_left() {
+            Some(time_left) if self.suite_lag() <= SUITE_LAG_MIN => {
+                self.agenda.next(&self.changes, time_left)
+            }
+            _ => None,
+        };
         trial.or_else(|| self.agenda.next_required())
-    }
-
-    fn start_retest(&mut self, id: u64) {
-        let window = self.investigations.get(&id).and_then(|investigation| {
-            let by_priority = |left: &&Suspect, right: &&Suspect| {
-                self.priority(investigation, left)
-                    .total_cmp(&self.priority(investigation, right))
-            };
-            Some(window_of(
-                &investigation.suspects.iter().max_by(by_priority)?.signal,
-            ))
-        });
-        if let Some(investigation) = self.investigations.get_mut(&id) {
-            let (trial, number) = (investigation.trial.clone(), investigation.start_pair());
-            self.coverage.retests += 2;
-            self.queue_pair(trial, Some((id, number)), window);
-        }
-    }
-
-    /// Queues a run on each build, in random order. Retests have no breakpoints, which would slow the builds down unequally.
-    fn queue_pair(
-        &mut self,
-        trial: Arc<Trial>,
-        retest: Option<(u64, u32)>,
-        window: Option<Box<CrashWindow>>,
-    ) {
-        let pair = self.next_pair;
-        self.next_pair += 1;
-        let is_traced = retest.is_none() && !matches!(trial.workload, Workload::FunctionFault(_));
-        let mut breakpoints =
-            [NEW, BASE].map(|build| is_traced.then(|| self.changes.breakpoints(build)).flatten());
-        let is_probing =
-            retest.is_none() && (trial.is_search() || trial.is_probe && breakpoints[NEW].is_some());
-        tracing::debug!(trial.label, ?trial.variations, ?retest, ?self.clock.elapsed, "queued a pair of runs");
-        let builds: &[usize] = match (is_probing, self.order.below(2)) {
-            (true, _) => &[NEW],
-            (false, 0) => &[NEW, BASE],
-            (false, _) => &[BASE, NEW],
-        };
-        self.jobs.extend(builds.iter().map(|&build| Job {
-            pair,
-            build,
-            trial: trial.clone(),
-            breakpoints: breakpoints[build].take(),
-            window: window.clone(),
-        }));
-        let pending = PendingPair {
-            runs: [None, None],
-            retest,
-            is_probing,
-        };
-        self.pairs.insert(pair, pending);
-    }
-
-    /// Records a finished run.
-    pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
-        self.coverage.runs += u64::from(!matches!(run.status, RunStatus::Skipped(_)));
-        if let Some(reached) = &run.reached {
-            self.changes.record(&job.trial.label, job.build, reached);
-        }
-        self.count_faults(&job, &run);
-        self.exported[job.build].extend(run.metrics().cloned());
-        if job.build == BASE {
-            self.base_violations.record(job.trial.name(), &run);
-        }
-        let Some(mut pending) = self.pairs.remove(&job.pair) else {
-            return Ok(run.remove_dir()?);
-        };
-        let is_required = job.trial.is_required && pending.retest.is_none();
-        self.clock
-            .record_run(job.trial.planned_time(), run.took, is_required);
-        if std::mem::take(&mut pending.is_probing) {
-            let reached_nothing = matches!(&run.reached, Some(Ok(entries)) if entries.is_empty());
-            let is_too_late = !self.clock.allows_retest(run.took, false) || self.is_ending();
-            let is_sound =
-                run.status == RunStatus::Decided && !run.has_kind(DifferenceKind::Violation);
-            if is_sound && job.trial.is_search() {
-                self.count_search(&job.trial, &run);
-                return Ok(run.remove_dir()?);
-            }
-            if is_sound && (reached_nothing || is_too_late) {
-                if reached_nothing && job.trial.sequence().is_none() {
-                    self.coverage.probed.push(job.trial.name().to_owned());
-                }
-                return Ok(run.remove_dir()?);
-            }
-            let is_new = |id: &&DifferenceId| {
-                self.base_violations
-                    .is_new(job.trial.name(), id, &run.signals[*id])
-            };
-            let violation = run.violations().find(is_new).or(run.violations().next());
-            let is_traced = !matches!(job.trial.workload, Workload::FunctionFault(_));
-            self.jobs.push_back(Job {
-                pair: job.pair,
-                build: BASE,
-                trial: job.trial.clone(),
-                breakpoints: self.changes.breakpoints(BASE).filter(|_| is_traced),
-                window: violation.map(|id| window_of(&run.signals[id])),
-            });
-        }
-        pending.runs[job.build] = Some(run);
-        match (pending.runs, pending.retest) {
-            ([Some(new), Some(base)], Some((id, number))) => {
-                let mut pair = [new, base];
-                self.screen_retest(job.pair, job.trial, &mut pair)?;
-                self.record_retest(id, number, pair)
-            }
-            ([Some(new), Some(base)], None) => self.screen(job.pair, job.trial, [new, base]),
-            (runs, _) => {
-                self.pairs.insert(job.pair, PendingPair { runs, ..pending });
-                Ok(())
-            }
-        }
     }
 
     /// Starts to investigate the differences in a pair of runs that are neither accepted nor already being tested.
@@ -324,13 +210,8 @@ impl<'a> Scheduler<'a> {
         self.minor_releases.is_some() && !harm::is_fault_in_any_release(&suspect.id)
     }
 
-    /// Starts to investigate a violation that first occurs in the retest of another difference.
-    fn screen_retest(
-        &mut self,
-        id: u64,
-        trial: Arc<Trial>,
-        pair: &mut [Observation; 2],
-    ) -> anyhow::Result<()> {
+    /// The violations in a run of the new build that rule out a pass, and that are not pursued yet.
+    fn uncovered_violations(&self, trial: &Trial, run: &Observation) -> Vec<DifferenceId> {
         let is_covered = |id: &DifferenceId| {
             self.investigations.values().any(|found| {
                 found
@@ -339,14 +220,29 @@ impl<'a> Scheduler<'a> {
                     .any(|suspect| suspect.is_retested_by(id) && self.is_pursued(found, suspect))
             })
         };
-        let violations = pair[NEW].signals.iter().filter(|(id, signal)| {
-            self.base_violations
-                .rules_out_pass(trial.name(), id, signal)
-                && is_comparable(id, pair)
-                && !is_covered(id)
-        });
-        let suspects =
-            Vec::from_iter(violations.filter_map(|(id, _)| Suspect::of_signal(id, pair)));
+        run.violations()
+            .filter(|id| {
+                self.base_violations
+                    .rules_out_pass(trial.name(), id, &run.signals[*id])
+                    && !is_covered(id)
+            })
+            .cloned()
+            .collect()
+    }
+
+    /// Starts to investigate the violations that first occur in a pair which is not compared as a whole, such as a retest.
+    fn screen_violations(
+        &mut self,
+        id: u64,
+        trial: Arc<Trial>,
+        pair: &mut [Observation; 2],
+    ) -> anyhow::Result<()> {
+        let suspects: Vec<_> = self
+            .uncovered_violations(&trial, &pair[NEW])
+            .iter()
+            .filter(|id| is_comparable(id, pair))
+            .filter_map(|id| Suspect::of_signal(id, pair))
+            .collect();
         if suspects.is_empty() || self.worst_regression() == Some(Severity::Violation) {
             return Ok(());
         }
@@ -364,6 +260,8 @@ impl<'a> Scheduler<'a> {
         mut suspects: Vec<Suspect>,
     ) -> anyhow::Result<()> {
         let trial = investigation.trial.clone();
+        suspects.retain(|suspect| !is_shared_window(&self.base_violations, suspect));
+        suspects.sort_by_key(|suspect| !suspect.signal.has_kept_state());
         let priority = |suspect: &Suspect| self.priority(&investigation, suspect);
         suspects.sort_by(|left, right| priority(right).total_cmp(&priority(left)));
         for suspect in suspects {
@@ -408,6 +306,7 @@ impl<'a> Scheduler<'a> {
             ?suspects,
             "compared a pair of runs"
         );
+        self.add_sighting(&mut investigation)?;
         self.keep_if_open(id, investigation)?;
         if self.investigations.len() > INVESTIGATIONS_MAX {
             let all = self.investigations.iter();
@@ -423,6 +322,37 @@ impl<'a> Scheduler<'a> {
         Ok(())
     }
 
+    /// Writes the report of a violation at once, unless a similar one has been shown.
+    fn add_sighting(&mut self, investigation: &mut Investigation) -> anyhow::Result<()> {
+        let Some(suspect) = self.leading(investigation).cloned() else {
+            return Ok(());
+        };
+        let family = suspect.id.family();
+        if self.is_pursued(investigation, &suspect)
+            && !self.is_ending()
+            && self.sightings.iter().all(|(id, _)| *id != family)
+        {
+            let difference = investigation.report(
+                &suspect,
+                Status::Unconfirmed,
+                self.builds,
+                self.options.shown_out,
+            )?;
+            self.sightings.push((family, difference));
+        }
+        Ok(())
+    }
+
+    fn drop_shared_windows(&mut self) -> anyhow::Result<()> {
+        for (id, mut investigation) in std::mem::take(&mut self.investigations) {
+            investigation
+                .suspects
+                .retain(|suspect| !is_shared_window(&self.base_violations, suspect));
+            self.keep_if_open(id, investigation)?;
+        }
+        Ok(())
+    }
+
     fn is_confirmed(&self, suspect: &Suspect) -> bool {
         self.differences.iter().any(|(id, found)| {
             (id, found.effect, found.status) == (&suspect.id, suspect.effect, Status::Confirmed)
@@ -432,9 +362,12 @@ impl<'a> Scheduler<'a> {
     fn record_retest(
         &mut self,
         id: u64,
-        number: u32,
+        retest: Retest,
         mut pair: [Observation; 2],
     ) -> anyhow::Result<()> {
+        if let Some(investigation) = self.investigations.get_mut(&id) {
+            investigation.take_example(&mut pair[NEW]);
+        }
         pair.iter_mut().try_for_each(Observation::remove_dir)?;
         let Some(mut investigation) = self.investigations.remove(&id) else {
             return Ok(());
@@ -446,7 +379,7 @@ impl<'a> Scheduler<'a> {
             .iter()
             .filter(|suspect| self.is_pursued(&investigation, suspect));
         let pursued = BTreeSet::from_iter(pursued.map(|suspect| suspect.id.clone()));
-        for suspect in investigation.record(number, pair, &mut self.budget, |suspect| {
+        for suspect in investigation.record(retest, pair, &mut self.budget, |suspect| {
             pursued.contains(&suspect.id)
         }) {
             tracing::debug!(
@@ -483,8 +416,8 @@ impl<'a> Scheduler<'a> {
         status: Status,
         reason: Option<&str>,
     ) -> anyhow::Result<()> {
-        let is_same = |(id, found): &(DifferenceId, Difference)| {
-            *id == suspect.id && found.effect == suspect.effect
+        let is_same = |(_, found): &(DifferenceId, Difference)| {
+            found.id == suspect.id.to_string() && found.effect == suspect.effect
         };
         if self
             .differences
@@ -531,6 +464,9 @@ impl<'a> Scheduler<'a> {
                 if self.is_pursued(investigation, suspect) {
                     unresolved.violations.insert(suspect.id.to_string());
                 } else if suspect.effect == Effect::Worse && suspect.evidence() >= OPEN_EVIDENCE_MIN
+                    || self.is_new_violation(investigation, suspect)
+                        && suspect.id.is_timed()
+                        && 2 * suspect.matches >= suspect.retests
                 {
                     unresolved.tests.insert(suspect.id.to_string());
                 }
@@ -541,7 +477,11 @@ impl<'a> Scheduler<'a> {
 
     /// Ends the comparison.
     pub(crate) fn finish(mut self) -> anyhow::Result<(Comparison, Unresolved)> {
-        let unresolved = self.unresolved();
+        let mut unresolved = self.unresolved();
+        unresolved.trials = std::mem::take(&mut self.unfinished);
+        while let Some(trial) = self.agenda.next_required() {
+            unresolved.trials.insert(trial.name().to_owned());
+        }
         let mut investigations =
             Vec::from_iter(std::mem::take(&mut self.investigations).into_values());
         investigations.sort_by(|left, right| {
@@ -558,7 +498,7 @@ impl<'a> Scheduler<'a> {
                 .flatten()
                 .try_for_each(Observation::remove_dir)?;
         }
-        let differences = self.differences();
+        let differences: Vec<_> = self.reported().cloned().collect();
         let mut coverage = self.coverage;
         coverage.not_checked = self.gaps.into_notes(self.noise.count_unstable());
         let (compared, sequences) = (coverage.scenarios.clone(), coverage.sequences);
@@ -571,6 +511,9 @@ impl<'a> Scheduler<'a> {
             .skipped
             .retain(|(name, _)| !is_compared(name) && !coverage.searched.contains(name));
         coverage.scenarios.sort();
+        coverage
+            .warnings
+            .extend(self.base_violations.describe_windows());
         let unused = self.options.accepted.unused().join(", ");
         if !unused.is_empty() && !differences.iter().any(Difference::is_regression) {
             let warning = format!("These accepted differences did not occur: {unused}.");
@@ -594,9 +537,9 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-/// Retests restart only the crash states that are like those of a violation, or a few of any kind.
-fn window_of(signal: &Signal) -> Box<CrashWindow> {
-    signal.window.clone().unwrap_or_default()
+/// Whether a suspect is a window that the base build has. Those are only mentioned, since each run samples other states.
+fn is_shared_window(base: &BaseViolations, suspect: &Suspect) -> bool {
+    suspect.id.is_window() && !base.is_new("", &suspect.id, &suspect.signal)
 }
 
 /// Puts the most serious differences first, and relates each to the first one in its scenario. Improvements

@@ -19,18 +19,21 @@ impl Scheduler<'_> {
     pub(super) fn next_retest(&self) -> Option<u64> {
         let clock = &self.clock;
         let pursued = self.strongest(|investigation, suspect| {
-            self.is_pursued(investigation, suspect) && clock.has_time() && !self.is_ending()
+            self.is_pursued(investigation, suspect) && clock.has_limit() && !self.is_ending()
         });
         let urgent = || {
             self.strongest(|investigation, suspect| {
-                let is_violation = suspect.severity() == Severity::Violation;
-                // The search goes on after a different metric, so its retests must leave time for the suite.
-                let must_wait =
-                    suspect.severity() == Severity::Telemetry && self.suite_lag() > SUITE_LAG_MAX;
+                // The search goes on after a different metric or a doubtful difference, so their retests must leave time for the suite.
+                let may_end_search = match suspect.severity() {
+                    Severity::Violation => true,
+                    Severity::Telemetry => false,
+                    _ => suspect.matches > 0 || suspect.is_exact(),
+                };
+                let must_wait = !may_end_search && self.suite_lag() > SUITE_LAG_MAX;
                 !must_wait
                     && self.is_urgent(investigation, suspect)
                     && investigation.has_room()
-                    && clock.allows_retest(investigation.run_time(), is_violation)
+                    && clock.allows_retest(investigation.run_time())
             })
         };
         let has_share = (self.coverage.retests + 2) * BACKGROUND_SHARE <= self.coverage.runs;
@@ -44,13 +47,18 @@ impl Scheduler<'_> {
         let clock = &self.clock;
         self.strongest(|investigation, suspect| {
             // A confirmation needs the time for several retests in sequence.
-            let has_time =
-                clock.has_time() && clock.allows_retest(2 * investigation.run_time(), false);
+            let has_time = clock.has_time() && clock.allows_retest(2 * investigation.run_time());
+            let is_doubtful = suspect.severity() <= Severity::Measured
+                && suspect.matches == 0
+                && !self.is_large(investigation, suspect);
+            let must_yield = is_doubtful && self.search_reaches_change;
             !self.is_ending()
                 && investigation.has_room()
                 && !suspect.is_dismissed()
                 && (!clock.has_limit()
-                    || has_time && self.priority(investigation, suspect) >= PRIORITY_MIN)
+                    || has_time
+                        && !must_yield
+                        && self.priority(investigation, suspect) >= PRIORITY_MIN)
         })
     }
 
@@ -75,14 +83,28 @@ impl Scheduler<'_> {
                 .is_new(investigation.trial.name(), &suspect.id, &suspect.signal)
     }
 
+    /// Whether a violation is confirmed, or is being confirmed. The time limit then also applies to the suite.
+    pub(super) fn has_violation(&self) -> bool {
+        self.worst_regression() == Some(Severity::Violation)
+            || self.investigations.values().any(|investigation| {
+                investigation.suspects.iter().any(|suspect| {
+                    self.is_pursued(investigation, suspect)
+                        || suspect.matches > 0 && self.is_new_violation(investigation, suspect)
+                })
+            })
+    }
+
+    fn is_large(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
+        let credibility = self.noise.credibility(&suspect.id, suspect.new_is_higher);
+        suspect.strength(investigation.was_starved()) * credibility >= LARGE_STRENGTH
+    }
+
     /// Whether the suspect is probably real, and would add to the result.
     fn is_urgent(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
         if !self.clock.has_limit() && !self.is_ending() && self.is_pursued(investigation, suspect) {
             return suspect.has_retests_left();
         }
-        let credibility = self.noise.credibility(&suspect.id, suspect.new_is_higher);
-        let is_large =
-            suspect.strength(investigation.was_starved()) * credibility >= LARGE_STRENGTH;
+        let is_large = self.is_large(investigation, suspect);
         let is_probable = match suspect.matches {
             _ if self.is_new_violation(investigation, suspect) => true,
             0 => {
@@ -163,11 +185,19 @@ impl Scheduler<'_> {
             .map(|(id, _)| id)
     }
 
+    /// The first of the suspects with the highest priority.
+    pub(super) fn leading<'i>(&self, investigation: &'i Investigation) -> Option<&'i Suspect> {
+        let priority = |suspect| self.priority(investigation, suspect);
+        investigation
+            .suspects
+            .iter()
+            .rev()
+            .max_by(|left, right| priority(left).total_cmp(&priority(right)))
+    }
+
     pub(super) fn highest_priority(&self, investigation: &Investigation) -> f64 {
-        let suspects = investigation.suspects.iter();
-        suspects
-            .map(|suspect| self.priority(investigation, suspect))
-            .fold(0.0, f64::max)
+        self.leading(investigation)
+            .map_or(0.0, |suspect| self.priority(investigation, suspect))
     }
 
     /// Ranks a suspect by its harm, its size against the noise, and how regularly it has repeated.
@@ -175,7 +205,11 @@ impl Scheduler<'_> {
         let regularity =
             f64::from(1 + 2 * suspect.matches).powi(2) / f64::from(1 + suspect.retests);
         if self.is_pursued(investigation, suspect) {
-            return 1e9 * regularity;
+            // Without a time limit, each violation gets its retests in turn.
+            if !self.clock.has_limit() && !suspect.has_retests_left() {
+                return 0.0;
+            }
+            return 1e12 / suspect.pairs_needed();
         }
         let harm = match (suspect.effect, suspect.severity()) {
             (Effect::Worse, severity) if Some(severity) <= self.worst_regression() => 0.0,

@@ -12,7 +12,9 @@ use scenarios::Scenario;
 
 use super::*;
 use crate::AcceptedDifferences;
-use crate::observation::Signal;
+use crate::observation::{RunStatus, Signal};
+use crate::window::WindowId;
+use crate::window::tests::window;
 
 /// Simulates comparisons in which each run takes one second.
 struct Simulation {
@@ -96,6 +98,7 @@ impl Simulation {
             subjects: self.subjects.clone(),
             bug: None,
             out: options.out,
+            changed_functions: BTreeSet::new(),
         };
         let mut scheduler = Scheduler::new(&options, &builds, Changes::default());
         let mut now = options.start;
@@ -617,4 +620,61 @@ fn a_gap_is_not_reported_if_another_pair_of_runs_is_complete() {
         survey(&contexts[usize::from(std::mem::take(&mut is_first))..])
     });
     assert_eq!(comparison.coverage.not_checked, []);
+}
+
+#[test]
+fn a_violation_ends_the_comparison_in_time_even_if_the_suite_does_not_fit() {
+    let simulation = Simulation {
+        time: Duration::from_secs(5),
+        ..Simulation::new("")
+    };
+    let (comparison, unresolved) =
+        simulation.conclude(|_, build| violation_if(build == NEW, "lost"));
+    assert_eq!(comparison.coverage.runs, 6);
+    assert_eq!(
+        (unresolved.violations.len(), unresolved.trials.len()),
+        (1, 3)
+    );
+}
+
+#[test]
+fn a_run_that_is_stopped_is_not_a_pass_and_excuses_nothing() {
+    let (_, unresolved) = Simulation::new("").conclude(|scenario, build| match (scenario, build) {
+        ("scenario-2", NEW) => violation_if(true, "lost"),
+        ("scenario-2", _) => Observation {
+            status: RunStatus::OutOfTime,
+            ..Observation::default()
+        },
+        _ => Observation::default(),
+    });
+    assert!(unresolved.trials.contains("scenario-2"));
+    assert!(unresolved.violations.contains("violation:durable:lost"));
+}
+
+#[test]
+fn a_window_of_the_base_is_mentioned_once_and_hides_no_other_with_its_symptom() {
+    let bad_window = |caller, is_lost| {
+        let window = window(&[caller], is_lost);
+        let (id, mut signal) = violation_if(true, "panic").signals.pop_first().unwrap();
+        let id = id.with_window(Some(WindowId::new(&window, false, &BTreeSet::new())));
+        signal.origin.window = Some(Box::new(window));
+        (id, signal)
+    };
+    for has_regression in [false, true] {
+        let mut stream = Stream::new(1, "samples");
+        let (comparison, unresolved) = Simulation::new("").conclude(|scenario, build| {
+            let mut run = Observation::default();
+            run.signals
+                .extend((stream.below(3) > 0).then(|| bad_window("receive", true)));
+            if has_regression && (scenario, build) == ("scenario-4", NEW) {
+                run.signals.extend([bad_window("snapshot", false)]);
+            }
+            run
+        });
+        let expected =
+            has_regression.then_some(("violation:durable:panic", Effect::Worse, Status::Confirmed));
+        assert_eq!(results(&comparison), expected.as_slice());
+        assert!(unresolved.violations.is_empty());
+        assert_eq!(comparison.coverage.warnings.len(), 1);
+    }
 }

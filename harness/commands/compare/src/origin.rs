@@ -1,0 +1,58 @@
+//! Finds the step and the functions in which a violation arose.
+
+use checker::history::{CrashWindow, FaultPhase, FaultRecord};
+use checker::run::Run;
+use checker::verdict::Finding;
+
+/// The number of holds before a violation whose functions count as involved.
+const HOLDS_MAX: usize = 3;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    /// The index of the last step that had begun.
+    pub(crate) step: Option<usize>,
+    /// The call stack of a crash or of a window's first operation, and the functions that were last held.
+    pub(crate) functions: Vec<String>,
+    /// For a violation in crash states, their window.
+    pub(crate) window: Option<Box<CrashWindow>>,
+}
+
+impl Origin {
+    pub(crate) fn of(finding: &Finding, run: &Run<'_>, faults: &[FaultRecord]) -> Self {
+        if let Some(window) = run
+            .crash_states()
+            .and_then(|record| finding.crash_window(record))
+        {
+            return Self {
+                step: (window.steps_before as usize).checked_sub(1),
+                functions: window.first.functions.clone(),
+                window: Some(Box::new(window.clone())),
+            };
+        }
+        let began = finding.since.or(finding.at).unwrap_or(u64::MAX);
+        let steps = faults.iter().filter_map(|record| match record {
+            FaultRecord::Fault {
+                step,
+                at,
+                phase: FaultPhase::Begin,
+                ..
+            } if *at <= began => Some(*step),
+            _ => None,
+        });
+        let stack = finding
+            .facts
+            .site
+            .split_terminator(" < ")
+            .map(str::to_owned);
+        let held = run
+            .holds_before(began)
+            .into_iter()
+            .take(HOLDS_MAX)
+            .map(|held| held.function.clone());
+        Self {
+            step: steps.max(),
+            functions: stack.chain(held).collect(),
+            window: None,
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Makes a violation repeat before it is counted.
+//!
+//! The test in `evidence` needs five pairs of runs for a violation that always repeats, and about ten appearances of any
+//! other. So a pursuit has several *variants* of the trial, each of which may make the violation more likely. *Rehearsals*,
+//! which run one build and are not evidence, look for a variant that works. Pairs then use the best one so far.
+//!
+//! A pair's variant depends only on earlier runs and is the same for both builds, so the test keeps its error rate.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use checker::history::{CrashWindow, Loss};
+use runner::crash::KEPT_STATE;
+use scenarios::plan::Plan;
+
+use crate::changes::{Changes, DelayAim};
+use crate::function_fault::with_delays;
+use crate::origin::Origin;
+use crate::suspect::Suspect;
+use crate::trial::{Aim, Trial};
+
+/// The number of steps by which a loop extends a plan.
+const LOOPED_STEPS: usize = 10;
+
+const REHEARSALS_PER_VARIANT: u32 = 2;
+
+/// The estimated rate from which a variant needs no further rehearsal.
+const RELIABLE: f64 = 0.6;
+
+pub(crate) struct Variant {
+    pub(crate) trial: Arc<Trial>,
+    pub(crate) aim: Aim,
+    rehearsals: u32,
+    runs: u32,
+    hits: u32,
+}
+
+impl Variant {
+    fn new(trial: Arc<Trial>, aim: Aim) -> Self {
+        Self {
+            trial,
+            aim,
+            rehearsals: 0,
+            runs: 0,
+            hits: 0,
+        }
+    }
+
+    /// A kept state says nothing unless the base build recovers from it, and a second restart would not change that.
+    fn is_useless(&self) -> bool {
+        self.aim.is_kept_state() && self.rehearsals > 0 && self.hits == 0
+    }
+
+    /// Laplace's estimate of the chance that the violation repeats.
+    fn rate(&self) -> f64 {
+        f64::from(self.hits + 1) / f64::from(self.runs + 2)
+    }
+}
+
+pub(crate) struct Pursuit {
+    /// Of equally good variants, the first is used.
+    pub(crate) variants: Vec<Variant>,
+}
+
+impl Pursuit {
+    /// `dir` is the directory of the run that had the violation.
+    pub(crate) fn new(
+        trial: &Arc<Trial>,
+        suspect: &Suspect,
+        dir: Option<&Path>,
+        changes: &Changes,
+    ) -> Self {
+        let origin = &suspect.signal.origin;
+        let mut variants = Vec::new();
+        if let Some(dir) = dir
+            && suspect.signal.has_kept_state()
+        {
+            let aim = Aim::KeptState(dir.join(KEPT_STATE), Box::new(suspect.clone()));
+            variants.push(Variant::new(trial.clone(), aim));
+        }
+        let plain = trial.until_window(origin);
+        let looped = plain.derive(|plan| plan.with_looped_step(origin.step?, LOOPED_STEPS));
+        let mut trials: Vec<_> = looped.into_iter().chain([plain]).collect();
+        // Delays would themselves break a time limit.
+        if !suspect.id.is_timed() {
+            let mut aims = [
+                DelayAim::Functions(&origin.functions),
+                DelayAim::Changed,
+                DelayAim::Neighbours,
+            ]
+            .map(|aim| changes.functions_to_delay(aim, trial.seed))
+            .to_vec();
+            aims.dedup();
+            for functions in aims {
+                trials.extend(trials[0].derive(|plan| with_delays(plan, &functions, trial.seed)));
+            }
+        }
+        let crashed = if changes.can_trace() {
+            trials[0].derive(with_crash_states)
+        } else {
+            None
+        };
+        variants.extend(
+            trials
+                .into_iter()
+                .map(|trial| Variant::new(trial, Aim::at(origin))),
+        );
+        variants.extend(crashed.map(|trial| Variant::new(trial, kills_near(origin, changes))));
+        Self { variants }
+    }
+
+    fn useful(&self) -> impl DoubleEndedIterator<Item = (usize, &Variant)> {
+        self.variants
+            .iter()
+            .enumerate()
+            .filter(|(_, variant)| !variant.is_useless())
+    }
+
+    /// Returns the index of a variant to rehearse, unless it is time to count.
+    pub(crate) fn start_rehearsal(&mut self) -> Option<usize> {
+        if self.useful().count() == 1 || self.variants[self.best()].rate() >= RELIABLE {
+            return None;
+        }
+        let (index, _) = self
+            .useful()
+            .filter(|(_, variant)| variant.rehearsals < REHEARSALS_PER_VARIANT)
+            .min_by_key(|(_, variant)| variant.rehearsals)?;
+        self.variants[index].rehearsals += 1;
+        Some(index)
+    }
+
+    pub(crate) fn best(&self) -> usize {
+        let best = self
+            .useful()
+            .rev()
+            .max_by(|(_, left), (_, right)| left.rate().total_cmp(&right.rate()));
+        best.map_or(0, |(index, _)| index)
+    }
+
+    pub(crate) fn record(&mut self, variant: usize, has_repeated: bool) {
+        self.variants[variant].runs += 1;
+        self.variants[variant].hits += u32::from(has_repeated);
+    }
+}
+
+/// If a plan's real crash hit a bad moment by luck, its crash states hit that moment every time.
+fn with_crash_states(plan: &Plan) -> Option<Plan> {
+    let has_crash = plan
+        .steps
+        .iter()
+        .any(|step| step.action.about().until == Some("restart"));
+    if !has_crash || plan.cluster.crash_states > 0 {
+        return None;
+    }
+    let mut plan = plan.clone();
+    // The run's aim decides their number.
+    plan.cluster.crash_states = 1;
+    plan.check().is_ok().then_some(plan)
+}
+
+/// Aims at kills in a violation's step, in its functions, and in the changed functions.
+fn kills_near(origin: &Origin, changes: &Changes) -> Aim {
+    let mut window = CrashWindow::default();
+    window.lost = Some(Loss::Nothing);
+    window.steps_before = origin.step.map_or(0, |step| step as u64 + 1);
+    window.first.functions.clone_from(&origin.functions);
+    if changes.is_patch() {
+        window.last.functions.extend(changes.short_names());
+    }
+    Aim::Window(Box::new(window))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::trial::Workload;
+
+    #[test]
+    fn rehearsals_end_at_the_first_variant_that_repeats_or_after_a_few_each() {
+        let trial = Arc::new(Trial::new(
+            Workload::Scenario(scenarios::find("steady").unwrap()),
+            1,
+        ));
+        for (repeating, expected) in [(Some(1), vec![0, 1]), (None, vec![0, 1, 2, 0, 1, 2])] {
+            let variants = (0..3)
+                .map(|_| Variant::new(trial.clone(), Aim::Everything))
+                .collect();
+            let mut pursuit = Pursuit { variants };
+            let mut rehearsed = Vec::new();
+            while let Some(variant) = pursuit.start_rehearsal() {
+                pursuit.record(variant, Some(variant) == repeating);
+                rehearsed.push(variant);
+            }
+            assert_eq!(rehearsed, expected);
+            assert_eq!(pursuit.best(), repeating.unwrap_or(0));
+        }
+    }
+}

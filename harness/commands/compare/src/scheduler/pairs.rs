@@ -1,0 +1,243 @@
+//! Queues the runs of a pair, and decides after the first whether the second is needed.
+
+use std::sync::Arc;
+
+use failpoints::symbol::Symbols;
+use runner::system::deadline::Deadline;
+
+use super::Scheduler;
+use crate::investigation::{Attempt, Retest};
+use crate::observation::{Observation, RunStatus};
+use crate::suspect::{BASE, NEW};
+use crate::trial::{Aim, Trial};
+
+/// One run to execute.
+pub(crate) struct Job {
+    pair: u64,
+    pub(crate) build: usize,
+    pub(crate) trial: Arc<Trial>,
+    /// The symbol table and the addresses of the changed code on which this run sets breakpoints.
+    pub(crate) breakpoints: Option<(Arc<Symbols>, Vec<u64>)>,
+    pub(crate) aim: Aim,
+    pub(crate) deadline: Deadline,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    /// Both builds run.
+    Compare,
+    /// The new build runs, and the base only if there is something to compare.
+    Probe,
+    /// The base build runs to show which syncs it lacks. A probe follows.
+    LearnSyncs,
+    /// One build runs a variant for the investigation with this ID.
+    Rehearse(u64, Attempt),
+    /// The base build runs because a rehearsal had another violation.
+    FollowRehearsal,
+    Retest(u64, Retest),
+}
+
+impl Purpose {
+    fn is_search(&self) -> bool {
+        matches!(self, Self::Compare | Self::Probe | Self::LearnSyncs)
+    }
+}
+
+pub(super) struct PendingPair {
+    trial: Arc<Trial>,
+    purpose: Purpose,
+    pub(super) runs: [Option<Observation>; 2],
+}
+
+impl Scheduler<'_> {
+    pub(super) fn start_trial(&mut self, trial: Trial) {
+        let trial = Arc::new(trial);
+        if trial.is_strict {
+            let aim = Aim::SyncsOtherThan(self.base_violations.missing_syncs.clone());
+            self.start(trial, Purpose::LearnSyncs, &[BASE], &aim);
+        } else if trial.is_search() || trial.is_probe && self.changes.can_trace() {
+            self.start(trial, Purpose::Probe, &[NEW], &Aim::Everything);
+        } else {
+            let builds = self.random_order();
+            self.start(trial, Purpose::Compare, &builds, &Aim::Everything);
+        }
+    }
+
+    pub(super) fn start_retest(&mut self, id: u64) -> Option<()> {
+        let investigation = self.investigations.get(&id)?;
+        let lead = self.leading(investigation)?;
+        let violation = self
+            .is_new_violation(investigation, lead)
+            .then(|| lead.clone());
+        let mut builds = self.random_order().to_vec();
+        let investigation = self.investigations.get_mut(&id)?;
+        let attempt = violation.map(|suspect| investigation.attempt(&suspect, &self.changes));
+        let (trial, aim) = investigation.variant(attempt.as_ref());
+        let purpose = match attempt {
+            Some(attempt) if attempt.is_rehearsal => {
+                builds = vec![if aim.is_kept_state() { BASE } else { NEW }];
+                Purpose::Rehearse(id, attempt)
+            }
+            attempt => Purpose::Retest(id, investigation.start_pair(attempt)),
+        };
+        self.coverage.retests += builds.len() as u64;
+        self.start(trial, purpose, &builds, &aim);
+        Some(())
+    }
+
+    fn random_order(&mut self) -> [usize; 2] {
+        [[NEW, BASE], [BASE, NEW]][self.order.below(2) as usize]
+    }
+
+    fn start(&mut self, trial: Arc<Trial>, purpose: Purpose, builds: &[usize], aim: &Aim) {
+        let pair = self.next_pair;
+        self.next_pair += 1;
+        tracing::debug!(pair, name = trial.name(), ?trial.variations, ?purpose, ?self.clock.elapsed, "queued runs");
+        for &build in builds {
+            self.queue(pair, build, trial.clone(), &purpose, aim.clone());
+        }
+        self.pairs.insert(
+            pair,
+            PendingPair {
+                trial,
+                purpose,
+                runs: [None, None],
+            },
+        );
+    }
+
+    /// Retests have no breakpoints, which would slow the builds down unequally.
+    fn queue(&mut self, pair: u64, build: usize, trial: Arc<Trial>, purpose: &Purpose, aim: Aim) {
+        let breakpoints = if purpose.is_search() {
+            self.changes.breakpoints(build, trial.is_search())
+        } else {
+            None
+        };
+        let deadline = self.clock.deadline(
+            trial.planned_time(),
+            trial.is_required && purpose.is_search(),
+        );
+        self.jobs.push_back(Job {
+            pair,
+            build,
+            trial,
+            breakpoints,
+            aim,
+            deadline,
+        });
+    }
+
+    /// Records a finished run.
+    pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
+        let Some(pending) = self.pairs.remove(&job.pair) else {
+            return Ok(run.remove_dir()?);
+        };
+        let violations: Vec<_> = run.violations().collect();
+        tracing::debug!(job.pair, job.build, ?run.took, ?run.status, ?violations, "finished a run");
+        let is_required = pending.trial.is_required && pending.purpose.is_search();
+        if run.status == RunStatus::OutOfTime {
+            self.coverage.retests -= u64::from(!pending.purpose.is_search());
+            self.count_unfinished(&job, &run, is_required);
+        } else {
+            self.clock
+                .record_run(job.trial.planned_time(), run.took, is_required);
+            self.count_run(&job, &run);
+        }
+        // A state that the new build left says nothing about the states of the base.
+        if job.build == BASE && !job.aim.is_kept_state() {
+            self.base_violations.record(job.trial.name(), &run);
+        }
+        self.advance(&job, pending, run)?;
+        self.drop_shared_windows()?;
+        self.update_deadlines();
+        Ok(())
+    }
+
+    fn advance(
+        &mut self,
+        job: &Job,
+        mut pending: PendingPair,
+        mut run: Observation,
+    ) -> anyhow::Result<()> {
+        let trial = pending.trial.clone();
+        let next_purpose = match &pending.purpose {
+            Purpose::LearnSyncs => {
+                let aim = Aim::SyncsOtherThan(self.base_violations.missing_syncs.clone());
+                self.start(trial, Purpose::Probe, &[NEW], &aim);
+                return Ok(run.remove_dir()?);
+            }
+            Purpose::Probe if self.settle_probe(&trial, &run) => return Ok(run.remove_dir()?),
+            Purpose::Probe => Some(Purpose::Compare),
+            Purpose::Rehearse(id, attempt) => {
+                let has_other =
+                    job.build == NEW && !self.uncovered_violations(&trial, &run).is_empty();
+                if let Some(investigation) = self.investigations.get_mut(id) {
+                    investigation.record_rehearsal(attempt, job.build, &run);
+                }
+                if !has_other {
+                    return Ok(run.remove_dir()?);
+                }
+                self.coverage.retests += 1;
+                Some(Purpose::FollowRehearsal)
+            }
+            _ => None,
+        };
+        if let Some(purpose) = next_purpose {
+            let new = self.base_violations.new_in(trial.name(), &run);
+            let lead = new.min_by_key(|signal| !signal.has_kept_state());
+            let origin = lead.map(|signal| signal.origin.clone()).unwrap_or_default();
+            self.queue(
+                job.pair,
+                BASE,
+                trial.until_window(&origin),
+                &purpose,
+                Aim::at(&origin),
+            );
+            pending.purpose = purpose;
+        }
+
+        pending.runs[job.build] = Some(run);
+        let [Some(new), Some(base)] = pending.runs else {
+            self.pairs.insert(job.pair, pending);
+            return Ok(());
+        };
+        let mut pair = [new, base];
+        let is_whole = pair.iter().all(|run| run.status != RunStatus::OutOfTime);
+        if is_whole && pending.purpose.is_search() {
+            return self.screen(job.pair, trial, pair);
+        }
+        self.screen_violations(job.pair, trial, &mut pair)?;
+        match pending.purpose {
+            Purpose::Retest(id, retest) if is_whole => self.record_retest(id, retest, pair),
+            _ => Ok(pair.iter_mut().try_for_each(Observation::remove_dir)?),
+        }
+    }
+
+    /// Records a probe and returns true, unless the base build must run too.
+    fn settle_probe(&mut self, trial: &Trial, run: &Observation) -> bool {
+        if run.status == RunStatus::OutOfTime {
+            return true;
+        }
+        if self
+            .base_violations
+            .new_in(trial.name(), run)
+            .next()
+            .is_some()
+        {
+            return false;
+        }
+        if run.status != RunStatus::Decided {
+            // An added fault may upset the other steps.
+            return run.has_verdict() && trial.has_added_fault();
+        }
+        if trial.is_search() {
+            self.count_search(trial, run);
+            return true;
+        }
+        let reached_nothing = matches!(&run.reached, Some(Ok(entries)) if entries.is_empty());
+        if reached_nothing && trial.sequence().is_none() {
+            self.coverage.probed.push(trial.name().to_owned());
+        }
+        reached_nothing || !self.clock.allows_retest(run.took) || self.is_ending()
+    }
+}

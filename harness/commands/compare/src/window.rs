@@ -1,0 +1,123 @@
+//! Identifies a window of bad crash states across runs and builds.
+//!
+//! A symptom is not enough, because unrelated bugs end in the same panic. A window is identified by what its crash must
+//! lose and, if a kill suffices, by the operations at its ends. Operations are named by a caller that both builds have
+//! unchanged, so that a refactoring does not make an old window look new.
+
+use std::collections::BTreeSet;
+
+use checker::history::{CrashWindow, FileOperation, Loss};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Lost {
+    Unknown,
+    Nothing,
+    Data(String),
+    /// A directory operation. Its loss has many symptoms, depending on what the member has done since.
+    Name(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WindowId {
+    lost: Lost,
+    ends: BTreeSet<String>,
+    /// Whether `ends` identify the window. Otherwise they are merely operations within it.
+    is_bounded: bool,
+    /// Whether the run used the strict model of the disk.
+    is_strict: bool,
+}
+
+impl WindowId {
+    pub(crate) fn new(
+        window: &CrashWindow,
+        is_strict: bool,
+        changed_functions: &BTreeSet<String>,
+    ) -> Self {
+        let name = |operation: &FileOperation, what: String| {
+            let caller = operation
+                .functions
+                .iter()
+                .find(|name| !changed_functions.contains(*name));
+            format!("{what} in {}", caller.map_or("", String::as_str))
+        };
+        let lost = match &window.lost {
+            Some(Loss::Nothing) => Lost::Nothing,
+            Some(Loss::Change(change)) if change.changes_data() => Lost::Data(change.change()),
+            Some(Loss::Change(change)) => Lost::Name(name(change, change.change())),
+            _ => Lost::Unknown,
+        };
+        Self {
+            is_bounded: lost == Lost::Nothing && window.is_exact,
+            ends: [&window.first, &window.last]
+                .map(|end| name(end, end.path_pattern()))
+                .into(),
+            lost,
+            is_strict,
+        }
+    }
+
+    pub(crate) fn has_known_loss(&self) -> bool {
+        self.lost != Lost::Unknown
+    }
+
+    pub(crate) fn forget_ends(&mut self) {
+        self.ends.clear();
+        self.is_bounded = false;
+    }
+
+    /// Whether a build that has the `other` window has this one.
+    pub(crate) fn is_repeated_by(&self, other: &Self, has_same_symptom: bool) -> bool {
+        let has_same_loss = self.lost == other.lost;
+        match self.lost {
+            // A strict run's broken promises are those of any other run.
+            Lost::Unknown => has_same_symptom && (has_same_loss || !other.is_strict),
+            _ if other.is_strict && !self.is_strict => false,
+            Lost::Name(_) => has_same_loss,
+            Lost::Nothing | Lost::Data(_) => {
+                has_same_loss
+                    && has_same_symptom
+                    && !(self.is_bounded && self.ends.is_disjoint(&other.ends))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A window at one rename with these callers, which is lost or not.
+    pub(crate) fn window(callers: &[&str], is_lost: bool) -> CrashWindow {
+        let mut window = CrashWindow::default();
+        window.first.verb = "rename".into();
+        window.first.functions = callers.iter().map(ToString::to_string).collect();
+        window.last = window.first.clone();
+        window.is_exact = true;
+        window.lost = Some(if is_lost {
+            Loss::Change(window.first.clone())
+        } else {
+            Loss::Nothing
+        });
+        window
+    }
+
+    #[test]
+    fn the_same_symptom_is_another_window_if_its_loss_or_its_ends_differ() {
+        let changed = ["old".into(), "renamed".into()].into();
+        let id = |callers, is_lost| WindowId::new(&window(callers, is_lost), false, &changed);
+        for is_lost in [false, true] {
+            let base = id(&["old", "receive"], is_lost);
+            assert!(id(&["renamed", "receive"], is_lost).is_repeated_by(&base, true));
+            assert!(!id(&["defrag"], is_lost).is_repeated_by(&base, true));
+            assert!(!id(&["old", "receive"], !is_lost).is_repeated_by(&base, true));
+        }
+    }
+
+    #[test]
+    fn a_failure_under_the_strict_model_does_not_excuse_one_under_the_default() {
+        let id =
+            |is_strict| WindowId::new(&window(&["receive"], true), is_strict, &BTreeSet::new());
+        assert!(id(true).is_repeated_by(&id(false), true));
+        assert!(!id(false).is_repeated_by(&id(true), true));
+    }
+}

@@ -1,0 +1,105 @@
+//! Derives a plan that repeats one of its steps, so that a rare failure in that step has more chances.
+
+use crate::check;
+use crate::plan::{Action, Plan, Step, StepPhase};
+
+/// The most steps that are repeated together.
+const LOOP_MAX: usize = 12;
+
+/// Actions that undo each other, besides those that the table of actions links by `until`.
+const OPPOSITES: [(&str, &str); 5] = [
+    ("clients_pause", "clients_resume"),
+    ("alarm_raise", "alarm_clear"),
+    ("auth_disable", "auth_enable"),
+    ("grant_permission", "revoke_permission"),
+    ("arm", "disarm"),
+];
+
+/// Whether the steps undo each fault that they inject, and no other.
+fn is_balanced(steps: &[Step]) -> bool {
+    let mut awaited = Vec::new();
+    for step in steps {
+        let about = step.action.about();
+        // Their expectations need not hold a second time.
+        let has_expectation = matches!(step.action, Action::Request(_) | Action::Expect(_));
+        if has_expectation || step.phase != StepPhase::Traffic {
+            return false;
+        }
+        if about.after.is_some() || OPPOSITES.iter().any(|(_, undo)| *undo == about.name) {
+            let Some(position) = awaited.iter().position(|name| *name == about.name) else {
+                return false;
+            };
+            awaited.remove(position);
+        }
+        let opposite = OPPOSITES.iter().find(|(action, _)| *action == about.name);
+        awaited.extend(about.until.or(opposite.map(|(_, undo)| *undo)));
+    }
+    awaited.is_empty()
+}
+
+impl Plan {
+    /// Repeats the last step up to `index` that does more than wait, with the fewest neighbours that it needs. Adds at
+    /// most `added_max` steps. `None` if the step cannot be repeated.
+    #[doc(hidden)]
+    pub fn with_looped_step(&self, index: usize, added_max: usize) -> Option<Self> {
+        let is_wait = |step: &Step| {
+            matches!(
+                step.action,
+                Action::Sleep | Action::WaitCaughtUp { .. } | Action::DelayThreads(_)
+            )
+        };
+        let index = self
+            .steps
+            .iter()
+            .take(index + 1)
+            .rposition(|step| !is_wait(step))?;
+        for length in 1..=LOOP_MAX.min(added_max) {
+            for start in (index + 1).saturating_sub(length)..=index {
+                let mut end = start + length;
+                if !self.steps.get(start..end).is_some_and(is_balanced) {
+                    continue;
+                }
+                end += usize::from(self.steps.get(end).is_some_and(is_wait));
+                let repeated =
+                    std::iter::repeat_n(&self.steps[start..end], added_max / (end - start));
+                let mut plan = self.clone();
+                plan.steps.splice(end..end, repeated.flatten().cloned());
+                if check::flaws(&plan).is_empty() {
+                    return Some(plan);
+                }
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_step_is_repeated_with_the_step_that_undoes_it() {
+        let text = "name = 'a'\ntitle = 'A'\nstep = [{ do = 'compact' }, { do = 'kill', target = 'm1' }, \
+                    { do = 'restart', target = 'm1' }, { do = 'member_add' }]";
+        let scenario = crate::Scenario::parse("a.toml", text).unwrap();
+        let plan = crate::plan(&scenario, 1, &Default::default()).unwrap();
+        let looped = |index| {
+            let steps = plan.with_looped_step(index, 2)?.steps;
+            Some(
+                steps
+                    .iter()
+                    .map(|step| step.action.name())
+                    .collect::<Vec<_>>()
+                    .join(" "),
+            )
+        };
+        assert_eq!(
+            looped(0).unwrap(),
+            "compact compact compact kill restart member_add"
+        );
+        assert_eq!(
+            looped(1).unwrap(),
+            "compact kill restart kill restart member_add"
+        );
+        assert_eq!(looped(2), looped(1));
+        assert_eq!(looped(3), None);
+    }
+}
