@@ -106,12 +106,13 @@ struct Change {
     steps: &'static [&'static str],
 }
 
-/// Commits and compactions need no step: the backend commits every 10 ms, and the writing clients compact.
+/// Besides these, the backend commits every 10 ms, and the writing clients compact.
 const CHANGES: [Change; 7] = [
     Change {
         needs: Needs::Nothing,
         steps: &[
             r#"do = "puts", when = { writes = 15, within = "30 s" }, count = 16, prefix = "k/""#,
+            r#"do = "compact""#,
         ],
     },
     Change {
@@ -137,9 +138,10 @@ const CHANGES: [Change; 7] = [
         needs: Needs::Cluster,
         steps: &[
             r#"do = "cut", target = "follower", as = "away""#,
-            r#"do = "puts", count = 60, prefix = "k/""#,
-            r#"do = "heal_network", target = "away""#,
-            r#"do = "defragment", after = "0..100 ms", target = "away""#,
+            r#"do = "puts", count = 40, prefix = "k/""#,
+            // By then it has lost its leader, and the next heartbeat is followed by the snapshot.
+            r#"do = "heal_network", after = "600 ms", target = "away""#,
+            r#"do = "defragment", when = { follows = "away" }, after = "0..10 ms", target = "away""#,
             r#"do = "wait_caught_up", target = "away", timeout = "20 s""#,
             r#"do = "kill", after = "100 ms", target = "away""#,
             r#"do = "restart", target = "away""#,
@@ -259,6 +261,7 @@ peer_proxies = {is_cluster}
 shrink = {is_cluster}
 snapshot_count = 25
 flags = ["--backend-batch-interval=10ms", "--snapshot-catchup-entries={CATCH_UP_ENTRIES}", "--pre-vote=true"]
+env = ["ETCD_VERIFY="]
 
 {auth}[traffic]
 profile = "writes"

@@ -3,6 +3,8 @@
 //! Each *site* is a one-shot breakpoint. A hit removes it and holds that thread, so other threads can overtake, and
 //! nothing is single-stepped. The site is set again after a rest that grows with the number of reached sites. A rare site
 //! is thus held at most hits, and a hot one seldom.
+//!
+//! Every site is rare at first, and becomes so again when traffic slows down. So a hold also needs unspent budget.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -20,6 +22,9 @@ const STAGGER_MAX: Duration = Duration::from_millis(500);
 /// The time that a released thread gets to leave its site.
 const REST_MIN: Duration = Duration::from_millis(2);
 
+/// For how long unspent budget accumulates.
+const SAVINGS_MAX: Duration = Duration::from_millis(500);
+
 pub(super) struct DelaySchedule {
     settings: Delays,
     rng: SplitMix64,
@@ -29,6 +34,8 @@ pub(super) struct DelaySchedule {
     reached: BTreeSet<u64>,
     /// When the current holds end.
     hold_ends: Vec<Instant>,
+    /// The time by which the budget covers all holds so far.
+    paid_at: Instant,
     /// The code at all sites, including the resting ones.
     pub(super) original_bytes: OriginalBytes,
 }
@@ -42,6 +49,7 @@ impl DelaySchedule {
             set_since: BTreeMap::new(),
             reached: BTreeSet::new(),
             hold_ends: Vec::new(),
+            paid_at: now,
             original_bytes: Vec::new(),
         };
         let stagger = schedule.mean_rest(sites.len()).min(STAGGER_MAX);
@@ -58,7 +66,12 @@ impl DelaySchedule {
             .settings
             .longest
             .mul_f64((1.0 - 1.0 / SPREAD) / SPREAD.ln());
-        mean_hold.mul_f64(100.0 * sites as f64 / f64::from(self.settings.budget_percent.max(1)))
+        self.price(mean_hold).mul_f64(sites as f64)
+    }
+
+    /// The time in which the budget covers a hold.
+    fn price(&self, hold: Duration) -> Duration {
+        hold * 100 / self.settings.budget_percent.max(1)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -75,7 +88,7 @@ impl DelaySchedule {
         Some(site)
     }
 
-    /// Lets a site rest. Returns how long to hold the thread that hit it, unless enough threads are held already.
+    /// Lets a site rest. Returns how long to hold the thread that hit it, if the limits allow a hold.
     pub(super) fn hit(&mut self, site: u64, now: Instant) -> Option<Duration> {
         let since = self.set_since.remove(&site)?;
         self.reached.insert(site);
@@ -89,9 +102,12 @@ impl DelaySchedule {
         self.resting
             .insert(((since + rest).max(now + hold + REST_MIN), site));
         self.hold_ends.retain(|end| *end > now);
-        if self.hold_ends.len() >= self.settings.threads as usize {
+        if self.hold_ends.len() >= self.settings.threads as usize
+            || self.paid_at > now + SAVINGS_MAX
+        {
             return None;
         }
+        self.paid_at = self.paid_at.max(now) + self.price(hold);
         self.hold_ends.push(now + hold);
         Some(hold)
     }
@@ -125,9 +141,9 @@ mod tests {
 
     #[test]
     fn hot_sites_share_the_budget_however_many_they_are() {
-        for sites in [3, 30, 300] {
+        for sites in [3, 30, 1_900] {
             let held: Duration = holds(sites, 6, 1).iter().map(|(_, hold)| *hold).sum();
-            assert!((40..60).contains(&held.as_secs()), "{sites}: {held:?}");
+            assert!((40..=50).contains(&held.as_secs()), "{sites}: {held:?}");
         }
     }
 

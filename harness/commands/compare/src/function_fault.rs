@@ -38,7 +38,7 @@ pub(crate) fn add_delays(scenario: &Scenario, functions: &[String]) -> Option<Sc
         "do" = "delay_threads"
         fault = DELAYS
         target = "all"
-        functions = functions
+        functions = (functions.to_vec())
         up_to = ["20 ms", "50 ms", "100 ms"]
         threads = [1, 2, 4]
         optional = true

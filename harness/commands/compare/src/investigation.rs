@@ -260,6 +260,8 @@ impl Investigation {
             .each_ref()
             .map(|build| quoted(&build.pin.spec));
         let bug = String::from_iter(builds.bug.map(|bug| format!(" --bug {}", quoted(bug))));
+// Only a search leads to a pursuit's variant again.
+let time = if self.trial.is_derived { " --for 3m" } else { "" };
         let (input, seed) = (quoted(&input), self.trial.seed);
         let [new_dir, base_dir] = dirs.map(|dir| Some(dir?.display().to_string()));
         Ok(Difference {
@@ -275,7 +277,7 @@ impl Investigation {
             pairs: suspect.retests + 1,
             pairs_differing: suspect.matches + 1,
             command: format!(
-                "gauntlet ci {input} --store {new} --against {base}{bug} --seed {seed}"
+                "gauntlet ci {input} --store {new} --against {base}{bug} --seed {seed}{time}"
             ),
             new_dir,
             base_dir,

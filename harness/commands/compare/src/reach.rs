@@ -110,11 +110,6 @@ impl ExpectedReach {
         share(&mut self.variations, &VARIATIONS, &others, weight);
     }
 
-    /// Whether the table says anything about the change.
-    pub(crate) fn is_known(&self) -> bool {
-        !self.scenarios.is_empty()
-    }
-
     pub(crate) fn score(&self, scenario: &str) -> f64 {
         self.scenarios.get(scenario).copied().unwrap_or(0.0)
     }

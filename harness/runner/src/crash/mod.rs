@@ -67,7 +67,7 @@ const NARROWING_ROUNDS: usize = 5;
 const NEAR_STATES: usize = 24;
 
 /// The number of states that are restarted for missing syncs.
-const MISSING_SYNC_STATES: usize = 60;
+const MISSING_SYNC_STATES: usize = 48;
 
 const FULL_DISK_ADVICE: &str = "free some space in TMPDIR";
 

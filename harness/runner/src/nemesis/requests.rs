@@ -274,6 +274,7 @@ impl Nemesis {
             if Instant::now() > until {
                 break;
             }
+            self.admin.cluster().ensure_quorum_alive().await?;
             tokio::time::sleep(RETRY_DELAY).await;
         }
         bail!("no member accepted a connection")

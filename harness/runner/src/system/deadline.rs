@@ -42,3 +42,22 @@ pub(super) async fn passed() {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_deadline_that_is_set_later_ends_a_run_that_is_waiting() {
+        let deadline = Deadline::default();
+        let run = async {
+            let mut passed = Box::pin(passed());
+            assert!((&mut passed).now_or_never().is_none());
+            deadline.set(Some(Instant::now()));
+            tokio::time::timeout(std::time::Duration::from_secs(60), passed).await
+        };
+        assert!(deadline.limit(|| crate::system::runtime(1).unwrap().block_on(run)).is_ok());
+    }
+}

@@ -52,8 +52,8 @@ pub(super) const KINDS: [SearchKind; 2] = [
         },
         share: 0.42,
         modes: &[
-            (Mode::Plain, 14.0),
             (Mode::Strict, 9.0),
+            (Mode::Plain, 14.0),
             (Mode::Plain, 14.0),
         ],
     },

@@ -117,7 +117,7 @@ impl Clock {
             .unwrap_or_default()
             .mul_f64(REQUIRED_SHARE)
             .min(REQUIRED_BY);
-        self.elapsed.div_duration_f64(horizon).powi(2)
+        self.elapsed.div_duration_f64(horizon).powi(3)
     }
 
     /// Whether a retest that takes this long may start.
