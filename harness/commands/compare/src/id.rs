@@ -162,7 +162,7 @@ impl DifferenceId {
                 window: Some(window),
                 ..
             } => {
-                window.forget_ends();
+                window.keep_only_loss();
                 if window.has_known_loss() {
                     detail.clear();
                 }
@@ -171,6 +171,13 @@ impl DifferenceId {
                 rest.clear()
             }
             _ => {}
+        }
+        // Which of these checks notices a diverged member depends on what clients happened to ask it.
+        if let Self::Violation { guarantee, .. } = &mut family
+            && (self.is_violation_of(Guarantee::Durable)
+                || self.is_violation_of(Guarantee::Converges))
+        {
+            *guarantee = Guarantee::Linearizable.name().into();
         }
         family
     }

@@ -260,8 +260,12 @@ impl Investigation {
             .each_ref()
             .map(|build| quoted(&build.pin.spec));
         let bug = String::from_iter(builds.bug.map(|bug| format!(" --bug {}", quoted(bug))));
-// Only a search leads to a pursuit's variant again.
-let time = if self.trial.is_derived { " --for 3m" } else { "" };
+        // Only a search leads to a pursuit's variant again.
+        let time = if self.trial.is_derived {
+            " --for 3m"
+        } else {
+            ""
+        };
         let (input, seed) = (quoted(&input), self.trial.seed);
         let [new_dir, base_dir] = dirs.map(|dir| Some(dir?.display().to_string()));
         Ok(Difference {

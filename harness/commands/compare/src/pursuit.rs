@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use checker::history::{CrashWindow, Loss};
 use runner::crash::KEPT_STATE;
-use scenarios::plan::Plan;
+use scenarios::plan::{Action, Plan};
 
 use crate::changes::{Changes, DelayAim};
 use crate::function_fault::with_delays;
@@ -21,6 +21,9 @@ use crate::trial::{Aim, Trial};
 
 /// The number of steps by which a loop extends a plan.
 const LOOPED_STEPS: usize = 10;
+
+/// The number of steps before a window's own that the shortest variant keeps.
+const PRECEDING_STEPS: usize = 2;
 
 const REHEARSALS_PER_VARIANT: u32 = 2;
 
@@ -80,7 +83,7 @@ impl Pursuit {
         }
         let plain = trial.until_window(origin);
         let looped = plain.derive(|plan| plan.with_looped_step(origin.step?, LOOPED_STEPS));
-        let mut trials: Vec<_> = looped.into_iter().chain([plain]).collect();
+        let mut trials: Vec<_> = looped.into_iter().chain([plain.clone()]).collect();
         // Delays would themselves break a time limit.
         if !suspect.id.is_timed() {
             let mut aims = [
@@ -100,6 +103,12 @@ impl Pursuit {
         } else {
             None
         };
+        let alone = if suspect.id.is_window() {
+            plain.derive(|plan| without_early_steps(plan, origin.step?))
+        } else {
+            None
+        };
+        trials.splice(..0, alone);
         variants.extend(
             trials
                 .into_iter()
@@ -141,6 +150,19 @@ impl Pursuit {
         self.variants[variant].runs += 1;
         self.variants[variant].hits += u32::from(has_repeated);
     }
+}
+
+/// Most windows need only their own step and some data, and such a run takes a fraction of the time.
+fn without_early_steps(plan: &Plan, index: usize) -> Option<Plan> {
+    let puts = plan
+        .steps
+        .iter()
+        .position(|step| matches!(step.action, Action::Puts { .. }));
+    let early = (0..index.checked_sub(PRECEDING_STEPS)?).filter(|step| Some(*step) != puts);
+    let shorter = plan.without_steps(&early.collect())?;
+    let removed = plan.steps.len() - shorter.steps.len();
+    let looped = shorter.with_looped_step(index.checked_sub(removed)?, LOOPED_STEPS / 2);
+    (removed > LOOPED_STEPS / 2).then(|| looped.unwrap_or(shorter))
 }
 
 /// If a plan's real crash hit a bad moment by luck, its crash states hit that moment every time.

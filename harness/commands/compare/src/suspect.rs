@@ -171,8 +171,11 @@ impl Suspect {
         }
         let effect = harm::effect_of_number(id, signal.measurement.as_ref(), [new, base]);
         let mut suspect = Self::new(id.clone(), effect, signal.clone(), [new, base]);
-        if is_violation && pair.iter().any(|run| run.value(&id.family()) == Some(0.0)) {
+        if is_violation {
             suspect.retested_id = id.family();
+            if pair.iter().all(|run| suspect.value_in(run) != Some(0.0)) {
+                suspect.retested_id = id.clone();
+            }
         }
         Some(suspect)
     }
@@ -223,10 +226,15 @@ impl Suspect {
         self.retested_id.is_repeated_by(id)
     }
 
-    /// The violations of a run that count as its repetition.
+    /// The violations of a run that count as its repetition. A crash elsewhere does not if a known bug explains it.
     pub(crate) fn repetitions<'r>(&self, run: &'r Observation) -> impl Iterator<Item = &'r Signal> {
         run.violations()
             .filter(|id| self.is_retested_by(id))
+            .filter(|id| {
+                **id == self.id
+                    || !id.is_violation_of(Guarantee::ProcessStaysUp)
+                    || run.signals[*id].known_bug.is_none()
+            })
             .map(|id| &run.signals[id])
     }
 
@@ -268,6 +276,10 @@ impl Suspect {
     }
 
     fn value_in(&self, run: &Observation) -> Option<f64> {
+        if self.kind() == DifferenceKind::Violation {
+            let has_it = self.repetitions(run).next().is_some();
+            return run.has_verdict().then_some(has_it.into());
+        }
         let Some((difference, responses)) = self.response.as_deref() else {
             return run.value(&self.retested_id);
         };

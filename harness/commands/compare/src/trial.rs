@@ -247,6 +247,10 @@ impl Trial {
         self.outline.get_or_init(generate).as_ref()
     }
 
+    pub(crate) fn has_one_member(&self) -> bool {
+        self.outline().is_some_and(|plan| plan.cluster.members == 1)
+    }
+
     pub(crate) fn has_crash_states(&self) -> bool {
         self.outline()
             .is_some_and(|plan| plan.cluster.crash_states > 0)
@@ -318,7 +322,7 @@ impl Trial {
                     run.plan.cluster.crash_model = Metadata::Strict;
                 }
                 let focus = match aim {
-                    Aim::Everything => None,
+                    Aim::Everything => Some(Focus::Functions(builds.changed_functions.clone())),
                     // The base build fails after most whole power losses under that model.
                     Aim::Window(window) if self.is_strict && window.lost.is_none() => {
                         let mut window = window.clone();

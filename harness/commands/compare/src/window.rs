@@ -23,8 +23,9 @@ pub(crate) struct WindowId {
     ends: BTreeSet<String>,
     /// Whether `ends` identify the window. Otherwise they are merely operations within it.
     is_bounded: bool,
-    /// Whether the run used the strict model of the disk.
+    /// Whether the run used the strict model of the disk, and whether the window's example needs it.
     is_strict: bool,
+    needs_strict: bool,
 }
 
 impl WindowId {
@@ -53,6 +54,7 @@ impl WindowId {
                 .into(),
             lost,
             is_strict,
+            needs_strict: window.needs_strict_model,
         }
     }
 
@@ -60,18 +62,18 @@ impl WindowId {
         self.lost != Lost::Unknown
     }
 
-    pub(crate) fn forget_ends(&mut self) {
+    pub(crate) fn keep_only_loss(&mut self) {
         self.ends.clear();
         self.is_bounded = false;
+        self.needs_strict = false;
     }
 
     /// Whether a build that has the `other` window has this one.
     pub(crate) fn is_repeated_by(&self, other: &Self, has_same_symptom: bool) -> bool {
         let has_same_loss = self.lost == other.lost;
         match self.lost {
-            // A strict run's broken promises are those of any other run.
-            Lost::Unknown => has_same_symptom && (has_same_loss || !other.is_strict),
-            _ if other.is_strict && !self.is_strict => false,
+            Lost::Unknown => has_same_symptom && (has_same_loss || !other.needs_strict),
+            _ if other.needs_strict && !self.is_strict => false,
             Lost::Name(_) => has_same_loss,
             Lost::Nothing | Lost::Data(_) => {
                 has_same_loss
@@ -115,8 +117,11 @@ pub(crate) mod tests {
 
     #[test]
     fn a_failure_under_the_strict_model_does_not_excuse_one_under_the_default() {
-        let id =
-            |is_strict| WindowId::new(&window(&["receive"], true), is_strict, &BTreeSet::new());
+        let id = |is_strict| {
+            let mut window = window(&["receive"], true);
+            window.needs_strict_model = is_strict;
+            WindowId::new(&window, is_strict, &BTreeSet::new())
+        };
         assert!(id(true).is_repeated_by(&id(false), true));
         assert!(!id(false).is_repeated_by(&id(true), true));
     }

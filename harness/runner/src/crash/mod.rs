@@ -69,6 +69,9 @@ const NEAR_STATES: usize = 24;
 /// The number of states that are restarted for missing syncs.
 const MISSING_SYNC_STATES: usize = 48;
 
+/// With [`Focus::Functions`], up to one state in this many is within those functions.
+const FUNCTIONS_SHARE: usize = 5;
+
 const FULL_DISK_ADVICE: &str = "free some space in TMPDIR";
 
 /// Narrows the search of a run to what an earlier run has found.
@@ -83,6 +86,9 @@ pub enum Focus {
     /// Only states that lack one change are restarted, for the missing syncs that are not among these.
     #[doc(hidden)]
     SyncsOtherThan(BTreeSet<MissingSync>),
+    /// A share of the states follow the operations that these functions made.
+    #[doc(hidden)]
+    Functions(BTreeSet<String>),
 }
 
 tokio::task_local! {
@@ -226,7 +232,15 @@ async fn search(
     }
     let budget = plan.cluster.crash_states as usize;
     let later = budget / SECOND_CRASH_SHARE;
-    let first = sample::choose_first(timeline, budget - later, stream);
+    let mut aimed = match focus() {
+        Some(Focus::Functions(functions)) => {
+            sample::within(timeline, &functions, budget / FUNCTIONS_SHARE, stream)
+        }
+        _ => Vec::new(),
+    };
+    let mut first = sample::choose_first(timeline, budget - later - aimed.len(), stream);
+    aimed.retain(|state| !first.contains(state));
+    first.extend(aimed);
     restarter
         .judge(timeline, first.clone(), results, later, on_progress)
         .await?;

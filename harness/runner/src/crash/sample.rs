@@ -12,7 +12,7 @@
 //!
 //! The seed chooses among equals, and orders the remaining states.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use checker::history::{CrashWindow, FileOperation, Loss};
 use failpoints::disk::Crash;
@@ -108,6 +108,35 @@ pub(super) fn choose(
         &all,
         budget,
     )
+}
+
+/// Returns at most `budget` settled states after the operations that these functions made. Kinds of operation take turns.
+pub(super) fn within(
+    timeline: &Timeline,
+    functions: &BTreeSet<String>,
+    budget: usize,
+    stream: &mut Stream,
+) -> Vec<State> {
+    let mut all: Vec<_> = timeline
+        .states(0)
+        .filter(|state| {
+            timeline
+                .operation(*state)
+                .functions
+                .iter()
+                .any(|name| functions.contains(name))
+        })
+        .filter(|state| is_settled(timeline, *state))
+        .collect();
+    shuffle(&mut all, stream);
+    let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for state in &all {
+        by_kind
+            .entry((state.crash.name(), timeline.operation(*state).kind))
+            .or_default()
+            .push(state);
+    }
+    take_turns(&by_kind.into_values().collect::<Vec<_>>(), &[], budget)
 }
 
 fn is_settled(timeline: &Timeline, state: State) -> bool {

@@ -58,6 +58,10 @@ mod tests {
             deadline.set(Some(Instant::now()));
             tokio::time::timeout(std::time::Duration::from_secs(60), passed).await
         };
-        assert!(deadline.limit(|| crate::system::runtime(1).unwrap().block_on(run)).is_ok());
+        assert!(
+            deadline
+                .limit(|| crate::system::runtime(1).unwrap().block_on(run))
+                .is_ok()
+        );
     }
 }

@@ -145,10 +145,15 @@ fn progress_printer(out: &Path) -> impl FnMut(Progress<'_>) {
     let (mut last_line, mut printed) = (Instant::now(), BTreeSet::new());
     let mut seen = BTreeSet::new();
     move |progress| {
+        let is_gone = |id: &String| progress.differences.iter().all(|found| found.id != *id);
+        for id in seen.iter().filter(|id| is_gone(id)) {
+            errln!("  The base build has {} too.", printable(id));
+        }
+        seen.retain(|id| !is_gone(id));
         for found in progress.differences {
             if let Some(dir) = found.failed_run()
                 && found.pairs == 1
-                && seen.insert(dir.to_owned())
+                && seen.insert(found.id.clone())
             {
                 errln!("! {}: {}", found.scenario, printable(&found.summary));
                 errln!("  Report: {}", out.join(dir).join("report.html").display());

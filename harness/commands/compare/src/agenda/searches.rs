@@ -28,7 +28,7 @@ pub(super) struct SearchKind {
     pub(super) has: fn(&Scenario) -> bool,
     /// Its share of the time, if all kinds of trial are equally relevant.
     share: f64,
-    /// The modes that take turns, each with the seconds for which a trial occupies two processors.
+    /// The modes that take turns, each with the seconds for which a trial of three members occupies two processors.
     modes: &'static [(Mode, f64)],
 }
 
@@ -38,11 +38,11 @@ pub(super) const KINDS: [SearchKind; 2] = [
         share: 0.38,
         // Delays can hide a race, so some runs have none.
         modes: &[
-            (Mode::Delayed(DelayAim::Changed), 3.0),
-            (Mode::Plain, 3.0),
-            (Mode::Plain, 3.0),
-            (Mode::Delayed(DelayAim::Changed), 3.0),
-            (Mode::Delayed(DelayAim::Neighbours), 3.0),
+            (Mode::Delayed(DelayAim::Changed), 5.5),
+            (Mode::Plain, 5.5),
+            (Mode::Plain, 5.5),
+            (Mode::Delayed(DelayAim::Changed), 5.5),
+            (Mode::Delayed(DelayAim::Neighbours), 5.5),
         ],
     },
     SearchKind {
@@ -166,9 +166,13 @@ impl<'a> Search<'a> {
         if trial.planned_time() > time_left {
             return None;
         }
-        self.candidates[index].uses += usize::from(!trial.is_strict);
+        self.candidates[index].uses += 1;
         self.turns += 1;
-        self.spent += cost;
+        self.spent += if trial.has_one_member() {
+            cost / 2.0
+        } else {
+            cost
+        };
         Some(trial)
     }
 }

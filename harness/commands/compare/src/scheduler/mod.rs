@@ -146,7 +146,9 @@ impl<'a> Scheduler<'a> {
         if self.jobs.is_empty() && !is_over {
             if let Some(id) = self.next_retest() {
                 self.start_retest(id)?;
-            } else if self.is_about_to_end() {
+            } else if self.is_about_to_end()
+                || self.has_enough_searches() && self.suite_lag() <= SUITE_LAG_MAX
+            {
                 return None;
             } else if let Some(trial) = self.next_trial() {
                 self.start_trial(trial);

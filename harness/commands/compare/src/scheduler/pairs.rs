@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use failpoints::symbol::Symbols;
+use runner::campaign::Jobs;
 use runner::system::deadline::Deadline;
 
 use super::Scheduler;
@@ -50,6 +51,17 @@ pub(super) struct PendingPair {
 }
 
 impl Scheduler<'_> {
+    /// Searches wait at first and are busy later, so `--jobs auto` would start too many, and each result would come late.
+    pub(super) fn has_enough_searches(&self) -> bool {
+        let running = self
+            .pairs
+            .values()
+            .filter(|pair| pair.trial.is_search())
+            .count();
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        self.options.jobs == Jobs::AsFit && running > processors
+    }
+
     pub(super) fn start_trial(&mut self, trial: Trial) {
         let trial = Arc::new(trial);
         if trial.is_strict {

@@ -207,7 +207,7 @@ impl Scheduler<'_> {
         if self.is_pursued(investigation, suspect) {
             // Without a time limit, each violation gets its retests in turn.
             if !self.clock.has_limit() && !suspect.has_retests_left() {
-                return 0.0;
+                return -1.0;
             }
             return 1e12 / suspect.pairs_needed();
         }
