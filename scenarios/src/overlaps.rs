@@ -138,7 +138,7 @@ const CHANGES: [Change; 7] = [
         needs: Needs::Cluster,
         steps: &[
             r#"do = "cut", target = "follower", as = "away""#,
-            r#"do = "puts", count = 40, prefix = "k/""#,
+            r#"do = "puts", count = 50, prefix = "k/""#,
             // By then it has lost its leader, and the next heartbeat is followed by the snapshot.
             r#"do = "heal_network", after = "600 ms", target = "away""#,
             r#"do = "defragment", when = { follows = "away" }, after = "0..10 ms", target = "away""#,
@@ -174,6 +174,8 @@ struct Layout {
     rounds: u32,
     /// Keys that make snapshots and defragmentations last.
     preload: u32,
+    /// The weight of the writing clients' linearizable reads, which only a cluster can get wrong by a late message.
+    gets: u32,
 }
 
 const LAYOUTS: [Layout; 2] = [
@@ -184,6 +186,7 @@ const LAYOUTS: [Layout; 2] = [
         clients: 6,
         rounds: 6,
         preload: 0,
+        gets: 16,
     },
     Layout {
         name: "cluster",
@@ -191,7 +194,8 @@ const LAYOUTS: [Layout; 2] = [
         members: 3,
         clients: 2,
         rounds: 2,
-        preload: 300,
+        preload: 200,
+        gets: 100,
     },
 ];
 
@@ -223,6 +227,7 @@ fn to_toml(name: &str, reader: &Reader, layout: &Layout) -> String {
         clients,
         rounds,
         preload,
+        gets,
         ..
     } = layout;
     let is_cluster = *members > 1;
@@ -279,6 +284,7 @@ reader_operations = {operations:?}
 {users}watchers = [{watchers}]
 
 [traffic.weights]
+get = {gets}
 put_lease = 12
 lease_revoke = 1
 compact = 3

@@ -255,11 +255,20 @@ impl Observation {
             self.crash_states = record.restarted;
             self.missing_syncs.clone_from(&record.missing_syncs);
         }
+        // The others are probably its consequences, and some are seen only at the end of the run.
+        let first = symptoms
+            .violations
+            .iter()
+            .filter(|(_, failure, _)| {
+                failure.is_new() && failure.guarantee != Some(Guarantee::Recovers)
+            })
+            .filter_map(|(.., finding)| finding.since.or(finding.at))
+            .min();
         for (symptom, failure, finding) in symptoms.violations {
             if failure.guarantee == Some(Guarantee::Limits) && trial.has_added_delays() {
                 continue;
             }
-            let origin = Origin::of(finding, &run, &recorded.faults.list);
+            let origin = Origin::of(finding, first, &run, &recorded.faults.list);
             let window = origin
                 .window
                 .as_ref()

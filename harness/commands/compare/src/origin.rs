@@ -18,7 +18,13 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    pub(crate) fn of(finding: &Finding, run: &Run<'_>, faults: &[FaultRecord]) -> Self {
+    /// `first` is the time of the run's first violation that no known bug explains.
+    pub(crate) fn of(
+        finding: &Finding,
+        first: Option<u64>,
+        run: &Run<'_>,
+        faults: &[FaultRecord],
+    ) -> Self {
         if let Some(window) = run
             .crash_states()
             .and_then(|record| finding.crash_window(record))
@@ -29,7 +35,7 @@ impl Origin {
                 window: Some(Box::new(window.clone())),
             };
         }
-        let began = finding.since.or(finding.at).unwrap_or(u64::MAX);
+        let began = first.or(finding.at).unwrap_or(u64::MAX);
         let steps = faults.iter().filter_map(|record| match record {
             FaultRecord::Fault {
                 step,

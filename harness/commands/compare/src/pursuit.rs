@@ -20,7 +20,7 @@ use crate::suspect::Suspect;
 use crate::trial::{Aim, Trial};
 
 /// The number of steps by which a loop extends a plan.
-const LOOPED_STEPS: usize = 10;
+const LOOPED_STEPS: usize = 8;
 
 /// The number of steps before a window's own that the shortest variant keeps.
 const PRECEDING_STEPS: usize = 2;
@@ -81,11 +81,27 @@ impl Pursuit {
             let aim = Aim::KeptState(dir.join(KEPT_STATE), Box::new(suspect.clone()));
             variants.push(Variant::new(trial.clone(), aim));
         }
+        let short = trial.until(origin).unwrap_or_else(|| trial.clone());
+        let looped = short
+            .derive(|plan| plan.with_looped_step(origin.step?, LOOPED_STEPS))
+            .unwrap_or_else(|| short.clone());
         let plain = trial.until_window(origin);
-        let looped = plain.derive(|plan| plan.with_looped_step(origin.step?, LOOPED_STEPS));
-        let mut trials: Vec<_> = looped.into_iter().chain([plain.clone()]).collect();
-        // Delays would themselves break a time limit.
-        if !suspect.id.is_timed() {
+        let alone = if suspect.id.is_window() {
+            short.derive(|plan| without_early_steps(plan, origin.step?))
+        } else {
+            None
+        };
+        let mut trials: Vec<_> = alone.into_iter().chain([looped.clone(), plain]).collect();
+        trials.dedup_by_key(|trial| Arc::as_ptr(trial));
+        variants.extend(
+            trials
+                .into_iter()
+                .map(|trial| Variant::new(trial, Aim::at(origin))),
+        );
+        // Recordings and delays would themselves break a time limit.
+        if changes.can_trace() && !suspect.id.is_timed() {
+            let crashed = short.derive(with_crash_states);
+            variants.extend(crashed.map(|trial| Variant::new(trial, kills_near(origin, changes))));
             let mut aims = [
                 DelayAim::Functions(&origin.functions),
                 DelayAim::Changed,
@@ -95,26 +111,10 @@ impl Pursuit {
             .to_vec();
             aims.dedup();
             for functions in aims {
-                trials.extend(trials[0].derive(|plan| with_delays(plan, &functions, trial.seed)));
+                let delayed = looped.derive(|plan| with_delays(plan, &functions, trial.seed));
+                variants.extend(delayed.map(|trial| Variant::new(trial, Aim::at(origin))));
             }
         }
-        let crashed = if changes.can_trace() {
-            trials[0].derive(with_crash_states)
-        } else {
-            None
-        };
-        let alone = if suspect.id.is_window() {
-            plain.derive(|plan| without_early_steps(plan, origin.step?))
-        } else {
-            None
-        };
-        trials.splice(..0, alone);
-        variants.extend(
-            trials
-                .into_iter()
-                .map(|trial| Variant::new(trial, Aim::at(origin))),
-        );
-        variants.extend(crashed.map(|trial| Variant::new(trial, kills_near(origin, changes))));
         Self { variants }
     }
 

@@ -216,12 +216,21 @@ impl Trial {
         Some(Arc::new(trial))
     }
 
-    /// The trial without the steps that a violation's window of crash states does not need.
+    /// The trial up to the step that follows a violation's. `None` if it ends there anyway.
+    pub(crate) fn until(&self, origin: &Origin) -> Option<Arc<Self>> {
+        self.derive(|plan| {
+            let later = origin.step.map_or(1, |step| step + 2)..plan.steps.len();
+            if later.is_empty() {
+                None
+            } else {
+                plan.without_steps(&later.collect())
+            }
+        })
+    }
+
+    /// Later steps can reveal other violations, but they cannot affect a window of crash states.
     pub(crate) fn until_window(self: &Arc<Self>, origin: &Origin) -> Arc<Self> {
-        let shortened = self.derive(|plan| {
-            let needed = origin.window.as_ref()?.steps_before as usize + 1;
-            plan.without_steps(&(needed..plan.steps.len()).collect())
-        });
+        let shortened = origin.window.as_ref().and_then(|_| self.until(origin));
         shortened.unwrap_or_else(|| self.clone())
     }
 

@@ -70,6 +70,22 @@ impl BaseViolations {
         }
     }
 
+    /// The recent bug with the message of a window that, like that bug, loses a directory operation in a power loss.
+    fn recent_bug_of(&self, signal: &Signal) -> Option<&'static Bug> {
+        let window = signal.origin.window.as_ref()?;
+        if window.needs_strict_model || window.lost_change()?.changes_data() {
+            return None;
+        }
+        let message = crash_message(&window.problem);
+        self.recent_bugs.iter().copied().find(|bug| {
+            bug.shows.iter().any(|signature| {
+                signature.after == ["power_loss"]
+                    && !signature.says.is_empty()
+                    && message.contains(&signature.says)
+            })
+        })
+    }
+
     fn has_bug_of(&self, signal: &Signal) -> bool {
         signal
             .known_bug
@@ -124,16 +140,10 @@ impl BaseViolations {
                 strict.extend(lost);
                 continue;
             }
-            let message = crash_message(&window.problem);
-            let has_message = |bug: &&&Bug| {
-                bug.shows.iter().any(|signature| {
-                    !signature.says.is_empty() && message.contains(&signature.says)
-                })
-            };
-            let bug = signal.known_bug.clone().or_else(|| {
-                let bug = self.recent_bugs.iter().find(has_message)?;
-                Some(format!("probably {}", bug.name()))
-            });
+            let bug = signal
+                .known_bug
+                .clone()
+                .or_else(|| Some(format!("probably {}", self.recent_bug_of(signal)?.name())));
             let name = bug
                 .as_ref()
                 .map(|bug| format!(" ({bug})"))

@@ -22,6 +22,8 @@ pub(super) struct Clock {
     /// The end of all runs, except for those of a suite that does not fit.
     end: Deadline,
     suite_end: Deadline,
+    /// The end of the optional searches that are running.
+    pub(super) searches_end: Deadline,
     limit: Option<Duration>,
     pub(super) elapsed: Duration,
     /// When the latest required trial finished.
@@ -38,6 +40,7 @@ impl Clock {
             ..Self::default()
         };
         clock.end.set(start.checked_add(clock.retests_end()));
+        clock.searches_end.set(clock.end.get());
         clock
     }
 
@@ -72,9 +75,15 @@ impl Clock {
             .set(if is_limited { self.end.get() } else { None });
     }
 
-    pub(super) fn stop_runs(&self) {
+    pub(super) fn stop_searches(&mut self) {
+        std::mem::take(&mut self.searches_end).set(Some(Instant::now()));
+        self.searches_end.set(self.end.get());
+    }
+
+    pub(super) fn stop_runs(&mut self) {
         self.end.set(Some(Instant::now()));
         self.set_suite_limited(true);
+        self.stop_searches();
     }
 
     fn slowdown(&self) -> f64 {

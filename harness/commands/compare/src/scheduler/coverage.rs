@@ -141,7 +141,10 @@ impl Scheduler<'_> {
         let name = job.trial.name();
         if is_required {
             self.unfinished.insert(name.to_owned());
-        } else if job.build == NEW && run.took >= self.clock.hang_time(job.trial.planned_time()) {
+        } else if job.build == NEW
+            && !self.has_violation()
+            && run.took >= self.clock.hang_time(job.trial.planned_time())
+        {
             let warning = format!(
                 "A run of {name} on the new build was stopped after {} s, and not judged.",
                 run.took.as_secs()

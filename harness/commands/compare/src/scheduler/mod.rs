@@ -147,6 +147,7 @@ impl<'a> Scheduler<'a> {
             if let Some(id) = self.next_retest() {
                 self.start_retest(id)?;
             } else if self.is_about_to_end()
+                || self.awaits_base()
                 || self.has_enough_searches() && self.suite_lag() <= SUITE_LAG_MAX
             {
                 return None;
@@ -159,7 +160,7 @@ impl<'a> Scheduler<'a> {
         self.jobs.pop_front()
     }
 
-    fn update_deadlines(&self) {
+    fn update_deadlines(&mut self) {
         if self.worst_regression() == Some(Severity::Violation) && self.changes.is_patch() {
             self.clock.stop_runs();
         } else {
@@ -334,6 +335,7 @@ impl<'a> Scheduler<'a> {
             && !self.is_ending()
             && self.sightings.iter().all(|(id, _)| *id != family)
         {
+            self.clock.stop_searches();
             let difference = investigation.report(
                 &suspect,
                 Status::Unconfirmed,

@@ -62,6 +62,28 @@ impl Scheduler<'_> {
         self.options.jobs == Jobs::AsFit && running > processors
     }
 
+    /// Whether a search has found a violation that the base build probably lacks, and the base's run has not finished. Stock
+    /// etcd has windows that lose a change, so those must wait for that run.
+    pub(super) fn awaits_base(&self) -> bool {
+        self.pairs
+            .values()
+            .filter(|pair| pair.purpose.is_search())
+            .any(|pair| {
+                pair.runs[NEW]
+                    .iter()
+                    .flat_map(|run| &run.signals)
+                    .any(|(id, signal)| {
+                        self.base_violations
+                            .rules_out_pass(pair.trial.name(), id, signal)
+                            && signal
+                                .origin
+                                .window
+                                .as_ref()
+                                .is_none_or(|window| window.lost_change().is_none())
+                    })
+            })
+    }
+
     pub(super) fn start_trial(&mut self, trial: Trial) {
         let trial = Arc::new(trial);
         if trial.is_strict {
@@ -125,10 +147,15 @@ impl Scheduler<'_> {
         } else {
             None
         };
-        let deadline = self.clock.deadline(
-            trial.planned_time(),
-            trial.is_required && purpose.is_search(),
-        );
+        let deadline = match purpose {
+            Purpose::Probe | Purpose::LearnSyncs if !trial.is_required => {
+                self.clock.searches_end.clone()
+            }
+            _ => self.clock.deadline(
+                trial.planned_time(),
+                trial.is_required && purpose.is_search(),
+            ),
+        };
         self.jobs.push_back(Job {
             pair,
             build,
@@ -173,6 +200,7 @@ impl Scheduler<'_> {
     ) -> anyhow::Result<()> {
         let trial = pending.trial.clone();
         let next_purpose = match &pending.purpose {
+            Purpose::LearnSyncs if run.status == RunStatus::OutOfTime => return Ok(()),
             Purpose::LearnSyncs => {
                 let aim = Aim::SyncsOtherThan(self.base_violations.missing_syncs.clone());
                 self.start(trial, Purpose::Probe, &[NEW], &aim);
@@ -211,6 +239,9 @@ impl Scheduler<'_> {
         pending.runs[job.build] = Some(run);
         let [Some(new), Some(base)] = pending.runs else {
             self.pairs.insert(job.pair, pending);
+            if self.awaits_base() {
+                self.clock.stop_searches();
+            }
             return Ok(());
         };
         let mut pair = [new, base];
