@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use checker::history::{CrashWindow, Loss};
+use checker::verdict::Guarantee;
 use runner::crash::KEPT_STATE;
 use scenarios::plan::{Action, Plan};
 
@@ -81,7 +82,10 @@ impl Pursuit {
             let aim = Aim::KeptState(dir.join(KEPT_STATE), Box::new(suspect.clone()));
             variants.push(Variant::new(trial.clone(), aim));
         }
-        let short = trial.until(origin).unwrap_or_else(|| trial.clone());
+        let mut short = trial.until(origin).unwrap_or_else(|| trial.clone());
+        if suspect.id.family().is_violation_of(Guarantee::Linearizable) {
+            short = short.derive(without_watchers).unwrap_or(short);
+        }
         let looped = short
             .derive(|plan| plan.with_looped_step(origin.step?, LOOPED_STEPS))
             .unwrap_or_else(|| short.clone());
@@ -150,6 +154,13 @@ impl Pursuit {
         self.variants[variant].runs += 1;
         self.variants[variant].hits += u32::from(has_repeated);
     }
+}
+
+/// Watchers take much of a run's time, and wrong data does not depend on them.
+fn without_watchers(plan: &Plan) -> Option<Plan> {
+    let mut lighter = plan.clone();
+    lighter.traffic.watchers.clear();
+    (!plan.traffic.watchers.is_empty()).then_some(lighter)
 }
 
 /// Most windows need only their own step and some data, and such a run takes a fraction of the time.

@@ -256,8 +256,13 @@ impl Trial {
         self.outline.get_or_init(generate).as_ref()
     }
 
-    pub(crate) fn has_one_member(&self) -> bool {
-        self.outline().is_some_and(|plan| plan.cluster.members == 1)
+    /// About how many processors a run keeps busy, if it is a search.
+    pub(crate) fn load(&self) -> f64 {
+        if self.outline().is_some_and(|plan| plan.cluster.members == 1) {
+            0.5
+        } else {
+            1.0
+        }
     }
 
     pub(crate) fn has_crash_states(&self) -> bool {

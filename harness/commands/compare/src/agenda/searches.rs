@@ -168,11 +168,7 @@ impl<'a> Search<'a> {
         }
         self.candidates[index].uses += 1;
         self.turns += 1;
-        self.spent += if trial.has_one_member() {
-            cost / 2.0
-        } else {
-            cost
-        };
+        self.spent += cost * trial.load();
         Some(trial)
     }
 }

@@ -7,7 +7,7 @@ mod retests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use reports::quoted;
 use reports::suite::comparison::{Comparison, Coverage, Difference, Effect, Status};
@@ -63,6 +63,8 @@ pub(crate) struct Scheduler<'a> {
     jobs: VecDeque<Job>,
     pairs: BTreeMap<u64, PendingPair>,
     next_pair: u64,
+    /// The start and the load of each search that is running, by pair and build.
+    running_searches: BTreeMap<(u64, usize), (Duration, f64)>,
     /// The differences that are being retested, by the ID of the pair of runs that first showed them.
     investigations: BTreeMap<u64, Investigation>,
     budget: ErrorBudget,
@@ -95,6 +97,7 @@ impl<'a> Scheduler<'a> {
             jobs: VecDeque::new(),
             pairs: BTreeMap::new(),
             next_pair: 0,
+            running_searches: BTreeMap::new(),
             investigations: BTreeMap::new(),
             budget: ErrorBudget::default(),
             clock: Clock::new(options.start, options.time),
@@ -146,10 +149,7 @@ impl<'a> Scheduler<'a> {
         if self.jobs.is_empty() && !is_over {
             if let Some(id) = self.next_retest() {
                 self.start_retest(id)?;
-            } else if self.is_about_to_end()
-                || self.awaits_base()
-                || self.has_enough_searches() && self.suite_lag() <= SUITE_LAG_MAX
-            {
+            } else if self.is_about_to_end() || self.awaits_base() {
                 return None;
             } else if let Some(trial) = self.next_trial() {
                 self.start_trial(trial);
@@ -157,7 +157,7 @@ impl<'a> Scheduler<'a> {
                 self.start_retest(self.next_background_retest()?)?;
             }
         }
-        self.jobs.pop_front()
+        self.take_job()
     }
 
     fn update_deadlines(&mut self) {

@@ -1,6 +1,7 @@
 //! Queues the runs of a pair, and decides after the first whether the second is needed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use failpoints::symbol::Symbols;
 use runner::campaign::Jobs;
@@ -11,6 +12,9 @@ use crate::investigation::{Attempt, Retest};
 use crate::observation::{Observation, RunStatus};
 use crate::suspect::{BASE, NEW};
 use crate::trial::{Aim, Trial};
+
+/// A search that takes longer than this is probably waiting for a member that hangs.
+const BUSY_MAX: Duration = Duration::from_secs(25);
 
 /// One run to execute.
 pub(crate) struct Job {
@@ -51,15 +55,22 @@ pub(super) struct PendingPair {
 }
 
 impl Scheduler<'_> {
-    /// Searches wait at first and are busy later, so `--jobs auto` would start too many, and each result would come late.
-    pub(super) fn has_enough_searches(&self) -> bool {
-        let running = self
-            .pairs
-            .values()
-            .filter(|pair| pair.trial.is_search())
-            .count();
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        self.options.jobs == Jobs::AsFit && running > processors
+    /// Takes the next run, unless it is a search and each processor has one. Searches wait at first, so `--jobs auto` would
+    /// start too many. Their traffic lasts as long as their steps, so each would then also do more work.
+    pub(super) fn take_job(&mut self) -> Option<Job> {
+        let job = self.jobs.front()?;
+        if job.trial.is_search() && !job.aim.is_kept_state() && self.options.jobs == Jobs::AsFit {
+            let now = self.clock.elapsed;
+            self.running_searches
+                .retain(|_, (start, _)| *start + BUSY_MAX > now);
+            let load: f64 = self.running_searches.values().map(|(_, load)| load).sum();
+            if load >= std::thread::available_parallelism().map_or(1, usize::from) as f64 {
+                return None;
+            }
+            self.running_searches
+                .insert((job.pair, job.build), (now, job.trial.load()));
+        }
+        self.jobs.pop_front()
     }
 
     /// Whether a search has found a violation that the base build probably lacks, and the base's run has not finished. Stock
@@ -168,6 +179,7 @@ impl Scheduler<'_> {
 
     /// Records a finished run.
     pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
+        self.running_searches.remove(&(job.pair, job.build));
         let Some(pending) = self.pairs.remove(&job.pair) else {
             return Ok(run.remove_dir()?);
         };
@@ -233,6 +245,8 @@ impl Scheduler<'_> {
                 &purpose,
                 Aim::at(&origin),
             );
+            // It comes before any run that is waiting.
+            self.jobs.rotate_right(1);
             pending.purpose = purpose;
         }
 
