@@ -101,7 +101,7 @@ pub fn compare(
     let changes = Changes::between(&subjects);
     let builds = Builds {
         subjects,
-        changed_functions: changes.short_names(),
+        changed_functions: changes.can_trace().then(|| changes.short_names()),
         bug: options.bug,
         out: options.out,
     };

@@ -269,10 +269,9 @@ impl Observation {
                 continue;
             }
             let origin = Origin::of(finding, first, &run, &recorded.faults.list);
-            let window = origin
-                .window
-                .as_ref()
-                .map(|window| WindowId::new(window, trial.is_strict, &builds.changed_functions));
+            let window = origin.window.as_ref().map(|window| {
+                WindowId::new(window, trial.is_strict, builds.changed_functions.as_ref())
+            });
             let signal = Signal {
                 known_bug: failure.known.first().cloned(),
                 origin,

@@ -107,8 +107,8 @@ pub(crate) struct Builds<'a> {
     /// The ID of a known bug to plant in the new build.
     pub(crate) bug: Option<&'a str>,
     pub(crate) out: &'a Path,
-    /// The functions that differ, named as in call stacks.
-    pub(crate) changed_functions: BTreeSet<String>,
+    /// The functions that differ, named as in call stacks. `None` if either build has no symbols.
+    pub(crate) changed_functions: Option<BTreeSet<String>>,
 }
 
 impl Builds<'_> {
@@ -336,7 +336,9 @@ impl Trial {
                     run.plan.cluster.crash_model = Metadata::Strict;
                 }
                 let focus = match aim {
-                    Aim::Everything => Some(Focus::Functions(builds.changed_functions.clone())),
+                    Aim::Everything => Some(Focus::Functions(
+                        builds.changed_functions.clone().unwrap_or_default(),
+                    )),
                     // The base build fails after most whole power losses under that model.
                     Aim::Window(window) if self.is_strict && window.lost.is_none() => {
                         let mut window = window.clone();
@@ -356,10 +358,12 @@ impl Trial {
                         !action.quiet && action.after.is_none() && outcome.faults_failed == 0
                     })
                     .map(|action| action.name);
-                Ok(Observation {
-                    faults: faults.collect(),
-                    ..Observation::of_outcome(&outcome, self, builds)?
-                })
+                let mut observation = Observation::of_outcome(&outcome, self, builds)?;
+                observation.faults = faults.collect();
+                observation
+                    .not_checked
+                    .extend(left_out_shrink(runs.each_ref()).map(str::to_owned));
+                Ok(observation)
             }
             Err(why) => Ok(Observation::skipped(why.clone())),
         }
@@ -410,10 +414,21 @@ fn prepare(
         anyhow::ensure!(run.missing.is_empty(), "{}", run.missing.join("; "));
         Ok(run)
     };
-    let (mut new, base) = (prepare(NEW)?, prepare(BASE)?);
+    let (mut new, mut base) = (prepare(NEW)?, prepare(BASE)?);
     // A plan's traffic avoids the known bugs of its release. Those that only the new build has must not be avoided.
     new.plan.traffic = base.plan.traffic.clone();
+    if left_out_shrink([&new, &base]).is_some() {
+        new.plan.cluster.shrink = false;
+        base.plan.cluster.shrink = false;
+    }
     Ok([new, base])
+}
+
+/// The note of a plan whose build cannot have its constants shrunk.
+fn left_out_shrink(runs: [&PreparedRun; 2]) -> Option<&str> {
+    runs.into_iter()
+        .flat_map(|run| run.plan.left_out())
+        .find(|note| note.starts_with("`shrink`"))
 }
 
 /// Estimates how long a run takes on an idle machine. Zero if the scenario has no plan.

@@ -32,13 +32,13 @@ impl WindowId {
     pub(crate) fn new(
         window: &CrashWindow,
         is_strict: bool,
-        changed_functions: &BTreeSet<String>,
+        changed_functions: Option<&BTreeSet<String>>,
     ) -> Self {
         let name = |operation: &FileOperation, what: String| {
             let caller = operation
                 .functions
                 .iter()
-                .find(|name| !changed_functions.contains(*name));
+                .find(|name| changed_functions.is_some_and(|changed| !changed.contains(*name)));
             format!("{what} in {}", caller.map_or("", String::as_str))
         };
         let lost = match &window.lost {
@@ -104,9 +104,17 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn callers_are_ignored_if_a_build_has_no_symbols() {
+        for is_lost in [false, true] {
+            let id = |callers| WindowId::new(&window(callers, is_lost), false, None);
+            assert!(id(&["receive"]).is_repeated_by(&id(&[]), true));
+        }
+    }
+
+    #[test]
     fn the_same_symptom_is_another_window_if_its_loss_or_its_ends_differ() {
         let changed = ["old".into(), "renamed".into()].into();
-        let id = |callers, is_lost| WindowId::new(&window(callers, is_lost), false, &changed);
+        let id = |callers, is_lost| WindowId::new(&window(callers, is_lost), false, Some(&changed));
         for is_lost in [false, true] {
             let base = id(&["old", "receive"], is_lost);
             assert!(id(&["renamed", "receive"], is_lost).is_repeated_by(&base, true));
@@ -120,7 +128,7 @@ pub(crate) mod tests {
         let id = |is_strict| {
             let mut window = window(&["receive"], true);
             window.needs_strict_model = is_strict;
-            WindowId::new(&window, is_strict, &BTreeSet::new())
+            WindowId::new(&window, is_strict, Some(&BTreeSet::new()))
         };
         assert!(id(true).is_repeated_by(&id(false), true));
         assert!(!id(false).is_repeated_by(&id(true), true));

@@ -38,7 +38,10 @@ pub(super) fn write_files(suite: &mut Suite, dir: &Path) -> anyhow::Result<Concl
 pub(super) fn write_comparison(results: &mut Results, dir: &Path) -> anyhow::Result<Conclusion> {
     let coverage = &results.comparison.coverage;
     let conclusion = Conclusion::new(results.exit_code(), Coverage::some(coverage.runs, "run(s)"))
-        .and(Coverage::any(coverage.scenarios.len(), "scenario(s)"));
+        .and(Coverage::any(
+            coverage.scenarios.len() + coverage.searched.len(),
+            "scenario(s)",
+        ));
     results.suite.exit = conclusion.exit().code();
     let (junit, html) = (comparison::junit(results), comparison::html(results));
     write_reports(dir, results, junit, html)?;

@@ -178,7 +178,7 @@ impl<'a> Agenda<'a> {
                 },
             );
             self.queue.push_back(trial.clone());
-            if trial.is_required && trial.has_crash_states() {
+            if trial.is_required && trial.has_crash_states() && self.can_compare_syncs() {
                 trial.is_strict = true;
                 self.queue.push_back(trial);
             }
@@ -208,6 +208,12 @@ impl<'a> Agenda<'a> {
                 );
             }
         }
+    }
+
+    /// Whether the strict model treats both builds alike. It depends on the kind of store.
+    fn can_compare_syncs(&self) -> bool {
+        let [new, base] = self.subjects;
+        new.pin.kind == base.pin.kind
     }
 
     fn require(&mut self, workload: Workload, seed: u64) {
@@ -269,7 +275,10 @@ impl<'a> Agenda<'a> {
         sources.sort_by(|left, right| usage(left).total_cmp(&usage(right)));
         sources.into_iter().find_map(|source| match source {
             Some(search) => {
-                self.searches[search].next(changes, shard_seed(self.options), time_left)
+                let mut trial =
+                    self.searches[search].next(changes, shard_seed(self.options), time_left)?;
+                trial.is_strict &= self.can_compare_syncs();
+                Some(trial)
             }
             None => self.next_of_strategies(changes, time_left),
         })

@@ -98,7 +98,7 @@ impl Simulation {
             subjects: self.subjects.clone(),
             bug: None,
             out: options.out,
-            changed_functions: BTreeSet::new(),
+            changed_functions: None,
         };
         let mut scheduler = Scheduler::new(&options, &builds, Changes::default());
         let mut now = options.start;
@@ -393,12 +393,15 @@ fn only_a_known_bug_of_the_base_build_excuses_a_violation() {
         (None, false),
     ] {
         let mut once = Some(lost(bug));
-        let (_, unresolved) =
-            Simulation::new("").conclude(|scenario, build| match (scenario, build) {
-                ("scenario-1", _) => lost(Some("shared")),
-                ("scenario-2", NEW) => once.take().unwrap_or_default(),
-                _ => Observation::default(),
-            });
+        // A new violation gets all the time, so the base build must show its bug before that.
+        let mut first = None;
+        let (_, unresolved) = Simulation::new("").conclude(|scenario, build| {
+            if first.get_or_insert_with(|| scenario.to_owned()) == scenario {
+                lost(Some("shared"))
+            } else {
+                once.take_if(|_| build == NEW).unwrap_or_default()
+            }
+        });
         assert_eq!(unresolved.violations.is_empty(), is_excused, "{bug:?}");
     }
 }
@@ -656,7 +659,7 @@ fn a_window_of_the_base_is_mentioned_once_and_hides_no_other_with_its_symptom() 
     let bad_window = |caller, is_lost| {
         let window = window(&[caller], is_lost);
         let (id, mut signal) = violation_if(true, "panic").signals.pop_first().unwrap();
-        let id = id.with_window(Some(WindowId::new(&window, false, &BTreeSet::new())));
+        let id = id.with_window(Some(WindowId::new(&window, false, Some(&BTreeSet::new()))));
         signal.origin.window = Some(Box::new(window));
         (id, signal)
     };
