@@ -92,17 +92,19 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
                 id => format!("memberID:{id} alarm:{kind} "),
             }
         });
+        // etcd reports whole pages, and at least one.
+        let db_size_in_use = (server.backend().size_in_use() / 4096).max(1) * 4096;
         Ok(Response::new(pb::StatusResponse {
             header,
             version: ETCD_VERSION.into(),
-            db_size: server.backend().size(),
+            // With #20271, the file at the database's path is not the one that is open.
+            db_size: server.backend().size().max(db_size_in_use),
             leader: status.leader,
             raft_index: status.committed.max(status.applied),
             raft_term: status.term,
             raft_applied_index: status.applied,
             errors: no_leader.into_iter().chain(alarms).chain(planted).collect(),
-            // etcd reports whole pages, and at least one.
-            db_size_in_use: (server.backend().size_in_use() / 4096).max(1) * 4096,
+            db_size_in_use,
             is_learner: server.is_learner(),
             ..Default::default()
         }))

@@ -18,6 +18,8 @@ use super::stores::TRIGGERED;
 
 /// A bug that occurs in nine runs of ten is missed by all attempts once in 100,000 cases.
 const ATTEMPTS: u64 = 5;
+/// The limit that also counts the runs in which a bug struck the damaged member.
+const RUNS_MAX: u64 = 20;
 
 const RUN_DIR: &str = "runs/latest";
 
@@ -37,9 +39,21 @@ struct Run {
     is_triggered: bool,
 }
 
+impl Run {
+    /// If a bug strikes the damaged member, the damage rightly explains its exit, so the run shows nothing.
+    fn has_exit_of_damaged_member(&self) -> bool {
+        self.judgement
+            .iter()
+            .flat_map(|judgement| &judgement.checks)
+            .flat_map(|check| &check.findings)
+            .any(|finding| finding.title.ends_with("(damage_files)"))
+    }
+}
+
 pub(super) fn judge(installation: &Installation, case: &Case, dir: &Path) -> Outcome {
     let mut headline = String::new();
-    for attempt in 0..ATTEMPTS {
+    let mut misses = 0;
+    for attempt in 0..RUNS_MAX {
         let dir = dir.join(attempt.to_string());
         let run = run(installation, case, &dir, case.seed.wrapping_add(attempt));
         if let Some(judgement) = &run.judgement
@@ -50,11 +64,13 @@ pub(super) fn judge(installation: &Installation, case: &Case, dir: &Path) -> Out
         if let Some(outcome) = outcome_of(case, &run) {
             return outcome;
         }
+        misses += u64::from(!run.has_exit_of_damaged_member());
         headline = run.headline;
+        if misses == ATTEMPTS {
+            break;
+        }
     }
-    Outcome::Wrong(format!(
-        "the fault or bug was not seen in {ATTEMPTS} runs; {headline}"
-    ))
+    Outcome::Wrong(format!("the fault or bug was not seen; {headline}"))
 }
 
 /// `None` if the case's fault or bug did not occur.
