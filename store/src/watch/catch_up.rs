@@ -43,7 +43,10 @@ fn wait_for(group: &WatcherGroup, has_work: fn(&State) -> bool) -> bool {
 fn sync(store: &Store, group: &WatcherGroup) {
     while wait_for(group, State::has_unsynced) {
         fail::fail_point!("beforeSyncWatchers");
-        if !pass(store, group) {
+        if pass(store, group) {
+            // Watchers whose stream filled up are now victims, which the other thread must retry.
+            group.wake();
+        } else {
             pause(group, SYNC_PAUSE);
         }
     }

@@ -258,6 +258,20 @@ async fn slow_reader_has_a_bounded_buffer_and_misses_no_events() {
 }
 
 #[tokio::test]
+async fn history_that_meets_a_full_stream_arrives_without_another_write() {
+    let member = Member::new();
+    let mut reader = Reader::of_all(&member, 0).await;
+    let written: Vec<_> = (1..STREAM_BUFFER).map(|_| member.put("a", "x")).collect();
+    // The confirmation takes the last free slot.
+    reader.stream.watch(0, all(2)).await.expect("open");
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    for _ in 0..STREAM_BUFFER {
+        reader.next().await;
+    }
+    assert_eq!(revisions_of(&reader.events().await), written);
+}
+
+#[tokio::test]
 async fn slow_reader_does_not_block_other_streams() {
     let member = Member::new();
     let _slow = Reader::of_all(&member, 0).await;
