@@ -36,10 +36,15 @@ impl ServedSeconds {
         let is_unhealed = run.ends_unhealed();
         for (first, last) in hits(run, member) {
             let last = if is_unhealed { u64::MAX } else { last };
-            self.0
-                .retain(|second| !(first / SECOND..=last / SECOND).contains(second));
+            self.remove(first, last);
         }
         self
+    }
+
+    /// Removes the seconds that overlap with a time span.
+    pub(super) fn remove(&mut self, from: u64, until: u64) {
+        self.0
+            .retain(|second| !(from / SECOND..=until / SECOND).contains(second));
     }
 
     /// The seconds to pass on to the next segment.

@@ -282,3 +282,17 @@ fn a_redacted_value_is_as_large_as_the_original() {
         assert_eq!(holds(|sim| send(sim, &put, too_large)), is_valid);
     }
 }
+
+#[test]
+fn a_compaction_does_not_overtake_a_transaction_that_reads_the_current_revision() {
+    let error = End::Error((
+        2,
+        "applyTxn: failed Range: mvcc: required revision has been compacted",
+    ));
+    assert!(!holds(|sim| send(sim, &txn(&[get()]), error)));
+    assert!(holds(|sim| send(
+        sim,
+        &txn(&[with(get(), "revision", 1)]),
+        error
+    )));
+}

@@ -194,6 +194,40 @@ fn lease_must_expire_soon_after_its_ttl_while_the_store_accepts_writes() {
 }
 
 #[test]
+fn lease_is_not_late_while_a_backlog_of_revocations_shrinks() {
+    for (revoked_per_second, is_late) in [(1, true), (20, false)] {
+        let mut sim = aged(0, 0);
+        for id in 8..200 {
+            sim.client(
+                "m1",
+                None,
+                Request::LeaseGrant { id, ttl: 60 },
+                ALL,
+                End::Ok,
+            );
+        }
+        sim.now += 61 * SECOND;
+        for second in 0..9 {
+            sim.put("m1", "k", "v");
+            let list = Response::Leases {
+                header: sim.header("m2"),
+                leases: (7..200 - second * revoked_per_second)
+                    .map(|id| format!("{id:x}"))
+                    .collect(),
+            };
+            respond(&mut sim, Request::LeaseList, list);
+            sim.now += SECOND;
+        }
+        let violations = crate::checks::strict_violations(&sim.finish(), Lease);
+        assert_eq!(
+            violations.contains(&"outlived".to_owned()),
+            is_late,
+            "{violations:?}"
+        );
+    }
+}
+
+#[test]
 fn the_granted_ttl_bounds_an_unknown_election_timeout() {
     for (ttl, verdict) in [(99, Holds), (102, Violated)] {
         let mut extended = asked(&[(GRANT, End::Ok)]);

@@ -6,6 +6,9 @@ use super::validation::{Defect, Limits};
 use crate::history::{MaintenanceRequest, PutRequest, Request, TxnOp};
 use crate::run::{Op, kind_of};
 
+/// Precedes the error of a read that fails after its transaction was validated. See `executeTxn` in `etcdserver/txn`.
+const FAILED_READ_IN_TXN: &str = "applyTxn: failed Range: ";
+
 /// What an error says about the request or the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Claim {
@@ -29,7 +32,12 @@ pub(super) struct Rejection<'a> {
 impl<'a> Rejection<'a> {
     pub(super) fn of(op: &'a Op<'a>) -> Option<Self> {
         let (_, message) = op.server_error()?;
-        let rule = RULES.iter().find(|rule| rule.message == message)?;
+        let rule = match message.strip_prefix(FAILED_READ_IN_TXN) {
+            Some(cause) => RULES
+                .iter()
+                .find(|rule| rule.message.strip_prefix("etcdserver: ") == Some(cause))?,
+            None => RULES.iter().find(|rule| rule.message == message)?,
+        };
         let claim = match rule.id {
             "empty-key" => Claim::Invalid(Defect::EmptyKey),
             "value-provided" => Claim::Invalid(Defect::ValueProvided),
@@ -44,7 +52,7 @@ impl<'a> Rejection<'a> {
             "lease-not-found" => Claim::LeaseNotFound,
             _ => Claim::Other,
         };
-        is_final(rule.kinds[0], rule.codes[0], message).then_some(Self { op, rule, claim })
+        is_final(rule.kinds[0], rule.codes[0], rule.message).then_some(Self { op, rule, claim })
     }
 
     /// Whether the error table, which cites each source, lists the error for this kind of request.

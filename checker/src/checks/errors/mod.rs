@@ -84,10 +84,13 @@ fn is_single_request(op: &Op<'_>) -> bool {
 }
 
 fn rejected(findings: &mut Findings, rule: Rule, rejection: &Rejection<'_>, objection: &str) {
-    let message = rejection.rule.message;
+    let message = rejection
+        .op
+        .server_error()
+        .map_or(rejection.rule.message, |(_, message)| message);
     report(
         findings,
-        rule.in_case(message),
+        rule.in_case(rejection.rule.message),
         rejection.op,
         format_args!("failed with {message:?}, although {objection}"),
     );

@@ -3,6 +3,7 @@
 //! A new leader resets every lease to its full TTL plus one election timeout (`lessor.Promote` in etcd). The check
 //! therefore looks for a period with a stable leader in which a lease outlived that extended TTL. Lateness is counted
 //! only in seconds in which the store acknowledged a write, because etcd cannot revoke a lease without a quorum.
+//! It is not counted while the store works through a backlog of revocations, whose pace depends on the machine.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,9 @@ use crate::verdict::{Finding, Gap};
 /// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
 /// looks for expired leases twice a second, and retries a failed revocation after three seconds.
 const LATE_MAX: u64 = 5;
+
+/// etcd's `maxPendingRevokes`. If a list is this much shorter than the previous one, revocations were queued.
+const BACKLOG_MIN: usize = 16;
 
 /// Twice etcd's `ConnReadTimeout`.
 const PEER_TIMEOUT_NS: u64 = 10 * SECOND;
@@ -88,6 +92,22 @@ fn election_seconds_max(run: &Run<'_>) -> u64 {
     bounds.fold(LONGEST, u64::min).max(planned)
 }
 
+/// The short time spans in which a member's list of leases shrank by a backlog.
+fn backlogs(run: &Run<'_>) -> Vec<(u64, u64)> {
+    let mut previous = BTreeMap::new();
+    let mut spans = Vec::new();
+    for op in &run.ops {
+        if let Some(Response::Leases { leases, .. }) = op.response()
+            && let Some((listed_at, count)) = previous.insert(op.member, (op.call, leases.len()))
+            && count >= leases.len() + BACKLOG_MIN
+            && op.call <= listed_at + 2 * LATE_MAX * SECOND
+        {
+            spans.push((listed_at, op.latest()));
+        }
+    }
+    spans
+}
+
 impl Deadlines {
     pub(super) fn of(run: &Run<'_>, earlier: &ExpiryClock, leases: usize) -> Self {
         let mut clock = earlier.clone();
@@ -97,6 +117,9 @@ impl Deadlines {
             clock
                 .served
                 .with(run, None, run.ops.iter().filter(|op| op.request.writes()));
+        for (from, until) in backlogs(run) {
+            clock.served.remove(from, until);
+        }
         clock.leases = clock.leases.max(leases);
         let periods = clock.stable_periods(open);
         clock.longest_period = periods
