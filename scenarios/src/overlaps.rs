@@ -23,6 +23,8 @@ struct Reader {
     read_rate: u32,
     write_rate: u32,
     keys: u32,
+    /// Whether its reads last long enough for a write and a compaction at that write to overtake them.
+    is_slow: bool,
     has_auth: bool,
     watchers: &'static str,
 }
@@ -35,6 +37,7 @@ const READERS: [Reader; 5] = [
         read_rate: 120,
         write_rate: 40,
         keys: 6,
+        is_slow: false,
         has_auth: true,
         watchers: "",
     },
@@ -50,6 +53,7 @@ const READERS: [Reader; 5] = [
         read_rate: 25,
         write_rate: 60,
         keys: 40,
+        is_slow: true,
         has_auth: false,
         watchers: "",
     },
@@ -60,6 +64,7 @@ const READERS: [Reader; 5] = [
         read_rate: 5,
         write_rate: 12,
         keys: 6,
+        is_slow: false,
         // Watchers do not log in.
         has_auth: false,
         watchers: r#"
@@ -78,6 +83,7 @@ const READERS: [Reader; 5] = [
         read_rate: 100,
         write_rate: 40,
         keys: 40,
+        is_slow: false,
         has_auth: false,
         watchers: "",
     },
@@ -88,6 +94,7 @@ const READERS: [Reader; 5] = [
         read_rate: 60,
         write_rate: 30,
         keys: 6,
+        is_slow: false,
         has_auth: true,
         watchers: "",
     },
@@ -172,8 +179,6 @@ struct Layout {
     /// The number of each member's writing clients, and of its reading clients.
     clients: u32,
     rounds: u32,
-    /// Keys that make snapshots and defragmentations last.
-    preload: u32,
     /// The weight of the writing clients' linearizable reads, which only a cluster can get wrong by a late message.
     gets: u32,
 }
@@ -185,7 +190,6 @@ const LAYOUTS: [Layout; 2] = [
         members: 1,
         clients: 6,
         rounds: 6,
-        preload: 0,
         gets: 16,
     },
     Layout {
@@ -194,7 +198,6 @@ const LAYOUTS: [Layout; 2] = [
         members: 3,
         clients: 2,
         rounds: 2,
-        preload: 200,
         gets: 100,
     },
 ];
@@ -226,11 +229,13 @@ fn to_toml(name: &str, reader: &Reader, layout: &Layout) -> String {
         members,
         clients,
         rounds,
-        preload,
         gets,
         ..
     } = layout;
     let is_cluster = *members > 1;
+    // More keys make ranges, snapshots and defragmentations last.
+    let preload = if is_cluster || reader.is_slow { 200 } else { 0 };
+    let compact_delete = if reader.is_slow && !is_cluster { 8 } else { 0 };
     let steps = steps(reader, is_cluster).join("\n");
     let (auth, users) = if reader.has_auth {
         (
@@ -288,6 +293,7 @@ get = {gets}
 put_lease = 12
 lease_revoke = 1
 compact = 3
+compact_delete = {compact_delete}
 {weights}
 "#
     )
