@@ -185,7 +185,7 @@ fn unresolved_problem(
 ) -> Option<Problem> {
     if violations.is_empty() && tests.is_empty() && !trials.is_empty() {
         let message = format!(
-            "The time was up before {} finished; a member may hang. Pass a longer --for",
+            "The time was up before {} finished, because a member hung or retests took their time. Pass a longer --for",
             and(trials)
         );
         return Some(Problem::new(

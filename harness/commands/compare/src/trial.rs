@@ -17,7 +17,7 @@ use runner::cluster::Template;
 use runner::crash::{Focus, KeptResult, with_focus};
 use runner::run::progress::Progress;
 use runner::run::{Interrupted, restart_kept};
-use runner::subject::Subject;
+use runner::subject::{SHRINK_LEFT_OUT, Subject};
 use runner::system::console::causes;
 use scenarios::Scenario;
 use scenarios::plan::{Plan, StoreKind};
@@ -283,9 +283,11 @@ impl Trial {
 
     /// The scenario, if it exists in no file because it was derived from another.
     pub(crate) fn derived_scenario(&self) -> Option<&Scenario> {
-        self.workload
-            .scenario()
-            .filter(|_| self.has_added_step() || !self.variations.is_empty())
+        if self.has_added_step() || !self.variations.is_empty() {
+            self.workload.scenario()
+        } else {
+            None
+        }
     }
 
     pub(crate) fn planned_time(&self) -> Duration {
@@ -414,7 +416,8 @@ fn prepare(
         anyhow::ensure!(run.missing.is_empty(), "{}", run.missing.join("; "));
         Ok(run)
     };
-    let (mut new, mut base) = (prepare(NEW)?, prepare(BASE)?);
+    let mut new = prepare(NEW)?;
+    let mut base = prepare(BASE)?;
     // A plan's traffic avoids the known bugs of its release. Those that only the new build has must not be avoided.
     new.plan.traffic = base.plan.traffic.clone();
     if left_out_shrink([&new, &base]).is_some() {
@@ -428,7 +431,7 @@ fn prepare(
 fn left_out_shrink(runs: [&PreparedRun; 2]) -> Option<&str> {
     runs.into_iter()
         .flat_map(|run| run.plan.left_out())
-        .find(|note| note.starts_with("`shrink`"))
+        .find(|note| *note == SHRINK_LEFT_OUT)
 }
 
 /// Estimates how long a run takes on an idle machine. Zero if the scenario has no plan.

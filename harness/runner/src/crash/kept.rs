@@ -139,7 +139,7 @@ fn unpack(archive: &Path, into: &Path) -> anyhow::Result<(Description, ClusterLo
     Ok((description, log))
 }
 
-/// What a member does on a kept state.
+/// The result of restarting a member on a kept state.
 #[doc(hidden)]
 pub enum KeptResult {
     Recovers,

@@ -24,6 +24,10 @@ const DEFAULT_TIMING: (u64, u64) = (100, 1000);
 /// etcd's default `--snapshot-count`. Scenarios set this or more to avoid snapshots.
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 
+/// The note of a plan whose store cannot have its constants shrunk.
+#[doc(hidden)]
+pub const SHRINK_LEFT_OUT: &str = "`shrink`, which needs etcd's own executable, without a wrapper";
+
 /// A flag that a plan needs and one of its binaries does not accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingFlag {
@@ -44,9 +48,7 @@ pub fn fit_flags<'a>(
         plan.store.spec != super::EMBEDDED && !plan.store.spec.starts_with("etcd@");
     for program in programs {
         if plan.cluster.shrink && may_be_wrapped && !program.can_shrink() {
-            plan.note_left_out(
-                "`shrink`, which needs etcd's own executable, without a wrapper".into(),
-            );
+            plan.note_left_out(SHRINK_LEFT_OUT.into());
         }
         let Some(set) = program.arguments.flag_set() else {
             continue;

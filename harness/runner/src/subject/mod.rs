@@ -17,7 +17,7 @@ use semver::Version;
 
 pub(crate) use self::deployed::fit_topology;
 pub use self::deployed::{running_cluster, running_cluster_with_budget};
-pub use self::fit::{enable_assertions, fit_flags};
+pub use self::fit::{SHRINK_LEFT_OUT, enable_assertions, fit_flags};
 pub use self::variations::variations;
 use crate::cluster::{Program, Template, TemplateError};
 

@@ -60,6 +60,23 @@ const CYCLE: [Strategy; 19] = {
         FunctionFault,
     ]
 };
+
+/// The faults that a changed function gets in turn, before the next scenario is used.
+const FUNCTION_FAULTS: [FunctionFaultKind; 4] = [
+    FunctionFaultKind::Delay,
+    FunctionFaultKind::KillAtReturn,
+    FunctionFaultKind::DelayNeighbours,
+    FunctionFaultKind::KillAtEntry,
+];
+
+#[derive(Clone, Copy)]
+enum FunctionFaultKind {
+    Delay,
+    DelayNeighbours,
+    KillAtEntry,
+    KillAtReturn,
+}
+
 /// The minimum number of generated request sequences: if the builds differ by a patch, and if they are different
 /// releases.
 const REQUIRED_SEQUENCES: [u64; 2] = [2, 8];
@@ -94,7 +111,7 @@ pub(crate) struct Agenda<'a> {
     /// The scenarios to repeat while there is time, each with its relevance, the most relevant first.
     scenarios: Vec<(&'a Scenario, f64)>,
     surveys: VecDeque<&'a Scenario>,
-    searches: [Search<'a>; 2],
+    searches: [Search<'a>; KINDS.len()],
     /// The seconds that the strategies' trials have had.
     spent: f64,
     variations: Variations,
@@ -112,6 +129,7 @@ pub(crate) struct Agenda<'a> {
     retries: BTreeMap<String, u32>,
     /// The names of the workloads that cannot run.
     excluded: BTreeSet<String>,
+    has_omitted_strict_trial: bool,
 }
 
 impl<'a> Agenda<'a> {
@@ -149,6 +167,7 @@ impl<'a> Agenda<'a> {
             uses: BTreeMap::new(),
             retries: BTreeMap::new(),
             excluded: BTreeSet::new(),
+            has_omitted_strict_trial: false,
         };
         agenda.queue_first_round(changes);
         agenda.required = agenda.count_required();
@@ -178,7 +197,7 @@ impl<'a> Agenda<'a> {
                 },
             );
             self.queue.push_back(trial.clone());
-            if trial.is_required && trial.has_crash_states() && self.can_compare_syncs() {
+            if trial.is_required && trial.has_crash_states() && self.admit_strict_trial() {
                 trial.is_strict = true;
                 self.queue.push_back(trial);
             }
@@ -210,10 +229,17 @@ impl<'a> Agenda<'a> {
         }
     }
 
-    /// Whether the strict model treats both builds alike. It depends on the kind of store.
-    fn can_compare_syncs(&self) -> bool {
+    /// Returns whether the strict model, which depends on the kind of store, treats both builds alike. Records the gap if not.
+    fn admit_strict_trial(&mut self) -> bool {
         let [new, base] = self.subjects;
-        new.pin.kind == base.pin.kind
+        self.has_omitted_strict_trial = new.pin.kind != base.pin.kind;
+        !self.has_omitted_strict_trial
+    }
+
+    pub(crate) fn not_checked(&self) -> Option<(String, String)> {
+        let gap = "missing syncs (the builds are different kinds of store)";
+        self.has_omitted_strict_trial
+            .then(|| ("crash states".to_owned(), gap.to_owned()))
     }
 
     fn require(&mut self, workload: Workload, seed: u64) {
@@ -254,6 +280,15 @@ impl<'a> Agenda<'a> {
         1.0 - self.count_required() as f64 / self.required.max(1) as f64
     }
 
+    /// The planned time of both builds' runs of the required trials that have not started.
+    pub(crate) fn required_time(&self) -> Duration {
+        self.queue
+            .iter()
+            .filter(|trial| trial.is_required)
+            .map(|trial| 2 * trial.planned_time())
+            .sum()
+    }
+
     pub(crate) fn next_required(&mut self) -> Option<Trial> {
         let index = self.queue.iter().position(|trial| trial.is_required)?;
         self.queue.remove(index)
@@ -271,13 +306,13 @@ impl<'a> Agenda<'a> {
             Some(search) => self.searches[*search].usage(changes),
             None => self.spent / (STRATEGIES_SHARE * (BASE_WEIGHT + relevance)),
         };
-        let mut sources = [Some(0), Some(1), None];
+        let mut sources: Vec<_> = (0..KINDS.len()).map(Some).chain([None]).collect();
         sources.sort_by(|left, right| usage(left).total_cmp(&usage(right)));
         sources.into_iter().find_map(|source| match source {
             Some(search) => {
                 let mut trial =
                     self.searches[search].next(changes, shard_seed(self.options), time_left)?;
-                trial.is_strict &= self.can_compare_syncs();
+                trial.is_strict = trial.is_strict && self.admit_strict_trial();
                 Some(trial)
             }
             None => self.next_of_strategies(changes, time_left),
@@ -470,18 +505,18 @@ impl<'a> Agenda<'a> {
         let function = functions.min_by_key(|function| self.uses(function))?;
         let number = self.count_use(function);
         let scenarios = self.scenarios_reaching(changes, function);
-        let scenario = scenarios.get(number / 4 % scenarios.len().max(1))?;
+        let scenario = scenarios.get(number / FUNCTION_FAULTS.len() % scenarios.len().max(1))?;
         let delay = |aim| {
             add_delays(
                 scenario,
                 &changes.functions_to_delay(aim, self.fresh_seed()),
             )
         };
-        let scenario = match number % 4 {
-            0 => delay(DelayAim::Functions(std::slice::from_ref(function))),
-            1 => add_kill(scenario, function, "return"),
-            2 => delay(DelayAim::Neighbours),
-            _ => add_kill(scenario, function, "entry"),
+        let scenario = match FUNCTION_FAULTS[number % FUNCTION_FAULTS.len()] {
+            FunctionFaultKind::Delay => delay(DelayAim::Functions(std::slice::from_ref(function))),
+            FunctionFaultKind::KillAtReturn => add_kill(scenario, function, "return"),
+            FunctionFaultKind::DelayNeighbours => delay(DelayAim::Neighbours),
+            FunctionFaultKind::KillAtEntry => add_kill(scenario, function, "entry"),
         }?;
         Some(Trial::new(
             Workload::FunctionFault(scenario),

@@ -1,6 +1,6 @@
 //! Decides which runs can still finish within the time limit, and stops those that do not.
 //!
-//! Only a suite that does not fit may run longer, and only until there is a violation.
+//! Only a suite that does not fit may run longer, and only until there is a violation or a run hangs.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// The required trials should have started by this fraction of the time limit, and at the latest by `REQUIRED_BY`.
 const REQUIRED_SHARE: f64 = 0.8;
 const REQUIRED_BY: Duration = Duration::from_secs(300);
+/// The fraction of the time limit after which enough runs have finished to estimate the machine's pace.
+const PACE_SHARE: f64 = 0.3;
 /// A run hangs if it takes this many times as long as expected, and at least `HANG_MIN`.
 const HANG_FACTOR: f64 = 3.0;
 const HANG_MIN: Duration = Duration::from_secs(25);
@@ -22,10 +24,15 @@ pub(super) struct Clock {
     /// The end of all runs, except for those of a suite that does not fit.
     end: Deadline,
     suite_end: Deadline,
+    /// The end of the required runs that should fit, but start too late to be recognized as hanging by `end`.
+    late_end: Deadline,
+    is_suite_limited: bool,
     /// The end of the optional searches that are running.
     pub(super) searches_end: Deadline,
     limit: Option<Duration>,
     pub(super) elapsed: Duration,
+    /// The part of `elapsed` that went to violations.
+    pursued: Duration,
     /// When the latest required trial finished.
     required_end: Duration,
     /// The total time that the finished runs took, and that their plans suggested.
@@ -62,17 +69,28 @@ impl Clock {
 
     /// The deadline of a run that starts now. A required run is stopped only if it hangs.
     pub(super) fn deadline(&self, planned: Duration, is_required: bool) -> Deadline {
-        let may_be_late = self.elapsed + self.hang_time(planned) > self.retests_end();
-        if is_required && may_be_late || self.has_overrun() {
-            self.suite_end.clone()
-        } else {
-            self.end.clone()
+        if self.has_overrun() {
+            return self.suite_end.clone();
         }
+        let lateness = (self.elapsed + self.hang_time(planned)).saturating_sub(self.retests_end());
+        if !is_required || self.is_suite_limited || lateness.is_zero() {
+            return self.end.clone();
+        }
+        if self.search_time_left().is_none_or(|left| left < planned) {
+            return self.suite_end.clone();
+        }
+        let hangs_at = self.end.get().map(|end| end + lateness);
+        self.late_end.set(hangs_at.max(self.late_end.get()));
+        self.late_end.clone()
     }
 
-    pub(super) fn set_suite_limited(&self, is_limited: bool) {
-        self.suite_end
-            .set(if is_limited { self.end.get() } else { None });
+    pub(super) fn set_suite_limited(&mut self, is_limited: bool) {
+        if self.is_suite_limited || is_limited {
+            let end = if is_limited { self.end.get() } else { None };
+            self.suite_end.set(end);
+            self.late_end.set(end);
+        }
+        self.is_suite_limited = is_limited;
     }
 
     pub(super) fn stop_searches(&mut self) {
@@ -129,6 +147,32 @@ impl Clock {
         self.elapsed.div_duration_f64(horizon).powi(3)
     }
 
+    pub(super) fn advance(&mut self, elapsed: Duration, is_pursuing: bool) {
+        if is_pursuing {
+            self.pursued += elapsed.saturating_sub(self.elapsed);
+        }
+        self.elapsed = elapsed;
+    }
+
+    /// By how many seconds runs with this total planned time would end too late, at the pace so far.
+    fn expected_overrun(&self, planned: Duration) -> f64 {
+        let end = self.elapsed.as_secs_f64() * (1.0 + planned.div_duration_f64(self.planned));
+        end - self.retests_end().as_secs_f64()
+    }
+
+    /// Whether runs with this total planned time need all remaining time.
+    pub(super) fn needs_all_time(&self, planned: Duration) -> bool {
+        let knows_pace = self
+            .limit
+            .is_some_and(|limit| self.elapsed >= limit.mul_f64(PACE_SHARE));
+        knows_pace && self.expected_overrun(planned) > 0.0
+    }
+
+    /// Whether violations took time, without which runs with this total planned time would fit.
+    pub(super) fn would_fit_without_pursuits(&self, planned: Duration) -> bool {
+        !self.pursued.is_zero() && self.expected_overrun(planned) < self.pursued.as_secs_f64()
+    }
+
     /// Whether a retest that takes this long may start.
     pub(super) fn allows_retest(&self, takes: Duration) -> bool {
         if self.has_overrun() {
@@ -136,5 +180,44 @@ impl Clock {
         } else {
             self.elapsed + takes <= self.retests_end()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_machine_keeps_more_time_for_the_suite() {
+        for (finished, is_urgent) in [(200, false), (50, true)] {
+            let mut clock = Clock::new(Instant::now(), Some(Duration::from_secs(100)));
+            clock.elapsed = Duration::from_secs(50);
+            clock.record_run(Duration::from_secs(finished), clock.elapsed, false);
+            assert_eq!(clock.needs_all_time(Duration::from_secs(100)), is_urgent);
+            assert!(!clock.would_fit_without_pursuits(Duration::ZERO));
+            clock.advance(Duration::from_secs(100), true);
+            assert_eq!(
+                clock.would_fit_without_pursuits(Duration::from_secs(100)),
+                !is_urgent
+            );
+        }
+    }
+
+    #[test]
+    fn a_required_run_has_a_deadline_unless_it_does_not_fit() {
+        let start = Instant::now();
+        let mut clock = Clock::new(start, Some(Duration::from_secs(100)));
+        let seconds = |deadline: &Deadline| deadline.get().map(|end| (end - start).as_secs());
+        let deadlines = [0, 90, 98].map(|elapsed| {
+            clock.elapsed = Duration::from_secs(elapsed);
+            clock.deadline(Duration::from_secs(5), true)
+        });
+        clock.set_suite_limited(false);
+        assert_eq!(
+            deadlines.each_ref().map(seconds),
+            [Some(110), Some(115), None]
+        );
+        clock.set_suite_limited(true);
+        assert_eq!(deadlines.each_ref().map(seconds), [Some(110); 3]);
     }
 }

@@ -144,8 +144,11 @@ impl<'a> Scheduler<'a> {
 
     /// The next run, or `None` if there is none until another finishes.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Job> {
-        self.clock.elapsed = now.saturating_duration_since(self.options.start);
-        let is_over = self.clock.is_past_end() && self.has_violation();
+        self.clock.advance(
+            now.saturating_duration_since(self.options.start),
+            self.has_violation() || self.awaits_base(),
+        );
+        let is_over = self.clock.is_past_end() && self.is_suite_limited();
         if self.jobs.is_empty() && !is_over {
             if let Some(id) = self.next_retest() {
                 self.start_retest(id)?;
@@ -160,17 +163,31 @@ impl<'a> Scheduler<'a> {
         self.take_job()
     }
 
+    /// Whether the suite gets no extra time, because a pass is ruled out already or the suite itself would have fit.
+    fn is_suite_limited(&self) -> bool {
+        self.has_violation()
+            || !self.unfinished.is_empty()
+            || self
+                .clock
+                .would_fit_without_pursuits(self.agenda.required_time())
+    }
+
     fn update_deadlines(&mut self) {
         if self.worst_regression() == Some(Severity::Violation) && self.changes.is_patch() {
             self.clock.stop_runs();
         } else {
-            self.clock.set_suite_limited(self.has_violation());
+            self.clock.set_suite_limited(self.is_suite_limited());
         }
     }
 
     /// The share of the required trials that should have started, but has not.
     fn suite_lag(&self) -> f64 {
-        self.clock.required_share().min(1.0) - self.agenda.required_progress()
+        let due = if self.clock.needs_all_time(self.agenda.required_time()) {
+            1.0
+        } else {
+            self.clock.required_share().min(1.0)
+        };
+        due - self.agenda.required_progress()
     }
 
     fn next_trial(&mut self) -> Option<Trial> {
@@ -505,6 +522,7 @@ impl<'a> Scheduler<'a> {
         let differences: Vec<_> = self.reported().cloned().collect();
         let mut coverage = self.coverage;
         coverage.not_checked = self.gaps.into_notes(self.noise.count_unstable());
+        coverage.not_checked.extend(self.agenda.not_checked());
         let (compared, sequences) = (coverage.scenarios.clone(), coverage.sequences);
         let is_compared = |name: &String| {
             compared.contains(name) || name == crate::trial::REQUESTS && sequences > 0

@@ -36,7 +36,8 @@ impl Scheduler<'_> {
                     && clock.allows_retest(investigation.run_time())
             })
         };
-        let has_share = (self.coverage.retests + 2) * BACKGROUND_SHARE <= self.coverage.runs;
+        let has_share = (self.coverage.retests + 2) * BACKGROUND_SHARE <= self.coverage.runs
+            && !clock.needs_all_time(self.agenda.required_time());
         pursued
             .or_else(urgent)
             .or_else(|| self.next_background_retest().filter(|_| has_share))
