@@ -26,6 +26,9 @@ const LOOPED_STEPS: usize = 8;
 /// The number of steps before a window's own that the shortest variant keeps.
 const PRECEDING_STEPS: usize = 2;
 
+/// The number of crash states that a variant adds to a plan, unless it aims at a window.
+const ADDED_STATES: u32 = 150;
+
 const REHEARSALS_PER_VARIANT: u32 = 2;
 
 /// The estimated rate from which a variant needs no further rehearsal.
@@ -105,7 +108,13 @@ impl Pursuit {
         // Recordings and delays would themselves break a time limit.
         if changes.can_trace() && !suspect.id.is_timed() {
             let crashed = short.derive(with_crash_states);
-            variants.extend(crashed.map(|trial| Variant::new(trial, kills_near(origin, changes))));
+            // After a power loss, the cause may be a torn write, which no kill produces.
+            let aim = if short.has_power_loss() {
+                Aim::Everything
+            } else {
+                kills_near(origin, changes)
+            };
+            variants.extend(crashed.map(|trial| Variant::new(trial, aim)));
             let mut aims = [
                 DelayAim::Functions(&origin.functions),
                 DelayAim::Changed,
@@ -186,8 +195,7 @@ fn with_crash_states(plan: &Plan) -> Option<Plan> {
         return None;
     }
     let mut plan = plan.clone();
-    // The run's aim decides their number.
-    plan.cluster.crash_states = 1;
+    plan.cluster.crash_states = ADDED_STATES;
     plan.check().is_ok().then_some(plan)
 }
 

@@ -20,7 +20,7 @@ use runner::run::{Interrupted, restart_kept};
 use runner::subject::{SHRINK_LEFT_OUT, Subject};
 use runner::system::console::causes;
 use scenarios::Scenario;
-use scenarios::plan::{Plan, StoreKind};
+use scenarios::plan::{Action, Plan, StoreKind};
 
 use crate::observation::Observation;
 use crate::origin::Origin;
@@ -263,6 +263,14 @@ impl Trial {
         } else {
             1.0
         }
+    }
+
+    pub(crate) fn has_power_loss(&self) -> bool {
+        self.outline().is_some_and(|plan| {
+            plan.steps
+                .iter()
+                .any(|step| matches!(step.action, Action::PowerLoss(_)))
+        })
     }
 
     pub(crate) fn has_crash_states(&self) -> bool {

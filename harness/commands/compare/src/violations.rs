@@ -71,7 +71,7 @@ impl BaseViolations {
     }
 
     /// The recent bug with the message of a window that, like that bug, loses a directory operation in a power loss.
-    fn recent_bug_of(&self, signal: &Signal) -> Option<&'static Bug> {
+    pub(crate) fn recent_bug_of(&self, signal: &Signal) -> Option<&'static Bug> {
         let window = signal.origin.window.as_ref()?;
         if window.needs_strict_model || window.lost_change()?.changes_data() {
             return None;
@@ -86,7 +86,7 @@ impl BaseViolations {
         })
     }
 
-    fn has_bug_of(&self, signal: &Signal) -> bool {
+    pub(crate) fn has_bug_of(&self, signal: &Signal) -> bool {
         signal
             .known_bug
             .as_ref()

@@ -36,13 +36,15 @@ enum Strategy {
 }
 
 /// The order in which strategies take turns. One that has nothing to run is skipped.
-const CYCLE: [Strategy; 19] = {
+const CYCLE: [Strategy; 21] = {
     use Strategy::{Closest, ErrorFault, FunctionFault, Ranked, Requests, Survey};
     [
         Ranked,
         Ranked,
         Ranked,
         Ranked,
+        Closest,
+        Closest,
         Ranked,
         ErrorFault,
         Closest,

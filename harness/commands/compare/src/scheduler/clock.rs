@@ -8,6 +8,8 @@ use runner::system::deadline::Deadline;
 
 /// The search ends at the time limit, and retests at this multiple of it.
 const RETESTS_END: f64 = 1.1;
+/// A suite that ends by this multiple of the time limit still fits.
+const SUITE_END: f64 = 1.15;
 /// How long differences are still retested after a suite that overran.
 const GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// The required trials should have started by this fraction of the time limit, and at the latest by `REQUIRED_BY`.
@@ -128,7 +130,8 @@ impl Clock {
 
     /// Whether the required trials needed more than the time limit.
     pub(super) fn has_overrun(&self) -> bool {
-        self.required_end >= self.retests_end()
+        self.limit
+            .is_some_and(|limit| self.required_end.as_secs_f64() >= SUITE_END * limit.as_secs_f64())
     }
 
     /// The longest plan that would end in time at the machine's current speed. `None` if the time is up.

@@ -108,6 +108,7 @@ impl Scheduler<'_> {
         let is_large = self.is_large(investigation, suspect);
         let is_probable = match suspect.matches {
             _ if self.is_new_violation(investigation, suspect) => true,
+            _ if self.base_violations.has_bug_of(&suspect.signal) => false,
             0 => {
                 is_large
                     && suspect.retests == 0
@@ -210,7 +211,13 @@ impl Scheduler<'_> {
             if !self.clock.has_limit() && !suspect.has_retests_left() {
                 return -1.0;
             }
-            return 1e12 / suspect.pairs_needed();
+            // The base build probably has such a window too, so other violations come first.
+            let resembles_known_bug = self
+                .base_violations
+                .recent_bug_of(&suspect.signal)
+                .is_some();
+            let urgency = if resembles_known_bug { 1e10 } else { 1e12 };
+            return urgency / suspect.pairs_needed();
         }
         let harm = match (suspect.effect, suspect.severity()) {
             (Effect::Worse, severity) if Some(severity) <= self.worst_regression() => 0.0,
