@@ -60,6 +60,13 @@ impl<'a> Flags<'a> {
         self.get(name).is_some_and(is_nonzero)
     }
 
+    /// The backend quota in bytes. `None` if it is 0 (the default) or negative (no quota).
+    #[doc(hidden)]
+    pub fn quota(&self) -> Option<i64> {
+        self.number("quota-backend-bytes")
+            .filter(|quota| *quota > 0)
+    }
+
     pub fn compacts_automatically(&self) -> bool {
         self.is_nonzero("auto-compaction-retention")
     }

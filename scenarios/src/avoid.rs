@@ -127,7 +127,9 @@ impl Plan {
             matches!(event, Some(Event::NeedsSnapshot { .. }))
                 || matches!(step.action, Action::MemberAdd { .. } | Action::Puts { .. })
         };
-        self.cluster.parsed_flags().has("snapshot-catchup-entries")
+        self.cluster
+            .flag_sets()
+            .any(|flags| flags.has("snapshot-catchup-entries"))
             || !self.rounds.is_empty()
             || self.steps.iter().any(falls_behind)
     }

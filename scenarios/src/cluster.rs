@@ -1,8 +1,11 @@
 //! `[cluster]`: members and their flags.
 
+mod member;
+
 use failpoints::disk::Metadata;
 use serde::{Deserialize, Serialize};
 
+pub use self::member::MemberSettings;
 use crate::Overrides;
 use crate::avoid::VERIFY;
 use crate::draw::{Dist, MS, SECOND, Unit};
@@ -43,6 +46,9 @@ pub struct ClusterPlan {
     /// flag.
     #[serde(default)]
     pub env: Vec<String>,
+    /// Further flags and variables of single members.
+    #[serde(default, rename = "member", skip_serializing_if = "Vec::is_empty")]
+    pub member_settings: Vec<MemberSettings>,
     #[serde(default)]
     pub configured_by: ConfiguredBy,
     /// The listeners of every member besides its advertised client port.
@@ -171,7 +177,7 @@ impl ClusterPlan {
                 flaws.push(format!("listeners repeats {:?}; list it once", kind.name()));
             }
         }
-        for name in self.flags.iter().map(|flag| flags::name(flag)) {
+        for name in self.all_flags().map(|flag| flags::name(flag)) {
             if self.configured_by == ConfiguredBy::File
                 && NOT_IN_FILE.iter().any(|part| name.contains(part))
             {
@@ -193,7 +199,8 @@ impl ClusterPlan {
         if self.snapshot_count == 0 {
             flaws.push("snapshot_count is 0; allowed: 1 or more".into());
         }
-        flaws.extend(self.env.iter().filter_map(|entry| variable(entry).err()));
+        flaws.extend(self.all_env().filter_map(|entry| variable(entry).err()));
+        flaws.extend(member::flaws(&self.member_settings));
         flaws
     }
 }
@@ -212,20 +219,19 @@ pub(crate) fn members(members: u32) -> Result<(), String> {
 pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD_UNSUPPORTED_ARCH"];
 
 impl ClusterPlan {
+    /// The flags of the members that have no [`MemberSettings`].
     pub fn parsed_flags(&self) -> api::flags::Flags<'_> {
         api::flags::Flags::parse(&self.flags)
     }
 
     /// The backend quota that the flags set. `None` if it is 0 (the default) or negative (no quota).
     pub fn quota(&self) -> Option<i64> {
-        self.parsed_flags()
-            .number("quota-backend-bytes")
-            .filter(|quota| *quota > 0)
+        self.parsed_flags().quota()
     }
 
     /// Whether a variable stands for a flag of etcd. Only plans of old releases of gauntlet have such variables.
     pub fn has_flag_variables(&self) -> bool {
-        let mut names = self.env.iter().filter_map(|entry| entry.split('=').next());
+        let mut names = self.all_env().filter_map(|entry| entry.split('=').next());
         names.any(|name| name.starts_with("ETCD_") && !ETCD_VARIABLES.contains(&name))
     }
 }
@@ -297,6 +303,7 @@ pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan 
         crash_model: f.word("crash_model", "model", &MODELS).unwrap_or_default(),
         brief_holds: f.boolean("brief_holds", false),
         shrink: f.boolean("shrink", false),
+        member_settings: member::read(&mut f),
     };
     f.finish();
     plan

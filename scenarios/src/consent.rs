@@ -10,8 +10,8 @@ use crate::releases::{PREVIOUS, UNDER_TEST};
 const RUNTIME: [&str; 2] = ["GOGC", "GOMAXPROCS"];
 
 impl Plan {
-    /// The parts of the plan that the user must approve, verbatim: stores that are commands or paths, environment
-    /// variables, and flags that can name a path or address. Named releases and members' own directories are safe.
+    /// The parts of the plan that the user must approve, verbatim: stores that are commands or paths, restore tools,
+    /// environment variables, and flags that can name a path or address. Named releases and members' own directories are safe.
     pub fn needs_consent(&self) -> Vec<&str> {
         let swapped = self.steps.iter().filter_map(|step| match &step.action {
             Action::Swap { store, .. } => Some(store),
@@ -20,12 +20,20 @@ impl Plan {
         let stores = std::iter::once(&self.store.spec)
             .chain(swapped)
             .filter(|store| !is_release(store));
-        let variables = self.cluster.env.iter().filter(|variable| {
+        let tools = self.steps.iter().filter_map(|step| match &step.action {
+            Action::RestoreOptions { tool, .. } => tool.as_ref(),
+            _ => None,
+        });
+        let variables = self.cluster.all_env().filter(|variable| {
             let name = variable.split('=').next().unwrap_or_default();
             !(RUNTIME.contains(&name) || ETCD_VARIABLES.contains(&name)) || !is_harmless(variable)
         });
-        let flags = self.flags().filter(|flag| !is_harmless(flag));
+        let flags = self
+            .flags()
+            .chain(self.cluster.all_flags())
+            .filter(|flag| !is_harmless(flag));
         let mut texts: Vec<_> = stores
+            .chain(tools)
             .chain(variables)
             .chain(flags)
             .map(String::as_str)
@@ -126,6 +134,15 @@ mod tests {
             plan.store.spec = store.into();
             plan.steps = vec![swap("etcd@v3.5.16"), swap(store)];
             assert_eq!(plan.needs_consent(), [store]);
+        }
+        for tool in ["etcdutl", "./etcdutl", "embedded"] {
+            let mut plan = plan();
+            let action = Action::RestoreOptions {
+                keep_ids: false,
+                tool: Some(tool.into()),
+            };
+            plan.steps = vec![Step { action, ..swap("") }];
+            assert_eq!(plan.needs_consent(), [tool]);
         }
         for (word, plain) in [
             ("--members=5", true),

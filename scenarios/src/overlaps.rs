@@ -65,7 +65,6 @@ const READERS: [Reader; 5] = [
         write_rate: 12,
         keys: 6,
         is_slow: false,
-        // Watchers do not log in.
         has_auth: false,
         watchers: r#"
   { of = "all", start = "now", together = 64 },

@@ -145,6 +145,7 @@ impl Plan {
             snapshot_count,
             flags,
             env,
+            member_settings,
             configured_by,
             listeners,
             crash_states,
@@ -166,6 +167,9 @@ impl Plan {
         line(&mut text, "snapshot_count", snapshot_count);
         line(&mut text, "flags", flags);
         line(&mut text, "env", env);
+        if !member_settings.is_empty() {
+            list(&mut text, "member", member_settings);
+        }
         if *configured_by != ConfiguredBy::default() {
             line(&mut text, "configured_by", configured_by);
         }

@@ -57,8 +57,8 @@ fn watchers_need_a_valid_start_and_cannot_be_used_with_auth() {
          Allowed: past, now, future, compacted, listed",
     );
     refused(
-        "[auth.users]\nalice = [\"k/\"]\n\n[[traffic.watchers]]\neach = 1\n",
-        "my.toml:6:3: traffic: watchers do not log in, so they cannot be used with [auth]",
+        "[auth.users]\nalice = [\"k/\"]\n\n[[traffic.watchers]]\nuser = \"bob\"\n",
+        "my.toml:6:3: traffic: unknown user \"bob\"; allowed: root, alice",
     );
 }
 

@@ -354,7 +354,22 @@ fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
     if full && !run.applies(OptionalRule::QuotaSize) {
         return Some("the store may be full, and its quota is not known".into());
     }
-    let quota = run.about.quota.filter(|_| full)?;
+    if !full {
+        return None;
+    }
+    // A member with another quota raises the alarm for the whole cluster.
+    let mut others: BTreeSet<_> = run.ops.iter().map(|op| op.member).collect();
+    others.retain(|other| run.quota_of(other) != run.quota_of(member));
+    describe_full_database(run, member, "the store").or_else(|| {
+        others
+            .iter()
+            .find_map(|other| describe_full_database(run, other, other))
+    })
+}
+
+/// Says that `subject` is full if the member's last Status leaves no room within its quota.
+fn describe_full_database(run: &Run<'_>, member: &str, subject: &str) -> Option<String> {
+    let quota = run.quota_of(member)?;
     let sizes = run
         .ops
         .iter()
@@ -365,7 +380,7 @@ fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
         });
     let (_, size) = sizes.max_by_key(|(at, _)| *at)?;
     (size + PAGE > quota).then(|| {
-        format!("the store is full, since its database has {size} bytes and its quota is {quota}")
+        format!("{subject} is full, since its database has {size} bytes and its quota is {quota}")
     })
 }
 

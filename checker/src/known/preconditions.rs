@@ -124,6 +124,8 @@ preconditions! {
         = newcomer_leads_with_auth;
     LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is still a learner"
         = learner_with_auth;
+    DeniedOnStream "denied-on-stream" "a watch on the same stream was denied permission, by a response with the ID of the finding's watch"
+        = denied_on_stream;
 }
 
 impl Precondition {
@@ -348,6 +350,26 @@ fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> 
     (is_canceled && covers_only_leading_events(finding, events(watch).rev())).then(|| Trigger {
         at: since,
         text: "the cancellation of the watch, of which these are the last events".into(),
+    })
+}
+
+fn denied_on_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let stream_of = |watch: &Watch<'_>| watch.request.stream.unwrap_or(watch.op.id.number());
+    let watch = cited_watch(run, finding)?;
+    let created = watch.messages.first()?;
+    let mut neighbours = run
+        .watches
+        .iter()
+        .filter(|other| other.op.id != watch.op.id && stream_of(other) == stream_of(watch));
+    neighbours.find_map(|other| {
+        let denial = other.messages.first()?;
+        let is_trigger = denial.at >= since.max(created.at)
+            && denial.response.watch_id == created.response.watch_id
+            && errors::messages::is_permission_denied(&denial.response.cancel_reason);
+        is_trigger.then(|| Trigger {
+            at: denial.at,
+            text: format!("a watch on the same stream was denied ({})", other.op.id),
+        })
     })
 }
 

@@ -43,6 +43,8 @@ pub struct Conformance {
     pub release: String,
     /// The flags that the plan passes to every member, besides gauntlet's own.
     pub flags: Vec<String>,
+    /// The flags that follow [`Self::flags`] on single members, by member name.
+    pub member_flags: std::collections::BTreeMap<String, Vec<String>>,
     /// Whether a user's command or environment may configure the members beyond [`Self::flags`].
     pub has_own_command: bool,
     /// Whether the history has every watch's creation response, watch ID and cancel request. Imported histories and old

@@ -60,7 +60,6 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use api::flags::Flags;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
@@ -276,10 +275,10 @@ impl<'a> Run<'a> {
         observations.any(|record| matches!(record, ObservationRecord::OwnRevisions(_)))
     }
 
-    /// How often members commit their backends, according to the plan. A wrapper may set a longer interval, but that
+    /// How often a member commits its backend, according to the plan. A wrapper may set a longer interval, but that
     /// possibility must not widen an excuse.
-    pub(crate) fn batch_interval(&self) -> Duration {
-        Flags::parse(&self.conformance.flags)
+    pub(crate) fn batch_interval(&self, member: &str) -> Duration {
+        self.flags_of(member)
             .get("backend-batch-interval")
             .and_then(|text| parse_duration(text).ok())
             .unwrap_or(Duration::from_millis(100))

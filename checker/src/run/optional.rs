@@ -22,8 +22,10 @@ enum Need {
     NotBefore(Release),
     /// The plan has all of the members' settings.
     KnownFlags,
-    /// The function returns false for the members' flags. The text describes the opposite.
+    /// The function returns false for every member's flags. The text describes the opposite.
     Unless(fn(&Flags<'_>) -> bool, &'static str),
+    /// The function returns the same for every member's flags. The text describes the opposite.
+    Uniform(fn(&Flags<'_>) -> bool, &'static str),
     /// gauntlet started the cluster, and nobody else uses it.
     OwnCluster,
     EmptyAtStart,
@@ -72,7 +74,8 @@ optional_rules! {
     MinimumTtl Lease "minimum TTL" [Etcd, OwnCluster, KnownFlags];
     LeaseExtension Lease "a new leader adds only the plan's election timeout" [KnownFlags];
     CurrentTimeToLive Lease "TimeToLive has the leader's current state" [NotBefore(V3_6)];
-    Checkpoints Lease "checkpointed TTLs" [Etcd, OwnCluster, KnownFlags];
+    Checkpoints Lease "checkpointed TTLs" [Etcd, OwnCluster, KnownFlags,
+        Uniform(|flags| flags.checkpoints_leases(), "only some members checkpoint leases")];
     AuthDetails Permitted "auth errors and lists of accounts" [Area(A::Accounts)];
     AuthCalls Permitted "logins and changes of accounts" [EmptyAtStart, OwnCluster];
     Anonymous Permitted "calls without a token"
@@ -129,10 +132,14 @@ impl Need {
                 return older(run.versions().filter_map(Release::parse), &[first]);
             }
             Self::KnownFlags => (
-                !store.has_own_command && !run.flags().has("config-file"),
+                !store.has_own_command && !run.flag_sets().any(|flags| flags.has("config-file")),
                 "a wrapper, command, file or variable may configure the members",
             ),
-            Self::Unless(is_set, why) => (!is_set(&run.flags()), why),
+            Self::Unless(is_set, why) => (!run.flag_sets().any(|flags| is_set(&flags)), why),
+            Self::Uniform(is_set, why) => {
+                let common = is_set(&run.flags());
+                (run.flag_sets().all(|flags| is_set(&flags) == common), why)
+            }
             Self::OwnCluster => (
                 !run.shares_cluster(),
                 "others may use the cluster and restart its members",
@@ -192,9 +199,35 @@ impl Run<'_> {
             .collect()
     }
 
-    /// The flags that the plan passes to every member.
+    /// The flags of the members that have none of their own.
     pub(crate) fn flags(&self) -> Flags<'_> {
         Flags::parse(&self.conformance.flags)
+    }
+
+    pub(crate) fn flags_of(&self, member: &str) -> Flags<'_> {
+        let own = self
+            .conformance
+            .member_flags
+            .get(member)
+            .into_iter()
+            .flatten();
+        Flags::parse(self.conformance.flags.iter().chain(own))
+    }
+
+    /// Each combination of flags that a member may have.
+    pub(crate) fn flag_sets(&self) -> impl Iterator<Item = Flags<'_>> {
+        let members = self.conformance.member_flags.keys();
+        members
+            .map(|member| self.flags_of(member))
+            .chain([self.flags()])
+    }
+
+    /// The quota that the plan sets for a member, in bytes.
+    pub(crate) fn quota_of(&self, member: &str) -> Option<i64> {
+        match self.conformance.member_flags.get(member).map(Flags::parse) {
+            Some(own) if own.has("quota-backend-bytes") => own.quota(),
+            _ => self.about.quota,
+        }
     }
 
     /// The releases that members ran; `None` unless all are known releases of etcd.

@@ -122,6 +122,33 @@ fn overlaps_that_etcd_overlooks_may_have_either_outcome() {
 }
 
 #[test]
+fn a_limit_applies_only_to_the_member_that_has_it() {
+    let three = txn(&[get(), get(), get()]);
+    for (limited, succeeds, expected) in [
+        ("m1", true, Verdict::Violated),
+        ("m1", false, Verdict::Holds),
+        ("m2", true, Verdict::Holds),
+        ("m2", false, Verdict::Violated),
+    ] {
+        let mut sim = Sim::new();
+        sim.put("m1", "k", "1");
+        if succeeds {
+            succeed(&mut sim, &three);
+        } else {
+            fail(&mut sim, &three, "too-many-ops");
+        }
+        let records = sim.records();
+        let mut run = Run::of(&records, About::default());
+        run.conformance = Conformance::full();
+        run.conformance
+            .member_flags
+            .insert(limited.into(), vec!["--max-txn-ops=2".into()]);
+        let report = checker::checks::one(&run, Errors).unwrap();
+        assert_eq!(report.verdict, expected, "{limited}, {succeeds}");
+    }
+}
+
+#[test]
 fn limits_follow_the_flags() {
     let three = txn(&[get(), get(), get()]);
     for (flag, may_succeed, may_fail) in [

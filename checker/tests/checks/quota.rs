@@ -190,6 +190,29 @@ fn member_over_its_quota_must_reject_puts_even_without_an_alarm() {
     assert_eq!(judged(sim, Some(100)).verdict, NotRun);
 }
 
+#[test]
+fn a_member_is_judged_by_its_own_quota() {
+    let mut sim = Sim::new();
+    size(&mut sim, 100);
+    sim.put("m1", "k", "v");
+    size(&mut sim, 100);
+    let records = sim.finish();
+    for (common, member, own, expected) in [
+        (None, "m1", 100, Violated),
+        (None, "m2", 100, NotRun),
+        (Some(100), "m1", -1, NotRun),
+        (Some(100), "m2", 500, Violated),
+    ] {
+        let mut run = Run::of(&records, About::default());
+        run.about.quota = common;
+        run.conformance
+            .member_flags
+            .insert(member.into(), vec![format!("--quota-backend-bytes={own}")]);
+        let report = checker::checks::one(&run, Quota).unwrap();
+        assert_eq!(report.verdict, expected, "{common:?}, {own} on {member}");
+    }
+}
+
 const CORRUPT: End = End::Error((15, "etcdserver: corrupt cluster"));
 
 /// The kinds of violation in a run of this etcd release with these flags.

@@ -43,6 +43,7 @@ fn control_for(action: &Action) -> Option<Control> {
         | Action::RollBack { .. }
         | Action::Backup { .. }
         | Action::RestoreBackup { .. }
+        | Action::RestoreOptions { .. }
         | Action::Swap { .. }
         | Action::MemberAdd { .. }
         | Action::MemberRemove { .. }
@@ -176,8 +177,7 @@ impl RunningCluster {
         let mut parts = BTreeSet::from_iter(local_parts(plan).map(String::from));
         parts.extend(
             plan.cluster
-                .flags
-                .iter()
+                .all_flags()
                 .map(|flag| format!("the flag {flag}")),
         );
         for action in plan.steps.iter().map(|step| &step.action) {

@@ -1,5 +1,6 @@
 //! Runs beyond the built-in scenarios: cluster sizes, TLS, membership changes and signals.
 
+use crate::operators::run;
 use crate::support::{Gauntlet, dir_of, text};
 
 #[test]
@@ -126,4 +127,70 @@ fn force_new_cluster_on_the_leader_keeps_every_acknowledged_write() {
     assert_eq!(code, 0, "{lines:?}");
     let verdict = text(&dir_of(&lines[0]).join("verdict.json"));
     assert!(verdict.contains("on 1 member"), "{verdict}");
+}
+
+/// etcdadm #383.
+#[test]
+#[ignore = "needs etcd"]
+fn a_member_that_joins_with_a_small_quota_stops_all_writes() {
+    let tables = "traffic.preload = 200
+        traffic.preload_bytes = 8192
+        cluster.flags = ['--strict-reconfig-check=false']
+        cluster.member = [{ name = 'm4', flags = ['--quota-backend-bytes=1048576'] }]";
+    let steps = "do = 'request', target = 'm1', send = ['put']
+        do = 'member_add'
+        do = 'request', target = 'all', send = ['put'], rejected = 'database space exceeded', within = '10 s'";
+    let gauntlet = Gauntlet::new();
+    let (code, dir) = run(&gauntlet, "3.5.16", tables, steps);
+    let dir = dir.expect("a run");
+    let story = text(&dir.join("story.json"));
+    // etcd is right to reject writes, so liveness cannot be judged.
+    assert!(code == 2 && story.contains("m4 is full"), "{code}: {story}");
+    assert!(text(&dir.join("faults.jsonl")).contains("database space exceeded"));
+}
+
+fn read_history(dir: &std::path::Path) -> String {
+    let file = std::fs::File::open(dir.join("history.jsonl.gz")).unwrap();
+    std::io::read_to_string(flate2::read::MultiGzDecoder::new(file)).unwrap()
+}
+
+/// etcd #12385. On 3.5.1, the rejection also silences the stream's first watch.
+#[test]
+#[ignore = "needs etcd"]
+fn a_watch_on_a_stream_with_an_expired_token_is_rejected() {
+    let tables = "cluster.members = 1
+        cluster.flags = ['--auth-token-ttl=2']
+        auth.users.alice = ['k/']
+        traffic.watchers = [{ each = 3, user = 'alice', of = 'prefix', start = 'now', together = 2, stagger = '5 s' }]";
+    for (release, reason, is_silenced) in [
+        ("3.5.1", "permission denied", true),
+        ("3.7.4", "invalid auth token", false),
+    ] {
+        let gauntlet = Gauntlet::new();
+        let (code, dir) = run(&gauntlet, release, tables, "do = 'sleep', after = '7 s'");
+        let dir = dir.expect("a run");
+        let story = text(&dir.join("story.json"));
+        assert_eq!(code != 0, is_silenced, "{story}");
+        assert_eq!(story.contains("PR 14563"), is_silenced, "{story}");
+        let is_rejection = |line: &str| line.contains("cancel_reason") && line.contains(reason);
+        assert!(read_history(&dir).lines().any(is_rejection), "{release}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_watcher_logs_in_again_after_its_token_expired() {
+    let tables = "cluster.members = 1
+        cluster.flags = ['--auth-token-ttl=2']
+        auth.users.alice = ['k/']
+        traffic.users = ['root']
+        traffic.watchers = [{ user = 'alice', of = 'prefix', start = 'listed', lives = '5 s' }]";
+    let gauntlet = Gauntlet::new();
+    let (code, dir) = run(&gauntlet, "3.7.4", tables, "do = 'sleep', after = '7 s'");
+    assert_eq!(code, 0);
+    let history = read_history(&dir.expect("a run"));
+    let logins = history
+        .lines()
+        .filter(|line| line.contains("authenticate") && line.contains("alice"));
+    assert!(logins.count() >= 2);
 }

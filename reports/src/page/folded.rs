@@ -156,6 +156,10 @@ fn settings(recorded: &Recorded<'_>, story: &Story) -> Markup {
         ("Seed", plan.seed.clone()),
         ("Directory", recorded.report.dir.to_owned()),
     ];
+    for own in cluster.member_settings.iter().rev() {
+        let settings = [own.env.as_slice(), &own.flags].concat();
+        rows.insert(2, (&own.name, settings.join(" ")));
+    }
     if !cluster.flags.is_empty() {
         rows.insert(2, ("Flags", cluster.flags.join(" ")));
     }

@@ -68,6 +68,7 @@ pub fn plan(shape: Shape) -> Plan {
             snapshot_count: 100_000,
             flags: vec!["--backend-batch-interval=10s".into()],
             env: Vec::new(),
+            member_settings: Vec::new(),
             configured_by: scenarios::plan::ConfiguredBy::Flags,
             listeners: Vec::new(),
             crash_states: 0,

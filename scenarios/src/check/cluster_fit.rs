@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::error::{At, Flaw};
+use crate::names::suggest;
 use crate::plan::Plan;
 use crate::steps::{Action, Clients, Cut, DropConnections, Shape, SlowLink, Step, Target};
 
@@ -26,7 +27,17 @@ const TLS_PLACEHOLDERS: [&str; 3] = ["{cert_file}", "{key_file}", "{ca_file}"];
 
 pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
     let mut flaws = Vec::new();
-    for flag in &plan.cluster.flags {
+    let known = super::all_members(plan);
+    for name in plan.cluster.member_settings.iter().map(|own| &own.name) {
+        if !known.contains(name.as_str()) {
+            let hint = suggest(name, known.iter().copied());
+            flaws.push(Flaw {
+                at: At::Cluster,
+                message: format!("[[cluster.member]] names unknown member {name:?}{hint}"),
+            });
+        }
+    }
+    for flag in plan.cluster.all_flags() {
         if let Err(message) = check_flag(flag, plan.cluster.tls) {
             let at = At::Cluster;
             flaws.push(Flaw { at, message });

@@ -53,8 +53,9 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
 
 fn learners_max(plan: &Plan) -> usize {
     plan.cluster
-        .parsed_flags()
-        .number("max-learners")
+        .flag_sets()
+        .map(|flags| flags.number("max-learners").unwrap_or(1))
+        .max()
         .unwrap_or(1)
 }
 

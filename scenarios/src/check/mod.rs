@@ -232,8 +232,11 @@ fn traffic(plan: &Plan) -> Vec<String> {
                 "a watcher needs at least one key range and one kind of start revision".into(),
             );
         }
-        if plan.auth.is_some() {
-            messages.insert("watchers do not log in, so they cannot be used with [auth]".into());
+        if let Some(user) = &watcher.user {
+            messages.extend(unknown_user(plan, user, true));
+        }
+        if (1..=watcher.stagger_ms).contains(&watcher.lives_ms) {
+            messages.insert("a watcher's stream would close before its second watch; make lives longer than stagger".into());
         }
     }
     let users = traffic

@@ -188,7 +188,13 @@ pub(crate) fn read(
             },
         })
         .collect();
-    let watchers = watchers::read(&mut f, &profile.name, members, clients.len() as u32);
+    let watchers = watchers::read(
+        &mut f,
+        &profile.name,
+        members,
+        clients.len() as u32,
+        auth.is_some(),
+    );
     f.finish();
     TrafficPlan {
         time_ms: overrides.time_ms.unwrap_or(time_ms),

@@ -46,6 +46,16 @@ pub struct WatcherPlan {
     /// the watcher's.
     #[serde(default)]
     pub readers: u32,
+    /// The user as whom the watcher and its readers log in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The time between the creations of a stream's watches, in milliseconds.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub stagger_ms: u64,
+}
+
+fn is_zero(millis: &u64) -> bool {
+    *millis == 0
 }
 
 fn alone() -> u32 {
@@ -126,6 +136,9 @@ struct WatcherGroup {
     pause: Dist,
     together: Dist,
     readers: Dist,
+    /// Empty for watchers that do not log in. The default is root if auth is on.
+    user: Option<String>,
+    stagger: Option<Dist>,
 }
 
 /// Reads the scenario's watchers, or takes those of its traffic profile. Their client IDs follow those of the other
@@ -135,6 +148,7 @@ pub(super) fn read(
     profile: &str,
     members: u32,
     clients: u32,
+    has_auth: bool,
 ) -> Vec<WatcherPlan> {
     let groups = match f.take("watchers") {
         Some(field) => {
@@ -154,6 +168,7 @@ pub(super) fn read(
     for (group, number) in groups.iter().zip(1..) {
         let path = format!("traffic.watchers.{number}");
         let each = f.draft.draw(path, &group.each, Unit::Count);
+        let user = group.user.as_deref().or(has_auth.then_some("root"));
         for member in 1..=members {
             for _ in 0..each {
                 let last = plans.last().map_or(clients, |last| last.id + last.readers);
@@ -175,6 +190,11 @@ pub(super) fn read(
                     future: f.draft.draw_one(&group.future, Unit::Count) as u32,
                     together: f.draft.draw_one(&group.together, Unit::Count) as u32,
                     readers: f.draft.draw_one(&group.readers, Unit::Count) as u32,
+                    user: user.filter(|user| !user.is_empty()).map(String::from),
+                    stagger_ms: group
+                        .stagger
+                        .as_ref()
+                        .map_or(0, |stagger| f.draft.draw_one(stagger, Unit::Millis)),
                 });
             }
         }
@@ -199,7 +219,14 @@ impl WatcherGroup {
             pause: f.draw("pause", time, MS..=HOUR, pauses),
             together: f.draw("together", Unit::Count, 1..=TOGETHER_MAX, 1),
             readers: f.draw("readers", Unit::Count, 0..=READERS_MAX, 0),
+            user: f.optional("user"),
+            stagger: f
+                .take("stagger")
+                .and_then(|field| field.draw(time, MS..=HOUR)),
         };
+        if group.stagger.is_some() && matches!(group.together, Dist::Fixed(1)) {
+            f.problem("stagger needs several watches on a stream; set together to 2 or more");
+        }
         f.finish();
         group
     }
@@ -219,6 +246,8 @@ impl WatcherGroup {
             pause: Dist::Fixed(0),
             together: Dist::Fixed(1),
             readers: Dist::Fixed(0),
+            user: None,
+            stagger: None,
         };
         let whole = Self {
             each: Dist::Fixed(1),
@@ -252,6 +281,8 @@ impl WatcherGroup {
             pause: Dist::Fixed(0),
             together: Dist::Fixed(1),
             readers: Dist::Fixed(0),
+            user: None,
+            stagger: None,
         };
         let controllers = Dist::Range(100 * MS, 600 * MS);
         let turns = Self {

@@ -30,12 +30,15 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     if !run.applies(OptionalRule::InvalidRequests) {
         return findings.not_run("the store is not declared to reject requests as etcd does");
     }
-    let limits = Limits::of(run);
+    let mut limits_by_member = hashbrown::HashMap::new();
     let (mut responses, mut errors, mut plausible) = (0, 0, Vec::new());
     for op in run.unjudged_ops().filter(|op| is_single_request(op)) {
+        let limits = limits_by_member
+            .entry(op.member)
+            .or_insert_with(|| Limits::of(run, op.member));
         if let Some(response) = op.response() {
             responses += 1;
-            if let Some(defect) = validation::certain_defect(op.request, &limits) {
+            if let Some(defect) = validation::certain_defect(op.request, limits) {
                 let defect = defect.describe();
                 report(
                     findings,
@@ -48,7 +51,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             }
         } else if let Some(rejection) = Rejection::of(op) {
             errors += 1;
-            match calls::objection(&rejection, &limits) {
+            match calls::objection(&rejection, limits) {
                 Some(objection) => rejected(findings, CAUSE, &rejection, objection),
                 None => plausible.push(rejection),
             }

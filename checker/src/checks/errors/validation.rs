@@ -15,15 +15,16 @@ const UNKNOWN_LIMIT: RangeInclusive<usize> = 0..=usize::MAX;
 /// An upper bound on the encoded size of a message without its keys and values.
 const MESSAGE_BYTES: usize = 256;
 
-/// The limits on requests that any member may have had.
+/// The limits on requests that a member may have had. Only the member that receives a request enforces them.
 pub(super) struct Limits {
     txn_ops: RangeInclusive<usize>,
     min_request_bytes: usize,
 }
 
 impl Limits {
-    pub(super) fn of(run: &Run<'_>) -> Self {
-        let (flags, is_known) = (run.flags(), run.applies(OptionalRule::RequestLimits));
+    pub(super) fn of(run: &Run<'_>, member: &str) -> Self {
+        let flags = run.flags_of(member);
+        let is_known = run.applies(OptionalRule::RequestLimits);
         let limit = |name, default| {
             let limit = if flags.has(name) {
                 flags.number(name)

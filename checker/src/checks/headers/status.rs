@@ -59,15 +59,17 @@ pub(super) fn releases(run: &Run<'_>) -> BTreeSet<Release> {
 
 pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
     let releases = releases(run);
-    let quota = if run.applies(OptionalRule::QuotaSize) {
-        run.flags().number("quota-backend-bytes")
-    } else {
-        None
-    };
+    let knows_quotas = run.applies(OptionalRule::QuotaSize);
     for reading in &log.readings {
         match reading.op.response() {
             Some(Response::Status(status)) => {
                 check_versions(&releases, reading, status, findings);
+                let quota = if knows_quotas {
+                    run.flags_of(reading.op.member)
+                        .number("quota-backend-bytes")
+                } else {
+                    None
+                };
                 check_sizes(run, quota, reading, status, findings);
             }
             // Source: `maintenanceServer.Snapshot`. A restore recognises the checksum by this remainder.

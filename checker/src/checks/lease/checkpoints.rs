@@ -42,8 +42,7 @@ pub(super) fn judge<'a>(
     deadlines: &Deadlines,
     wrong: &mut Vec<WrongResponse<'a>>,
 ) {
-    let flags = run.flags();
-    if !flags.checkpoints_leases() || !run.applies(OptionalRule::Checkpoints) {
+    if !run.flags().checkpoints_leases() || !run.applies(OptionalRule::Checkpoints) {
         return;
     }
     let quiet_since = earlier.quiet_since.unwrap_or(run.segment_start());
@@ -51,8 +50,8 @@ pub(super) fn judge<'a>(
     next.quiet_since = ends.chain([quiet_since]).max();
     let oldest = run.releases().into_iter().flatten().min();
     let is_since = |firsts: &[Release]| oldest.is_some_and(|oldest| oldest.is_since(firsts));
-    let is_persisted =
-        is_since(&[Release::new(3, 6, 0)]) || flags.persists_checkpoints() && is_since(&PERSISTS);
+    let is_persisted = is_since(&[Release::new(3, 6, 0)])
+        || run.flag_sets().all(|flags| flags.persists_checkpoints()) && is_since(&PERSISTS);
     let field = if is_persisted {
         "checkpoint"
     } else {

@@ -9,7 +9,8 @@ use crate::run::{Op, OptionalRule, Run};
 /// The members' database sizes over time, used to tell when a member was over its quota.
 #[derive(Default)]
 pub(super) struct Sizes<'a> {
-    quota: i64,
+    /// The quota of each member in `by_member`.
+    quotas: HashMap<&'a str, i64>,
     /// Each member's Status responses and database sizes, in order of time.
     by_member: HashMap<&'a str, Vec<(&'a Op<'a>, i64)>>,
     /// The time spans in which each member's database can have shrunk.
@@ -22,13 +23,10 @@ impl<'a> Sizes<'a> {
         if !run.applies(OptionalRule::QuotaSize) {
             return Self::default();
         }
-        let Some(quota) = run.about.quota else {
+        if run.about.quota.is_none() && run.conformance.member_flags.is_empty() {
             return Self::default();
-        };
-        let mut sizes = Self {
-            quota,
-            ..Self::default()
-        };
+        }
+        let mut sizes = Self::default();
         // Of earlier segments, only a defragmentation that is still pending matters.
         for op in run
             .all_ops()
@@ -50,8 +48,13 @@ impl<'a> Sizes<'a> {
             let smaller = sizes.smaller.entry(&process.member).or_default();
             smaller.push((process.at, process.at));
         }
-        let over = |by_member: &Vec<(_, i64)>| by_member.iter().any(|(_, size)| *size >= quota);
-        sizes.by_member.retain(|_, by_member| over(by_member));
+        sizes.by_member.retain(|member, statuses| {
+            let Some(quota) = run.quota_of(member) else {
+                return false;
+            };
+            sizes.quotas.insert(member, quota);
+            statuses.iter().any(|(_, size)| *size >= quota)
+        });
         for by_member in sizes.by_member.values_mut() {
             by_member.sort_by_key(|(op, _)| op.latest());
         }
@@ -66,6 +69,7 @@ impl<'a> Sizes<'a> {
     /// both before and after the request, and nothing shrank it in between.
     pub(super) fn during(&self, op: &Op<'_>) -> Option<OutOfSpaceProof<'a>> {
         let by_member = self.by_member.get(op.member)?;
+        let quota = *self.quotas.get(op.member)?;
         let answered = op.ret?;
         let (before, after) =
             by_member.split_at(by_member.partition_point(|(status, _)| status.latest() < op.call));
@@ -73,7 +77,6 @@ impl<'a> Sizes<'a> {
         let (next, then) = after.iter().find(|(status, _)| status.call > answered)?;
         let mut smaller = self.smaller.get(op.member).into_iter().flatten();
         let whole = !smaller.any(|(from, to)| *from <= next.latest() && *to >= shown.call);
-        (whole && (*size).min(*then) >= self.quota)
-            .then_some(OutOfSpaceProof::Size(shown, *size, self.quota))
+        (whole && (*size).min(*then) >= quota).then_some(OutOfSpaceProof::Size(shown, *size, quota))
     }
 }

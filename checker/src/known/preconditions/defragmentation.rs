@@ -42,7 +42,7 @@ pub(super) fn has_committed(run: &Run<'_>, member: &str, at: u64) -> bool {
     let committed_at = || {
         let earlier = defragmentations(run).filter(|op| op.member == member && op.call <= at);
         let end = earlier.max_by_key(|op| op.call).map_or(0, Op::latest);
-        let wait = u64::try_from(run.batch_interval().as_nanos())
+        let wait = u64::try_from(run.batch_interval(member).as_nanos())
             .ok()?
             .saturating_add(DELAY_MAX_NS);
         applied_write_after(applied_write_after(end)?.saturating_add(wait))

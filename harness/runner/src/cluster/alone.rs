@@ -127,7 +127,7 @@ fn lone_flag(flag: &str, has_stand_in: bool) -> Option<String> {
 }
 
 impl Cluster {
-    fn lone_plan(&self, has_stand_in: bool) -> ClusterPlan {
+    fn lone_plan(&self, name: &str, has_stand_in: bool) -> ClusterPlan {
         let mut plan = self.inner.options.plan.clone();
         (plan.heartbeat_ms, plan.election_ms) = if has_stand_in {
             ETCD_TIMING
@@ -135,10 +135,12 @@ impl Cluster {
             OTHER_TIMING
         };
         plan.flags = plan
-            .flags
+            .flags_of(name)
             .iter()
             .filter_map(|flag| lone_flag(flag, has_stand_in))
             .collect();
+        plan.env = plan.env_of(name).cloned().collect();
+        plan.member_settings.clear();
         // etcd's assertions would double the time, and a release runs without them.
         let is_replaced = |variable: &String| {
             ["GOMAXPROCS=", "GOGC=", "ETCD_VERIFY="]
@@ -164,7 +166,7 @@ impl Cluster {
             ..
         } = setup;
         let options = &self.inner.options;
-        let plan = self.lone_plan(has_stand_in);
+        let plan = self.lone_plan(name, has_stand_in);
         let tls = if has_stand_in {
             None
         } else {

@@ -137,7 +137,7 @@ impl Cluster {
             .latest_exit(name)
             .await
             .filter(|exit| exit.life == Life::Up)?;
-        exit.unexpected(&self.inner.options.plan.flags)
+        exit.unexpected(&self.inner.options.plan.flags_of(name))
     }
 
     /// Describes the member's exit if the plan explains it. Returns `None` while it is running.
@@ -181,7 +181,8 @@ impl Cluster {
     }
 
     fn fail_with(&self, exit: Option<&MemberExit>) -> anyhow::Result<()> {
-        let error = exit.and_then(|exit| exit.to_error(&self.inner.options.plan.flags));
+        let error = exit
+            .and_then(|exit| exit.to_error(&self.inner.options.plan.flags_of(&exit.event.member)));
         error.map_or(Ok(()), Err)
     }
 }

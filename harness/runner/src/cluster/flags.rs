@@ -122,8 +122,7 @@ impl Cluster {
             of_file.map(|(name, value)| (name.into(), value.fill(|name| flags.value(name)).into()));
         let of_plan = flags
             .plan
-            .env
-            .iter()
+            .env_of(flags.name)
             .filter_map(|variable| variable.split_once('='));
         architecture_variable(std::env::consts::ARCH)
             .into_iter()

@@ -60,6 +60,7 @@ impl Cluster {
         }
         let inner = &self.inner;
         let mut members = inner.members.lock().await;
+        self.note_mixed_restore(&mut members, name).await?;
         let member = find_mut(&mut members, name)?;
         let data_dir = member.data_dir();
         make_private(&data_dir)?;

@@ -175,7 +175,7 @@ impl Template {
                     args.extend((!flag.ends_with('=')).then_some(flag));
                 }
                 Word::PlanFlags(flags) => {
-                    for flag in &member.plan.flags {
+                    for flag in &member.plan.flags_of(member.name) {
                         match flags.spell(flag) {
                             Spelling::Accepted(spelling) => args.push(spelling),
                             Spelling::TooNew => {}
@@ -212,6 +212,7 @@ mod tests {
             snapshot_count: 100,
             flags: vec!["--compaction-batch-limit=1".into()],
             env: Vec::new(),
+            member_settings: Vec::new(),
             configured_by: scenarios::plan::ConfiguredBy::Flags,
             listeners: Vec::new(),
             crash_states: 0,

@@ -13,20 +13,22 @@ pub(super) fn of(plan: &Plan) -> Conformance {
         conformance.release.clone_from(&plan.store.version);
     }
     conformance.has_own_command = plan.may_have_other_flags();
-    conformance.flags = passed_flags(plan);
+    conformance.flags = passed_flags(plan, plan.flags());
+    for own in &plan.cluster.member_settings {
+        let flags = passed_flags(plan, own.flags.iter());
+        conformance.member_flags.insert(own.name.clone(), flags);
+    }
     conformance
 }
 
-/// The plan's flags that reach the members.
-fn passed_flags(plan: &Plan) -> Vec<String> {
+/// Selects the flags that reach the members.
+fn passed_flags<'a>(plan: &Plan, flags: impl Iterator<Item = &'a String>) -> Vec<String> {
     let command = plan.store.spec.strip_prefix("cmd:");
     if command.is_some_and(|command| !command.contains("{etcd_flags}")) {
         return Vec::new();
     }
     let left_out = plan.left_out();
-    let passed = plan
-        .flags()
-        .filter(|flag| !left_out.contains(&flag.as_str()));
+    let passed = flags.filter(|flag| !left_out.contains(&flag.as_str()));
     passed.cloned().collect()
 }
 
@@ -56,7 +58,9 @@ fn may_compact_itself(plan: &Plan) -> bool {
     let has_etcd_flags = store.kind != StoreKind::Command
         || !store.wrapped_etcd.is_empty()
         || store.spec.contains("{etcd_flags}");
-    plan.cluster.parsed_flags().compacts_automatically()
+    plan.cluster
+        .flag_sets()
+        .any(|flags| flags.compacts_automatically())
         || store.endpoints().is_some()
         || has_etcd_flags && plan.may_have_other_flags()
 }

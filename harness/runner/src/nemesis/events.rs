@@ -157,7 +157,7 @@ impl Nemesis {
     }
 
     /// The highest revision that a serving member reports. Waits until at least one responds.
-    async fn highest_revision(&self) -> anyhow::Result<i64> {
+    pub(super) async fn highest_revision(&self) -> anyhow::Result<i64> {
         loop {
             let mut highest = None;
             for member in self.admin.cluster().serving().await {
@@ -209,7 +209,9 @@ impl Nemesis {
                         .await?
                         .map(|status| status.raft_index),
                 };
-                if last.is_some_and(|last| last + 1 < first_index.max(self.compacted_by(&status))) {
+                if last.is_some_and(|last| {
+                    last + 1 < first_index.max(self.compacted_by(&leader, &status))
+                }) {
                     return Ok(());
                 }
                 sleep(FILES_POLL_INTERVAL).await;
@@ -220,7 +222,7 @@ impl Nemesis {
 
     /// An index up to which a member has certainly compacted its log in memory. Since 3.6, etcd does that every 100
     /// entries, and logs it only at debug level (`snapshotIfNeededAndCompactRaftLog`).
-    fn compacted_by(&self, status: &StatusResponse) -> u64 {
+    fn compacted_by(&self, member: &str, status: &StatusResponse) -> u64 {
         let plan = &self.admin.cluster().options().plan;
         let is_frequent = status
             .version
@@ -237,7 +239,7 @@ impl Nemesis {
             5_000
         };
         let kept = plan
-            .parsed_flags()
+            .parsed_flags_of(member)
             .number("snapshot-catchup-entries")
             .unwrap_or(default);
         status

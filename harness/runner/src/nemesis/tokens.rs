@@ -31,7 +31,18 @@ impl Nemesis {
         {
             return Ok(reason);
         }
-        let ttl = self.token_ttl.context("--auth-token-ttl is not set")?;
+        let flags = self.admin.cluster().options().plan.parsed_flags_of(member);
+        let has_jwt = flags
+            .get("auth-token")
+            .is_some_and(|tokens| tokens.starts_with("jwt"));
+        ensure!(
+            !has_jwt,
+            "this needs simple tokens; remove --auth-token from {member}"
+        );
+        let seconds = flags
+            .number::<u32>("auth-token-ttl")
+            .filter(|seconds| *seconds > 0);
+        let ttl = Duration::from_secs(seconds.context("--auth-token-ttl is not set")?.into());
         let claim = |subject: &str, expected: String| Claim {
             step,
             member,

@@ -106,7 +106,7 @@ async fn record(
     let exits = admin.cluster().unplanned_exits().await;
     let proven = exits.iter().find(|exit| !may_be_misconfigured(exit, plan));
     let describe = |exit: &MemberExit| {
-        let error = exit.to_error(&plan.cluster.flags);
+        let error = exit.to_error(&plan.cluster.flags_of(&exit.event.member));
         error.map_or_else(String::new, |error| error.to_string())
     };
     let (action, why) = if let Some(exit) = proven {
@@ -150,8 +150,8 @@ fn may_be_misconfigured(exit: &MemberExit, plan: &Plan) -> bool {
     let is_setting =
         |variable: &String| variable.starts_with("ETCD_") && !variable.starts_with("ETCD_VERIFY=");
     let has_own_settings = plan.store.kind == StoreKind::Command
-        || !plan.cluster.flags.is_empty()
-        || plan.cluster.env.iter().any(is_setting);
+        || !plan.cluster.flags_of(&exit.event.member).is_empty()
+        || plan.cluster.env_of(&exit.event.member).any(is_setting);
     let has_fatal_line = exit.event.last_lines.iter().any(|line| is_fatal_line(line));
     exit.is_at_first_start && !exit.event.has_panicked() && (has_own_settings || !has_fatal_line)
 }

@@ -74,10 +74,17 @@ fn shortages_in(plan: &Plan, room: &Room) -> Vec<String> {
     shortages.collect()
 }
 
+/// The smallest quota among the initial members, which receive the preload.
 fn quota(plan: &Plan) -> Option<u64> {
+    (1..=plan.cluster.members)
+        .filter_map(|number| quota_of(plan, &format!("m{number}")))
+        .min()
+}
+
+fn quota_of(plan: &Plan, member: &str) -> Option<u64> {
     let quota = match plan
         .cluster
-        .parsed_flags()
+        .parsed_flags_of(member)
         .number::<i64>("quota-backend-bytes")
     {
         None | Some(0) => DEFAULT_QUOTA,

@@ -224,7 +224,8 @@ pub(crate) fn fit_topology(plan: &mut Plan, program: &Program) -> Vec<String> {
         Some(Topology::Deployed(deployment, services)) => {
             let mut programs = services.iter().chain([program]);
             if !programs.any(|program| program.arguments.takes_etcd_flags()) {
-                for flag in plan.cluster.flags.clone() {
+                let flags: Vec<_> = plan.cluster.all_flags().cloned().collect();
+                for flag in flags {
                     plan.note_left_out(flag);
                 }
             }

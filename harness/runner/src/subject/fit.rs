@@ -79,14 +79,8 @@ pub fn fit_flags<'a>(
             .clone()
             .into_iter()
             .map(listener_flag);
-        for flag in plan
-            .cluster
-            .flags
-            .clone()
-            .into_iter()
-            .chain(of_steps)
-            .chain(of_listeners)
-        {
+        let of_members: Vec<_> = plan.cluster.all_flags().cloned().collect();
+        for flag in of_members.into_iter().chain(of_steps).chain(of_listeners) {
             match set.spell(&flag) {
                 Spelling::Accepted(_) => {}
                 Spelling::TooNew => plan.note_omitted_flag(flags::name(&flag), &store),

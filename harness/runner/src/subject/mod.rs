@@ -136,7 +136,7 @@ pub fn unknown_flags(plan: &Plan) -> Vec<String> {
     if plan.store.kind != StoreKind::Embedded {
         return Vec::new();
     }
-    let flags = plan.cluster.flags.iter();
+    let flags = plan.cluster.all_flags();
     let unsupported = flags.filter(|flag| !embedded_takes(flag));
     unsupported
         .map(|flag| format!("the embedded store does not have {flag}"))

@@ -141,8 +141,8 @@ impl Survey<'_> {
 
     /// Reads the revision of the first write. If auto-compaction is configured, waits for it.
     pub(super) async fn observe_compaction(&mut self) -> anyhow::Result<Vec<Observation>> {
-        let flags = self.admin.cluster().options().plan.parsed_flags();
-        let is_configured = flags.compacts_automatically();
+        let plan = &self.admin.cluster().options().plan;
+        let is_configured = plan.flag_sets().any(|flags| flags.compacts_automatically());
         let how = if is_configured {
             "with auto-compaction"
         } else {

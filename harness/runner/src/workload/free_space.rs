@@ -33,13 +33,23 @@ pub(crate) async fn make_room(admin: &Admin, voter: &str) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Whether a member's database has no room within the quota, so that retrying a write cannot succeed.
+/// Whether a member's database has no room within the quota, so that retrying a write cannot succeed. Members
+/// with another quota count too, since their alarms apply to the whole cluster.
 pub(crate) async fn is_over_quota(
     admin: &Admin,
     plan: &Plan,
     member: &str,
 ) -> anyhow::Result<bool> {
-    let status = admin.status(Purpose::WindDown, 0, member).await?;
+    let quota_of = |member: &str| plan.cluster.parsed_flags_of(member).quota();
     let over = |(status, quota): (StatusResponse, i64)| status.db_size + PAGE > quota;
-    Ok(status.zip(plan.cluster.quota()).is_some_and(over))
+    let mut members = admin.cluster().serving().await;
+    members.retain(|other| quota_of(other) != quota_of(member));
+    members.push(member.to_owned());
+    for member in &members {
+        let status = admin.status(Purpose::WindDown, 0, member).await?;
+        if status.zip(quota_of(member)).is_some_and(over) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -68,10 +68,9 @@ fn puts_per_request(plan: &Plan, padding: u32) -> u32 {
     }
     let limit = |flag, usual: u32| {
         plan.cluster
-            .parsed_flags()
-            .number(flag)
-            .unwrap_or(usual)
-            .min(usual)
+            .flag_sets()
+            .filter_map(|flags| flags.number(flag))
+            .fold(usual, u32::min)
     };
     let bytes = limit("max-request-bytes", REQUEST_BYTES_MAX) / 3 * 2;
     let fitting = bytes / padding.saturating_add(ENTRY_OVERHEAD);

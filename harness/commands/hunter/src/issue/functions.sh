@@ -69,9 +69,10 @@ start() {
   local n cluster url=http://127.0.0.1:$((base + 2 * $1 - 2))
   for n in "${members[@]}"; do cluster+=,m$n=${peer[n]}; done
   echo -n . >> m$1.starts
-  env "${variables[@]}" "$etcd" --name m$1 --listen-client-urls $url --advertise-client-urls $url \
+  local own_flags="flags_m$1[@]" own_variables="variables_m$1[@]"
+  env "${variables[@]}" "${!own_variables}" "$etcd" --name m$1 --listen-client-urls $url --advertise-client-urls $url \
     --listen-peer-urls ${peer[$1]} --initial-advertise-peer-urls ${peer[$1]} --initial-cluster ${cluster#,} \
-    --initial-cluster-state ${state:-new} "${flags[@]}" >> m$1.log 2>&1 &
+    --initial-cluster-state ${state:-new} "${flags[@]}" "${!own_flags}" >> m$1.log 2>&1 &
   pid[$1]=$!
 }
 

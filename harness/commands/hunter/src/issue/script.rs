@@ -45,7 +45,7 @@ impl Script {
         if plan.store.kind != StoreKind::Etcd || !plan.store.is_started_directly() {
             return Err("the store is not a local etcd binary");
         }
-        let settings = || plan.cluster.flags.iter().chain(&plan.cluster.env);
+        let settings = || plan.cluster.all_flags().chain(plan.cluster.all_env());
         if plan
             .needs_consent()
             .iter()
@@ -152,12 +152,21 @@ fn cluster(plan: &Plan, violated: &[Guarantee], head_start: u32) -> Vec<String> 
         "# Cluster\nprepare".into(),
         format!("flags=({})", words(all_flags)),
         format!("variables=({})", words(&cluster.env)),
+    ];
+    for own in &cluster.member_settings {
+        if let Some(number) = member_number(&own.name) {
+            let flags = own.flags.iter().map(spell).filter(|flag| !flag.is_empty());
+            lines.push(format!("flags_m{number}=({})", words(flags)));
+            lines.push(format!("variables_m{number}=({})", words(&own.env)));
+        }
+    }
+    lines.extend([
         format!(
             "for m in {{1..{}}}; do enlist $m; done; heal",
             cluster.members
         ),
         "for m in ${members[@]}; do must serves $m; identify $m; done".into(),
-    ];
+    ]);
     if violated.contains(&Guarantee::ProcessStaysUp) {
         lines.push("expects_crash=yes".into());
     }

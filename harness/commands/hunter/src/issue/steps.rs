@@ -81,12 +81,14 @@ impl Steps {
             Event::NeedsSnapshot { .. } => {
                 let kept = plan
                     .cluster
-                    .parsed_flags()
-                    .number("snapshot-catchup-entries");
-                let entries = plan
-                    .cluster
-                    .snapshot_count
-                    .saturating_add(kept.unwrap_or(CATCH_UP_ENTRIES));
+                    .flag_sets()
+                    .map(|flags| {
+                        flags
+                            .number("snapshot-catchup-entries")
+                            .unwrap_or(CATCH_UP_ENTRIES)
+                    })
+                    .fold(0, u64::max);
+                let entries = plan.cluster.snapshot_count.saturating_add(kept);
                 format!("puts {entries} filler/ 0")
             }
         };

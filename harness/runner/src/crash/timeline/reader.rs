@@ -30,7 +30,7 @@ const UNSYNCED_MAX: usize = 32;
 
 pub(in crate::crash) struct Reader<'a> {
     pub timeline: Timeline,
-    /// Whether the store was told not to sync, so that it can survive only a kill.
+    /// Whether some member was told not to sync, so that an acknowledged write need not be durable.
     pub never_syncs: bool,
     plan: &'a Plan,
     recordings: &'a Recordings,
@@ -75,7 +75,10 @@ impl<'a> Reader<'a> {
             .map(|at| (at, "the history is too long".to_owned()));
         Self {
             timeline: Timeline::new(history, plan.cluster.crash_model),
-            never_syncs: plan.cluster.parsed_flags().is_on("unsafe-no-fsync"),
+            never_syncs: plan
+                .cluster
+                .flag_sets()
+                .any(|flags| flags.is_on("unsafe-no-fsync")),
             plan,
             recordings,
             logs: Logs::default(),
@@ -255,7 +258,7 @@ impl<'a> Reader<'a> {
             if self.plan.store.kind != StoreKind::Embedded && path.ends_with("member/snap/db") {
                 is_creating = verb == "create" || is_creating && !is_sync;
             }
-            let may_lose_power = !self.never_syncs && !is_creating;
+            let may_lose_power = self.syncs(&recorded.member) && !is_creating;
             crashes.retain(|crash| may_lose_power || *crash == Crash::Kill);
             let (functions, callers) = self.functions_of(recorded, &operation.stack);
             let file_kind = path
@@ -355,8 +358,19 @@ impl<'a> Reader<'a> {
             .clone()
     }
 
+    /// Whether a member syncs its files. If not, it can survive only a kill.
+    fn syncs(&self, member: &str) -> bool {
+        !self.never_syncs
+            || !self
+                .plan
+                .cluster
+                .parsed_flags_of(member)
+                .is_on("unsafe-no-fsync")
+    }
+
     fn add_message(&mut self, process: &Process, at: u64, message: &Message, wal: &MemberWal) {
         let name = &process.recorded.member;
+        let syncs = self.syncs(name);
         let timeline = &mut self.timeline;
         let member = timeline.members.entry(name.clone()).or_default();
         let mut promised = member.promised.at(u64::MAX);
@@ -369,7 +383,7 @@ impl<'a> Reader<'a> {
             return;
         }
         member.promised.set(at, promised);
-        if self.never_syncs || process.operations.is_empty() {
+        if !syncs || process.operations.is_empty() {
             return;
         }
         timeline.promises += 1;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use anyhow::Context as _;
 use checker::history::{ErrorOrigin, Outcome, Request, Response};
 use client::recorder::{Recorder, RecorderGone};
-use client::rpc::{Credentials, Endpoint, RenewalStream, Session};
+use client::rpc::{Endpoint, RenewalStream, Session};
 use scenarios::plan::{ClientPlan, TrafficPlan};
 use tokio::task::JoinSet;
 
 use super::Shared;
 use super::draw::Draw;
-use super::watcher::{WatchClient, WatchOptions, watch};
+use super::watcher::{WatchClient, WatchOptions, login_request, watch};
 
 /// Initial and maximum backoff after a request with an unknown outcome.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
@@ -76,10 +76,7 @@ impl Client {
         );
         draw.set_weights(&weights);
         if !by_certificate {
-            draw.login = plan.user.as_deref().map(|user| Request::Authenticate {
-                user: user.to_owned(),
-                password: Credentials::of(user).password_name(),
-            });
+            draw.login = plan.user.as_deref().map(login_request);
         }
         Ok(Self {
             plan: plan.clone(),
@@ -143,6 +140,7 @@ impl Client {
                         lives: Some(self.watch_time),
                         progress: None,
                         slow: None,
+                        stagger: None,
                         needs_leader: false,
                     };
                     watches.spawn(async move {

@@ -5,13 +5,14 @@ mod drain;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use api::errors::messages::{is_permission_denied, is_stale_token};
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::watch_request::RequestUnion;
 use checker::history::{
     ErrorOrigin, Meanwhile, Outcome, Request, Response, WatchRequest, WatchResponse,
 };
 use client::recorder::{Recorder, RecorderGone};
-use client::rpc::{Session, watch_create, watch_response};
+use client::rpc::{Credentials, Session, watch_create, watch_response};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::{Instant, timeout_at};
@@ -48,6 +49,8 @@ pub(super) struct WatchOptions {
     /// How long the watch stream stays open. `None` means until traffic ends.
     pub(super) lives: Option<Duration>,
     pub(super) progress: Option<Duration>,
+    /// The time from the confirmation of one watch to the creation of the next.
+    pub(super) stagger: Option<Duration>,
     /// For a slow reader: how long it stays slow after the stream opens, and its delay between two reads.
     pub(super) slow: Option<(Duration, Duration)>,
     /// Whether the store should close the stream if the member has no leader.
@@ -60,6 +63,8 @@ pub(super) struct WatchResult {
     pub(super) next: i64,
     /// When the last watch of the stream ended.
     pub(super) at: Instant,
+    /// Whether the store may have rejected the stream's token.
+    pub(super) needs_login: bool,
 }
 
 struct StreamWatch {
@@ -139,6 +144,7 @@ struct Watches {
     shared: Shared,
     outgoing: mpsc::Sender<pb::WatchRequest>,
     all: Vec<StreamWatch>,
+    needs_login: bool,
 }
 
 impl Watches {
@@ -209,6 +215,9 @@ impl Watches {
     /// Records a message for the watches that it addresses or, if its ID is unknown, for the first watch.
     async fn take(&mut self, message: pb::WatchResponse) -> Result<(), RecorderGone> {
         let response = watch_response(message);
+        // Old releases report an expired token as "permission denied" (etcd #12385).
+        self.needs_login |= is_stale_token(&response.cancel_reason)
+            || is_permission_denied(&response.cancel_reason);
         self.shared.seen.saw(response.header.revision);
         self.shared.seen.compacted(response.compact_revision);
         if response.events.is_empty() && !response.created && !response.canceled {
@@ -277,6 +286,7 @@ pub(super) async fn watch(
         shared: shared.clone(),
         outgoing: messages.clone(),
         all: Vec::with_capacity(requests.len()),
+        needs_login: false,
     };
     let mut waiting = requests.into_iter().map(|request| WatchRequest {
         require_leader: options.needs_leader,
@@ -284,7 +294,7 @@ pub(super) async fn watch(
     });
     // A creation response does not name its request, and a proxy may reorder them. Like etcd's client, request one
     // watch at a time unless the order is known.
-    let at_once = if shared.confirms_in_order {
+    let at_once = if shared.confirms_in_order && options.stagger.is_none() {
         usize::MAX
     } else {
         1
@@ -304,6 +314,7 @@ pub(super) async fn watch(
     });
     let mut read_from = began;
     let mut pausing = false;
+    let mut next_creation = None;
 
     let mut call = session.with_token(ReceiverStream::new(outgoing));
     if options.needs_leader {
@@ -323,7 +334,7 @@ pub(super) async fn watch(
             let mut stream = stream.into_inner();
             loop {
                 let leaving = options.lives.is_some() && deadline.is_none();
-                if watches.open().next().is_none() {
+                if watches.open().next().is_none() && next_creation.is_none() {
                     let now = Instant::now();
                     ended_at = Some(now);
                     let until = now + options.lives.map_or(LINGER, |lives| LINGER.min(lives / 4));
@@ -335,7 +346,7 @@ pub(super) async fn watch(
                     break None;
                 }
                 let awaited = |watch: &mut StreamWatch| !leaving || watch.is_canceling();
-                if !watches.open().any(awaited) {
+                if !watches.open().any(awaited) && next_creation.is_none() {
                     break None;
                 }
                 let readable = Instant::now() >= read_from;
@@ -347,6 +358,12 @@ pub(super) async fn watch(
                 }
                 tokio::select! {
                     biased;
+                    () = sleep_until_some(next_creation) => {
+                        next_creation = None;
+                        if let Some(request) = waiting.next() {
+                            watches.create(&who, request).await?;
+                        }
+                    }
                     message = stream.message(), if readable => match message {
                         Ok(Some(message)) => {
                             if let Some(opened) = who.opened.filter(|_| message.created) {
@@ -354,8 +371,12 @@ pub(super) async fn watch(
                             }
                             let is_created = message.created;
                             watches.take(message).await?;
-                            if is_created && !leaving && let Some(request) = waiting.next() {
-                                watches.create(&who, request).await?;
+                            if is_created && !leaving && waiting.len() > 0 {
+                                if let Some(stagger) = options.stagger {
+                                    next_creation = Some(Instant::now() + stagger);
+                                } else if let Some(request) = waiting.next() {
+                                    watches.create(&who, request).await?;
+                                }
                             }
                             if let Some((_, pause)) = options.slow
                                 && (shared.confirms_in_order || watches.are_created())
@@ -376,6 +397,7 @@ pub(super) async fn watch(
                     }
                     () = sleep_until_some(deadline) => {
                         deadline = None;
+                        next_creation = None;
                         let now = clock.now();
                         // A slow reader closes the stream instead.
                         for watch in watches.open().filter(|watch| !pausing && watch.should_cancel()) {
@@ -403,8 +425,21 @@ pub(super) async fn watch(
     Ok(WatchResult {
         outcome: first.outcome.unwrap_or(ended),
         next: first.next,
+        needs_login: watches.needs_login || error.as_ref().is_some_and(rejects_token),
         at: ended_at.unwrap_or_else(Instant::now),
     })
+}
+
+/// Whether a request failed because the client must log in again.
+pub(super) fn rejects_token(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Error { message, .. } if is_stale_token(message))
+}
+
+pub(super) fn login_request(user: &str) -> Request {
+    Request::Authenticate {
+        user: user.to_owned(),
+        password: Credentials::of(user).password_name(),
+    }
 }
 
 /// The revision up to which a watch has every event after this message; 0 if the message does not say.

@@ -1,9 +1,12 @@
 //! A watcher opens one watch after another on its own channel, alongside the clients.
+//!
+//! With a user, the watcher and each of its readers have their own token. A stream keeps the token with which it was
+//! opened, as in etcd's client, so a new login takes effect with the next stream.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use checker::history::{Bytes, RangeRequest, Request, Response, WatchRequest};
+use checker::history::{Bytes, Outcome, RangeRequest, Request, Response, WatchRequest};
 use client::recorder::{Recorder, RecorderGone};
 use client::rpc::{Endpoint, Session};
 use futures_util::future::try_join_all;
@@ -12,7 +15,7 @@ use rand_chacha::ChaCha20Rng;
 use scenarios::plan::{Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan};
 
 use super::kubernetes::TURNS;
-use super::watcher::{WatchClient, WatchOptions, watch};
+use super::watcher::{WatchClient, WatchOptions, login_request, rejects_token, watch};
 use super::{ClientEnd, Shared};
 
 /// Delay after a watch that failed or that the store closed.
@@ -41,6 +44,11 @@ pub struct Watcher {
 struct UnaryClient {
     id: u32,
     member: String,
+    user: Option<String>,
+    /// The client authenticates with its TLS certificate and needs no token.
+    by_certificate: bool,
+    /// The number of restores before the last login.
+    restores_seen: u64,
     limit: Duration,
     session: Session,
     recorder: Recorder,
@@ -48,7 +56,47 @@ struct UnaryClient {
 }
 
 impl UnaryClient {
+    /// The user that the member sees in the next request.
+    fn identity(&self) -> Option<&str> {
+        if self.by_certificate || self.session.has_token() {
+            self.user.as_deref()
+        } else {
+            None
+        }
+    }
+
+    /// Logs in if the client lacks a token. Returns whether it can send requests, as it also can while auth is off.
+    async fn ensure_login(&mut self) -> Result<bool, RecorderGone> {
+        let restores = self.shared.seen.restores.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.restores_seen, restores) != restores {
+            self.session.forget_token();
+        }
+        let login = match &self.user {
+            Some(user) if self.identity().is_none() => login_request(user),
+            _ => return Ok(true),
+        };
+        Ok(match self.send(login).await? {
+            Some(Outcome::Ok { .. }) => true,
+            Some(Outcome::Error { message, .. }) => {
+                message.ends_with("authentication is not enabled")
+            }
+            None => false,
+        })
+    }
+
     async fn ask(&mut self, request: Request) -> Result<Option<Response>, RecorderGone> {
+        if !self.ensure_login().await? {
+            return Ok(None);
+        }
+        Ok(match self.send(request).await? {
+            Some(Outcome::Ok { response }) => Some(response),
+            _ => None,
+        })
+    }
+
+    /// Sends and records a request, unless traffic ends first.
+    async fn send(&mut self, request: Request) -> Result<Option<Outcome>, RecorderGone> {
+        let user = self.identity().map(String::from);
         let sending = tokio::select! {
             sending = self.shared.gate.pass() => sending,
             () = self.shared.wait_stopped() => return Ok(None),
@@ -56,12 +104,21 @@ impl UnaryClient {
         let (session, limit) = (&mut self.session, self.limit);
         let call = async |r: &Request| session.call(r, limit).await;
         let recorder = &self.recorder;
-        let asked = recorder.operation(self.id, &self.member, None, request.clone(), call);
+        let asked = recorder.operation(
+            self.id,
+            &self.member,
+            user.as_deref(),
+            request.clone(),
+            call,
+        );
         let outcome = asked.await?;
         self.shared.count(&request, &outcome);
         drop(sending);
         self.shared.counters.count(outcome.response().is_some());
-        Ok(outcome.response().cloned())
+        if rejects_token(&outcome) {
+            self.session.forget_token();
+        }
+        Ok(Some(outcome))
     }
 
     async fn pause(&self) {
@@ -84,9 +141,9 @@ impl Watcher {
         recorder: Recorder,
         shared: Shared,
     ) -> anyhow::Result<Self> {
-        let session = match plan.slow_ms {
-            0 => Session::new(endpoint)?,
-            _ => Session::with_small_window(endpoint)?,
+        let (session, by_certificate) = match plan.slow_ms {
+            0 => Session::of(endpoint, plan.user.as_deref().unwrap_or_default())?,
+            _ => (Session::with_small_window(endpoint)?, false),
         };
         let neighbours = traffic
             .watchers
@@ -101,6 +158,9 @@ impl Watcher {
             client: UnaryClient {
                 id: plan.id,
                 member: plan.member.clone(),
+                user: plan.user.clone(),
+                by_certificate,
+                restores_seen: 0,
                 limit: Duration::from_millis(traffic.request_timeout_ms),
                 session,
                 recorder,
@@ -123,9 +183,17 @@ impl Watcher {
     /// that watch caches are filled first. The values are not recorded, because they would make the history far too
     /// large.
     fn reader(&self, id: u32) -> impl Future<Output = ClientEnd> + use<> {
+        let (key, range_end) = if self.plan.user.as_ref().is_none_or(|user| user == "root") {
+            (Bytes::from([0]), Bytes::from([0]))
+        } else {
+            // Only root may read all keys.
+            let prefixes = &self.profile.prefixes;
+            let prefix = Bytes::from(prefixes[id as usize % prefixes.len()].as_str());
+            (prefix.clone(), prefix.prefix_end())
+        };
         let list = Request::Range(RangeRequest {
-            key: Bytes::from([0]),
-            range_end: Bytes::from([0]),
+            key,
+            range_end,
             keys_only: true,
             values_dropped: true,
             ..Default::default()
@@ -153,6 +221,10 @@ impl Watcher {
         let millis = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
         while !self.client.shared.stopped() {
             self.client.shared.gate.admit_watch().await;
+            if !self.client.ensure_login().await? {
+                self.client.pause().await;
+                continue;
+            }
             let (start, request) = self.draw();
             let is_cache = start == WatchStart::Listed;
             let request = match self.next.take() {
@@ -169,13 +241,14 @@ impl Watcher {
             let options = WatchOptions {
                 lives: millis(self.plan.lives_ms),
                 progress: millis(self.plan.progress_ms),
+                stagger: millis(self.plan.stagger_ms),
                 slow: millis(self.plan.slow_ms).zip(millis(self.plan.pause_ms)),
                 needs_leader: is_cache,
             };
             let who = WatchClient {
                 client: self.plan.id,
                 member: &self.plan.member,
-                user: None,
+                user: self.client.identity(),
                 session: self.client.session.clone(),
                 opened: Some(&self.opened),
                 drains: true,
@@ -183,6 +256,9 @@ impl Watcher {
             let parts = (self.client.recorder.clone(), self.client.shared.clone());
             let began = tokio::time::Instant::now();
             let ended = watch(parts, who, together, options).await?;
+            if ended.needs_login {
+                self.client.session.forget_token();
+            }
             self.next = (is_cache && ended.next > 0).then_some(WatchRequest {
                 start_revision: ended.next,
                 ..request

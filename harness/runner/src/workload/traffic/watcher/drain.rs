@@ -10,11 +10,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::pb::etcdserverpb as pb;
-use checker::history::{Outcome, RangeRequest, Request, Response};
+use checker::history::{Bytes, Outcome, RangeRequest, Request, Response};
 use client::recorder::{Recorder, RecorderGone};
+use client::rpc::Session;
 use tokio::time::{Instant, sleep};
 
-use super::{StreamWatch, WatchClient, Watches};
+use super::{StreamWatch, WatchClient, Watches, login_request, rejects_token};
 use crate::workload::traffic::Seen;
 
 /// How long to wait on a silent watch stream: the 5 s after which the checker reports a missing event, plus a partial
@@ -63,6 +64,12 @@ pub(super) async fn drain(
     let awaits_progress = |watches: &mut Watches| {
         requests_progress && watches.open().any(|watch| watch.awaits_progress(&seen))
     };
+    let mut session = who.session.clone();
+    // A user may be permitted to read only the watched keys.
+    let key = match watches.open().next() {
+        Some(watch) if who.user.is_some() => watch.request.key.clone(),
+        _ => PROBE_KEY.into(),
+    };
     let began = Instant::now();
     let mut last_message = began;
     // Lost writes may have revisions that the member has not reached.
@@ -74,7 +81,7 @@ pub(super) async fn drain(
             return Ok(Some(error));
         }
         let mut pause = std::pin::pin!(sleep(PROBE_INTERVAL));
-        let mut probe = std::pin::pin!(probe(&recorder, who));
+        let mut probe = std::pin::pin!(probe(&recorder, who, &mut session, &key));
         let mut is_probing = false;
         // A read that has begun is always completed, so that its outcome is recorded.
         let probed = loop {
@@ -114,18 +121,46 @@ pub(super) async fn drain(
 }
 
 /// Records a linearizable read, and returns the member's revision if it succeeded.
-async fn probe(recorder: &Recorder, who: &WatchClient<'_>) -> Result<Option<i64>, RecorderGone> {
+async fn probe(
+    recorder: &Recorder,
+    who: &WatchClient<'_>,
+    session: &mut Session,
+    key: &Bytes,
+) -> Result<Option<i64>, RecorderGone> {
     let read = Request::Range(RangeRequest {
-        key: PROBE_KEY.into(),
+        key: key.clone(),
         ..RangeRequest::default()
     });
-    let mut session = who.session.clone();
-    let call = async |request: &Request| session.call(request, PROBE_LIMIT).await;
-    let outcome = recorder
-        .operation(who.client, who.member, who.user, read, call)
-        .await?;
+    let mut outcome = send(recorder, who, session, read.clone()).await?;
+    // A watch outlives its token.
+    if let Some(user) = who.user
+        && rejects_token(&outcome)
+    {
+        session.forget_token();
+        send(recorder, who, session, login_request(user)).await?;
+        if session.has_token() {
+            outcome = send(recorder, who, session, read).await?;
+        }
+    }
     Ok(outcome
         .response()
         .and_then(Response::header)
         .map(|header| header.revision))
+}
+
+async fn send(
+    recorder: &Recorder,
+    who: &WatchClient<'_>,
+    session: &mut Session,
+    request: Request,
+) -> Result<Outcome, RecorderGone> {
+    let user = if matches!(request, Request::Authenticate { .. }) {
+        None
+    } else {
+        who.user
+    };
+    let call = async |request: &Request| session.call(request, PROBE_LIMIT).await;
+    recorder
+        .operation(who.client, who.member, user, request, call)
+        .await
 }
