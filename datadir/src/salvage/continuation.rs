@@ -103,6 +103,17 @@ fn has_led_to(wal: &Wal, contents: &Contents, index: u64) -> io::Result<bool> {
         return Ok(false);
     }
     let logged = logged_puts(wal, 0..=index)?;
+    // A put with `ignore_value` is logged without its value, which may be older than a purged WAL.
+    let newest = contents
+        .key_values()
+        .rfind(|row| !matches!(row, Ok((location, _)) if location.is_tombstone));
+    if let Some((_, kv)) = newest.transpose()?
+        && wal.first() > 1
+        && kv.version > 1
+        && logged.contains(&digest((kv.key, Vec::<u8>::new())))
+    {
+        return Ok(true);
+    }
     // A put that clients keep repeating may be on both sides of a restore.
     let repeated = if wal.is_restored() {
         logged_puts(wal, index + 1..=wal.last())?

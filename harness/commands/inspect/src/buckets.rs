@@ -1,7 +1,7 @@
-//! Compares the replicated buckets other than `key`. They have no history, so two members can be compared only if no
-//! entry between their consistent indexes changes the bucket.
+//! Compares the replicated buckets other than `key`. They have no history, so two members' rows can be compared only
+//! if no entry between their consistent indexes changes these rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::pb::authpb::User;
 use api::pb::storagepb::{InternalRequest, Lease};
@@ -18,39 +18,45 @@ struct Bucket {
     name: &'static str,
     /// A description of the bucket's content, for messages.
     content: &'static str,
-    is_changed_by: fn(&InternalRequest) -> bool,
+    /// The rows that a request may change.
+    changed_by: fn(&InternalRequest) -> Option<ChangedRows>,
     are_equal: fn(&[u8], &[u8]) -> bool,
+}
+
+enum ChangedRows {
+    Key(Vec<u8>),
+    Any,
 }
 
 const BUCKETS: [Bucket; 5] = [
     Bucket {
         name: "lease",
         content: "leases",
-        is_changed_by: changes_leases,
+        changed_by: changed_lease,
         are_equal: are_equal_leases,
     },
     Bucket {
         name: "authUsers",
         content: "users",
-        is_changed_by: changes_auth,
+        changed_by: changed_users,
         are_equal: are_equal_users,
     },
     Bucket {
         name: "authRoles",
         content: "roles",
-        is_changed_by: changes_auth,
+        changed_by: changed_role,
         are_equal: <[u8]>::eq,
     },
     Bucket {
         name: "auth",
         content: "auth settings",
-        is_changed_by: changes_auth,
+        changed_by: |request| changes_auth(request).then_some(ChangedRows::Any),
         are_equal: <[u8]>::eq,
     },
     Bucket {
         name: "alarm",
         content: "alarms",
-        is_changed_by: changes_alarms,
+        changed_by: |request| changes_alarms(request).then_some(ChangedRows::Any),
         are_equal: <[u8]>::eq,
     },
 ];
@@ -71,13 +77,15 @@ pub(crate) fn compare(
     let mut comparison = BucketComparison::default();
     for bucket in &BUCKETS {
         let (ours, theirs) = (read(left.store, bucket)?, read(right.store, bucket)?);
-        let mut values = ours.values().zip(theirs.values());
-        if ours.keys().eq(theirs.keys())
-            && values.all(|(ours, theirs)| (bucket.are_equal)(ours, theirs))
-        {
+        let differs = |key: &&Vec<u8>| {
+            let values = ours.get(*key).zip(theirs.get(*key));
+            values.is_none_or(|(ours, theirs)| !(bucket.are_equal)(ours, theirs))
+        };
+        let differing: BTreeSet<_> = ours.keys().chain(theirs.keys()).filter(differs).collect();
+        if differing.is_empty() {
             continue;
         }
-        if may_lag(bucket, left, right, all)? {
+        if may_lag(bucket, differing, left, right, all)? {
             comparison.skipped.push(bucket.content);
         } else {
             comparison.differing.get_or_insert(bucket.content);
@@ -98,10 +106,11 @@ fn read(member: &Member, bucket: &Bucket) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, 
         .collect()
 }
 
-/// Whether lag may explain a difference in this bucket: an entry that only one of the two members has applied may have
-/// changed it.
+/// Whether lag may explain the `differing` rows of a bucket: entries that only one of the two members has applied may
+/// have changed each of them.
 fn may_lag(
     bucket: &Bucket,
+    mut differing: BTreeSet<&Vec<u8>>,
     left: &Participant<'_>,
     right: &Participant<'_>,
     all: &[Participant<'_>],
@@ -112,7 +121,7 @@ fn may_lag(
         _ if participant.store.meta.term != 0 => participant.applied(),
         Some(wal) if wal.last() >= participant.applied() => all
             .iter()
-            .filter_map(|other| other.wal)
+            .filter_map(Participant::wal)
             .map(datadir::Wal::last)
             .fold(wal.last(), u64::max),
         _ => u64::MAX,
@@ -128,10 +137,12 @@ fn may_lag(
         return Ok(true);
     };
     for entry in wal.entries(from + 1..=to) {
-        if entry?
-            .request()
-            .is_some_and(|request| (bucket.is_changed_by)(&request))
-        {
+        match entry?.request().as_ref().and_then(bucket.changed_by) {
+            Some(ChangedRows::Key(key)) => _ = differing.remove(&key),
+            Some(ChangedRows::Any) => differing.clear(),
+            None => {}
+        }
+        if differing.is_empty() {
             return Ok(true);
         }
     }
@@ -155,8 +166,52 @@ fn have_different_members(left: &Participant<'_>, right: &Participant<'_>) -> bo
         && list(left) != list(right)
 }
 
-fn changes_leases(request: &InternalRequest) -> bool {
-    request.lease_grant.is_some() || request.lease_revoke.is_some()
+fn changed_lease(request: &InternalRequest) -> Option<ChangedRows> {
+    let granted = request.lease_grant.as_ref().map(|grant| grant.id);
+    let id = granted.or(request.lease_revoke.as_ref().map(|revoke| revoke.id))?;
+    Some(ChangedRows::Key(id.to_be_bytes().into()))
+}
+
+fn changed_users(request: &InternalRequest) -> Option<ChangedRows> {
+    if request.auth_role_delete.is_some() {
+        return Some(ChangedRows::Any);
+    }
+    first_named(&[
+        request.auth_user_add.as_ref().map(|add| &add.name),
+        request.auth_user_delete.as_ref().map(|delete| &delete.name),
+        request
+            .auth_user_change_password
+            .as_ref()
+            .map(|change| &change.name),
+        request
+            .auth_user_grant_role
+            .as_ref()
+            .map(|grant| &grant.user),
+        request
+            .auth_user_revoke_role
+            .as_ref()
+            .map(|revoke| &revoke.name),
+    ])
+}
+
+fn changed_role(request: &InternalRequest) -> Option<ChangedRows> {
+    first_named(&[
+        request.auth_role_add.as_ref().map(|add| &add.name),
+        request.auth_role_delete.as_ref().map(|delete| &delete.role),
+        request
+            .auth_role_grant_permission
+            .as_ref()
+            .map(|grant| &grant.name),
+        request
+            .auth_role_revoke_permission
+            .as_ref()
+            .map(|revoke| &revoke.role),
+    ])
+}
+
+fn first_named(names: &[Option<&String>]) -> Option<ChangedRows> {
+    let name = names.iter().flatten().next()?;
+    Some(ChangedRows::Key(name.as_bytes().into()))
 }
 
 /// Compares two lease rows by granted TTL. The remaining TTL is ignored, since saving it depends on a member's flags.

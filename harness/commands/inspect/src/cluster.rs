@@ -525,27 +525,42 @@ pub(crate) fn check_quorum(
             cluster.quorum()
         ));
     }
-    let committed = members
+    let committed: BTreeMap<usize, u64> = members
         .iter()
         .filter(|member| member.is_in_cluster)
-        .map(InspectedMember::committed)
-        .max();
+        .map(|member| (member.position, member.committed()))
+        .collect();
     for member in members
         .iter_mut()
         .filter(|member| member.is_data_dir() && member.is_in_cluster)
     {
         member.takes_writes(has_quorum);
-        let lag = committed.unwrap_or(0).saturating_sub(member.progress().1);
-        if lag > 0 && member.wal.is_some() && !member.is_faulty() {
-            let entries = if lag == 1 { "entry" } else { "entries" };
-            member.note(format!("it lags {lag} {entries} behind"));
-        }
+        note_lag(member, &committed);
     }
     Coverage {
         voters,
         voters_read: voters - absent.len(),
         absent,
         unchecked: Vec::new(),
+    }
+}
+
+/// Notes how many committed entries a member lacks. `committed` has each member's commit index, by its position.
+fn note_lag(member: &mut InspectedMember, committed: &BTreeMap<usize, u64>) {
+    let (_, last) = member.progress();
+    let lag = committed.values().max().unwrap_or(&0).saturating_sub(last);
+    if lag == 0 || member.wal.is_none() || member.is_faulty() {
+        return;
+    }
+    let entries = if lag == 1 { "entry" } else { "entries" };
+    let is_ahead = |other| committed.get(other).is_some_and(|index| *index > last);
+    if member.agreements.iter().any(is_ahead) {
+        member.note(format!("it lags {lag} {entries} behind"));
+    } else if member.conflicts.is_empty() {
+        member.note(format!(
+            "its WAL lacks {lag} committed {entries}. The files do not show whether its data is what the others had at entry {}",
+            member.meta.consistent_index
+        ));
     }
 }
 

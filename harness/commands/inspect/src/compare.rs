@@ -8,8 +8,9 @@ use datadir::{Compared, Difference, Error, Member, Wal};
 use reports::inspection::{Answer, FindingKind, InputKind, Inspection, Since, Wrong};
 
 use crate::cluster::Cluster;
+use crate::lag::{self, Lag, lacks_revisions};
 use crate::member::InspectedMember;
-use crate::replay::{self, Operations, ReplaySource, Verification};
+use crate::replay::{self, Divergence, Operations, ReplaySource, Verification};
 use crate::values::describe_entry;
 use crate::{buckets, keys};
 
@@ -19,11 +20,16 @@ pub(crate) struct Participant<'m> {
     pub(crate) position: usize,
     pub(crate) member: &'m InspectedMember,
     pub(crate) store: &'m Member,
-    pub(crate) wal: Option<&'m Wal>,
+    pub(crate) source: Option<ReplaySource<'m>>,
     pub(crate) verification: Verification,
 }
 
-impl Participant<'_> {
+impl<'m> Participant<'m> {
+    /// The WAL against which the database was checked. It may be another member's.
+    pub(crate) fn wal(&self) -> Option<&'m Wal> {
+        self.source.as_ref().map(|source| source.wal)
+    }
+
     pub(crate) fn applied(&self) -> u64 {
         self.store.meta.consistent_index
     }
@@ -45,21 +51,35 @@ enum Conflict {
     Rows(i64),
     /// One member lacks this revision, and lag does not explain the absence.
     Revision(i64),
+    /// The members' rows agree, but they had different data after the entry at this index.
+    Index(u64),
     Bucket(&'static str),
 }
 
 /// How members differ, for each ordered pair of member indexes whose data differs.
 type Conflicts = BTreeMap<(usize, usize), Conflict>;
 
+/// The result of [`lag::check`] for each pair of members whose rows agree. The less advanced member comes first.
+type Lags = BTreeMap<(usize, usize), Lag>;
+
 /// The conclusion about one member's data.
 enum Judgement {
-    Faulty(FindingKind, Wrong, String),
+    Faulty {
+        divergence: Divergence,
+        has_rejected_write: bool,
+    },
     /// The member's data differs from another member's, and the files do not show which is right.
     Disputed,
     /// The same, and the other members are a majority.
     Outvoted(FindingKind, String),
     /// The member differs from the member at this position, and no WAL shows either to be wrong.
     ConflictsWith(usize),
+    /// The member had the same keys at the same index as the member at this position.
+    AgreesWith(usize),
+    /// The WAL of the member at this position does not continue the member's data, or the reverse.
+    ForksFrom(usize),
+    /// A restore set the member's index back, which a leader that has known the member does not expect.
+    Rewound,
     Doubtful(String),
     Unchecked(String),
     /// The member's data could be compared with neither a WAL replay nor another member.
@@ -87,7 +107,7 @@ pub(crate) fn compare(
             position,
             member,
             store,
-            wal: source.map(|source| source.wal),
+            source,
             verification: verification.transpose()?.unwrap_or_default(),
         };
         found.replayed += usize::from(participant.verification.replay.is_some());
@@ -98,8 +118,10 @@ pub(crate) fn compare(
         }
     }
     let rows = datadir::compare(participants.iter().map(|participant| participant.store))?;
-    let conflicts = find_conflicts(&participants, &rows, &mut found.coverage.unchecked)?;
+    let (conflicts, lags) = find_conflicts(&participants, &rows, &mut found.coverage.unchecked)?;
     let mut judgements = judge(&participants, &conflicts, found.split);
+    judgements.extend(judge_lags(&participants, &lags)?);
+    found.missing.extend(describe_lags(&participants, &lags));
     for outsider in outsiders {
         judgements.extend(judge(&[outsider], &Conflicts::new(), false));
     }
@@ -107,7 +129,7 @@ pub(crate) fn compare(
         || !conflicts.is_empty()
         || judgements
             .iter()
-            .any(|(_, judgement)| matches!(judgement, Judgement::Faulty(..)));
+            .any(|(_, judgement)| matches!(judgement, Judgement::Faulty { .. }));
     let is_disputed =
         |(_, judgement): &&(usize, Judgement)| matches!(judgement, Judgement::Disputed);
     let disputed = Vec::from_iter(
@@ -134,9 +156,12 @@ pub(crate) fn compare(
 
 fn record(member: &mut InspectedMember, judgement: Judgement) {
     match judgement {
-        Judgement::Faulty(kind, wrong, text) => {
+        Judgement::Faulty { divergence, has_rejected_write } => {
+            let Divergence { entry, wrong, text } = divergence;
+            member.has_rejected_write = has_rejected_write;
+            member.diverges_at = Some(entry);
             member.report.wrong.get_or_insert(wrong);
-            if member.find(kind, text, "").may_outlive_its_wal() {
+            if member.find(FindingKind::DataDiffers, text, "").may_outlive_its_wal() {
                 member.right_data(Answer::Unknown).note(
                     "--force-new-cluster may have cut acknowledged writes from its WAL. Members that were added since then lack them",
                 );
@@ -147,11 +172,14 @@ fn record(member: &mut InspectedMember, judgement: Judgement) {
         Judgement::Disputed => _ = member.right_data(Answer::Unknown),
         Judgement::Outvoted(kind, text) => member.right_data(Answer::Unknown).outvoted = Some((kind, text)),
         Judgement::ConflictsWith(other) => {
-            if member.conflicts.is_empty() && member.is_restored() {
+            if member.conflicts.is_empty() && member.has_restored_data() {
                 member.note("it was restored from a backup. Members differ unless all were restored from the same one");
             }
             member.conflicts.insert(other);
         }
+        Judgement::AgreesWith(other) => _ = member.agreements.insert(other),
+        Judgement::ForksFrom(other) => _ = member.forks.insert(other),
+        Judgement::Rewound => _ = member.starts(Answer::Unknown),
         Judgement::Doubtful(text) => member.right_data(Answer::Unknown).doubt(text),
         Judgement::Unchecked(text) => member.leave_unchecked(text),
         Judgement::Unverified if member.report.input == InputKind::Snapshot => {
@@ -252,7 +280,8 @@ fn find_conflicts(
     participants: &[Participant<'_>],
     rows: &Compared,
     unchecked: &mut Vec<String>,
-) -> Result<Conflicts, Error> {
+) -> Result<(Conflicts, Lags), Error> {
+    let mut lags = Lags::new();
     let mut conflicts = Conflicts::new();
     for (left_index, left) in participants.iter().enumerate() {
         for (right_index, right) in participants.iter().enumerate().skip(left_index + 1) {
@@ -268,16 +297,19 @@ fn find_conflicts(
                     Some(Conflict::Revision(lower.revision() + 1))
                 }
                 None if are_members => {
-                    let compared = buckets::compare(left, right, participants)?;
-                    if !compared.skipped.is_empty() {
-                        unchecked.push(format!(
-                            "{} and {} have applied different entries, so their {} were not compared.",
-                            left.member.name(),
-                            right.member.name(),
-                            and(compared.skipped)
-                        ));
+                    let mut pair = [left_index, right_index];
+                    pair.sort_by_key(|index| participants[*index].applied());
+                    let [earlier, later] = pair.map(|index| &participants[index]);
+                    let lag = lag::check(earlier, later)?;
+                    lags.insert(pair.into(), lag);
+                    match lag {
+                        Lag::Ahead { .. } | Lag::Diverges => {
+                            Some(Conflict::Index(earlier.applied()))
+                        }
+                        Lag::Confirmed | Lag::Unknown => {
+                            compare_buckets(left, right, participants, unchecked)?
+                        }
                     }
-                    compared.differing.map(Conflict::Bucket)
                 }
                 None if left.applied() == right.applied() && left.applied() > 0 => {
                     buckets::compare(left, right, participants)?
@@ -291,30 +323,96 @@ fn find_conflicts(
             }
         }
     }
-    Ok(conflicts)
+    // Members with the same keys can still differ in another bucket.
+    lags.retain(|pair, _| !matches!(conflicts.get(pair), Some(Conflict::Bucket(_))));
+    Ok((conflicts, lags))
 }
 
-/// Whether the entries that only `higher` has applied are too few to explain its higher revision. An entry adds at most
-/// one revision.
-fn lacks_revisions(lower: &Participant<'_>, higher: &Participant<'_>) -> Result<bool, Error> {
-    let (from, to) = (lower.applied(), higher.applied());
-    let gap = higher.revision().abs_diff(lower.revision());
-    // A restore resets the index, so the indexes of backups are not ordered.
-    let are_ordered = from == to || lower.member.is_data_dir() && higher.member.is_data_dir();
-    if gap == 0 || from == 0 || !are_ordered {
-        return Ok(false);
+fn compare_buckets(
+    left: &Participant<'_>,
+    right: &Participant<'_>,
+    participants: &[Participant<'_>],
+    unchecked: &mut Vec<String>,
+) -> Result<Option<Conflict>, Error> {
+    let compared = buckets::compare(left, right, participants)?;
+    if !compared.skipped.is_empty() {
+        unchecked.push(format!(
+            "{} and {} have applied different entries, so their {} were not compared.",
+            left.member.name(),
+            right.member.name(),
+            and(compared.skipped)
+        ));
     }
-    let Some(wal) = higher.wal.filter(|wal| wal.covers(from, to)) else {
-        return Ok(gap > to.saturating_sub(from));
+    Ok(compared.differing.map(Conflict::Bucket))
+}
+
+/// Concludes which members share a history, and for which members a restore leaves that open.
+fn judge_lags(
+    participants: &[Participant<'_>],
+    lags: &Lags,
+) -> Result<Vec<(usize, Judgement)>, Error> {
+    let agree = |left, right| {
+        lags.get(&(left, right)).or(lags.get(&(right, left))) == Some(&Lag::Confirmed)
     };
-    let mut writes = 0;
-    for entry in wal.entries(from.saturating_add(1)..=to) {
-        let request = entry?.request().unwrap_or_default();
-        let operations = Operations::of(&request);
-        let may_write = !operations.puts.is_empty() || !operations.deletes.is_empty();
-        writes += u64::from(may_write || request.lease_revoke.is_some());
+    let mut judgements = Vec::new();
+    let mut doubted = BTreeSet::new();
+    for (&(earlier_index, later_index), lag) in lags {
+        let earlier = &participants[earlier_index];
+        let later = &participants[later_index];
+        let mutual = |judgement: fn(usize) -> Judgement| {
+            [
+                (earlier.position, judgement(later.position)),
+                (later.position, judgement(earlier.position)),
+            ]
+        };
+        let agree_with_third = (0..participants.len())
+            .any(|third| agree(earlier_index, third) && agree(third, later_index));
+        match lag {
+            Lag::Confirmed => judgements.extend(mutual(Judgement::AgreesWith)),
+            Lag::Unknown if agree_with_third => judgements.extend(mutual(Judgement::AgreesWith)),
+            Lag::Ahead { .. } => {
+                judgements.extend(mutual(Judgement::ForksFrom));
+                judgements.push((earlier.position, Judgement::Rewound));
+            }
+            Lag::Unknown
+                if lag::may_hide_restore(earlier, later)? && doubted.insert(earlier_index) =>
+            {
+                let text = format!(
+                    "the files do not show whether its data is what {} had at entry {}, and one of them was restored from a backup. Unless all members were restored together, replace this member",
+                    later.member.name(),
+                    earlier.applied()
+                );
+                judgements.push((earlier.position, Judgement::Doubtful(text)));
+            }
+            Lag::Unknown | Lag::Diverges => {}
+        }
     }
-    Ok(gap > writes)
+    Ok(judgements)
+}
+
+/// One sentence for each member whose data is not what another member had at its index.
+fn describe_lags(participants: &[Participant<'_>], lags: &Lags) -> Vec<String> {
+    let mut sentences = BTreeMap::new();
+    for (&(earlier, later), lag) in lags {
+        let other = participants[later].member.name();
+        let difference = match lag {
+            Lag::Ahead { at_most } => format!(
+                "where {other} had not passed revision {at_most}. Its restore reset its index, so it may panic with \"tocommit is out of range\", or apply writes that it already has"
+            ),
+            Lag::Diverges => {
+                format!("and the entries after that do not turn its data into that of {other}")
+            }
+            Lag::Confirmed | Lag::Unknown => continue,
+        };
+        let own = &participants[earlier];
+        sentences.entry(earlier).or_insert(format!(
+            "{} is at revision {} after entry {}, {difference}.",
+            own.member.name(),
+            own.revision(),
+            own.applied()
+        ));
+    }
+    sentences.into_values().collect()
 }
 
 /// Finds the members that differ from the WAL, and are therefore faulty, and those that only differ from each other.
@@ -349,10 +447,16 @@ fn judge(
     };
     let opponents =
         |index: usize| all().filter(move |other| differ(index, *other) && !is_refuted(*other));
+    // However many members were restored, their reset index says nothing against a member that was not.
+    let may_outvote = |winner: usize, loser: usize| {
+        !matches!(conflicts[&(winner, loser)], Conflict::Index(_))
+            || !participants[winner].member.has_restored_data()
+            || participants[loser].member.has_restored_data()
+    };
     let outvoters = |index: usize| {
         let own = opponents(index).count();
         let winners: Vec<_> = opponents(index)
-            .filter(|other| opponents(*other).count() < own)
+            .filter(|other| opponents(*other).count() < own && may_outvote(*other, index))
             .collect();
         // Copies of one member have one vote. Backups have no ID.
         let voter = |other: &usize| participants[*other].member.id.ok_or(*other);
@@ -373,11 +477,10 @@ fn judge(
         });
         let replay = participant.verification.replay.as_ref();
         let judgement = if let Some(divergence) = divergence(index).filter(|_| is_refuted(index)) {
-            Judgement::Faulty(
-                FindingKind::DataDiffers,
-                divergence.wrong.clone(),
-                divergence.text.clone(),
-            )
+            Judgement::Faulty {
+                divergence: divergence.clone(),
+                has_rejected_write: participant.verification.has_rejected_write(),
+            }
         } else if let Some(winners) = outvoters(index) {
             let names = and(winners
                 .iter()
@@ -431,6 +534,10 @@ fn outvoted(participant: &Participant<'_>, conflict: Conflict, winners: &str) ->
                 }
             ),
         ),
+        Conflict::Index(index) => (
+            FindingKind::DataDiffers,
+            format!("its data after entry {index} is not what {winners} had after that entry"),
+        ),
         Conflict::Bucket(name) => (
             FindingKind::BucketDiffers,
             format!("its {name} differ from those of {winners}"),
@@ -465,14 +572,11 @@ fn find_start(
             .replay
             .as_ref()?
             .entry_of(revision)?;
-        Some(participant.wal?.entry(index))
+        Some(participant.wal()?.entry(index))
     });
     let mut entry = replayed.transpose()?.flatten();
     if let Some(rows) = rows.filter(|rows| rows.revision == revision) {
-        for wal in participants
-            .iter()
-            .filter_map(|participant| participant.wal)
-        {
+        for wal in participants.iter().filter_map(Participant::wal) {
             if entry.is_none() {
                 entry = find_entry(wal, rows)?;
             }
@@ -493,11 +597,12 @@ fn find_entry(wal: &Wal, rows: &Difference) -> Result<Option<datadir::Entry>, Er
         let entry = entry?;
         let request = entry.request().unwrap_or_default();
         let puts = Operations::of(&request).puts;
-        let is_put = |(key, value): &(Vec<u8>, Vec<u8>)| {
-            puts.iter()
-                .any(|put| put.key == *key && put.value == *value)
-        };
         for (written, (index, count)) in rows.written.iter().zip(&mut matches) {
+            // A put with `ignore_value` may store the value of an earlier match again.
+            let is_put = |(key, value): &(Vec<u8>, Vec<u8>)| {
+                let mut of_key = puts.iter().filter(|put| put.key == *key);
+                of_key.any(|put| put.value == *value || put.ignore_value && *count > 0)
+            };
             if !written.is_empty() && written.iter().all(is_put) {
                 (*index, *count) = (entry.index, *count + 1);
             }

@@ -17,14 +17,27 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
     let is_suspect = |member: &&InspectedMember| {
         member.has(FindingKind::DataDiffers) || member.has(FindingKind::DatabaseStale)
     };
-    let mut suspects = members.iter().filter(is_suspect);
-    let wrong = suspects.find_map(|member| member.report.wrong.clone());
+    let suspects = members.iter().filter(is_suspect);
+    let defects = suspects.filter_map(|member| Some((member, member.report.wrong.clone()?)));
+    // A later divergence does not explain the first.
+    let first = defects.min_by_key(|(member, _)| member.diverges_at.unwrap_or(u64::MAX));
+    let wrong = first.map(|(member, wrong)| {
+        if member.has_rejected_write {
+            Wrong::Otherwise { instead: None }
+        } else {
+            wrong
+        }
+    });
+    // A restore of some members, or from different backups, makes members differ without any bug.
+    let may_be_restore = members
+        .iter()
+        .any(|member| member.has_restored_data() && !member.conflicts.is_empty());
     // `--force-new-cluster` splits the WALs without any bug.
     let is_forced = found.split
         && members
             .iter()
             .any(|member| member.has(FindingKind::Removed));
-    if is_forced || wrong.is_none() && found.since.is_none() && !found.split {
+    if is_forced || may_be_restore || wrong.is_none() && found.since.is_none() && !found.split {
         return;
     }
     let Some(symptom) = symptom(found, wrong.as_ref(), members) else {

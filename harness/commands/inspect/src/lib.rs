@@ -2,8 +2,8 @@
 //!
 //! `startup` takes the steps that etcd takes on one member's files, and `cluster` relates the members' IDs, alarms
 //! and quorum. `replay` checks a database against a WAL, which identifies a faulty member without a majority, and
-//! `compare` checks the members against each other. `advice` turns the findings into commands. The tests in `oracle`
-//! check all of this against real etcd.
+//! `compare` checks the members against each other, with `lag` for members at different indexes. `advice` turns the
+//! findings into commands. The tests in `oracle` check all of this against real etcd.
 #![forbid(unsafe_code)]
 
 mod advice;
@@ -16,6 +16,7 @@ mod files;
 mod keys;
 mod known;
 mod kubernetes;
+mod lag;
 mod member;
 #[cfg(test)]
 mod oracle;

@@ -39,8 +39,14 @@ pub(crate) struct InspectedMember {
     pub(crate) is_in_cluster: bool,
     /// The positions of the inputs that differ from this one, if no WAL shows which of the two is wrong.
     pub(crate) conflicts: BTreeSet<usize>,
-    /// The positions of the members whose WALs have other committed entries.
+    /// The positions of the members whose WALs have other committed entries, or whose indexes differ since a restore.
     pub(crate) forks: BTreeSet<usize>,
+    /// The positions of the members that are shown to have had the same keys as this one at the same index.
+    pub(crate) agreements: BTreeSet<usize>,
+    /// The first entry at which the database differs from a replay of the WAL.
+    pub(crate) diverges_at: Option<u64>,
+    /// Whether that difference is the write of a request that the replay rejects.
+    pub(crate) has_rejected_write: bool,
     /// How the member differs from a majority. Whether that is a finding depends on who has more of the data.
     pub(crate) outvoted: Option<(FindingKind, String)>,
     /// Reasons why the member's files allow no verdict, one sentence each. `unchecked` lists the checks that were
@@ -103,6 +109,9 @@ impl InspectedMember {
             position: 0,
             conflicts: BTreeSet::new(),
             forks: BTreeSet::new(),
+            agreements: BTreeSet::new(),
+            diverges_at: None,
+            has_rejected_write: false,
             outvoted: None,
             doubts: Vec::new(),
             unchecked: Vec::new(),
@@ -182,6 +191,11 @@ impl InspectedMember {
     /// Whether the WAL starts at a restore from a backup.
     pub(crate) fn is_restored(&self) -> bool {
         self.wal.as_ref().is_some_and(Wal::is_restored)
+    }
+
+    /// Whether the database continues a restored backup. A snapshot from the leader would have replaced it.
+    pub(crate) fn has_restored_data(&self) -> bool {
+        self.is_restored() && self.wal.as_ref().is_some_and(|wal| wal.first() == 1)
     }
 
     pub(crate) fn may_be_running(&self) -> bool {

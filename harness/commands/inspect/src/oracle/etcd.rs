@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 const WAIT_LIMIT: Duration = Duration::from_secs(150);
 const LONG_WAIT: Duration = Duration::from_secs(4);
 /// The key that tests whether a member takes writes. It is not part of the data.
-const PROBE_KEY: &[u8] = b"~probe";
+pub(super) const PROBE_KEY: &[u8] = b"~probe";
 pub(super) const PASSWORD: &str = "secret";
 
 /// Polls until `attempt` returns a value, or gives up after [`WAIT_LIMIT`]. Logs long waits.
@@ -106,6 +106,34 @@ impl Testbed {
         let config = &self.members[member];
         let peers = peers.iter().map(|peer| &self.members[*peer]);
         config.identity_flags(Path::new(&config.name), peers)
+    }
+
+    pub(super) fn save_backup(&self, member: usize, file: &Path) {
+        let mut command = Command::new(&self.etcdctl);
+        command
+            .args(["--endpoints", &self.client_url(member), "snapshot", "save"])
+            .arg(file);
+        wait_for(|| command.output().unwrap().status.success().then_some(())).unwrap();
+    }
+
+    /// Restores a member's data directory in `dir`, for a cluster of `peers`.
+    pub(super) fn restore(
+        &self,
+        dir: &Path,
+        member: usize,
+        backup: &Path,
+        peers: &[usize],
+        flags: &[&str],
+    ) {
+        let output = Command::new(&self.etcdctl)
+            .current_dir(dir)
+            .args(["snapshot", "restore"])
+            .arg(backup)
+            .args(self.identity(member, peers))
+            .args(flags)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
 
     /// Starts a member of a cluster of `size` members. Later flags override earlier ones.
@@ -268,6 +296,10 @@ impl Process {
             }
             process.stop();
         }
+    }
+
+    pub(super) fn has_logged(&self, text: &str) -> bool {
+        self.0.log().contains(text)
     }
 
     /// The log line that explains an exit.

@@ -8,6 +8,7 @@
 //! | --- | --- | --- |
 //! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | a fixed, quick set |
 //! | `ORACLE_OUTAGES` | the number of outages to repair, half of them operators' mistakes | a fixed, quick set |
+//! | `ORACLE_RESTORES` | the number of restores in the test of [`restores`] | 8 |
 //! | `ORACLE_SEED` | the seed | 1 |
 //! | `ORACLE_RELEASES` | releases for these numbers, separated by commas | one of each branch |
 
@@ -18,6 +19,7 @@ mod jobs;
 mod judge;
 mod outages;
 mod recovery;
+mod restores;
 mod states;
 mod workload;
 
@@ -225,16 +227,22 @@ fn run(job: &Job, testbed: Testbed, seed: u64, tally: &Tally) {
     }
 }
 
+fn number_from_env(name: &str) -> Option<usize> {
+    Some(std::env::var(name).ok()?.parse().expect(name))
+}
+
 #[test]
 #[ignore = "needs etcd releases"]
 fn inspect_predicts_what_etcd_does() {
-    let number = |name| Some(std::env::var(name).ok()?.parse::<usize>().expect(name));
     let releases = std::env::var("ORACLE_RELEASES").unwrap_or(RELEASES.into());
-    let jobs = match (number("ORACLE_STATES"), number("ORACLE_OUTAGES")) {
+    let jobs = match (
+        number_from_env("ORACLE_STATES"),
+        number_from_env("ORACLE_OUTAGES"),
+    ) {
         (None, None) => jobs::quick(),
         (states, outages) => jobs::full(&releases, states.unwrap_or(0), outages.unwrap_or(0)),
     };
-    let first_seed = number("ORACLE_SEED").unwrap_or(1) * jobs.len();
+    let first_seed = number_from_env("ORACLE_SEED").unwrap_or(1) * jobs.len();
     let testbeds = Vec::from_iter(jobs.iter().map(|job| Testbed::new(&job.release)));
     let tally = &Tally::default();
     std::thread::scope(|scope| {

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use api::pb::etcdserverpb as pb;
 use datadir::{Database, Member};
@@ -381,30 +380,13 @@ impl Operator<'_> {
             .state
             .path()
             .join(format!("{:x}.db", self.rng.random::<u32>()));
-        let mut command = Command::new(&self.testbed.etcdctl);
-        command
-            .args([
-                "--endpoints",
-                &self.testbed.client_url(member),
-                "snapshot",
-                "save",
-            ])
-            .arg(&file);
-        wait_for(|| command.output().unwrap().status.success().then_some(())).unwrap();
+        self.testbed.save_backup(member, &file);
         file
     }
 
     fn restore(&self, member: usize, backup: &Path, peers: &[usize]) {
         fs::remove_dir(self.outage.state.member(member)).unwrap();
-        let mut command = Command::new(&self.testbed.etcdctl);
-        command
-            .current_dir(self.outage.state.path())
-            .args(["snapshot", "restore"])
-            .arg(backup);
-        let output = command
-            .args(self.testbed.identity(member, peers))
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
+        self.testbed
+            .restore(self.outage.state.path(), member, backup, peers, &[]);
     }
 }

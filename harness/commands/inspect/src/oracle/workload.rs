@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use api::pb::authpb::{Permission, permission};
 use api::pb::etcdserverpb as pb;
-use api::pb::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::pb::etcdserverpb::request_op::Request as Op;
+use api::pb::mvccpb::KeyValue;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tonic::Status;
@@ -71,10 +72,7 @@ fn if_modified_at(key: &[u8], revision: i64, ops: Vec<Op>) -> pb::TxnRequest {
     };
     pb::TxnRequest {
         compare: vec![compare],
-        success: ops
-            .into_iter()
-            .map(|op| pb::RequestOp { request: Some(op) })
-            .collect(),
+        success: to_branch(ops),
         failure: Vec::new(),
     }
 }
@@ -85,7 +83,7 @@ fn send_random(client: &Client<'_>, rng: &mut ChaCha8Rng) -> Result<(), Status> 
         key: key.clone(),
         ..Default::default()
     };
-    match rng.random_range(0..100) {
+    match rng.random_range(0..125) {
         0..25 => client.put(put(key, rng)).map(drop),
         25..65 => {
             let current = client
@@ -152,8 +150,113 @@ fn send_random(client: &Client<'_>, rng: &mut ChaCha8Rng) -> Result<(), Status> 
                 )
                 .map(drop)
         }
-        _ => compact(client, rng.random_range(0..40)),
+        98..100 => compact(client, rng.random_range(0..40)),
+        _ => send_with_options(client, rng),
     }
+}
+
+/// Writes to an existing key with the less common options of gauntlet's traffic, directly or in nested transactions.
+fn send_with_options(client: &Client<'_>, rng: &mut ChaCha8Rng) -> Result<(), Status> {
+    let key = key(rng);
+    let prefix = key[..key.len() - 1].to_vec();
+    let prefix_end = [&prefix[..], b"~"].concat();
+    let existing = client.range(&prefix, &prefix_end)?.kvs.pop();
+    let current = existing.unwrap_or(KeyValue {
+        key,
+        ..Default::default()
+    });
+    let put = pb::PutRequest {
+        prev_kv: rng.random(),
+        ..put(current.key.clone(), rng)
+    };
+    let mut op = match rng.random_range(0..8) {
+        0..4 => Op::RequestPut(pb::PutRequest {
+            value: Vec::new(),
+            ignore_value: true,
+            ..put
+        }),
+        4..6 => Op::RequestPut(pb::PutRequest {
+            ignore_lease: true,
+            ..put
+        }),
+        6 => Op::RequestPut(put),
+        _ => Op::RequestDeleteRange(pb::DeleteRangeRequest {
+            key: prefix,
+            range_end: prefix_end.clone(),
+            prev_kv: rng.random(),
+        }),
+    };
+    for _ in 0..rng.random_range(0..3) {
+        let read = Op::RequestRange(pb::RangeRequest {
+            key: current.key.clone(),
+            ..Default::default()
+        });
+        let mut branches = [vec![op, read.clone()], vec![read]];
+        if rng.random_ratio(1, 4) {
+            branches.reverse();
+        }
+        let [success, failure] = branches.map(to_branch);
+        let compare = vec![random_compare(&current, &prefix_end, rng)];
+        op = Op::RequestTxn(pb::TxnRequest {
+            compare,
+            success,
+            failure,
+        });
+    }
+    match op {
+        Op::RequestPut(put) => client.put(put).map(drop),
+        Op::RequestTxn(txn) => client.txn(txn).map(drop),
+        Op::RequestDeleteRange(delete) => client
+            .send(client.kv().delete_range(client.request(delete)))
+            .map(drop),
+        Op::RequestRange(_) => unreachable!("only writes are generated"),
+    }
+}
+
+/// Compares any field of a key, or of the keys from it to `range_end`. Most comparisons succeed.
+fn random_compare(current: &KeyValue, range_end: &[u8], rng: &mut ChaCha8Rng) -> pb::Compare {
+    let (target, operand) = match rng.random_range(0..5) {
+        0 => (
+            CompareTarget::Value,
+            TargetUnion::Value(current.value.clone()),
+        ),
+        1 => (
+            CompareTarget::Version,
+            TargetUnion::Version(current.version),
+        ),
+        2 => (
+            CompareTarget::Create,
+            TargetUnion::CreateRevision(current.create_revision),
+        ),
+        3 => (CompareTarget::Lease, TargetUnion::Lease(current.lease)),
+        _ => (
+            CompareTarget::Mod,
+            TargetUnion::ModRevision(current.mod_revision),
+        ),
+    };
+    let result = match rng.random_range(0..10) {
+        0 => CompareResult::Less,
+        1 => CompareResult::Greater,
+        2 => CompareResult::NotEqual,
+        _ => CompareResult::Equal,
+    };
+    pb::Compare {
+        key: current.key.clone(),
+        range_end: if rng.random_ratio(1, 4) {
+            range_end.into()
+        } else {
+            Vec::new()
+        },
+        result: result.into(),
+        target: target.into(),
+        target_union: Some(operand),
+    }
+}
+
+fn to_branch(ops: Vec<Op>) -> Vec<pb::RequestOp> {
+    ops.into_iter()
+        .map(|op| pb::RequestOp { request: Some(op) })
+        .collect()
 }
 
 /// Sends transactions that fail, and so add entries to the WAL but nothing to the database.

@@ -1,9 +1,14 @@
 //! Explains a mismatch between a database and a replay: were entries skipped, or applied twice?
+//!
+//! The replay finds the first revision that differs. A cause is named only if the revisions from that one on are the
+//! writes of later or of earlier entries.
+
+use std::collections::HashMap;
 
 use datadir::{Error, Member, Wal};
 use reports::inspection::Wrong;
 
-use super::contents::{load_store, store_digest, stored_revisions};
+use super::contents::{load_store, put_digest, store_digest, stored_revisions};
 use super::{PutIndex, Replay, catch_up};
 
 /// Number of revisions that must match before a member is reported to have reapplied or skipped entries.
@@ -13,6 +18,7 @@ const MIN_MATCHES: usize = 5;
 const MAX_GAP: u64 = 50;
 
 /// How a database differs from the WAL.
+#[derive(Clone)]
 pub(crate) struct Divergence {
     /// The index of the first WAL entry at which the database differs from the replay.
     pub(crate) entry: u64,
@@ -46,9 +52,15 @@ pub(super) fn explain(
     let (revision, applied) = (member.revision()?, member.meta.consistent_index);
     let instead = replay.final_revision;
     let expected = replay.revision_after(applied);
-    let found = find_skip_or_repeat(member, wal, replay)?;
+    let first = replay
+        .mismatched_revision
+        .unwrap_or(replay.revision_after(entry) + 1);
+    let puts = PutIndex::read(wal, wal.first())?;
+    let diverged = read_puts_from(member, &puts, first)?;
+    let found = find_skip_or_repeat(member, &puts, replay, first, &diverged)?;
     if found.is_none()
         && entry == applied
+        && replay.mismatched_revision.is_none()
         && expected < revision
         && revision <= instead
         && let Some(mut store) = load_store(member, revision)?
@@ -58,24 +70,27 @@ pub(super) fn explain(
         if becomes == instead && store_digest(&store) == replay.final_digest {
             return Ok(None);
         }
-        let (from, to) = (applied + 1, replay.entry_reaching(revision));
-        let entries = if from == to {
-            format!("entry {from}")
-        } else {
-            format!("entries {from} to {to}")
-        };
-        return Ok(Some(Divergence {
-            entry: from,
-            wrong: Wrong::Twice {
-                from,
-                to,
-                becomes,
-                instead,
-            },
-            text: format!(
-                "its database has the writes of WAL {entries}, but its consistent index is {applied}. At startup it applies them a second time, and reaches revision {becomes} instead of {instead}"
-            ),
-        }));
+        let is_unapplied = |stored: &StoredPuts| stored.entries(&puts).any(|index| index > applied);
+        if diverged.iter().all(is_unapplied) {
+            let (from, to) = (applied + 1, replay.entry_reaching(revision));
+            let entries = if from == to {
+                format!("entry {from}")
+            } else {
+                format!("entries {from} to {to}")
+            };
+            return Ok(Some(Divergence {
+                entry: from,
+                wrong: Wrong::Twice {
+                    from,
+                    to,
+                    becomes,
+                    instead,
+                },
+                text: format!(
+                    "its database has the writes of WAL {entries}, but its consistent index is {applied}. At startup it applies them a second time, and reaches revision {becomes} instead of {instead}"
+                ),
+            }));
+        }
     }
     let text = match &found {
         Some(Wrong::Lost { entry }) => return Ok(Some(Divergence::lost(*entry, member))),
@@ -140,60 +155,102 @@ fn describe_earlier_entry(
     })
 }
 
-/// Detects whether the member skipped WAL entries or applied them twice. Returns `None` if it did neither, or if the
-/// point of divergence is compacted.
-fn find_skip_or_repeat(
-    member: &Member,
-    wal: &Wal,
-    replay: &Replay,
-) -> Result<Option<Wrong>, Error> {
-    let puts = PutIndex::read(wal, wal.first())?;
-    let compacted = member.meta.compacted();
-    let mut has_matched = compacted <= replay.start_revision;
-    // The first revisions, each with its puts, from the first that the replay's entry did not write.
-    let mut diverged: Vec<(i64, Vec<u64>)> = Vec::new();
+/// The puts of one stored revision.
+struct StoredPuts {
+    revision: i64,
+    /// For each put, the digests that its request may have. There is at least one put.
+    requests: Vec<Vec<u64>>,
+}
+
+impl StoredPuts {
+    fn may_come_from(&self, puts: &PutIndex, index: u64) -> bool {
+        let mut requests = self.requests.iter();
+        requests.all(|digests| digests.iter().any(|digest| puts.has(index, *digest)))
+    }
+
+    /// The entries that may have written the revision.
+    fn entries(&self, puts: &PutIndex) -> impl Iterator<Item = u64> {
+        let digests = self.requests[0].iter();
+        let entries = digests.flat_map(|digest| puts.entries_with(*digest));
+        entries.filter(|index| self.may_come_from(puts, *index))
+    }
+}
+
+/// Reads up to [`MIN_MATCHES`] uncompacted revisions that have puts, from revision `first` on.
+fn read_puts_from(member: &Member, puts: &PutIndex, first: i64) -> Result<Vec<StoredPuts>, Error> {
+    let first = first.max(member.meta.compacted() + 1);
+    // A request with `ignore_value` has no value, and stores the key's previous one.
+    let mut previous_puts = HashMap::new();
+    let mut found = Vec::new();
     for stored in stored_revisions(member)? {
         let stored = stored?;
-        let digests = stored.put_digests();
-        if stored.revision <= compacted.max(replay.start_revision) || digests.is_empty() {
-            continue;
+        let mut requests = Vec::new();
+        for kv in stored.changes.values().flatten() {
+            let with_value = put_digest(kv.key.as_slice(), kv.value.as_slice());
+            let without_value = put_digest(kv.key.as_slice(), &[]);
+            let mut digests = vec![with_value];
+            if puts.entries_with(without_value).len() > 0
+                && previous_puts.insert(without_value, with_value) == Some(with_value)
+            {
+                digests.push(without_value);
+            }
+            requests.push(digests);
         }
-        if diverged.is_empty() && puts.has_all(replay.entry_reaching(stored.revision), &digests) {
-            has_matched = true;
-            continue;
+        if stored.revision >= first && !requests.is_empty() {
+            found.push(StoredPuts {
+                revision: stored.revision,
+                requests,
+            });
         }
-        diverged.push((stored.revision, digests));
-        if diverged.len() == MIN_MATCHES {
+        if found.len() == MIN_MATCHES {
             break;
         }
     }
-    let lost = |revision| Wrong::Lost {
-        entry: replay.entry_reaching(revision),
+    Ok(found)
+}
+
+/// Detects whether skipped or repeated WAL entries explain `first`, the first revision that differs from the replay.
+/// `diverged` has the member's puts from that revision on.
+fn find_skip_or_repeat(
+    member: &Member,
+    puts: &PutIndex,
+    replay: &Replay,
+    first: i64,
+    diverged: &[StoredPuts],
+) -> Result<Option<Wrong>, Error> {
+    let compacted = member.meta.compacted();
+    // Otherwise, the divergence may have begun in the compacted history.
+    let has_matched = compacted <= replay.start_revision || compacted + 1 < first;
+    let lost = Wrong::Lost {
+        entry: replay.entry_reaching(first),
     };
-    let Some((revision, first_puts)) = diverged.first() else {
-        // All its revisions are correct, so only the last entries can be missing.
-        let has = member.revision()?;
-        let is_short = has < replay.revision_after(member.meta.consistent_index);
-        return Ok((has_matched && is_short).then(|| lost(has + 1)));
+    let Some(first_puts) = diverged.first() else {
+        let is_short = member.revision()? < replay.revision_after(member.meta.consistent_index);
+        return Ok((has_matched && is_short).then_some(lost));
     };
-    let at = replay.entry_reaching(*revision);
+    let revision = first_puts.revision;
+    let at = replay.entry_reaching(revision);
+    if first_puts.may_come_from(puts, at) {
+        return Ok(None);
+    }
     let continues_from = |from: &u64| {
-        let mut next = *from;
-        diverged.iter().enumerate().all(|(number, (_, digests))| {
-            let gap = if number == 0 { 1 } else { MAX_GAP };
-            let index = (next..next + gap).find(|index| puts.has_all(*index, digests));
+        let mut next = *from + 1;
+        diverged[1..].iter().all(|stored| {
+            let index = (next..next + MAX_GAP).find(|index| stored.may_come_from(puts, *index));
             next = index.map_or(next, |index| index + 1);
             index.is_some()
         })
     };
-    let candidates = || puts.entries_with(first_puts[0]);
+    // If several entries fit, the one nearest to the replay's is taken.
+    let candidates = || first_puts.entries(puts);
     if let Some(index) = candidates()
         .filter(|index| *index > at)
-        .find(continues_from)
+        .filter(continues_from)
+        .min()
     {
         let by = replay.revision_after(index) - revision;
         return Ok(Some(if has_matched {
-            lost(*revision)
+            lost
         } else {
             Wrong::Behind { by, compacted }
         }));
@@ -203,10 +260,11 @@ fn find_skip_or_repeat(
     }
     let from = candidates()
         .filter(|index| *index < at)
-        .find(continues_from);
+        .filter(continues_from)
+        .max();
     Ok(from.map(|from| Wrong::Again {
         from,
-        revision: *revision,
+        revision,
         instead: replay.final_revision,
     }))
 }

@@ -64,6 +64,23 @@ pub(crate) struct Verification {
     pub(crate) divergence: Option<Divergence>,
 }
 
+impl Verification {
+    /// Whether the first difference is the write of a request that the replay rejects. The member then gets ahead of the
+    /// replay without repeating an entry.
+    pub(crate) fn has_rejected_write(&self) -> bool {
+        let Some((divergence, replay)) = self.divergence.as_ref().zip(self.replay.as_ref()) else {
+            return false;
+        };
+        matches!(divergence.wrong, Wrong::Again { from, revision, .. }
+            if replay.rejected.contains(&from) && replay.revision_after(from) + 1 == revision)
+    }
+
+    /// Whether the database differs from the WAL, even if the difference disappears when the member starts.
+    pub(crate) fn has_mismatch(&self) -> bool {
+        self.divergence.is_some() || self.replay.iter().any(|replay| replay.mismatch.is_some())
+    }
+}
+
 pub(crate) fn verify(member: &Member, source: &ReplaySource<'_>) -> Result<Verification, Error> {
     let wal = source.wal;
     if let Some(replay) = replay_from_start(member, source)? {
@@ -129,6 +146,42 @@ fn replay_from_start(member: &Member, source: &ReplaySource<'_>) -> Result<Optio
     };
     let mut admit = |_, request: &_, store: &_| admission.admit(request, store);
     run(member, wal, source.committed, start, &mut admit)
+}
+
+/// Replays the WAL of `later` on the database of `earlier`, whose own WAL ends at index `logged`, and compares the
+/// result with `later`. Returns `None` if the entries in between are purged, or cannot be replayed.
+pub(crate) fn replay_between(
+    earlier: &Member,
+    logged: u64,
+    later: &Member,
+    source: &ReplaySource<'_>,
+) -> Result<Option<Replay>, Error> {
+    let wal = source.wal;
+    let index = earlier.meta.consistent_index;
+    let last = source.committed.min(later.meta.consistent_index);
+    if last <= index || last - index > WINDOW_ENTRIES || !wal.covers(index, last) {
+        return Ok(None);
+    }
+    let Some(store) = load_store(earlier, earlier.revision()?)? else {
+        return Ok(None);
+    };
+    // etcd 3.4, which stores no term, saves a lease without advancing the consistent index.
+    let mut doubtful_leases = HashSet::new();
+    if earlier.meta.term == 0 {
+        for entry in wal.entries(index + 1..=logged) {
+            let grant = entry?.request().and_then(|request| request.lease_grant);
+            doubtful_leases.extend(grant.map(|grant| grant.id));
+        }
+    }
+    let start = ReplayStart {
+        index,
+        store,
+        doubtful_leases,
+        checks_reads: source.checks_reads(),
+    };
+    let admission = StoredAdmission::read(later, wal, index + 1)?;
+    let mut admit = |index, request: &_, _: &_| admission.admit(index, request);
+    run(later, wal, source.committed, start, &mut admit)
 }
 
 /// Checks a database against the entries that the WAL had before its member first received a snapshot from the leader.
@@ -202,9 +255,8 @@ impl PutIndex {
         self.0[start..end].iter().map(|(_, index)| *index)
     }
 
-    fn has_all(&self, index: u64, puts: &[u64]) -> bool {
-        puts.iter()
-            .all(|put| self.0.binary_search(&(*put, index)).is_ok())
+    fn has(&self, index: u64, put: u64) -> bool {
+        self.0.binary_search(&(put, index)).is_ok()
     }
 }
 

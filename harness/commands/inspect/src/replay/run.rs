@@ -38,6 +38,8 @@ pub(crate) struct Replay {
     /// The index of the first WAL entry whose effect the database lacks, or the consistent index if only the final
     /// states differ.
     pub(crate) mismatch: Option<u64>,
+    /// The revision that the entry at `mismatch` wrote. `None` if only the final states differ.
+    pub(super) mismatched_revision: Option<i64>,
     pub(super) rejected: BTreeSet<u64>,
     /// The model's revision and content digest after the last WAL entry.
     pub(super) final_revision: i64,
@@ -56,6 +58,17 @@ impl Replay {
                 .unwrap_or(self.final_revision)
         };
         position.map_or(self.start_revision, revision)
+    }
+
+    /// The revision after an entry, if the replay includes that entry.
+    pub(crate) fn revision_at(&self, index: u64) -> Option<i64> {
+        let position = index.checked_sub(self.start_index + 1)?;
+        self.revisions.get(position as usize).copied()
+    }
+
+    /// An upper bound for the revision after an entry, which may precede the replay.
+    pub(crate) fn highest_revision_at(&self, index: u64) -> Option<i64> {
+        self.revision_at(index.max(self.start_index + 1))
     }
 
     /// The first entry after which the model has reached a revision.
@@ -94,6 +107,7 @@ pub(super) fn run(
         revisions: Vec::new(),
         matched: 0,
         mismatch: None,
+        mismatched_revision: None,
         rejected: BTreeSet::new(),
         final_revision: 0,
         final_digest: 0,
@@ -140,6 +154,7 @@ pub(super) fn run(
                         .unwrap_or_default();
                 } else if is_comparable && next > compacted {
                     replay.mismatch = Some(entry.index);
+                    replay.mismatched_revision = Some(next);
                 }
             }
             if applied == Applied::No {

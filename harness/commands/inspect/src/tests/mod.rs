@@ -13,6 +13,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 
 use crate::{Options, inspect, inspect_with};
 
+mod lag;
 mod repair;
 mod restore;
 mod salvage;

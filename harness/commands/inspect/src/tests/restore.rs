@@ -10,7 +10,7 @@ use api::pb::storagepb::Entry;
 use super::*;
 
 /// The WAL's record type for entries.
-const ENTRY: i64 = 2;
+pub(super) const ENTRY: i64 = 2;
 
 /// `base`, and `k1` to `k5` of the newer backup. Only `k5` has a lease, with ID 7.
 fn row(number: i64) -> KeyValue {
