@@ -1,8 +1,10 @@
 //! Creates a member's directory from a snapshot, as `etcdutl snapshot restore` does.
 //!
 //! The new cluster's log begins with one entry for each member, and a Raft snapshot that covers them. So a member that
-//! joins later is sent the database, since no entry has its data.
+//! joins later is sent the database, since no entry has its data. Where releases differ, the snapshot's cluster
+//! version decides which one is followed.
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -10,22 +12,13 @@ use api::pb::storagepb;
 use prost::Message;
 use serde_json::{Value, json};
 
-use crate::wal::{ENTRY, SNAPSHOT};
-use crate::{Database, Peer, WalWriter, Writer};
-
-/// The buckets of the new database, in sorted order. Those that describe the old cluster are left out.
-const BUCKETS: [&str; 8] = [
-    "alarm",
-    "auth",
-    "authRoles",
-    "authUsers",
-    "key",
-    "lease",
-    "members",
-    "meta",
-];
+use crate::wal::{ENTRY, SNAPSHOT, STATE};
+use crate::{Database, Peer, Rows, WalWriter, Writer};
 
 const TERM: u64 = 1;
+
+/// The length of the SHA-256 that follows the database in a snapshot.
+const CHECKSUM_BYTES: u64 = 32;
 
 #[derive(Message)]
 struct ConfState {
@@ -88,23 +81,56 @@ pub fn restore(
     let mut voters = voters.to_vec();
     voters.sort_by_key(|voter| voter.id);
     std::fs::create_dir_all(member_dir.join("snap"))?;
-    write_database(snapshot, &member_dir.join("snap/db"), &voters)?;
+    let snapshot = Database::open(snapshot).map_err(io::Error::other)?;
+    let version = cluster_version(&snapshot).map_err(io::Error::other)?;
+    // 3.4 reads its members only from the v2 store, and its etcdctl leaves the old ones in the database.
+    let replaces_members = version != "3.4.0";
+    write_database(
+        &snapshot,
+        &member_dir.join("snap/db"),
+        &voters,
+        replaces_members,
+    )?;
     write_log(member_dir, (id, cluster_id), &voters)
+}
+
+/// Empty if the cluster had not agreed on a version.
+fn cluster_version(database: &Database) -> Result<String, crate::Error> {
+    for row in database.rows("cluster")? {
+        let row = row?;
+        if row.key() == b"clusterVersion" {
+            return Ok(String::from_utf8_lossy(row.value()).into_owned());
+        }
+    }
+    Ok(String::new())
 }
 
 fn describe(voter: &Peer) -> String {
     json!({"id": voter.id, "peerURLs": voter.peer_urls, "name": voter.name}).to_string()
 }
 
-fn write_database(snapshot: &Path, path: &Path, voters: &[Peer]) -> io::Result<()> {
-    let (snapshot, mut writer) = (
-        Database::open(snapshot).map_err(io::Error::other)?,
-        Writer::create(path)?,
-    );
-    let ids = Vec::from_iter(voters.iter().map(|voter| voter.id));
-    for bucket in BUCKETS {
+fn bucket_names(database: &Database) -> Result<Vec<String>, crate::Error> {
+    Rows::from(database, database.page(database.root())?)
+        .map(|row| Ok(String::from_utf8_lossy(row?.key()).into_owned()))
+        .collect()
+}
+
+/// Copies every bucket, and replaces only the members and the consistent index. Like `etcdutl`, this keeps the old
+/// cluster's version, downgrade and `confState`.
+fn write_database(
+    snapshot: &Database,
+    path: &Path,
+    voters: &[Peer],
+    replaces_members: bool,
+) -> io::Result<()> {
+    let mut writer = Writer::create(path)?;
+    let mut buckets = bucket_names(snapshot).map_err(io::Error::other)?;
+    buckets.push("members".into());
+    buckets.sort();
+    buckets.dedup();
+    for bucket in buckets.iter().map(String::as_str) {
         writer.bucket(bucket)?;
-        if bucket == "members" {
+        if bucket == "members" && replaces_members {
             let mut rows = Vec::from_iter(
                 voters
                     .iter()
@@ -119,17 +145,17 @@ fn write_database(snapshot: &Path, path: &Path, voters: &[Peer]) -> io::Result<(
             let row = row.map_err(io::Error::other)?;
             match (bucket, row.key()) {
                 ("meta", b"consistent_index") => {
-                    writer.add(row.key(), &(ids.len() as u64).to_be_bytes())?
+                    writer.add(row.key(), &(voters.len() as u64).to_be_bytes())?
                 }
                 ("meta", b"term") => writer.add(row.key(), &TERM.to_be_bytes())?,
-                ("meta", b"confState") => {
-                    writer.add(row.key(), json!({"voters": ids}).to_string().as_bytes())?
-                }
+                ("members_removed", _) if replaces_members => {}
                 _ => writer.add(row.key(), row.value())?,
             }
         }
     }
-    writer.finish()
+    writer.finish()?;
+    let file = File::options().write(true).open(path)?;
+    file.set_len(file.metadata()?.len() - CHECKSUM_BYTES)
 }
 
 fn write_log(member_dir: &Path, (id, cluster_id): (u64, u64), voters: &[Peer]) -> io::Result<()> {
@@ -158,7 +184,12 @@ fn write_log(member_dir: &Path, (id, cluster_id): (u64, u64), voters: &[Peer]) -
             .encode_to_vec(),
         )?;
     }
-    wal.commit(term, index)?;
+    let state = storagepb::HardState {
+        term,
+        vote: voters.first().map_or(0, |voter| voter.id),
+        commit: index,
+    };
+    wal.record(STATE, state.encode_to_vec())?;
     wal.record(
         SNAPSHOT,
         WalSnapshot {
@@ -190,13 +221,12 @@ fn write_log(member_dir: &Path, (id, cluster_id): (u64, u64), voters: &[Peer]) -
     )
 }
 
-/// Before 3.6, etcd reads the members from its v2 store.
+/// Before 3.6, etcd reads the members from its v2 store. They have no names there until they start.
 fn v2_store(voters: &[Peer]) -> Value {
     let member = |voter: &Peer| {
         let path = format!("/0/members/{:x}", voter.id);
         let key = |name: &str, value: Value| json!({"Path": format!("{path}/{name}"), "Value": value.to_string()});
         let keys = json!({
-            "attributes": key("attributes", json!({"name": voter.name})),
             "raftAttributes": key("raftAttributes", json!({"peerURLs": voter.peer_urls})),
         });
         (

@@ -50,6 +50,7 @@ const LEFT_OUT: &[&str] = &[
     "restore",
     "damage_files",
     "copy_files",
+    "restore_options",
     "roll_back",
     "backup",
     "restore_backup",

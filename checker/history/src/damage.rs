@@ -21,6 +21,8 @@ pub enum FileChange {
     Unprotected,
     /// The member got back the files that it had at this time, and has acknowledged nothing since.
     PutBack { copied_at: u64 },
+    /// The member was restored from a backup with the old cluster ID, and now runs beside a member that was not.
+    MixedRestore,
 }
 
 impl FileEvent {

@@ -3,6 +3,7 @@
 //! Each rule declares what it [assumes](Assumption), such as intact data. An assumption is false only if that is proven:
 //! by another violation, or by a record of damage, an untracked write or an exhausted machine.
 
+use super::mixed_restore;
 use super::planned::flipped;
 use crate::history::{FaultAction, FaultRecord, FileChange};
 use crate::known::{BugExcuse, Excuse, Members, Names, Part, Violation, involved};
@@ -33,6 +34,7 @@ pub(super) enum Cause {
     DroppedWrite,
     FlippedBits(String),
     UnprotectedChange(String),
+    MixedRestore(String),
     WrongData(Guarantee),
     WrongAccounts(Guarantee),
 }
@@ -52,6 +54,7 @@ impl Cause {
                     FaultAction::UNPROTECTED
                 )
             }
+            Self::MixedRestore(member) => mixed_restore::describe(member),
             Self::WrongData(by) => format!("`{by}` found that a member may have wrong data"),
             Self::WrongAccounts(by) => {
                 format!("`{by}` found that a member may have wrong accounts")
@@ -100,6 +103,15 @@ pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse
     for damage in run.damage(FileChange::Unprotected) {
         let cause = Cause::UnprotectedChange(damage.member.clone());
         excuses.extend(of_damage(&cause, &damage, Members::All));
+    }
+    if let Some(mixed) = mixed_restore::find(run) {
+        excuses.push(Excuse {
+            cause: Cause::MixedRestore(mixed.member),
+            members: Members::All,
+            since: mixed.at,
+            until: None,
+            part: Part::Guarantees(Guarantee::ALL.to_vec()),
+        });
     }
     if needs_dropped_write || has_stray_event(run) {
         excuses.push(of_whole_run(Cause::DroppedWrite, Assumption::KnownWrites));

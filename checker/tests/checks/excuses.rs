@@ -207,6 +207,21 @@ fn files_that_are_put_back_end_the_excuses_since_their_copy() {
 }
 
 #[test]
+fn a_mixed_restore_never_passes_and_excuses_only_later_violations() {
+    let mut records = sound_run();
+    change_files(&mut records, "m1", 10, FileChange::MixedRestore);
+    let lost_at = |at| vec![(G::Durable, violation(K::Lost, "m2", at, None))];
+    for (seen, expected) in [
+        (Vec::new(), Exit::Inconclusive),
+        (lost_at(15), Exit::Inconclusive),
+        (lost_at(5), Exit::Violated),
+    ] {
+        let judgement = judged(&records, About::default(), seen, Vec::new());
+        assert_eq!(Exit::of(judgement.exit), expected);
+    }
+}
+
+#[test]
 fn damage_is_read_from_the_sentences_of_released_runs() {
     for (sentence, expected) in [
         (

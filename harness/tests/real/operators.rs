@@ -1,6 +1,9 @@
 //! Steps for what operators and disks do, on stock etcd.
 
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use datadir::{Database, Peer, SnapFile, Wal};
 
 use crate::support::{Gauntlet, dir_of, text};
 
@@ -202,5 +205,182 @@ fn what_a_backup_brings_back_is_healed() {
             {after_restore}"
         );
         expect(0, &[], "3.5.16", tables, &steps);
+    }
+}
+
+const BACKUP_WITH_IDS: &str = "do = 'restore_options', keep_ids = true
+    do = 'puts', count = 5, prefix = 'saved/'
+    do = 'backup', after = '300 ms', target = 'm1'
+    do = 'puts', count = 20, prefix = 'lost/'";
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_stopped_cluster_is_restored_with_its_ids() {
+    for (release, restored) in [("3.4.23", "all"), ("3.7.4", "all but m3")] {
+        let steps = format!(
+            "{BACKUP_WITH_IDS}
+            do = 'kill', target = 'all'
+            do = 'restore_backup', target = '{restored}'
+            do = 'restart', target = '{restored}'
+            do = 'sleep', after = '500 ms'"
+        );
+        expect(0, &["checked separately"], release, "", &steps);
+    }
+}
+
+/// etcd #9096.
+#[test]
+#[ignore = "needs etcd"]
+fn a_member_that_is_restored_alone_with_its_ids_panics_or_diverges() {
+    // A snapshot from the leader would repair the member.
+    let tables = "cluster.snapshot_count = 100000\ntraffic.profile = 'writes'";
+    let restore_after_killing = |killed: &str| {
+        format!(
+            "{BACKUP_WITH_IDS}
+            do = 'wait_caught_up', target = 'follower', as = 'v'
+            do = 'kill', target = '{killed}'
+            do = 'restore_backup', target = 'v'
+            do = 'restart', target = '{killed}'"
+        )
+    };
+    let cause = "was restored with its old IDs";
+    let diverged = "revisions ahead";
+    // A new leader sends the member the whole log, which it applies on top of the backup.
+    expect(
+        2,
+        &[cause, diverged],
+        "3.7.4",
+        tables,
+        &restore_after_killing("all"),
+    );
+
+    // The old leader assumes that the member has its entries, unless a busy machine causes an election.
+    let gauntlet = Gauntlet::new();
+    let (code, dir) = run(&gauntlet, "3.5.16", tables, &restore_after_killing("v"));
+    let dir = dir.unwrap();
+    let has_exited = text(&dir.join("faults.jsonl")).contains("exited");
+    let effect = if has_exited { "tocommit(" } else { diverged };
+    let story = text(&dir.join("story.json"));
+    assert!(
+        code == 2 && story.contains(cause) && story.contains(effect),
+        "{code}: {story}"
+    );
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_missing_or_failing_restore_tool_is_not_blamed_on_the_store() {
+    let steps = |tool: &str| {
+        format!(
+            "do = 'restore_options', tool = '{tool}'\ndo = 'restore', after = '300 ms', target = 'm1'"
+        )
+    };
+    assert_eq!(
+        run(&Gauntlet::new(), "3.7.4", "", &steps("./missing")),
+        (64, None)
+    );
+    expect(
+        2,
+        &["cannot restore m1", "false failed"],
+        "3.7.4",
+        "",
+        &steps("false"),
+    );
+}
+
+/// What etcd reads from a restored directory, one line for each row, entry or file.
+fn restored_contents(member: &Path) -> Vec<String> {
+    let database = Database::open(&member.join("snap/db")).unwrap();
+    let mut lines = vec![format!("checksum {:?}", database.checksum)];
+    for bucket in
+        "alarm auth authRoles authUsers cluster key lease members members_removed meta".split(' ')
+    {
+        lines.push(format!("{bucket} {}", database.has_bucket(bucket).unwrap()));
+        for row in database.rows(bucket).unwrap().map(Result::unwrap) {
+            let value = if bucket == "members" {
+                format!("{:?}", serde_json::from_slice::<Peer>(row.value()).unwrap())
+            } else {
+                row.value().escape_ascii().to_string()
+            };
+            lines.push(format!("{bucket} {} {value}", row.key().escape_ascii()));
+        }
+    }
+    let wal = Wal::open(&member.join("wal")).unwrap();
+    lines.push(format!(
+        "WAL {:?}",
+        (wal.term, wal.vote, wal.commit, wal.last(), &wal.snapshots)
+    ));
+    for change in &wal.changes {
+        lines.push(format!("change {} {}", change.term, change.index));
+    }
+    for path in datadir::snap_files(&member.join("snap")) {
+        let snap = SnapFile::open(&path).unwrap();
+        lines.push(format!(
+            "{:?}",
+            (
+                path.file_name(),
+                snap.record,
+                snap.membership,
+                snap.cluster_version
+            )
+        ));
+    }
+    lines
+}
+
+#[test]
+#[ignore = "needs etcd, and the etcdutl of 3.7.4 in PATH"]
+fn a_restored_directory_equals_that_of_etcds_own_tool() {
+    let etcdctl = |release: &str| {
+        let gauntlet = env!("CARGO_BIN_EXE_gauntlet");
+        format!("$(dirname \"$('{gauntlet}' etcd path {release})\")/etcdctl")
+    };
+    for (release, tool) in [
+        ("3.4.23", etcdctl("3.4.23")),
+        ("3.5.16", etcdctl("3.5.16")),
+        ("3.7.4", "etcdutl".to_owned()),
+    ] {
+        let gauntlet = Gauntlet::new();
+        let dir = gauntlet.out.path();
+        // Keeps the snapshot, and a second restore of it. The last `--data-dir` counts.
+        let script = format!(
+            "#!/bin/sh -e\ncp \"$3\" snapshot\nrm -rf theirs\n\"{tool}\" \"$@\" --data-dir theirs\nexec \"{tool}\" \"$@\"\n"
+        );
+        std::fs::write(dir.join("tool"), script).unwrap();
+        std::fs::set_permissions(dir.join("tool"), std::fs::Permissions::from_mode(0o755)).unwrap();
+        let tables = "cluster.flags = ['--strict-reconfig-check=false']\nauth.users.alice = ['k/']\ntraffic.weights.lease_grant = 50";
+        let steps = "do = 'restore_options', keep_ids = true, tool = './tool'
+            do = 'member_remove', after = '500 ms', target = 'm3'
+            do = 'alarm_raise', target = 'm1'
+            do = 'restore', target = 'm1'
+            do = 'alarm_clear', target = 'm1'";
+        assert_eq!(run(&gauntlet, release, tables, steps).0, 0, "{release}");
+
+        let theirs = dir.join("theirs/member");
+        let wal = Wal::open(&theirs.join("wal")).unwrap();
+        let snap = SnapFile::open(&datadir::snap_files(&theirs.join("snap"))[0]).unwrap();
+        let mut voters: Vec<_> = snap.membership.peers.into_values().collect();
+        for voter in &mut voters {
+            // m2 was restored last.
+            voter.name = if voter.id == wal.member_id {
+                "m2"
+            } else {
+                "m1"
+            }
+            .into();
+        }
+        let ours = dir.join("ours");
+        datadir::restore(
+            &dir.join("snapshot"),
+            &ours,
+            (wal.member_id, wal.cluster_id),
+            &voters,
+        )
+        .unwrap();
+        assert_eq!(
+            restored_contents(&ours),
+            restored_contents(&theirs),
+            "{release}"
+        );
     }
 }

@@ -37,6 +37,7 @@ pub(crate) const TOURS: [(&str, &str); 8] = [
         do = 'grant_permission', user = 'alice', prefix = 'b/'
         do = 'revoke_permission', user = 'alice', prefix = 'b/'
         do = 'token_lifetime', target = 'm1'
+        do = 'restore_options', keep_ids = true
         do = 'restore', target = 'm1'
         do = 'auth_disable'
         do = 'auth_enable'",

@@ -94,6 +94,42 @@ fn suggest_earlier(name: &str, known: &BTreeSet<&str>) -> String {
     }
 }
 
+/// Checks that the plan's `restore_options` step applies to all its restores, so that they agree on the IDs.
+fn check_restore_options(plan: &Plan, keep_ids: bool) -> Result<(), String> {
+    let is_restore = |action: &Action| {
+        matches!(
+            action,
+            Action::Restore { .. } | Action::RestoreBackup { .. }
+        )
+    };
+    let Some(first_restore) = plan.steps.iter().position(|step| is_restore(&step.action)) else {
+        return Err("no later step does restore or restore_backup".into());
+    };
+    let mut has_options = false;
+    for (index, step) in plan.steps.iter().enumerate() {
+        match step.action {
+            Action::RestoreOptions { .. }
+                if has_options || step.background || index > first_restore =>
+            {
+                return Err(
+                    "use this step once, before the first restore, and not in the background"
+                        .into(),
+                );
+            }
+            Action::RestoreOptions { .. } => has_options = true,
+            // A copy of the old cluster's files would pass for a member of the restored one.
+            Action::RollBack { .. } if keep_ids && index > first_restore => {
+                return Err(
+                    "with keep_ids, roll_back cannot follow a restore; use a scenario of its own"
+                        .into(),
+                );
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 /// Checks that an action applies to a service, which has a process, links and a disk, but no etcd API.
 fn check_service_action(name: &str, action: &Action) -> Result<(), String> {
     let applies = match action {
@@ -345,6 +381,7 @@ impl<'p> StepValidator<'p> {
                 return Err("no earlier step takes a backup".into());
             }
             Action::RestoreBackup { .. } => self.has_restored = true,
+            Action::RestoreOptions { keep_ids, .. } => check_restore_options(self.plan, *keep_ids)?,
             Action::CopyFiles { .. } => self.has_copy = true,
             Action::RollBack { .. } if !self.has_copy => {
                 return Err("no earlier step does copy_files".into());
@@ -402,7 +439,10 @@ impl<'p> StepValidator<'p> {
                 if let Some(of) = &request.of {
                     self.reach(of)?;
                 }
-                let user = request.user.as_deref().filter(|user| !user.is_empty());
+                let user = request
+                    .user
+                    .as_deref()
+                    .filter(|user| !user.is_empty() && !self.plan.adds_user(user));
                 if let Some(message) = user.and_then(|user| unknown_user(self.plan, user, true)) {
                     return Err(message);
                 }

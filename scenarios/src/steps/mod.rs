@@ -259,6 +259,11 @@ actions! { f;
     }
     /// Hold threads briefly at the lines of some functions, until the fault is disarmed.
     DelayThreads "delay_threads" (DelayThreads)
+    /// Set how later `restore` and `restore_backup` steps work: with the cluster's own token and IDs, or by your `etcdutl`.
+    RestoreOptions "restore_options" [needs = &[Feature::Snapshot, Feature::EtcdLog], quiet = true] {
+        keep_ids: bool = f.boolean("keep_ids", false),
+        tool: Option<String> = f.optional("tool")
+    }
 }
 
 impl Action {

@@ -21,7 +21,7 @@ pub const GROUPS: [(&str, &str); 11] = [
     ),
     (
         "maintenance",
-        "compact defragment snapshot backup restore_backup restore inspect alarm_raise alarm_clear corrupt_alarm",
+        "compact defragment snapshot backup restore_backup restore restore_options inspect alarm_raise alarm_clear corrupt_alarm",
     ),
     (
         "users",

@@ -1,16 +1,13 @@
-//! Edits members' bbolt databases: corrupts a value, or replaces all data with a snapshot.
+//! Works on members' bbolt databases: corrupts a value, and verifies a snapshot's checksum.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::ensure;
 use api::pb::mvccpb::KeyValue;
 use checker::history::How;
-use datadir::{Database, Peer};
-use failpoints::fnv1a;
+use datadir::Database;
 use prost::Message as _;
 use tempfile::NamedTempFile;
 
@@ -59,70 +56,6 @@ impl Cluster {
     pub(crate) async fn new_snapshot_file(&self, name: &str) -> anyhow::Result<NamedTempFile> {
         let members = self.inner.members.lock().await;
         Ok(NamedTempFile::new_in(&find(&members, name)?.dir)?)
-    }
-
-    /// Replaces a stopped member's data with a snapshot, as a member of the new cluster that `token` identifies.
-    pub(crate) async fn replace_data(
-        &self,
-        name: &str,
-        snapshot: &Path,
-        token: &str,
-    ) -> anyhow::Result<()> {
-        let id_of = |name: &str| fnv1a(format!("{name} {token} {}", self.inner.token).as_bytes());
-        let (member_dir, voters) = {
-            let mut members = self.inner.members.lock().await;
-            let present = members.iter().filter(|(_, member)| member.is_present());
-            let voters = Vec::from_iter(present.map(|(name, member)| Peer {
-                id: id_of(name),
-                name: name.clone(),
-                peer_urls: vec![member.peer_url(self.inner.tls.is_some())],
-                ..Peer::default()
-            }));
-            let member = find_mut(&mut members, name)?;
-            member.learner = false;
-            (member.data_dir().join("member"), voters)
-        };
-        self.inner.restores.fetch_add(1, Ordering::Relaxed);
-        let (snapshot, ids) = (snapshot.to_owned(), (id_of(name), id_of("cluster")));
-        tokio::task::spawn_blocking(move || {
-            if member_dir.exists() {
-                fs::remove_dir_all(&member_dir)?;
-            }
-            Ok(datadir::restore(&snapshot, &member_dir, ids, &voters)?)
-        })
-        .await?
-    }
-
-    /// Like [`Self::replace_data`], while other members may still run the old cluster.
-    pub(crate) async fn restore_backup(&self, name: &str, backup: &Path) -> anyhow::Result<()> {
-        let is_restored = self.of(name, |member| member.is_restored).await == Some(true);
-        ensure!(
-            !is_restored,
-            "{name} has been restored already; restore each member once"
-        );
-        self.alter(name, None).await?;
-        find_mut(&mut *self.inner.members.lock().await, name)?.is_restored = true;
-        self.replace_data(name, backup, "backup").await
-    }
-
-    /// The members that were restored from a backup, and whether they are a majority of the cluster.
-    pub(crate) async fn restored(&self) -> (Vec<String>, bool) {
-        let restored = self
-            .names_where(|member| member.is_present() && member.is_restored)
-            .await;
-        let is_majority = restored.len() > self.unrestored().await.len();
-        (restored, is_majority)
-    }
-
-    pub(crate) async fn unrestored(&self) -> Vec<String> {
-        self.names_where(|member| member.is_present() && !member.is_restored)
-            .await
-    }
-
-    /// Counts the restores. A restored member makes a request wait until it has reached the Raft index in the request's
-    /// token, so clients must log in again.
-    pub(crate) fn restores(&self) -> &Arc<AtomicU64> {
-        &self.inner.restores
     }
 }
 
@@ -179,7 +112,7 @@ pub(crate) fn has_valid_checksum(snapshot: &Path) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use datadir::Writer;
+    use datadir::{Peer, Writer};
 
     use super::*;
 
@@ -200,6 +133,8 @@ mod tests {
         writer.add(b"1", b"old").unwrap();
         writer.bucket("meta").unwrap();
         writer.add(b"consistent_index", &[7; 8]).unwrap();
+        writer.bucket("unknown").unwrap();
+        writer.add(b"k", b"kept").unwrap();
         writer.finish().unwrap();
     }
 
@@ -238,9 +173,10 @@ mod tests {
         let restored = database_in(dir.path());
         assert_eq!(rows(&restored, "key"), rows(&snapshot, "key"));
         assert_eq!(rows(&restored, "meta"), [2_u64.to_be_bytes()]);
+        assert_eq!(rows(&restored, "unknown"), [b"kept"]);
         let wal = datadir::Wal::open(&member.join("wal")).unwrap();
         assert!(wal.is_restored() && (wal.member_id, wal.commit) == (7, 2));
         let snap = datadir::SnapFile::open(&datadir::snap_files(&member.join("snap"))[0]).unwrap();
-        assert!(snap.membership.peers.values().eq(&voters));
+        assert!(snap.membership.peers.keys().eq(&[7, 8]));
     }
 }

@@ -57,7 +57,7 @@ pub enum Unfit {
 }
 
 /// Checks that the store supports every fault that the plan arms, and that every thread that the plan releases from a
-/// fault can be released.
+/// fault can be released. Also checks that the restore tool exists.
 pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
     let steps = plan.steps.iter().enumerate();
     let arms = || {
@@ -77,6 +77,12 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
                 symbols
                     .and_then(|symbols| find_sites(&symbols, delays))
                     .map_err(|error| Unfit::Store(format!("threads cannot be delayed: {error}")))?;
+            }
+            Action::RestoreOptions {
+                tool: Some(tool), ..
+            } => {
+                super::restore_tool::find(tool)
+                    .map_err(|error| Unfit::Step(index, format!("tool: {error}")))?;
             }
             Action::Release { fault } => {
                 let at_point = |arm: &Arm| match arm.binding(&plan.store) {

@@ -92,6 +92,8 @@ pub(super) struct Member {
     pub(super) existing: bool,
     /// Whether the member belongs to the cluster that was restored from a backup.
     pub(super) is_restored: bool,
+    /// Whether that restore gave the member the old cluster's ID.
+    pub(super) keeps_cluster_id: bool,
     /// Whether the member exists only so that faults can be set up before it is added.
     pub(super) is_awaited: bool,
     pub(super) alterations: Alterations,
@@ -168,7 +170,7 @@ impl Member {
             injected.record(How::Damaged, "flip_bit");
         }
         if let Some(by) = self.alterations.by {
-            let how = if by == FaultAction::RollBack {
+            let how = if matches!(by, FaultAction::RollBack | FaultAction::RestoreBackup) {
                 How::RolledBack
             } else {
                 How::FilesDamaged

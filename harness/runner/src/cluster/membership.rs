@@ -39,6 +39,11 @@ impl Cluster {
                     Control::Remote(remote) => {
                         entry.peer_urls.contains(&remote.peer_url) || **name == entry.name
                     }
+                    // Before 3.6, a restored member has no name until it has started.
+                    Control::Local if entry.name.is_empty() => {
+                        let peer_url = member.peer_url(self.inner.tls.is_some());
+                        member.is_present() && entry.peer_urls.contains(&peer_url)
+                    }
                     _ => **name == entry.name,
                 });
                 if let Some((_, member)) = found {

@@ -34,6 +34,8 @@ mod recording;
 mod releases;
 mod remote;
 mod removal;
+mod restore;
+mod restore_tool;
 mod retention;
 mod services;
 mod settings;
@@ -83,6 +85,7 @@ use self::member::{Control, Member};
 pub(crate) use self::processes::ShutdownHang;
 pub use self::reach::ReachProbe;
 pub(crate) use self::recording::{RecordedProcess, Recordings};
+pub(crate) use self::restore::RestoreOptions;
 pub(crate) use self::retention::compact_logs;
 pub(crate) use self::settings::CONFIG_FILE;
 pub(crate) use self::starved::Waits;
@@ -518,6 +521,7 @@ fn new_member(
         initial_cluster: String::new(),
         existing: false,
         is_restored: false,
+        keeps_cluster_id: false,
         is_awaited: false,
         alterations: files::Alterations::default(),
         armed_at_start: Vec::new(),

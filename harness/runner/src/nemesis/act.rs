@@ -158,6 +158,9 @@ impl Nemesis {
                     .await
             }
             Action::Backup { .. } => on.each(|member| self.backup(step, member)).await,
+            Action::RestoreOptions { keep_ids, tool } => {
+                Ok(self.set_restore_options(*keep_ids, tool.clone()).await)
+            }
             Action::RestoreBackup { .. } => self.restore_backup(targets).await,
             Action::Request(request) => on.each(|member| self.request(step, request, member)).await,
             Action::Expect(expect) => on.each(|member| self.expect(step, expect, member)).await,

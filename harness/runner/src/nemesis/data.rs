@@ -15,7 +15,7 @@ use tempfile::NamedTempFile;
 
 use super::expectations::{Claim, Observed};
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
-use crate::cluster::has_valid_checksum;
+use crate::cluster::{RestoreOptions, has_valid_checksum};
 use crate::workload::admin::AuthState;
 
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
@@ -103,15 +103,22 @@ impl Nemesis {
         Ok(done)
     }
 
+    pub(super) async fn set_restore_options(&self, keep_ids: bool, tool: Option<String>) -> String {
+        let token = if keep_ids { "the original" } else { "a new" };
+        let program = tool.as_deref().unwrap_or("gauntlet");
+        let done = format!("{program} will restore with {token} cluster token");
+        *self.restore_options.lock().await = RestoreOptions { keep_ids, tool };
+        done
+    }
+
     pub(super) async fn restore_backup(&self, members: &[String]) -> anyhow::Result<String> {
         let (cluster, backup) = (self.admin.cluster(), self.backup.lock().await);
         let backup = backup.as_ref().context("no backup has been taken")?;
         let had_majority = cluster.restored().await.1;
-        for member in members {
-            cluster
-                .restore_backup(member, backup.snapshot.path())
-                .await?;
-        }
+        let options = self.restore_options.lock().await.clone();
+        cluster
+            .restore_backup(members, backup.snapshot.path(), &options)
+            .await?;
         if !had_majority && cluster.restored().await.1 {
             self.admin.set_auth_state(&backup.auth).await;
             self.note_restored_alarms(backup.snapshot.path()).await?;
@@ -136,7 +143,8 @@ impl Nemesis {
     /// Clears a member's NOSPACE alarm, and those that a restore has brought back, which no target can name.
     pub(super) async fn clear_alarm(&self, name: &str) -> anyhow::Result<String> {
         let restored = std::mem::take(&mut *self.restored_alarms.lock().await);
-        for member in restored {
+        let own_id = self.admin.cluster().id(name).await;
+        for member in restored.into_iter().filter(|id| *id != own_id) {
             let clear = Request::Maintenance(MaintenanceRequest::AlarmClear {
                 member,
                 corrupt: false,
@@ -177,11 +185,10 @@ impl Nemesis {
             Err(unmet) => return Ok(unmet),
         };
         self.kill_all().await?;
-        for member in cluster.names().await {
-            cluster
-                .replace_data(&member, snapshot.path(), &format!("step {step}"))
-                .await?;
-        }
+        let options = self.restore_options.lock().await.clone();
+        cluster
+            .restore_all(snapshot.path(), &format!("step-{step}"), &options)
+            .await?;
         self.note_restored_alarms(snapshot.path()).await?;
         let members = cluster.names().await;
         for member in &members {

@@ -121,7 +121,9 @@ impl Nemesis {
         let cluster = self.admin.cluster();
         let (restored, is_majority) = cluster.restored().await;
         let is_restored = restored.iter().any(|name| name == member);
-        if is_restored != is_majority {
+        // A restored minority with the old cluster ID joins the old cluster.
+        let joins_majority = !is_majority && cluster.keeps_cluster_id().await;
+        if is_restored != is_majority && !joins_majority {
             return Ok(format!(
                 "{member} is in a cluster without a majority, and was not waited for"
             ));

@@ -5,6 +5,7 @@ mod act;
 mod armed;
 mod boundaries;
 mod clients;
+mod custom_call;
 mod data;
 mod disk;
 mod events;
@@ -36,6 +37,7 @@ use scenarios::plan::{Act, Action, Plan, Step, StoreKind};
 use tokio::sync::{Mutex, watch};
 
 pub use self::clients::{ClientActivity, ClientUsage};
+pub(crate) use self::custom_call::{alters_account, find_invalid_call};
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
 use crate::cluster::ShutdownHang;
@@ -75,12 +77,11 @@ pub struct Nemesis {
     /// Set once a step has failed or an expectation was not met. Later expectations are not judged.
     off_course: Arc<AtomicBool>,
     spare_ports: probes::SparePorts,
-    /// The number of clients that `unhelpful_clients` steps have added to the history.
+    /// The number of clients that steps have added to the history for Lock and Election calls.
     lock_clients: Arc<AtomicU32>,
-    /// The TTL of simple auth tokens, if the plan sets it.
-    token_ttl: Option<Duration>,
     boundaries: Option<Arc<boundaries::Boundaries>>,
     backup: Arc<Mutex<Option<data::Backup>>>,
+    restore_options: Arc<Mutex<crate::cluster::RestoreOptions>>,
     /// The step index under which actions outside the plan are recorded.
     unplanned_step: usize,
 }
@@ -129,8 +130,8 @@ impl Nemesis {
             lock_clients: Arc::default(),
             boundaries: None,
             backup: Arc::default(),
+            restore_options: Arc::default(),
             unplanned_step: plan.first_unplanned_step(),
-            token_ttl: (plan.auth_token_ttl()).map(|seconds| Duration::from_secs(seconds.into())),
         }
     }
 

@@ -56,7 +56,14 @@ const CONTENTS: [&str; 24] = [
 
 /// The entries that gauntlet creates in `members/<name>`, besides links to TLS files. Their contents belong to the
 /// store.
-const MEMBER_CONTENTS: [&str; 5] = [CONFIG_FILE, "coverage", "data", "data.unsynced", "log"];
+const MEMBER_CONTENTS: [&str; 6] = [
+    CONFIG_FILE,
+    "coverage",
+    "data",
+    "data.unsynced",
+    "log",
+    "restore.log",
+];
 
 pub fn create(out: &Path, scenario: &str, seed: u64, private: bool) -> anyhow::Result<PathBuf> {
     let parent = out.join(scenario);

@@ -25,10 +25,10 @@ pub(super) async fn repair(admin: &Admin) -> anyhow::Result<()> {
             .filter_map(|(member, serves)| (!serves).then_some(member)),
     );
     if has_replaced_cluster {
-        // Its members have new IDs. If it does not serve, the liveness probes report that.
+        // Its members may have new IDs. If it does not serve, the liveness probes report that.
         let _ = admin.learn_members(CHANGE_LIMIT).await;
-    } else {
-        // A restored minority cannot serve.
+    } else if !cluster.keeps_cluster_id().await {
+        // A restored minority with another cluster ID cannot serve.
         broken.retain(|member| !restored.contains(member));
         broken.extend(restored);
     }
