@@ -71,6 +71,27 @@ mod tests {
     }
 
     #[test]
+    fn fields_that_are_valid_only_together_can_be_set_in_any_order() {
+        let scenario = crate::Scenario::parse("s.toml", "name = 's'\ntitle = 'S'").unwrap();
+        let set = [
+            ("cluster.heartbeat", "70 ms"),
+            ("traffic.request_timeout_ms", "123"),
+            ("cluster.election", "2 s"),
+        ];
+        let mut overrides = Overrides {
+            set: set.map(|(path, value)| (path.into(), value.into())).into(),
+            ..Overrides::default()
+        };
+        for _ in set {
+            overrides.set.rotate_left(1);
+            let plan = plan(&scenario, 1, &overrides).unwrap();
+            assert_eq!(plan.cluster.heartbeat_ms, 70);
+            assert_eq!(plan.cluster.election_ms, 2_000);
+            assert_eq!(plan.traffic.request_timeout_ms, 123);
+        }
+    }
+
+    #[test]
     fn fields_of_the_scenario_and_of_the_plan_can_be_mixed() {
         let original = with(&[]).unwrap();
         let changed = with(&[

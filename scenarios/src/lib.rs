@@ -56,6 +56,7 @@ mod clients;
 mod cluster;
 mod compose;
 mod consent;
+mod custom_call;
 mod draft;
 mod draw;
 mod edit;

@@ -10,7 +10,10 @@ use serde::{Deserialize, Serialize};
 pub use failpoints::trace::{Act, Edge, Returns};
 pub use measure::limits::Limit;
 
-pub use crate::cluster::{AuthPlan, ClusterPlan, ConfiguredBy, ListenerKind, UserPlan};
+pub use crate::cluster::{
+    AuthPlan, ClusterPlan, ConfiguredBy, ListenerKind, MemberSettings, UserPlan,
+};
+pub use crate::custom_call::CustomCall;
 pub use crate::more_rounds::{MoreRounds, Round, RoundGenerator};
 pub use crate::steps::{
     About, Action, Arm, Binding, Clients, Cut, DiskFault, DropConnections, Event, Network, Place,

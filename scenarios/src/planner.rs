@@ -41,7 +41,7 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
         && edit::is_editable(path)
     {
         edits.push((path.clone(), value.clone()));
-        match generate(scenario, seed, overrides, &edits) {
+        match generate_with_companions(scenario, seed, overrides, &mut edits) {
             Err(Error::File { problems, .. }) => {
                 let problems = problems.iter();
                 message.extend(
@@ -55,6 +55,34 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
         }
     }
     result
+}
+
+/// Like [`generate`]. Some fields are valid only together, so if the edited scenario is invalid, this adds the other `--set`
+/// values to `edits`, except those that add a problem or are not needed.
+fn generate_with_companions(
+    scenario: &Scenario,
+    seed: u64,
+    overrides: &Overrides,
+    edits: &mut Vec<(String, String)>,
+) -> Result<Plan, Error> {
+    let count_problems =
+        |edits: &[(String, String)]| match generate(scenario, seed, overrides, edits) {
+            Err(Error::File { problems, .. }) => problems.len(),
+            _ => 0,
+        };
+    if count_problems(edits) > 0 {
+        let mut all = overrides.set.clone();
+        all.retain(|(path, _)| edit::is_editable(path));
+        for companion in overrides.set.iter().filter(|set| !edits.contains(set)) {
+            let mut without = all.clone();
+            without.retain(|set| set != companion);
+            if count_problems(&without) < count_problems(&all).max(1) {
+                all = without;
+            }
+        }
+        *edits = all;
+    }
+    generate(scenario, seed, overrides, edits)
 }
 
 /// Generates a plan. `edits` are those of `overrides.set` that apply to the scenario.

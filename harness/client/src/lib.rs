@@ -8,6 +8,10 @@
 pub mod calls;
 pub mod clock;
 pub mod connect;
+#[doc(hidden)]
+pub mod expected;
+#[doc(hidden)]
+pub mod placeholders;
 pub mod recorder;
 pub mod rpc;
 pub mod secrets;

@@ -95,3 +95,73 @@ fn a_restored_cluster_has_every_acknowledged_write() {
     let faults = text(&dir_of(&lines[0]).join("faults.jsonl"));
     assert!(faults.contains("restored revision"), "{faults}");
 }
+
+/// Runs a scenario with light traffic, and returns its exit code and verdict.
+fn run_steps(store: &str, settings: &str, steps: &str) -> (i32, String) {
+    let gauntlet = Gauntlet::new();
+    let scenario = format!(
+        "name = 'own'\ntitle = 'Own'\ntraffic = {{ profile = 'writes', time = '300 ms', clients = 1, rate = 30 }}\n{settings}\nstep = [{steps}]"
+    );
+    std::fs::write(gauntlet.out.path().join("own.toml"), scenario).unwrap();
+    let (lines, code) = gauntlet.run(&["./own.toml", "--store", store, "--seed", "1"]);
+    (code, text(&dir_of(&lines[0]).join("verdict.json")))
+}
+
+#[test]
+fn own_requests_are_compared_with_their_expected_result() {
+    for (expectation, exit) in [
+        ("response.kvs = [{ value = 'MQ==' }]", 0),
+        ("response.count = 0", 1),
+        ("no_success = '60 s'", 1),
+        (
+            "request.revision = '$revision+100000', no_success = '200 ms'",
+            0,
+        ),
+    ] {
+        let steps = format!(
+            "{{ do = 'request', target = 'm1', call = 'KV/Put', request = {{ key = 'YQ==', value = 'MQ==' }} }},
+             {{ do = 'request', target = 'm1', call = 'KV/Range', request.key = 'YQ==', {expectation} }}"
+        );
+        let (code, verdict) = run_steps("embedded", "cluster.members = 1", &steps);
+        assert_eq!(code, exit, "{expectation}: {verdict}");
+    }
+}
+
+#[test]
+fn a_request_that_was_never_sent_does_not_meet_no_success() {
+    let steps = "{ do = 'kill', target = 'm1' },
+        { do = 'request', target = 'm1', send = ['get'], no_success = '2 s' },
+        { do = 'restart', target = 'm1' }";
+    let (code, verdict) = run_steps("embedded", "cluster.members = 1", steps);
+    assert_eq!(code, 2, "{verdict}");
+    assert!(verdict.contains("never reached"), "{verdict}");
+}
+
+/// etcd #11198.
+#[test]
+#[ignore = "needs etcd releases"]
+fn an_isolated_member_lists_the_members_only_in_3_4() {
+    let steps = "{ do = 'cut', target = 'follower', as = 'far' },
+        { do = 'request', target = 'far', call = 'Cluster/MemberList', request.linearizable = true, no_success = '3 s' }";
+    for (store, exit) in [("etcd@3.4.23", 1), ("etcd@3.5.16", 0)] {
+        let (code, verdict) = run_steps(store, "cluster.peer_proxies = true", steps);
+        assert_eq!(code, exit, "{store}: {verdict}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn own_requests_may_change_accounts_and_hold_locks() {
+    let steps = [
+        "call = 'Auth/UserAdd', request = { name = 'eve', password = 'own' }",
+        "call = 'KV/Put', user = 'eve', request.key = 'YQ==', rejected = 'permission denied'",
+        "call = 'Auth/UserDelete', request.name = 'bob'",
+        "call = 'Lease/LeaseGrant', request = { ID = 7, TTL = 600 }",
+        "call = 'Election/Campaign', request = { name = 'ZQ==', lease = 7, value = 'MQ==' }",
+        "call = 'Election/Leader', request.name = 'ZQ==', response.kv.value = 'MQ=='",
+    ]
+    .map(|fields| format!("{{ do = 'request', target = 'm1', {fields} }},"));
+    let users = "auth.users = { alice = ['k/'], bob = ['k/'] }";
+    let (code, verdict) = run_steps("etcd@3.7.4", users, &steps.concat());
+    assert_eq!(code, 0, "{verdict}");
+}

@@ -288,7 +288,40 @@ fn a_missing_or_failing_restore_tool_is_not_blamed_on_the_store() {
     );
 }
 
-/// What etcd reads from a restored directory, one line for each row, entry or file.
+#[test]
+#[ignore = "needs etcd, and etcdutl in PATH"]
+fn a_restore_tool_that_loses_a_lease_or_a_role_is_caught() {
+    for (request, bucket) in [("lease_grant", "lease"), ("role_add", "authRoles")] {
+        let gauntlet = Gauntlet::new();
+        let script = "#!/bin/sh -e\n[ -e first ] || cp \"$3\" first\nshift 3\nexec etcdutl snapshot restore first \"$@\"\n";
+        write_tool(gauntlet.out.path(), script);
+        let steps = format!(
+            "do = 'restore_options', tool = './tool'
+            do = 'clients_pause', after = '300 ms'
+            do = 'restore', target = 'm1'
+            do = 'request', target = 'm1', send = ['{request}']
+            do = 'restore', target = 'm1'"
+        );
+        let (code, dir) = run(
+            &gauntlet,
+            "3.7.4",
+            "cluster.members = 1\ntraffic.profile = 'writes'",
+            &steps,
+        );
+        let verdict = text(&dir.unwrap().join("verdict.json"));
+        assert!(
+            code == 1 && verdict.contains(&format!("bucket \\\"{bucket}")),
+            "{code}: {verdict}"
+        );
+    }
+}
+
+fn write_tool(dir: &Path, script: &str) {
+    std::fs::write(dir.join("tool"), script).unwrap();
+    std::fs::set_permissions(dir.join("tool"), std::fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// The contents that etcd reads from a restored directory, one line for each row, entry or file.
 fn restored_contents(member: &Path) -> Vec<String> {
     let database = Database::open(&member.join("snap/db")).unwrap();
     let mut lines = vec![format!("checksum {:?}", database.checksum)];
@@ -346,8 +379,7 @@ fn a_restored_directory_equals_that_of_etcds_own_tool() {
         let script = format!(
             "#!/bin/sh -e\ncp \"$3\" snapshot\nrm -rf theirs\n\"{tool}\" \"$@\" --data-dir theirs\nexec \"{tool}\" \"$@\"\n"
         );
-        std::fs::write(dir.join("tool"), script).unwrap();
-        std::fs::set_permissions(dir.join("tool"), std::fs::Permissions::from_mode(0o755)).unwrap();
+        write_tool(dir, &script);
         let tables = "cluster.flags = ['--strict-reconfig-check=false']\nauth.users.alice = ['k/']\ntraffic.weights.lease_grant = 50";
         let steps = "do = 'restore_options', keep_ids = true, tool = './tool'
             do = 'member_remove', after = '500 ms', target = 'm3'

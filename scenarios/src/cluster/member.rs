@@ -29,21 +29,21 @@ impl ClusterPlan {
         self.member_settings.iter().find(|own| own.name == member)
     }
 
-    /// The flags of a member, in the order in which they are passed.
-    pub fn flags_of(&self, member: &str) -> Vec<String> {
+    fn iter_flags_of(&self, member: &str) -> impl Iterator<Item = &String> + use<'_> {
         let own = self
             .settings_of(member)
             .into_iter()
             .flat_map(|own| &own.flags);
-        self.flags.iter().chain(own).cloned().collect()
+        self.flags.iter().chain(own)
+    }
+
+    /// The flags of a member, in the order in which they are passed.
+    pub fn flags_of(&self, member: &str) -> Vec<String> {
+        self.iter_flags_of(member).cloned().collect()
     }
 
     pub fn parsed_flags_of(&self, member: &str) -> Flags<'_> {
-        let own = self
-            .settings_of(member)
-            .into_iter()
-            .flat_map(|own| &own.flags);
-        Flags::parse(self.flags.iter().chain(own))
+        Flags::parse(self.iter_flags_of(member))
     }
 
     /// The variables of a member, in the order in which they are set.

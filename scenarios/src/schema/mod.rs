@@ -1,6 +1,8 @@
 //! The JSON Schemas of the files that users write. A test generates them from the parsers and the manual.
 
 #[cfg(test)]
+mod editor_tests;
+#[cfg(test)]
 mod tests;
 
 pub const SCENARIO: &str = include_str!("../../schema/scenario.json");

@@ -2,6 +2,7 @@
 //! type shows which types a field takes, and an unknown word lists the allowed ones. Descriptions come from the tables of
 //! the manual. To update the files, run the test with `INSTA_UPDATE=always`.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,7 +14,7 @@ use crate::stores::Feature;
 use crate::stores::file::StoreFile;
 use crate::{Error, Scenario};
 
-fn root() -> PathBuf {
+pub(super) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
@@ -65,7 +66,8 @@ fn without_links(text: &str) -> String {
 }
 
 /// The sections of the manual that describe each table of a file, by the table's name.
-const SECTIONS: [(&str, &[&str]); 13] = [
+const SECTIONS: [(&str, &[&str]); 14] = [
+    ("member", &["`[[cluster.member]]`"]),
     ("scenario", &["Top level"]),
     ("cluster", &["`[cluster]`"]),
     ("traffic", &["`[traffic]`"]),
@@ -288,8 +290,41 @@ impl Prober {
         properties["do"] = json!({ "anyOf": names });
         properties["repeat"] = json!({"description": "instead of `do`: how often `steps` are repeated, or \"releases\""});
         properties["steps"] = json!({"type": "array", "items": {"$ref": "#/definitions/step"}});
-        json!({"type": "object", "properties": properties, "oneOf": [{"required": ["do"]}, {"required": ["repeat", "steps"]}], "allOf": cases})
+        for (field, schema) in fields_of_any_action(&cases) {
+            properties
+                .as_object_mut()
+                .unwrap()
+                .entry(field)
+                .or_insert(schema);
+        }
+        // taplo completes nothing in a schema with `allOf`, and does not look into `then`.
+        let rules = json!({"oneOf": [{"required": ["do"]}, {"required": ["repeat", "steps"]}], "allOf": cases});
+        json!({"type": "object", "properties": properties, "if": {}, "then": rules})
     }
+}
+
+/// The fields that editors offer in a step, each with all its forms and the actions that take it.
+fn fields_of_any_action(cases: &[Value]) -> Map<String, Value> {
+    let mut uses: BTreeMap<&str, (Vec<&str>, Vec<Value>)> = BTreeMap::new();
+    for (action, case) in ACTIONS.iter().zip(cases) {
+        for (field, schema) in case["then"]["properties"].as_object().unwrap() {
+            let (actions, forms) = uses.entry(field).or_default();
+            let mut form = schema.clone();
+            form.as_object_mut().unwrap().remove("description");
+            actions.push(action.name);
+            if !forms.contains(&form) {
+                forms.push(form);
+            }
+        }
+    }
+    uses.into_iter()
+        .map(|(field, (actions, mut forms))| {
+            for form in &mut forms {
+                form["description"] = format!("For: {}", actions.join(", ")).into();
+            }
+            (field.to_owned(), json!({ "anyOf": forms }))
+        })
+        .collect()
 }
 
 /// Words to offer for the fields whose parser allows others too, or checks them only later.

@@ -172,6 +172,10 @@ fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
     let symbol = f.take("symbol").map(|field| alternatives(&field));
     let call = f.take("call").map(|field| alternatives(&field));
     let path = f.optional("path");
+    if let Some(path) = &path {
+        // A system call's path is absolute.
+        super::damage::reject_outside(f, "path", path.trim_start_matches('/'));
+    }
     let point = f.take("point").map(|field| point(&field));
     let edge = f.take("edge");
     let given = [("path", path.is_some()), ("edge", edge.is_some())];

@@ -52,6 +52,9 @@ impl DamageFiles {
         {
             field.problem(format!("{error}; allowed: for example \"*.wal\""));
         }
+        for paths in &choices {
+            reject_outside(f, "paths", paths);
+        }
         let paths = f.draft.pick(&choices).clone();
         if choices.len() > 1 {
             f.note("paths", &paths);
@@ -75,5 +78,20 @@ impl DamageFiles {
             how: f.pick("how", "kind of damage", &ways),
             at: f.count("at", 0..=99, 50),
         }
+    }
+}
+
+/// Reports a pattern of the field `name` that no path relative to a member's data directory can match.
+pub(super) fn reject_outside(f: &mut Fields<'_, '_>, name: &'static str, pattern: &str) {
+    let is_absolute = pattern.starts_with(['/', '~']) || pattern.starts_with("{/");
+    let has_dots = pattern
+        .split(['/', '{', ',', '}'])
+        .any(|part| matches!(part, "." | ".."));
+    if (is_absolute || has_dots)
+        && let Some(field) = f.take(name)
+    {
+        field.problem(format!(
+            "{pattern:?} could match only outside the member's data directory; write a relative path without \".\" or \"..\", such as \"member/wal/*.wal\""
+        ));
     }
 }

@@ -82,11 +82,13 @@ pub struct DiskFault {
 
 impl DiskFault {
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
+        let paths = f.optional("paths").unwrap_or_else(|| "*".into());
+        super::damage::reject_outside(f, "paths", &paths);
         Self {
             target: f.target(),
             fault: f.string("fault"),
             rule: Rule {
-                paths: f.optional("paths").unwrap_or_else(|| "*".into()),
+                paths,
                 hit: f.count("hit", 1..=1_000_000, 1),
                 times: f.count("times", 0..=1_000_000, 0),
                 kind: effect(f),

@@ -6,7 +6,8 @@ use semver::Version;
 use serde::{Deserialize, Serialize};
 
 use super::Target;
-use crate::draw::{HOUR, SECOND};
+use crate::custom_call::CustomCall;
+use crate::draw::{HOUR, MS, SECOND};
 use crate::fields::Fields;
 use crate::stores::Feature;
 
@@ -85,6 +86,12 @@ pub struct RequestStep {
     pub target: Target,
     /// The requests, in order.
     pub send: Vec<Rpc>,
+    /// A request with the user's own content, instead of `send`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub call: Option<CustomCall>,
+    /// For how long each request is repeated and must not succeed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_success_ms: Option<u64>,
     /// The user to log in as, or `""` for no login. The default is root if auth is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
@@ -103,7 +110,15 @@ pub struct RequestStep {
 impl RequestStep {
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
         let target = f.target();
-        let send = f.require("send", "an array of requests, such as [\"put\"]");
+        let call = CustomCall::read(f);
+        let send = if call.is_some() {
+            f.take("send")
+        } else {
+            f.require(
+                "send",
+                "an array of requests, such as [\"put\"]; or set \"call\"",
+            )
+        };
         let send = send.map(|field| match field.text() {
             Some(name) => {
                 field.problem(format!("this must be an array; write send = [{name:?}]"));
@@ -114,6 +129,10 @@ impl RequestStep {
         Self {
             target,
             send: send.unwrap_or_default(),
+            call,
+            no_success_ms: f
+                .take("no_success")
+                .map(|_| f.millis("no_success", 100 * MS..=HOUR, SECOND)),
             user: f.optional("user"),
             of: f.optional_target("of"),
             rejected: f.optional("rejected"),
@@ -122,9 +141,24 @@ impl RequestStep {
         }
     }
 
+    #[doc(hidden)]
+    pub fn expects_success(&self) -> bool {
+        self.rejected.is_none() && self.no_success_ms.is_none()
+    }
+
     /// Validates the step on its own, without regard to the plan's other steps.
     pub(crate) fn validate(&self) -> Result<(), String> {
-        if self.send.is_empty() {
+        if self.no_success_ms.is_some() && (self.rejected.is_some() || self.within_ms > 0) {
+            return Err("\"no_success\" allows any error and has its own time; omit \"rejected\" and \"within\"".into());
+        }
+        if let Some(call) = &self.call {
+            if !self.send.is_empty() || self.of.is_some() {
+                return Err("\"call\" replaces \"send\" and \"of\"; use a step for each".into());
+            }
+            if !call.response.is_empty() && !self.expects_success() {
+                return Err("a request that must fail has no \"response\"; omit it".into());
+            }
+        } else if self.send.is_empty() {
             return Err("\"send\" is empty; list at least one request".into());
         }
         if self.rejected.as_deref() == Some("") {
@@ -138,7 +172,7 @@ impl RequestStep {
             _ => false,
         };
         match self.send.iter().find(has_own_action) {
-            Some(rpc) if self.rejected.is_none() => Err(format!(
+            Some(rpc) if self.expects_success() => Err(format!(
                 "the request {} needs \"rejected\"; to perform it, use the action of that name",
                 rpc.name()
             )),
@@ -329,6 +363,32 @@ mod tests {
                 "needs \"rejected\"",
             ),
             ("do = 'request'\nsend = ['get']\nuser = 'eve'", "needs auth"),
+            (
+                "do = 'request'\nsend = ['get']\ncall = 'KV/Put'",
+                "replaces",
+            ),
+            (
+                "do = 'request'\nsend = ['get']\nresponse = {}",
+                "unknown field",
+            ),
+            ("do = 'request'\ncall = 'KV/Put'\nrequest = 'a'", "a table"),
+            (
+                "do = 'request'\ncall = 'KV/Range'\nresponse.count = 1\nrejected = 'a'",
+                "must fail",
+            ),
+            (
+                "do = 'request'\nsend = ['get']\nno_success = '1 s'\nrejected = 'a'",
+                "any error",
+            ),
+            (
+                "do = 'damage_files'\nhow = 'zero'\npaths = ['db', '../db']",
+                "outside",
+            ),
+            (
+                "do = 'damage_files'\nhow = 'zero'\npaths = '/var/lib/etcd/*'",
+                "outside",
+            ),
+            ("do = 'disk_fault'\npaths = 'member/../../*'", "outside"),
             ("do = 'expect'", "name one condition"),
             (
                 "do = 'expect'\npage = '/a'\nlog = 'b'",
@@ -357,6 +417,8 @@ mod tests {
     fn a_step_survives_in_a_stored_plan() {
         for step in [
             "do = 'request'\nsend = ['get', 'member_remove']\nof = 'm2'\nrejected = 'no'\nsince = ['3.6.0']",
+            "do = 'request'\ncall = 'KV/Txn'\nrequest.success = [{ requestPut.key = 'YQ==' }]\nresponse.succeeded = true",
+            "do = 'request'\nsend = ['get']\nno_success = '1 s'",
             "do = 'expect'\nmetric = 'up'\nmax = 3",
             "do = 'expect'\npage = '/health?exclude=NOSPACE'\nstatus = 503",
         ] {

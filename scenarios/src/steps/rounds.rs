@@ -95,6 +95,12 @@ pub(crate) fn reset_steps(round: &[Step]) -> Result<Vec<Step>, &'static str> {
             Action::DamageFiles(_) | Action::RollBack { .. } => {
                 return Err("it damages a member's files");
             }
+            Action::Request(request)
+                if request.rejected.is_none()
+                    && request.call.as_ref().is_some_and(|call| !call.only_reads()) =>
+            {
+                return Err("its own requests cannot be undone");
+            }
             Action::Swap { .. } => return Err("its members go on as another release"),
             Action::GrantPermission { user, prefix } => {
                 permission(&mut permissions, user, prefix, true)

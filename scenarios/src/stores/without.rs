@@ -90,6 +90,12 @@ impl Without {
             let Action::Request(request) = &step.action else {
                 continue;
             };
+            if let Some(call) = &request.call {
+                needed.extend(
+                    call.needs()
+                        .map(|feature| (feature, format!("the request {}", call.method))),
+                );
+            }
             for rpc in &request.send {
                 let of = |feature: &Feature| (*feature, format!("the request {}", rpc.name()));
                 needed.extend(rpc.needs().iter().map(of));
@@ -221,8 +227,7 @@ fn any(plan: &Plan, predicate: fn(&Action) -> bool) -> bool {
 
 fn is_given(plan: &Plan, flag: &str) -> bool {
     plan.cluster
-        .flags
-        .iter()
+        .all_flags()
         .any(|passed| passed.starts_with(flag))
 }
 

@@ -74,6 +74,9 @@ impl<'a> Cell<'a> {
     /// Generates the plan. Installs the releases that its steps swap members to, which may take minutes.
     pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
         let mut plan = self.plan()?;
+        if let Some((step, why)) = crate::nemesis::find_invalid_call(&plan) {
+            return Err(scenarios::refuse_step(self.scenario, &plan, step, why).into());
+        }
         for step in &mut plan.steps {
             if let Action::Swap { store, .. } | Action::Downgrade { store } = &mut step.action {
                 *store = exact_spec(store)?;
@@ -148,7 +151,7 @@ impl<'a> Cell<'a> {
         let mut reasons = Vec::new();
         for missing in subject::fit_flags(plan, programs, is_stated) {
             let mut library = scenarios::library().iter();
-            let in_own_file = plan.cluster.flags.contains(&missing.flag)
+            let in_own_file = plan.cluster.all_flags().any(|flag| *flag == missing.flag)
                 && Path::new(&self.scenario.file).is_file()
                 && library.all(|scenario| scenario.text != self.scenario.text);
             if in_own_file || self.overrides.etcd_args.contains(&missing.flag) {

@@ -1,6 +1,7 @@
 //! Works on members' bbolt databases: corrupts a value, and verifies a snapshot's checksum.
 
 use std::fs;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -53,10 +54,40 @@ impl Cluster {
         tokio::task::spawn_blocking(move || set_corrupt_bit(&database, &key, corrupt)).await?
     }
 
+    /// The first bucket of leases or accounts in which a stopped member's database differs from a snapshot.
+    pub(crate) async fn find_changed_bucket(
+        &self,
+        name: &str,
+        snapshot: &Path,
+    ) -> anyhow::Result<Option<&'static str>> {
+        let restored = database_in(&find(&*self.inner.members.lock().await, name)?.data_dir());
+        let snapshot = snapshot.to_owned();
+        tokio::task::spawn_blocking(move || {
+            let restored = Database::open(&restored)?;
+            let snapshot = Database::open(&snapshot)?;
+            for bucket in ["lease", "authUsers", "authRoles", "auth"] {
+                if hash_bucket(&restored, bucket)? != hash_bucket(&snapshot, bucket)? {
+                    return Ok(Some(bucket));
+                }
+            }
+            Ok(None)
+        })
+        .await?
+    }
+
     pub(crate) async fn new_snapshot_file(&self, name: &str) -> anyhow::Result<NamedTempFile> {
         let members = self.inner.members.lock().await;
         Ok(NamedTempFile::new_in(&find(&members, name)?.dir)?)
     }
+}
+
+fn hash_bucket(database: &Database, bucket: &str) -> anyhow::Result<u64> {
+    let mut hasher = DefaultHasher::new();
+    for row in database.rows(bucket)? {
+        let row = row?;
+        (row.key(), row.value()).hash(&mut hasher);
+    }
+    Ok(hasher.finish())
 }
 
 fn set_corrupt_bit(path: &Path, key: &str, corrupt: bool) -> anyhow::Result<()> {

@@ -161,7 +161,7 @@ impl Nemesis {
             Action::RestoreOptions { keep_ids, tool } => {
                 Ok(self.set_restore_options(*keep_ids, tool.clone()).await)
             }
-            Action::RestoreBackup { .. } => self.restore_backup(targets).await,
+            Action::RestoreBackup { .. } => self.restore_backup(step, targets).await,
             Action::Request(request) => on.each(|member| self.request(step, request, member)).await,
             Action::Expect(expect) => on.each(|member| self.expect(step, expect, member)).await,
             Action::TokenLifetime { .. } => {

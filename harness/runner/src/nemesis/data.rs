@@ -111,7 +111,11 @@ impl Nemesis {
         done
     }
 
-    pub(super) async fn restore_backup(&self, members: &[String]) -> anyhow::Result<String> {
+    pub(super) async fn restore_backup(
+        &self,
+        step: usize,
+        members: &[String],
+    ) -> anyhow::Result<String> {
         let (cluster, backup) = (self.admin.cluster(), self.backup.lock().await);
         let backup = backup.as_ref().context("no backup has been taken")?;
         let had_majority = cluster.restored().await.1;
@@ -119,11 +123,44 @@ impl Nemesis {
         cluster
             .restore_backup(members, backup.snapshot.path(), &options)
             .await?;
+        self.verify_tool(step, members, backup.snapshot.path())
+            .await?;
         if !had_majority && cluster.restored().await.1 {
             self.admin.set_auth_state(&backup.auth).await;
             self.note_restored_alarms(backup.snapshot.path()).await?;
         }
         Ok(format!("restored revision {}", backup.revision))
+    }
+
+    /// Verifies that the user's restore tool, if any, kept the state that the checker cannot follow across a restore.
+    async fn verify_tool(
+        &self,
+        step: usize,
+        members: &[String],
+        snapshot: &Path,
+    ) -> anyhow::Result<()> {
+        if self.restore_options.lock().await.tool.is_none() {
+            return Ok(());
+        }
+        for member in members {
+            let claim = Claim {
+                step,
+                member,
+                subject: "the restore tool's database".into(),
+                expected: "the snapshot's leases and accounts".into(),
+            };
+            let changed = self
+                .admin
+                .cluster()
+                .find_changed_bucket(member, snapshot)
+                .await?;
+            let observed = changed.map_or("the same".into(), |bucket| {
+                format!("a different bucket {bucket:?}")
+            });
+            self.record_claim(claim, Observed::other(observed), changed.is_none())
+                .await?;
+        }
+        Ok(())
     }
 
     /// Notes the alarms that a restored snapshot brings back. They keep the IDs of the old cluster's members.
@@ -191,6 +228,7 @@ impl Nemesis {
             .await?;
         self.note_restored_alarms(snapshot.path()).await?;
         let members = cluster.names().await;
+        self.verify_tool(step, &members, snapshot.path()).await?;
         for member in &members {
             cluster.restart(member, None).await?;
         }

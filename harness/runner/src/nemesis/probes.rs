@@ -1,13 +1,13 @@
-//! The `request` action: sends requests that must succeed, or must be rejected.
+//! The `request` action: sends requests that must succeed, must be rejected, or must not succeed for a time.
 //!
-//! The arguments are chosen so that a request does little harm if a store wrongly accepts it.
+//! The arguments of named requests are chosen so that a request does little harm if a store wrongly accepts it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use api::errors::{self, code};
 use checker::history::{
     Access, AccountsRequest, AuthRequest, Bytes, ClusterRequest, DeleteRequest, ErrorOrigin,
@@ -17,10 +17,11 @@ use checker::history::{
 use checker::run::{Class, class_of, error_text, is_last_word};
 use client::rpc::Credentials;
 use failpoints::ports::{self, PortLease};
-use scenarios::plan::{RequestStep, Rpc};
+use scenarios::plan::{CustomCall, RequestStep, Rpc};
 
 use super::expectations::{Claim, Observed, Reading};
 use super::{Nemesis, STEP_LIMIT};
+use crate::workload::admin::{ASK_LIMIT, Delivery, Sender};
 use crate::workload::setup::grant;
 
 const KEY: &str = "gauntlet/request";
@@ -41,6 +42,9 @@ const LEASE_TTL_S: i64 = 86_400;
 /// The delay between membership changes, because Raft drops one that follows another too closely.
 const MEMBERSHIP_PAUSE: Duration = Duration::from_millis(30);
 
+/// The delay between attempts of a request that must not succeed.
+const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+
 const SPARE_PORTS_MAX: usize = 64;
 
 /// Reserved loopback ports on which nothing listens, for the peer URLs of members that never start.
@@ -49,14 +53,54 @@ pub(super) struct SparePorts(Arc<Mutex<VecDeque<PortLease>>>);
 
 impl SparePorts {
     fn new_url(&self) -> anyhow::Result<String> {
+        Ok(format!("http://127.0.0.1:{}", self.reserve()?))
+    }
+
+    pub(super) fn reserve(&self) -> anyhow::Result<u16> {
         let lease = ports::lease()?;
-        let url = lease.url();
+        let port = lease.port();
         let mut leases = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if leases.len() == SPARE_PORTS_MAX {
             leases.pop_front();
         }
         leases.push_back(lease);
-        Ok(url)
+        Ok(port)
+    }
+}
+
+/// One of a step's requests.
+#[derive(Clone, Copy)]
+enum Probe<'a> {
+    Named(Rpc),
+    Custom(&'a CustomCall),
+}
+
+impl<'a> Probe<'a> {
+    fn name(self) -> &'a str {
+        match self {
+            Self::Named(rpc) => rpc.name(),
+            Self::Custom(custom) => &custom.method,
+        }
+    }
+}
+
+/// The result of sending a request once.
+struct Attempt {
+    request: Request,
+    outcome: Outcome,
+    has_failed_login: bool,
+    /// The response as JSON, if it lacks the expected fields.
+    wrong_response: Option<String>,
+}
+
+fn describe_expectation(step: &RequestStep) -> String {
+    match (&step.rejected, step.no_success_ms, &step.call) {
+        (Some(text), ..) => format!("an error with {text:?}"),
+        (_, Some(millis), _) => format!("no success for {:?}", Duration::from_millis(millis)),
+        (.., Some(custom)) if !custom.response.is_empty() => {
+            format!("a response with {}", serde_json::json!(custom.response))
+        }
+        _ => "success".into(),
     }
 }
 
@@ -71,64 +115,180 @@ impl Nemesis {
             return Ok(reason);
         }
         let mut details = Vec::new();
-        for rpc in &step.send {
+        let named = step.send.iter().copied().map(Probe::Named);
+        for probe in named
+            .chain(step.call.as_ref().map(Probe::Custom))
+            .collect::<Vec<_>>()
+        {
             let claim = Claim {
                 step: index,
                 member,
                 subject: match step.user.as_deref() {
-                    None => rpc.name().to_owned(),
-                    Some("") => format!("{} without a login", rpc.name()),
-                    Some(user) => format!("{} as {user}", rpc.name()),
+                    None => probe.name().to_owned(),
+                    Some("") => format!("{} without a login", probe.name()),
+                    Some(user) => format!("{} as {user}", probe.name()),
                 },
-                expected: match &step.rejected {
-                    Some(text) => format!("an error with {text:?}"),
-                    None => "success".into(),
-                },
+                expected: describe_expectation(step),
             };
-            let may_have_applied = AtomicBool::new(false);
-            let within = Duration::from_millis(step.within_ms);
-            let send = || self.send_rpc(step, *rpc, member, &may_have_applied);
-            details.push(self.verify_claim(claim, within, send).await?);
+            details.push(if let Some(millis) = step.no_success_ms {
+                Box::pin(self.verify_no_success(claim, step, probe, Duration::from_millis(millis)))
+                    .await?
+            } else {
+                let may_have_applied = AtomicBool::new(false);
+                let within = Duration::from_millis(step.within_ms);
+                let read = || self.read_probe(step, probe, member, &may_have_applied);
+                self.verify_claim(claim, within, read).await?
+            });
         }
         Ok(details.join("; "))
     }
 
-    /// Sends a request once. `may_have_applied` tells whether an earlier attempt has an unknown outcome.
-    async fn send_rpc(
+    /// Repeats a request for `time`. The step fails unless an attempt can have reached the member.
+    async fn verify_no_success(
+        &self,
+        claim: Claim<'_>,
+        step: &RequestStep,
+        probe: Probe<'_>,
+        time: Duration,
+    ) -> anyhow::Result<String> {
+        let end = Instant::now() + time;
+        let mut was_sent = false;
+        let last = loop {
+            let time_left = end.saturating_duration_since(Instant::now());
+            let attempt = self
+                .send_probe(step, probe, claim.member, Some(time_left))
+                .await?;
+            let Outcome::Error { origin, .. } = attempt.outcome else {
+                ensure!(
+                    Instant::now() <= end,
+                    "{} succeeded, but only after {time:?}",
+                    claim.subject
+                );
+                return self
+                    .record_claim(claim, observe(&attempt.outcome), false)
+                    .await;
+            };
+            was_sent |= !attempt.has_failed_login
+                && matches!(origin, ErrorOrigin::Server | ErrorOrigin::Deadline);
+            if Instant::now() + 2 * REPEAT_PAUSE >= end {
+                break observe(&attempt.outcome);
+            }
+            tokio::time::sleep(REPEAT_PAUSE).await;
+        };
+        ensure!(
+            was_sent,
+            "{} never reached {}, because connecting or logging in failed: {last}",
+            claim.subject,
+            claim.member
+        );
+        self.record_claim(claim, last, true).await
+    }
+
+    /// Sends a request once, and judges it. `may_have_applied` tells whether an earlier attempt has an unknown outcome.
+    async fn read_probe(
         &self,
         step: &RequestStep,
-        rpc: Rpc,
+        probe: Probe<'_>,
         member: &str,
         may_have_applied: &AtomicBool,
     ) -> anyhow::Result<Reading> {
-        let request = self.build_request(step, rpc, member).await?;
-        let user = match step.user.as_deref() {
-            None => self.admin.auth_is_on().then_some("root"),
-            Some(user) => Some(user).filter(|user| !user.is_empty()),
+        let Attempt {
+            request,
+            outcome,
+            wrong_response,
+            ..
+        } = self.send_probe(step, probe, member, None).await?;
+        let may_depend_on_retry =
+            outcome.response().is_none() || wrong_response.is_some() && request.writes();
+        let reading = match wrong_response {
+            Some(response) => Reading::Unmet(Observed::new(ExpectationOutcome::Success, response)),
+            None => classify(&request, &outcome, step.rejected.as_deref()),
         };
-        let sent = self
-            .admin
-            .ask_as(Purpose::Nemesis, 0, member, user, request.clone());
-        let outcome = sent.await?;
-        if matches!(request, Request::Cluster(_)) {
-            tokio::time::sleep(MEMBERSHIP_PAUSE).await;
-        }
-        let reading = classify(&request, &outcome, step.rejected.as_deref());
         match &reading {
             Reading::Unknown(_) if class_of(&request, &outcome) == Class::Unknown => {
                 may_have_applied.store(true, Ordering::Relaxed);
             }
-            Reading::Unmet(error)
-                if outcome.response().is_none() && may_have_applied.load(Ordering::Relaxed) =>
+            Reading::Unmet(observed)
+                if may_depend_on_retry && may_have_applied.load(Ordering::Relaxed) =>
             {
-                let name = rpc.name();
+                let name = probe.name();
                 bail!(
-                    "{name} returned {error} on a retry, so the first attempt may have taken effect"
+                    "{name} returned {observed} on a retry, so the first attempt may have taken effect"
                 );
             }
             _ => {}
         }
         Ok(reading)
+    }
+
+    async fn send_probe(
+        &self,
+        step: &RequestStep,
+        probe: Probe<'_>,
+        member: &str,
+        limit: Option<Duration>,
+    ) -> anyhow::Result<Attempt> {
+        let (request, custom) = match probe {
+            Probe::Named(rpc) => (self.build_request(step, rpc, member).await?, None),
+            Probe::Custom(custom) => {
+                let custom = self.prepare_call(custom).await?;
+                (custom.request.clone(), Some(custom))
+            }
+        };
+        let user = match step.user.as_deref() {
+            _ if matches!(request, Request::Authenticate { .. }) => None,
+            None => self.admin.auth_is_on().then_some("root"),
+            Some(user) => Some(user).filter(|user| !user.is_empty()),
+        };
+        let mut delivery = Delivery {
+            limit,
+            encoded: custom
+                .as_ref()
+                .map(|custom| (custom.call, custom.message.clone())),
+            // The checker derives the writes of these calls only from the clients' history.
+            client: matches!(request, Request::Lock(_)).then(|| self.new_lock_client()),
+            ..Delivery::default()
+        };
+        if step.rejected.is_some() {
+            // The expected error may be etcd's own timeout, which is 5 s and two election timeouts.
+            let election = Duration::from_millis(self.admin.cluster().options().plan.election_ms);
+            delivery.limit = Some(self.admin.time_limit(&request) + ASK_LIMIT + 2 * election);
+        }
+        let sender = Sender {
+            purpose: Purpose::Nemesis,
+            round: 0,
+            member,
+            user,
+        };
+        let outcome = self
+            .admin
+            .deliver(sender, request.clone(), &mut delivery)
+            .await?;
+        if matches!(request, Request::Cluster(_)) {
+            tokio::time::sleep(MEMBERSHIP_PAUSE).await;
+        }
+        let mut wrong_response = None;
+        if let Some(custom) = custom
+            && outcome.response().is_some()
+        {
+            // Concatenated protobuf messages decode as their merger.
+            let response = delivery.responses.concat();
+            if !custom.expected.matches(&response) {
+                wrong_response = Some(format!(
+                    "{:.400}",
+                    custom.call.decode(&response).to_string()
+                ));
+            }
+            if let Some((user, password)) = custom.new_password {
+                self.admin.set_password(&user, password);
+            }
+        }
+        Ok(Attempt {
+            request,
+            outcome,
+            has_failed_login: delivery.has_failed_login,
+            wrong_response,
+        })
     }
 
     async fn build_request(
@@ -266,7 +426,7 @@ impl Nemesis {
         member.with_context(|| format!("{name} is not in the member list"))
     }
 
-    async fn member_list(&self) -> anyhow::Result<Vec<Member>> {
+    pub(super) async fn member_list(&self) -> anyhow::Result<Vec<Member>> {
         // etcd 3.4 lists members from local state, which is current only after a commit through the same member.
         self.wait_for_commit().await?;
         let list = Request::Cluster(ClusterRequest::List { linearizable: true });
@@ -278,14 +438,18 @@ impl Nemesis {
     }
 }
 
-/// Compares an outcome with the expected error text, or with success if there is none.
-fn classify(request: &Request, outcome: &Outcome, rejected: Option<&str>) -> Reading {
-    let observed = match outcome {
+fn observe(outcome: &Outcome) -> Observed {
+    match outcome {
         Outcome::Ok { .. } => Observed::new(ExpectationOutcome::Success, "success".into()),
         Outcome::Error { code, .. } => {
             Observed::new(ExpectationOutcome::Code(*code), error_text(outcome))
         }
-    };
+    }
+}
+
+/// Compares an outcome with the expected error text, or with success if there is none.
+fn classify(request: &Request, outcome: &Outcome, rejected: Option<&str>) -> Reading {
+    let observed = observe(outcome);
     match outcome {
         Outcome::Ok { .. } => Reading::of(rejected.is_none(), observed),
         Outcome::Error {

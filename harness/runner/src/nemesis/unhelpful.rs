@@ -126,11 +126,15 @@ impl Nemesis {
         Ok(connections)
     }
 
+    pub(super) fn new_lock_client(&self) -> u32 {
+        FIRST_LOCK_CLIENT + self.lock_clients.fetch_add(1, Ordering::Relaxed)
+    }
+
     /// Acquires a lock, and cancels calls that wait for it. Returns their number.
     async fn cancel_lock_calls(&self, member: &str, count: u32) -> anyhow::Result<usize> {
         let session = self.admin.open_slow_session(member).await?;
         let new_client = || LockClient {
-            id: FIRST_LOCK_CLIENT + self.lock_clients.fetch_add(1, Ordering::Relaxed),
+            id: self.new_lock_client(),
             member,
             session: session.clone(),
             recorder: self.admin.recorder(),

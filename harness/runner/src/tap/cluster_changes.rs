@@ -99,7 +99,7 @@ impl Tap {
             ClusterChange::Password { user, password }
                 if end.is_ok() && user == "root" && !password.is_empty() =>
             {
-                admin.set_root_password(password);
+                admin.set_password("root", password);
             }
             ClusterChange::Auth { enabled } if end.is_ok() => admin.set_auth_on(enabled),
             ClusterChange::MemberRemove { id } if end.is_ok() => {

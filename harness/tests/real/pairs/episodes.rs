@@ -35,7 +35,11 @@ pub(super) const RESTORE: &str = "do = 'kill', target = 'all'
     do = 'restart', target = 'all'";
 
 /// The settings that actions need.
-const SETTINGS: [(&str, &str); 7] = [
+const SETTINGS: [(&str, &str); 8] = [
+    (
+        "request rolling_restart",
+        "cluster.member = [{ name = 'm1', flags = ['--max-txn-ops=200'], env = ['GOGC=50'] }]",
+    ),
     (
         "cut slow_link drop_connections blackhole_member",
         "cluster.peer_proxies = true",
@@ -56,7 +60,16 @@ const SETTINGS: [(&str, &str); 7] = [
 
 /// Episodes of several actions: the action that decides the topic, the [opening](Episode::opening) and the other steps.
 /// `RELEASE` stands for the store's release.
-const SEQUENCES: [(&str, &str, &str); 19] = [
+const SEQUENCES: [(&str, &str, &str); 21] = [
+("restore_options", "do = 'restore_options', keep_ids = true", "do = 'restore', target = 'm1'"),
+    (
+        "request",
+        "",
+        "do = 'request', target = 'm1', send = ['get', 'put']
+        do = 'request', target = 'm1', call = 'KV/Put', request = { key = 'YQ==', value = 'MQ==' }
+        do = 'request', target = 'm1', call = 'KV/Range', request.key = 'YQ==', response.kvs = [{ value = 'MQ==' }]
+        do = 'request', target = 'm1', call = 'KV/Put', request = { key = 'YQ==', lease = 5 }, no_success = '300 ms'",
+    ),
     (
         "delay_threads",
         DELAYS,

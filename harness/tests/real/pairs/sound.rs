@@ -95,11 +95,13 @@ impl Features {
             .set(&format!("traffic.profile = '{}'", self.profile))
             .append("do = 'sleep', after = '200 ms'");
         if self.auth {
-            // Watchers do not log in.
             file = file.set(
                 "auth.users.alice = ['k/', '/registry/']
-                traffic = { clients = 2, rate = 20, users = ['alice', 'root'], watchers = [] }",
+                traffic = { clients = 2, rate = 20, users = ['alice', 'root'] }",
             );
+        }
+        if self.auth && self.profile == "writes" {
+            file = file.set("traffic.watchers = [{ user = 'alice', together = 3, stagger = '50 ms', lives = '300 ms' }]");
         }
         if self.crash_states {
             file = file.set("cluster.crash_states = 12");

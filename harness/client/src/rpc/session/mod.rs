@@ -272,10 +272,7 @@ impl Session {
         Box::pin(async move {
             match tokio::time::timeout(limit, self.authenticate(&login)).await {
                 Ok(Ok(header)) => Outcome::Ok {
-                    response: Response::Authenticate {
-                        header: decode::header(header),
-                        token: NEXT_TOKEN_ID.fetch_add(1, Ordering::Relaxed),
-                    },
+                    response: login_response(decode::header(header)),
                 },
                 Ok(Err(status)) => error_outcome(&status),
                 Err(_) => deadline_outcome(limit),
@@ -300,6 +297,13 @@ impl Session {
             status
         })?);
         Ok(response.header)
+    }
+}
+
+fn login_response(header: checker::history::ResponseHeader) -> Response {
+    Response::Authenticate {
+        header,
+        token: NEXT_TOKEN_ID.fetch_add(1, Ordering::Relaxed),
     }
 }
 

@@ -25,6 +25,33 @@ const RANDOM_PASSWORD_HASH: &str =
     "JDJiJDA0JHl5RnA3ckpYcW4zUTFmN0FjbjVka2VFSmVkaGVBU1luYi9LMzIwalZ5ZVR0cHQxS2pjUVND";
 
 impl Session {
+    /// Like [`Session::call`], for a request that is already encoded. Also stores the response's messages.
+    #[doc(hidden)]
+    pub async fn call_encoded(
+        &self,
+        call: Call,
+        message: Vec<u8>,
+        limit: Duration,
+        responses: &mut Vec<Vec<u8>>,
+    ) -> checker::history::Outcome {
+        let until = match call {
+            Call::Observe => Until::Quiet(OBSERVE_TIME),
+            _ if call.is_client_streaming() => Until::First,
+            _ => Until::End,
+        };
+        let exchange = async move {
+            *responses = self.exchange(&call.path(), message, until).await?;
+            let response = if call == Call::Authenticate {
+                recorded::log_in(&responses.concat())
+                    .map(|(header, _)| super::login_response(header))
+            } else {
+                recorded::response(call, responses)
+            };
+            response.ok_or_else(|| Status::unknown("gauntlet: the response cannot be decoded"))
+        };
+        super::outcome_within(limit, Box::pin(exchange)).await
+    }
+
     pub fn send<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a> {
         match request {
             Request::Txn(txn) if txn.by != Service::Kv => Box::pin(self.send_lock_txn(txn)),

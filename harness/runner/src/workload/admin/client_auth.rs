@@ -1,5 +1,6 @@
-//! Lets the harness keep working when the clients of `gauntlet test` enable auth or change root's password.
+//! Lets the harness keep working when the clients of `gauntlet test` enable auth, or they or a step change a password.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -13,8 +14,8 @@ use super::Admin;
 pub(super) struct ClientAuth {
     /// Whether a client has tried to enable or disable auth.
     may_change: AtomicBool,
-    /// The password that a client last set or used for root. It is kept only in memory.
-    root_password: Mutex<Option<String>>,
+    /// The password that a client or a step last set or used, by user. It is kept only in memory.
+    passwords: Mutex<HashMap<String, String>>,
 }
 
 impl Admin {
@@ -26,13 +27,13 @@ impl Admin {
         self.auth_on.store(is_on, Ordering::SeqCst);
     }
 
-    pub(crate) fn set_root_password(&self, password: String) {
-        *self.root_password() = Some(password);
+    pub(crate) fn set_password(&self, user: &str, password: String) {
+        self.passwords().insert(user.to_owned(), password);
     }
 
-    fn root_password(&self) -> MutexGuard<'_, Option<String>> {
+    pub(super) fn passwords(&self) -> MutexGuard<'_, HashMap<String, String>> {
         self.client_auth
-            .root_password
+            .passwords
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -60,15 +61,14 @@ impl Admin {
             && (is_auth_failed(code, message) || is_user_empty(code, message))
     }
 
-    /// Replaces the password that the harness assigns to root with the one that a client has set.
-    pub(super) fn use_root_password(&self, session: &mut Session, request: &mut Request) {
+    /// Replaces the password that the harness assigns to a user with the one that a client or a step has set.
+    pub(super) fn use_changed_password(&self, session: &mut Session, request: &mut Request) {
         if let Request::Authenticate {
             user,
             password: name,
         } = request
-            && user == "root"
-            && *name == Credentials::of("root").password_name()
-            && let Some(password) = self.root_password().clone()
+            && *name == Credentials::of(user).password_name()
+            && let Some(password) = self.passwords().get(user).cloned()
         {
             *name = password_name_of(&password);
             session.set_password(password);

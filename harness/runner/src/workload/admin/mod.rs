@@ -18,6 +18,7 @@ use checker::history::{
     Request, Response, StatusResponse,
 };
 use checker::run::{Class, class_of, error_text, is_last_word};
+use client::calls::Call;
 use client::recorder::Recorder;
 use client::rpc::{Credentials, Session};
 use tokio::sync::Mutex;
@@ -63,6 +64,31 @@ pub struct Admin {
 pub(crate) struct AuthState {
     is_on: bool,
     permissions: Permissions,
+    passwords: HashMap<String, String>,
+}
+
+/// The circumstances with which a request is recorded.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender<'a> {
+    pub(crate) purpose: Purpose,
+    pub(crate) round: u32,
+    pub(crate) member: &'a str,
+    pub(crate) user: Option<&'a str>,
+}
+
+/// How one request is sent, and the details of its result that the records omit.
+#[derive(Default)]
+pub(crate) struct Delivery {
+    /// Replaces the usual timeout.
+    pub(crate) limit: Option<Duration>,
+    /// The exact message to send, instead of one built from the recorded request.
+    pub(crate) encoded: Option<(Call, Vec<u8>)>,
+    /// Records the request in the history under this client ID, instead of as an observation.
+    pub(crate) client: Option<u32>,
+    /// The response to `encoded`.
+    pub(crate) responses: Vec<Vec<u8>>,
+    /// Whether the outcome is that of a failed login, and not of the request.
+    pub(crate) has_failed_login: bool,
 }
 
 impl Admin {
@@ -110,12 +136,14 @@ impl Admin {
         AuthState {
             is_on: self.auth_is_on(),
             permissions: self.permissions().await.clone(),
+            passwords: self.passwords().clone(),
         }
     }
 
     pub(crate) async fn set_auth_state(&self, state: &AuthState) {
         self.auth_on.store(state.is_on, Ordering::SeqCst);
         self.permissions().await.clone_from(&state.permissions);
+        self.passwords().clone_from(&state.passwords);
     }
 
     pub fn cluster(&self) -> &Cluster {
@@ -199,31 +227,46 @@ impl Admin {
         user: Option<&str>,
         request: Request,
     ) -> anyhow::Result<Outcome> {
+        let sender = Sender {
+            purpose,
+            round,
+            member,
+            user,
+        };
+        self.deliver(sender, request, &mut Delivery::default())
+            .await
+    }
+
+    /// Like [`Admin::ask_as`], with control over how the request is sent.
+    pub(crate) async fn deliver(
+        &self,
+        sender: Sender<'_>,
+        request: Request,
+        delivery: &mut Delivery,
+    ) -> anyhow::Result<Outcome> {
+        let Sender {
+            round,
+            member,
+            user,
+            ..
+        } = sender;
         let session = self.session(member, user.unwrap_or_default()).await?;
         let Some(user) = user else {
             // Without a token there is no session state to update, so the lock need not be held during the request.
             let mut own = session.lock().await.clone();
-            return self
-                .send(&mut own, purpose, round, member, None, request)
-                .await;
+            return self.deliver_on(&mut own, sender, request, delivery).await;
         };
         let mut session = session.lock().await;
         for renewed in [false, true] {
             if !session.has_token() {
                 let outcome = self.authenticate(&mut session, round, member, user).await?;
                 if outcome.response().is_none() {
+                    delivery.has_failed_login = true;
                     return Ok(outcome);
                 }
             }
             let outcome = self
-                .send(
-                    &mut session,
-                    purpose,
-                    round,
-                    member,
-                    Some(user),
-                    request.clone(),
-                )
+                .deliver_on(&mut session, sender, request.clone(), delivery)
                 .await?;
             match &outcome {
                 Outcome::Error { code, message, .. }
@@ -347,9 +390,34 @@ impl Admin {
         round: u32,
         member: &str,
         user: Option<&str>,
-        mut request: Request,
+        request: Request,
     ) -> anyhow::Result<Outcome> {
-        self.use_root_password(session, &mut request);
+        let sender = Sender {
+            purpose,
+            round,
+            member,
+            user,
+        };
+        self.deliver_on(session, sender, request, &mut Delivery::default())
+            .await
+    }
+
+    async fn deliver_on(
+        &self,
+        session: &mut Session,
+        sender: Sender<'_>,
+        mut request: Request,
+        delivery: &mut Delivery,
+    ) -> anyhow::Result<Outcome> {
+        let Sender {
+            purpose,
+            round,
+            member,
+            user,
+        } = sender;
+        if delivery.encoded.is_none() {
+            self.use_changed_password(session, &mut request);
+        }
         let id = self.recorder.reserve_id();
         let scan = self.scan_for(id, purpose, &request);
         let limit = if scan.is_some() && purpose != Purpose::List {
@@ -357,22 +425,31 @@ impl Admin {
         } else {
             self.time_limit(&request)
         };
-        let limit = self.shortened_limit(member, &request).unwrap_or(limit);
+        let limit = delivery
+            .limit
+            .or(self.shortened_limit(member, &request))
+            .unwrap_or(limit);
         let changed = (purpose == Purpose::Nemesis).then(|| request.clone());
-        let outcome = self
-            .recorder
-            .ask_with_id(
-                id,
-                (purpose, round),
-                member,
-                user,
-                request,
-                async |r| match scan {
-                    Some(scan) => Box::pin(scan.run(session, &self.recorder, limit)).await,
-                    None => session.call(r, limit).await,
-                },
-            )
-            .await?;
+        let client = delivery.client;
+        let send = async |request: &Request| match (scan, delivery.encoded.clone()) {
+            (Some(scan), _) => Box::pin(scan.run(session, &self.recorder, limit)).await,
+            (None, Some((call, message))) => {
+                Box::pin(session.call_encoded(call, message, limit, &mut delivery.responses)).await
+            }
+            (None, None) => session.call(request, limit).await,
+        };
+        let outcome = match client {
+            Some(client) => {
+                self.recorder
+                    .operation(client, member, user, request, send)
+                    .await?
+            }
+            None => {
+                self.recorder
+                    .ask_with_id(id, (purpose, round), member, user, request, send)
+                    .await?
+            }
+        };
         if let Some(Response::Status(status)) = outcome.response() {
             self.cluster
                 .note_data_bytes(status.db_size.try_into().unwrap_or(0));
@@ -383,7 +460,7 @@ impl Admin {
         Ok(outcome)
     }
 
-    fn time_limit(&self, request: &Request) -> Duration {
+    pub(crate) fn time_limit(&self, request: &Request) -> Duration {
         use MaintenanceRequest::{Defragment, Hash, HashKv, Snapshot};
         let allowance = self.cluster.time_allowance();
         match request {

@@ -93,6 +93,9 @@ pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let has_accounts = kept
         .iter()
         .any(|step| matches!(step.action, Action::Accounts { .. }));
+    // The probes assume the plan's permissions. Other accounts are compared by their listings.
+    let mut users = auth.users.clone();
+    users.retain(|user| !crate::nemesis::alters_account(plan, &user.name));
     for voter in voters {
         let log_in = async |purpose, user: &str, owner: &str| {
             for round in 0..AUTH_ROUNDS_MAX {
@@ -111,7 +114,7 @@ pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
             log_in(Purpose::AuthLogin, &user, &owner).await?;
         }
         list_accounts(admin, &voter).await?;
-        for user in &auth.users {
+        for user in &users {
             log_in(Purpose::AuthLogin, &user.name, &user.name).await?;
             for prefix in permitted_prefixes(admin, user).await {
                 let put = Request::Put(PutRequest {
@@ -129,7 +132,7 @@ pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         }
         // Other stores need not have these services.
         if plan.store.kind == StoreKind::Etcd {
-            ask_for_locks(admin, &voter, &auth.users).await?;
+            ask_for_locks(admin, &voter, &users).await?;
         }
     }
     Ok(())
