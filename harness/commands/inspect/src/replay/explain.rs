@@ -52,11 +52,8 @@ pub(super) fn explain(
     let (revision, applied) = (member.revision()?, member.meta.consistent_index);
     let instead = replay.final_revision;
     let expected = replay.revision_after(applied);
-    let first = replay
-        .mismatched_revision
-        .unwrap_or(replay.revision_after(entry) + 1);
     let puts = PutIndex::read(wal, wal.first())?;
-    let diverged = read_puts_from(member, &puts, first)?;
+    let (first, diverged) = read_diverged_puts(member, &puts, replay, entry)?;
     let found = find_skip_or_repeat(member, &puts, replay, first, &diverged)?;
     if found.is_none()
         && entry == applied
@@ -176,9 +173,20 @@ impl StoredPuts {
     }
 }
 
-/// Reads up to [`MIN_MATCHES`] uncompacted revisions that have puts, from revision `first` on.
-fn read_puts_from(member: &Member, puts: &PutIndex, first: i64) -> Result<Vec<StoredPuts>, Error> {
-    let first = first.max(member.meta.compacted() + 1);
+/// Finds the first revision that differs from a replay with a mismatch at `entry`, and reads up to [`MIN_MATCHES`]
+/// uncompacted revisions that have puts from there on.
+fn read_diverged_puts(
+    member: &Member,
+    puts: &PutIndex,
+    replay: &Replay,
+    entry: u64,
+) -> Result<(i64, Vec<StoredPuts>), Error> {
+    let mut first = replay
+        .mismatched_revision
+        .unwrap_or(replay.revision_after(entry) + 1);
+    // The replay compares nothing after the consistent index, so the revisions there may still be right.
+    let is_uncompared =
+        replay.mismatched_revision.is_none() && entry == member.meta.consistent_index;
     // A request with `ignore_value` has no value, and stores the key's previous one.
     let mut previous_puts = HashMap::new();
     let mut found = Vec::new();
@@ -196,17 +204,24 @@ fn read_puts_from(member: &Member, puts: &PutIndex, first: i64) -> Result<Vec<St
             }
             requests.push(digests);
         }
-        if stored.revision >= first && !requests.is_empty() {
-            found.push(StoredPuts {
-                revision: stored.revision,
-                requests,
-            });
+        let revision = stored.revision;
+        if revision < first || revision <= member.meta.compacted() || requests.is_empty() {
+            continue;
+        }
+        let stored = StoredPuts { revision, requests };
+        if is_uncompared
+            && found.is_empty()
+            && stored.may_come_from(puts, replay.entry_reaching(revision))
+        {
+            first = revision + 1;
+        } else {
+            found.push(stored);
         }
         if found.len() == MIN_MATCHES {
             break;
         }
     }
-    Ok(found)
+    Ok((first, found))
 }
 
 /// Detects whether skipped or repeated WAL entries explain `first`, the first revision that differs from the replay.

@@ -7,7 +7,7 @@ use api::pb::storagepb::Entry;
 use super::restore::ENTRY;
 use super::*;
 
-/// A member whose WAL starts with three membership changes, and that has applied all of it.
+/// A member whose WAL starts with three membership changes.
 #[derive(Clone, Default)]
 struct History {
     /// The writes in the backup from which the member was restored.
@@ -16,6 +16,8 @@ struct History {
     logged: Vec<PutRequest>,
     /// The writes that the member executed, if they differ from `logged`.
     executed: Option<Vec<PutRequest>>,
+    /// The consistent index, if it is not that of the last entry.
+    applied: Option<u64>,
     compacted: i64,
 }
 
@@ -56,8 +58,8 @@ impl History {
                 },
             )?;
         }
-        let applied = 3 + self.logged.len() as u64;
-        wal.commit(2, applied)?;
+        let last = 3 + self.logged.len() as u64;
+        wal.commit(2, last)?;
         wal.finish()?;
 
         let mut current = BTreeMap::new();
@@ -79,7 +81,7 @@ impl History {
             kv.clone()
         });
         let files = Files {
-            applied,
+            applied: self.applied.unwrap_or(last),
             compacted: self.compacted,
             ..HEALTHY
         };
@@ -188,4 +190,22 @@ fn a_put_with_ignore_value_does_not_change_the_cause() {
             "{position}"
         );
     }
+}
+
+#[test]
+fn a_repetition_after_the_consistent_index_is_found() {
+    let history = History {
+        executed: Some(puts((1..=7).chain(1..=7))),
+        applied: Some(0),
+        ..History::new(Vec::new(), puts(1..=20))
+    };
+    let found = inspect_histories(&[&history]);
+    assert_eq!(
+        found.members[0].wrong,
+        Some(Wrong::Again {
+            from: 4,
+            revision: 9,
+            instead: 21
+        })
+    );
 }
