@@ -45,6 +45,15 @@ const READS: [&str; 12] = [
     "TimeToLive",
 ];
 
+const CHANGES_OF_RIGHTS: [&str; 6] = [
+    "Auth/RoleDelete",
+    "Auth/RoleGrantPermission",
+    "Auth/RoleRevokePermission",
+    "Auth/UserDelete",
+    "Auth/UserGrantRole",
+    "Auth/UserRevokeRole",
+];
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CustomCall {
@@ -93,17 +102,31 @@ fn read_message(f: &mut Fields<'_, '_>, name: &'static str) -> Option<toml::Tabl
 }
 
 impl Plan {
+    /// The steps' own requests, except those that must be rejected.
+    fn effective_calls(&self) -> impl Iterator<Item = &CustomCall> {
+        self.steps.iter().filter_map(|step| match &step.action {
+            Action::Request(request) if request.rejected.is_none() => request.call.as_ref(),
+            _ => None,
+        })
+    }
+
     /// Whether a step's own request adds this user.
-    #[doc(hidden)]
-    pub fn adds_user(&self, user: &str) -> bool {
-        self.steps
-            .iter()
-            .filter_map(|step| match &step.action {
-                Action::Request(request) => request.call.as_ref(),
-                _ => None,
-            })
+    pub(crate) fn adds_user(&self, user: &str) -> bool {
+        self.effective_calls()
             .filter(|call| call.method == "Auth/UserAdd")
             .any(|call| call.request.get("name") == Some(&user.into()))
+    }
+
+    /// Whether a step's own request changes what this user, or its role of the same name, may do.
+    #[doc(hidden)]
+    pub fn alters_account(&self, user: &str) -> bool {
+        self.effective_calls()
+            .filter(|call| CHANGES_OF_RIGHTS.contains(&call.method.as_str()))
+            .any(|call| {
+                call.request
+                    .values()
+                    .any(|name| name.as_str() == Some(user))
+            })
     }
 }
 

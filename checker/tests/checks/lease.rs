@@ -218,6 +218,7 @@ fn lease_is_not_late_while_a_backlog_of_revocations_shrinks() {
             respond(&mut sim, Request::LeaseList, list);
             sim.now += SECOND;
         }
+        sim.client("m2", None, REVOKE, ALL, End::Ok);
         let violations = crate::checks::strict_violations(&sim.finish(), Lease);
         assert_eq!(
             violations.contains(&"outlived".to_owned()),

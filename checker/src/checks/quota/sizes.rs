@@ -23,7 +23,7 @@ impl<'a> Sizes<'a> {
         if !run.applies(OptionalRule::QuotaSize) {
             return Self::default();
         }
-        if run.about.quota.is_none() && run.conformance.member_flags.is_empty() {
+        if run.about.quota.is_none() && run.flag_sets().all(|flags| flags.quota().is_none()) {
             return Self::default();
         }
         let mut sizes = Self::default();

@@ -61,36 +61,6 @@ pub(crate) fn find_invalid_call(plan: &Plan) -> Option<(usize, String)> {
     })
 }
 
-/// Whether a step's own request changes what this user, or its role of the same name, may do.
-pub(crate) fn alters_account(plan: &Plan, user: &str) -> bool {
-    use Call::{
-        RoleDelete, RoleGrantPermission, RoleRevokePermission, UserDelete, UserGrantRole,
-        UserRevokeRole,
-    };
-    let alters = |custom: &CustomCall| {
-        let changes_rights = matches!(
-            Call::from_name(&custom.method),
-            Some(
-                RoleDelete
-                    | RoleGrantPermission
-                    | RoleRevokePermission
-                    | UserDelete
-                    | UserGrantRole
-                    | UserRevokeRole
-            )
-        );
-        changes_rights
-            && custom
-                .request
-                .values()
-                .any(|name| name.as_str() == Some(user))
-    };
-    plan.steps.iter().any(|step| match &step.action {
-        Action::Request(step) => step.rejected.is_none() && step.call.as_ref().is_some_and(alters),
-        _ => false,
-    })
-}
-
 /// The action that must send a request, because the run has to follow its effect.
 fn tracking_action(request: &Request, custom: &CustomCall) -> Option<&'static str> {
     let is_for_added = custom.request.get("ID") == Some(&"$added".into());

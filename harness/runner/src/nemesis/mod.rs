@@ -37,7 +37,7 @@ use scenarios::plan::{Act, Action, Plan, Step, StoreKind};
 use tokio::sync::{Mutex, watch};
 
 pub use self::clients::{ClientActivity, ClientUsage};
-pub(crate) use self::custom_call::{alters_account, find_invalid_call};
+pub(crate) use self::custom_call::find_invalid_call;
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
 use crate::cluster::ShutdownHang;

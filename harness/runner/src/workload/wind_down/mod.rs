@@ -95,7 +95,7 @@ pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         .any(|step| matches!(step.action, Action::Accounts { .. }));
     // The probes assume the plan's permissions. Other accounts are compared by their listings.
     let mut users = auth.users.clone();
-    users.retain(|user| !crate::nemesis::alters_account(plan, &user.name));
+    users.retain(|user| !plan.alters_account(&user.name));
     for voter in voters {
         let log_in = async |purpose, user: &str, owner: &str| {
             for round in 0..AUTH_ROUNDS_MAX {
