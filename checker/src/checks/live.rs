@@ -360,7 +360,12 @@ fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
     // A member with another quota raises the alarm for the whole cluster.
     let mut others: BTreeSet<_> = run.ops.iter().map(|op| op.member).collect();
     others.retain(|other| run.quota_of(other) != run.quota_of(member));
-    describe_full_database(run, member, "the store").or_else(|| {
+    let subject = if others.is_empty() {
+        "the store"
+    } else {
+        member
+    };
+    describe_full_database(run, member, subject).or_else(|| {
         others
             .iter()
             .find_map(|other| describe_full_database(run, other, other))
