@@ -76,6 +76,12 @@ const OVERLAPPING_LABELS: &str = r"[...document.querySelectorAll('svg.plot')].fl
   return labels.filter(([, a]) => labels.some(([, b]) => overlap(a, b))).map(([text]) => text);
 })";
 
+/// Lists the parts of a failure's first screen that are empty, or need scrolling.
+const MISSING_FROM_FIRST_SCREEN: &str = r"['h1', '.evidence', '.first .again'].filter(selector => {
+  const box = document.querySelector(selector).getBoundingClientRect();
+  return box.height === 0 || box.bottom + scrollY > innerHeight;
+})";
+
 /// Checks a page at desktop and phone widths, in dark mode and in print.
 fn look(browser: &mut Browser, page: &Path) {
     let name = page.file_stem().expect("a name").display().to_string();
@@ -140,6 +146,11 @@ fn reports_render_for_every_kind_of_verdict() {
         let page = pictures().join(run.replace('/', "-") + ".html");
         std::fs::copy(dir.path().join("report.html"), &page).expect("a copy");
         look(&mut browser, &page);
+        if judgement.verdict == Verdict::Violated {
+            browser.size(1_280, 800);
+            browser.open(&page);
+            assert_eq!(browser.run(MISSING_FROM_FIRST_SCREEN), json!([]), "{run}");
+        }
     }
     // Only scenarios with limits have that check.
     let all = Guarantee::ALL

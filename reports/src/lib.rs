@@ -68,7 +68,7 @@ pub use story::{
     Bug, Context, ContextEvent, Part, Proof, RaftState, RaftStates, Relevance, Request, Story,
     store_of,
 };
-pub use text::{Text, wrap};
+pub use text::{Text, fit_list, wrap, wrap_words};
 pub use witness::{checks_text, terminal_text, witness_text};
 
 use checker::history::words::printable;

@@ -50,7 +50,8 @@ impl Story {
             .iter()
             .map(|summary| summary.faults)
             .fold(self.faults, u64::saturating_add);
-        if self.verdict == Verdict::Holds || number == 1 {
+        // A violation keeps its three sentences. The report's timeline names its segment.
+        if matches!(self.verdict, Verdict::Holds | Verdict::Violated) || number == 1 {
             return;
         }
         let start = clock::moment(measure::segment_start(report.run));

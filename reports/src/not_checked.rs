@@ -25,7 +25,7 @@ pub fn not_checked(judgement: &Judgement) -> Vec<String> {
     }
     let mut ran = (judgement.checks.iter()).filter(|check| check.verdict != Verdict::NotRun);
     if ran.any(|check| !check.coverage.rules_off.is_empty()) {
-        notes.push("rules that the store or its flags turn off (the report lists them)".into());
+        notes.push("optional rules (turned off by the store or its flags)".into());
     }
     notes
 }

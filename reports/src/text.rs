@@ -9,7 +9,9 @@ use crate::{Part, Story};
 /// The maximum number of lines in a paragraph on a terminal, since values can be long.
 const LINES_MAX: usize = 6;
 /// The limit for a run's headline and its explanation, which can quote a panic's message.
-const SUMMARY_LINES_MAX: usize = 24;
+const SUMMARY_LINES_MAX: usize = 12;
+/// The width of a row's label, after an indent of two spaces.
+const LABEL_WIDTH: usize = 13;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TextStyle {
@@ -57,6 +59,10 @@ impl<'s> Text<'s> {
         }
     }
 
+    pub(crate) fn is_whole(&self) -> bool {
+        self.lines_max == usize::MAX
+    }
+
     pub(crate) fn add(&mut self, style: TextStyle, text: &str) {
         self.pieces.push((style, printable(text)));
     }
@@ -73,6 +79,30 @@ impl<'s> Text<'s> {
     /// Adds a labelled paragraph with a hanging indent.
     pub(crate) fn paragraph(&mut self, label: &str, text: &str) {
         self.styled((TextStyle::Plain, label), text, &TextStyle::Plain);
+    }
+
+    /// Adds a row of a result, such as `Report` and its path.
+    pub(crate) fn row(&mut self, label: &str, text: &str) {
+        self.styled((TextStyle::Dim, &pad_label(label)), text, &TextStyle::Plain);
+    }
+
+    /// Adds a row whose path stays on one line, even if it has spaces.
+    pub(crate) fn path_row(&mut self, label: &str, path: &str) {
+        self.add(TextStyle::Dim, &pad_label(label));
+        self.line(path);
+    }
+
+    pub(crate) fn command_row(&mut self, label: &str, command: &str) {
+        self.command(&pad_label(label), command);
+    }
+
+    /// Adds a row of one line, unless there are no items. See [`fit_list`].
+    pub(crate) fn list_row(&mut self, label: &str, items: &[String]) {
+        if !items.is_empty() {
+            let label = pad_label(label);
+            self.add(TextStyle::Dim, &label);
+            self.line(&fit_list(items, self.width.saturating_sub(label.len())));
+        }
     }
 
     pub(crate) fn styled(
@@ -105,7 +135,7 @@ impl<'s> Text<'s> {
         let width = self.width.saturating_sub(indent).max(20);
         let most = self.lines_max.saturating_mul(width);
         let start: String = text.chars().take(most).collect();
-        let mut lines = wrap(&printable(&start), width);
+        let mut lines = wrap_words(&printable(&start), width);
         if start.len() < text.len() || lines.len() > self.lines_max {
             lines.truncate(self.lines_max);
             lines.push("…".into());
@@ -214,27 +244,65 @@ impl<'s> Text<'s> {
     }
 }
 
-/// Wraps text at spaces, and splits words that are longer than a line.
-pub fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
+fn pad_label(label: &str) -> String {
+    format!("  {:<LABEL_WIDTH$}", format!("{label} "))
+}
+
+/// Joins items of the form `what (why)`. If they exceed `width`, it omits the reasons, and then counts the last items
+/// instead of naming them. The first item is always named.
+#[doc(hidden)]
+pub fn fit_list(items: &[String], width: usize) -> String {
+    let fits = |line: &str| line.chars().count() <= width;
+    let whole = items.join("; ");
+    if fits(&whole) {
+        return whole;
+    }
+    let names: Vec<&str> = items
+        .iter()
+        .map(|item| item.split(" (").next().unwrap_or(item))
+        .collect();
+    let join_first = |named: usize| match names.len() - named {
+        0 => names.join("; "),
+        rest => format!("{}; and {rest} more", names[..named].join("; ")),
+    };
+    (2..=names.len().min(width))
+        .map(join_first)
+        .rfind(|line| fits(line))
+        .unwrap_or_else(|| join_first(1))
+}
+
+/// Wraps text at spaces. A word that is longer than a line stays whole, since it may be a path or a URL.
+#[doc(hidden)]
+pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut line = String::new();
     let mut used = 0;
     for word in text.split(' ') {
-        let mut word: Vec<char> = word.chars().collect();
-        if used > 0 && used + 1 + word.len() <= width {
-            lines.last_mut().expect("never empty").push(' ');
+        let length = word.chars().count();
+        if used > 0 && used + 1 + length <= width {
+            line.push(' ');
             used += 1;
         } else if used > 0 {
-            lines.push(String::new());
+            lines.push(std::mem::take(&mut line));
             used = 0;
         }
-        while word.len() > width {
-            let rest = word.split_off(width);
-            lines.last_mut().expect("never empty").extend(word);
-            lines.push(String::new());
-            word = rest;
+        line.push_str(word);
+        used += length;
+    }
+    lines.push(line);
+    lines
+}
+
+/// Wraps text at spaces, and splits words that are longer than a line, as the cells of a table need.
+pub fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    for line in wrap_words(text, width) {
+        let chars: Vec<char> = line.chars().collect();
+        if chars.len() > width {
+            lines.extend(chars.chunks(width.max(1)).map(String::from_iter));
+        } else {
+            lines.push(line);
         }
-        used += word.len();
-        lines.last_mut().expect("never empty").extend(word);
     }
     lines
 }
@@ -261,6 +329,29 @@ mod tests {
     fn a_word_longer_than_the_line_is_broken() {
         assert_eq!(wrap("ab cdefgh", 4), ["ab", "cdef", "gh"]);
         assert_eq!(wrap("", 4), [""]);
+    }
+
+    #[test]
+    fn a_path_in_a_paragraph_stays_whole() {
+        let mut text = Text::new(20);
+        text.paragraph("", "see runs/a/very/long/path/report.html now");
+        assert_eq!(
+            text.text(false),
+            "see\nruns/a/very/long/path/report.html\nnow\n"
+        );
+    }
+
+    #[test]
+    fn a_list_omits_reasons_and_then_counts_items() {
+        let items = ["watch (off)", "lease expiry (off)", "compaction"].map(String::from);
+        for (width, line) in [
+            (80, "watch (off); lease expiry (off); compaction"),
+            (40, "watch; lease expiry; compaction"),
+            (20, "watch; and 2 more"),
+            (1, "watch; and 2 more"),
+        ] {
+            assert_eq!(fit_list(&items, width), line);
+        }
     }
 
     #[test]

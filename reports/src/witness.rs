@@ -11,43 +11,46 @@ use crate::{Context, Proof, Report, Story, clock, commands, members, test_result
 
 const TERMINAL: usize = 80;
 const LOG: usize = 100;
+/// The terminal has this many rows about a violation's circumstances. `witness.txt` has all of them.
+const CONTEXT_ROWS_MAX: usize = 2;
 
-/// Renders the terminal summary: headline, fix, proof, report path and command. A passing run takes one line.
+/// Renders the terminal summary: headline, fix, proof, report path and command. An empty path or command is omitted.
 pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s> {
     let mut text = Text::of(story, TERMINAL);
-    if story.verdict == Verdict::Holds && story.test.is_none() {
-        let requests = clock::grouped(story.requests);
-        let faults = match story.faults {
-            0 => String::new(),
-            1 => "1 fault, ".to_owned(),
-            faults => format!("{faults} faults, "),
-        };
-        let segments = story.segments.map_or(String::new(), |number| {
-            count(number as usize, "segment") + ", "
-        });
-        text.add(TextStyle::Dim, "✓ ");
-        text.add(TextStyle::Plain, &story.sentence);
-        text.add(
-            TextStyle::Dim,
-            &format!(
-                "   {requests} requests, {faults}{segments}{}",
-                clock::run_length(story.took)
-            ),
-        );
+    let is_pass = story.verdict == Verdict::Holds && story.test.is_none();
+    if is_pass {
+        write_pass(&mut text, story);
+    } else {
+        write_story(&mut text, story);
         text.end();
-        if !story.about.is_empty() {
-            text.summary((TextStyle::Plain, "  "), &story.about, &TextStyle::Plain);
-        }
-        return text;
     }
-    write_story(&mut text, story);
-    text.end();
-    text.add(TextStyle::Dim, "  Report     ");
-    text.line(report);
-    if !again.is_empty() {
-        text.command("  Run again  ", again);
+    text.list_row("Not covered", &story.not_covered);
+    if !report.is_empty() {
+        text.path_row("Report", report);
+    }
+    if !again.is_empty() && !is_pass {
+        let is_failure = !story.fix.is_empty();
+        text.command_row(if is_failure { "Reproduce" } else { "Run again" }, again);
     }
     text
+}
+
+fn write_pass(text: &mut Text<'_>, story: &Story) {
+    let mut extent = Vec::new();
+    if story.faults > 0 {
+        extent.push(count(story.faults as usize, "fault"));
+    }
+    if let Some(segments) = story.segments {
+        extent.push(count(segments as usize, "segment"));
+    }
+    extent.push(clock::run_length(story.took));
+    text.add(TextStyle::Dim, "✓ ");
+    text.add(TextStyle::Plain, &story.sentence);
+    text.add(TextStyle::Dim, &format!("   {}", extent.join(", ")));
+    text.end();
+    if !story.about.is_empty() {
+        text.summary((TextStyle::Plain, "  "), &story.about, &TextStyle::Plain);
+    }
 }
 
 pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
@@ -81,18 +84,15 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
     }
     if let Some(proof) = &story.proof {
         text.end();
-        if !proof.lead.is_empty() {
-            text.paragraph("  ", &proof.lead);
-        }
-        proof_table(text, proof);
+        write_proof(text, proof);
     }
     if let Some(context) = &story.context {
-        write_context(text, story, context);
+        write_context(text, context);
     }
 }
 
 /// Writes the short form of what was different about the faulty members.
-fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
+fn write_context(text: &mut Text<'_>, context: &Context) {
     let events = context.key_events().into_iter();
     let mut rows = Vec::from_iter(events.map(|event| (clock::moment(event.at), event.summary())));
     let blocked = context.stacks.iter().find(|group| group.is_blocked_on_lock);
@@ -109,11 +109,13 @@ fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
             )
         }),
     };
-    rows.extend(stacks.map(|stacks| ("Stacks".into(), stacks)));
-    // The first of several sentences only says which members are affected.
-    let diagnosis = story.files.get(1).or(story.files.first());
-    rows.extend(diagnosis.map(|diagnosis| ("Files".into(), diagnosis.clone())));
-    if !context.stored_state.is_empty() {
+    if let Some(stacks) = stacks {
+        let place = if blocked.is_some() { 0 } else { rows.len() };
+        rows.insert(place, ("Stacks".into(), stacks));
+    }
+    if !text.is_whole() {
+        rows.truncate(CONTEXT_ROWS_MAX);
+    } else if !context.stored_state.is_empty() {
         rows.push(("At the end".into(), context.stored_state.join(" ")));
     }
     if !rows.is_empty() {
@@ -121,83 +123,35 @@ fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
         text.paragraph("  ", &format!("{}:", context.heading));
     }
     for (label, row) in rows {
-        text.styled(
-            (TextStyle::Dim, &format!("  {label:<10} ")),
-            &row,
-            &TextStyle::Plain,
-        );
+        text.row(&label, &row);
     }
 }
 
-/// Renders the requests that prove a violation as a table of members by time, or as a list if the table is too wide.
-fn proof_table(text: &mut Text<'_>, proof: &Proof) {
-    let members = proof.members();
-    let names = members.iter().map(|name| name.chars().count());
-    let name = names.max().unwrap_or(0);
-    let columns = proof.columns();
-    let widths = columns.iter().map(|column| {
-        let texts = column
-            .iter()
-            .map(|request| printable(&request.text).chars().count());
-        texts
-            .max()
-            .unwrap_or(0)
-            .max(clock::moment(column[0].from).len())
-            + 3
-    });
-    let widths: Vec<_> = widths.collect();
-    if !proof.question.is_empty() || name + 2 + widths.iter().sum::<usize>() > TERMINAL {
-        return list(text, proof, name);
+/// Lists the requests that prove a violation, in order. A wrong response has a sign, since logs have no colour.
+fn write_proof(text: &mut Text<'_>, proof: &Proof) {
+    let lead = format!("{} {}", proof.lead, proof.question);
+    if !lead.trim().is_empty() {
+        text.paragraph("  ", lead.trim());
     }
-    let heads = columns
+    let resolution = crate::page::proof::time_resolution(proof);
+    let labels: Vec<_> = proof
+        .requests
         .iter()
-        .zip(&widths)
-        .map(|(column, width)| format!("{:<width$}", clock::moment(column[0].from)));
-    let heads: String = heads.collect();
-    text.add(
-        TextStyle::Dim,
-        &format!("  {:name$}   {}", "", heads.trim_end()),
-    );
-    text.end();
-    for member in members {
-        text.marked(&format!("  {member:<name$}"), &TextStyle::Plain);
-        let mut gap = 3;
-        for (column, width) in columns.iter().zip(&widths) {
-            let Some(request) = column.iter().find(|request| request.member == member) else {
-                gap += width;
-                continue;
-            };
-            text.add(TextStyle::Plain, &" ".repeat(gap));
-            text.add(request_style(request.odd), &request.text);
-            gap = width - printable(&request.text).chars().count();
-        }
-        text.end();
-    }
-}
-
-fn list(text: &mut Text<'_>, proof: &Proof, name: usize) {
-    if !proof.question.is_empty() {
-        text.line(&format!("  {:name$}   {}", "", proof.question));
-    }
-    for request in &proof.requests {
-        let label = format!(
-            "  {:<name$}   {}  ",
-            request.member,
-            clock::moment(request.from)
-        );
-        text.styled(
-            (TextStyle::Plain, &label),
-            &request.text,
-            &request_style(request.odd),
-        );
-    }
-}
-
-fn request_style(odd: bool) -> TextStyle {
-    if odd {
-        TextStyle::Wrong
-    } else {
-        TextStyle::Plain
+        .map(|request| {
+            let time = clock::moment_to(request.from, resolution);
+            format!("{time}  {}", request.member)
+        })
+        .collect();
+    let widths = labels.iter().map(|label| label.chars().count());
+    let width = widths.max().unwrap_or(0);
+    for (request, label) in proof.requests.iter().zip(labels) {
+        let (sign, style) = if request.odd {
+            ('✕', TextStyle::Wrong)
+        } else {
+            (' ', TextStyle::Plain)
+        };
+        let label = format!("  {sign} {label:>width$}  ");
+        text.styled((TextStyle::Plain, &label), &request.text, &style);
     }
 }
 
@@ -262,6 +216,9 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     each_check(&mut text, report.judgement, Some(&recorded));
     if report.judgement.checks.is_empty() {
         text.line("  none ran");
+    }
+    for gap in &story.not_covered {
+        text.paragraph("  not covered   ", gap);
     }
     end_state(&mut text, &recorded);
     if !story.files.is_empty() {

@@ -1,7 +1,7 @@
 //! `gauntlet list`.
 
 use clap::Args as ClapArgs;
-use reports::wrap;
+use reports::wrap_words;
 use runner::system::console::outln;
 use scenarios::Scenario;
 use scenarios::bugs::{self, Bug, Severity};
@@ -145,7 +145,7 @@ fn list_bugs() {
 }
 
 fn indented(text: &str) {
-    for line in wrap(text, 76) {
+    for line in wrap_words(text, 76) {
         outln!("    {line}");
     }
 }

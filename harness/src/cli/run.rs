@@ -1,7 +1,7 @@
 //! `gauntlet run`.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -110,7 +110,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
     /// Record the members' file operations, and restart members from this many of the states that a crash could have
-    /// left: --crash-states or --crash-states=N (docs/crash-states.md) [default: 300].
+    /// left, and from more around rare renames and bad states:
+    /// --crash-states or --crash-states=N (docs/crash-states.md) [default: 300].
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, default_missing_value = "300", conflicts_with = "endpoints",
         value_parser = clap::value_parser!(u32).range(1..=i64::from(ClusterPlan::CRASH_STATES_MAX)))]
     crash_states: Option<u32>,
@@ -252,6 +253,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         ready.run(&Progress::new(&label, is_quiet))
     };
     let mut outcomes = Vec::new();
+    let mut printed = BTreeSet::new();
     let mut summed_up = 0;
     let mut held = BTreeMap::new();
     let done = |next: Next, outcome: Outcome| {
@@ -266,7 +268,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         };
         held.insert(next.scenario, next.held);
         let outcome = args.compared(outcome);
-        args.print(&outcome);
+        args.print(&outcome, &mut printed);
         outcomes.push(outcome.in_brief());
         if *left == 0 {
             summarize(&out_dir, began, &lines(&outcomes[summed_up..]))?;
@@ -438,7 +440,9 @@ impl Args {
     }
 
     /// Prints a run's result, and the expected result if the known-bug list predicts a different one.
-    fn print(&self, outcome: &Outcome) {
+    ///
+    /// `printed` has the kinds of result that earlier runs have printed in full. A repetition only names its report.
+    fn print(&self, outcome: &Outcome, printed: &mut BTreeSet<String>) {
         if let Some(why) = &outcome.why {
             if outcome.is_skipped() {
                 errln!("gauntlet: {} is skipped: {why}", outcome.scenario);
@@ -465,14 +469,17 @@ impl Args {
             (_, Err(_)) => dir.clone(),
         };
         let report = dir.join("report.html").display().to_string();
+        if !printed.insert(kind_of_result(outcome, story)) {
+            return match story.verdict {
+                Verdict::Holds => outln!("✓ Passed again: {report}"),
+                Verdict::Violated => outln!("✕ Failed again: {report}"),
+                _ => outln!("? Inconclusive again: {report}"),
+            };
+        }
         let again = story.command.as_deref().unwrap_or_default();
         out_painted(&reports::terminal_text(story, &report, again));
         if outcome.rounds > 1 {
             outln!("  The steps ran in {} rounds.", outcome.rounds);
-        }
-        // The text of any other verdict already names the report.
-        if story.verdict == Verdict::Holds && story.test.is_none() {
-            outln!("  Report     {report}");
         }
         if let (Some((verdict, guarantee)), Some(false)) = (self.expect, outcome.as_expected) {
             let guarantee = guarantee.map_or_else(String::new, |name| format!(":{name}"));
@@ -481,15 +488,29 @@ impl Args {
                 verdict.name()
             );
         }
-        if let Some(stated) = &outcome.expected {
-            let expected = match stated.verdict {
-                ExpectedVerdict::Holds => "a pass",
-                ExpectedVerdict::Violated => "a violation",
-            };
-            let (store, because) = (&story.store, &stated.because);
-            outln!("  The expected result for {store} is {expected}, because {because}.");
+        // A violation has already said whether it is known.
+        if let Some(stated) = &outcome.expected
+            && stated.verdict == ExpectedVerdict::Violated
+            && story.verdict == Verdict::Holds
+        {
+            let note = format!("A violation was expected, because {}.", stated.because);
+            outln!("  {}", reports::wrap_words(&note, 78).join("\n  "));
         }
     }
+}
+
+/// A key that is equal for runs whose results differ only in numbers, such as times and members.
+fn kind_of_result(outcome: &Outcome, story: &reports::Story) -> String {
+    let details = if story.verdict == Verdict::Holds {
+        story.not_covered.join("")
+    } else {
+        story.sentence.clone()
+    };
+    let details = details.replace(|char: char| char.is_ascii_digit(), "");
+    format!(
+        "{} {} {} {details}",
+        outcome.scenario, outcome.exit, story.fix
+    )
 }
 
 /// A run's JSON object for `--json` and `summary.json`. Its `verdict` and `dir` are never null, unlike in gauntlet's
@@ -538,8 +559,12 @@ fn tally(outcomes: &[Outcome]) -> String {
             runs.len(),
             median(runs.iter().map(|run| run.time_to_verdict_ms)) as f64 / 1000.0
         );
-        for (guarantee, count) in broken {
-            let _ = writeln!(text, "  {guarantee} broken in {count}");
+        let broken: Vec<_> = broken
+            .iter()
+            .map(|(guarantee, count)| format!("{guarantee} in {count}"))
+            .collect();
+        if !broken.is_empty() {
+            let _ = writeln!(text, "  Violated: {}", broken.join(", "));
         }
     }
     text

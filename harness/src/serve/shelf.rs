@@ -513,12 +513,16 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
     entries.map(Arc::new).collect()
 }
 
-/// Appends what a run did not check to its sentence, unless the sentence already says it.
+/// Ends a run's sentence with what it did not check. The list has no room for the reasons, which the report has.
 fn with_notes(sentence: &str, not_checked: &[String]) -> String {
-    if not_checked.iter().all(|note| sentence.contains(note)) {
+    if not_checked.is_empty() {
         return sentence.to_owned();
     }
-    format!("{sentence} Not checked: {}.", not_checked.join("; "))
+    let sentence = sentence.split(" Not checked: ").next().unwrap_or_default();
+    format!(
+        "{sentence} Not checked: {}.",
+        reports::fit_list(not_checked, 40)
+    )
 }
 
 /// Names a run's store. A store with a planted bug has its own name, so that it is counted apart from the stock release.

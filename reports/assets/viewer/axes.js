@@ -47,7 +47,10 @@ function stackBands(top) {
     return marks.length ? [band(name, marks, ROOM.track)] : [];
   });
   const height = top + run.members.length * (ROOM.track + 4) + room + 4;
-  const members = run.members.map((name) => {
+  // The faulty members come first, so that their lanes are in view without scrolling.
+  const order = [...new Set([...run.odd, ...run.members.keys()])];
+  const stacked = order.map((index) => {
+    const name = run.members[index];
     top += 4;
     const marks = run.marks.filter(({ members, kind }) => members === name && kind !== "fault" && kind !== "finding");
     return {
@@ -56,6 +59,7 @@ function stackBands(top) {
       bottom: top,
     };
   });
+  const members = run.members.map((_, index) => stacked[order.indexOf(index)]);
   return { tracks, members, height };
 }
 

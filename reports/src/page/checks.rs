@@ -2,12 +2,12 @@
 
 use checker::history::words::{Detail, answer, printable};
 use checker::run::Op;
-use checker::verdict::{CheckReport, Finding, Verdict};
+use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
 use maud::{Markup, html};
 
 use super::mark;
 use crate::recorded::{Recorded, asked, who};
-use crate::{clip, clock};
+use crate::{Story, clip, clock};
 
 /// The maximum number of findings shown per check. `LINES_MAX` limits the lines of each finding's explanation.
 const FINDINGS_MAX: usize = 8;
@@ -22,7 +22,7 @@ const ORDER: [(Verdict, &str); 4] = [
 ];
 
 /// Renders the violated checks, whose evidence needs the page's full width.
-pub(super) fn violations(recorded: &Recorded<'_>) -> Markup {
+pub(super) fn violations(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let checks = recorded.report.judgement.checks.iter();
     let violated = Vec::from_iter(checks.filter(|check| check.verdict == Verdict::Violated));
     html! {
@@ -30,13 +30,48 @@ pub(super) fn violations(recorded: &Recorded<'_>) -> Markup {
             section.checks.violations aria-labelledby="violations-head" {
                 h2 #violations-head { "Violated guarantees" }
                 @for check in violated { (line(recorded, check)) }
+                (known_bugs(recorded, story))
             }
         }
     }
 }
 
+fn known_bugs(recorded: &Recorded<'_>, story: &Story) -> Markup {
+    let known = &recorded.report.judgement.known;
+    html! {
+        @if !known.is_empty() {
+            h3 { "Known bugs in this run" }
+            ul.small {
+                @for bug in known {
+                    li {
+                        (printable(&bug.issue)) ": " (printable(&bug.title))
+                        @if !bug.state.is_empty() { " (" (bug.state) ")" }
+                        @if !bug.by.is_empty() { ", identified by " (printable(&bug.by)) } "."
+                    }
+                }
+            }
+        }
+        @if has_diverged_member(recorded, story) {
+            p {
+                "An upgrade does not repair data: a member that has already diverged must be removed, and added "
+                "again with an empty directory."
+            }
+        }
+    }
+}
+
+/// Whether a known bug of the release has left exactly one member diverged.
+fn has_diverged_member(recorded: &Recorded<'_>, story: &Story) -> bool {
+    let (plan, judgement) = (recorded.report.plan, recorded.report.judgement);
+    let differ = judgement
+        .broken()
+        .any(|guarantee| guarantee == Guarantee::Converges);
+    let of_release = plan.planted.is_none() && !judgement.known.is_empty();
+    differ && of_release && story.odd.len() == 1
+}
+
 /// Counts all checks, and renders those that were not violated.
-pub(super) fn section(recorded: &Recorded<'_>) -> Markup {
+pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let checks = &recorded.report.judgement.checks;
     let of = |verdict| checks.iter().filter(move |check| check.verdict == verdict);
     let counts = ORDER
@@ -51,6 +86,10 @@ pub(super) fn section(recorded: &Recorded<'_>) -> Markup {
             h2 #checks-head { "Checks" }
             p.small { @if checks.is_empty() { "No check ran." } @else { "Guarantees: " (counts) } }
             @for check in ORDER[1..].iter().flat_map(|(verdict, _)| of(*verdict)) { (line(recorded, check)) }
+            @if !story.not_covered.is_empty() {
+                h3 #not-covered { "Not covered" }
+                ul.small { @for gap in &story.not_covered { li { (clip(gap)) } } }
+            }
         }
     }
 }

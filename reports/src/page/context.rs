@@ -5,7 +5,8 @@ use maud::{Markup, html};
 
 use super::describe;
 use crate::{
-    Context, ContextEvent, LogLevel, Relevance, StackGroup, Story, clip, clip_lines, clock,
+    Context, ContextEvent, LogEntry, LogLevel, Relevance, StackGroup, Story, clip, clip_lines,
+    clock,
 };
 
 pub(super) fn section(story: &Story) -> Markup {
@@ -20,7 +21,7 @@ pub(super) fn section(story: &Story) -> Markup {
                 (events(story, context))
                 @for panic in &context.panics {
                     h3 { (clip(&panic.member)) "'s stack trace at " (clock::moment(panic.at)) }
-                    pre tabindex="0" { (clip(&panic.message)) "\n" (clip_lines(panic.split_fields().1)) }
+                    (trace(panic))
                 }
                 @for groups in context.stacks.chunk_by(|a, b| a.member == b.member) { (stacks(groups)) }
             }
@@ -28,6 +29,33 @@ pub(super) fn section(story: &Story) -> Markup {
             (notes(story, "In their files", &story.files))
         }
     }
+}
+
+/// The evidence of a violation that no request shows: the last events before it, and the start of a crash's trace.
+pub(super) fn last_events(story: &Story) -> Markup {
+    const EVENTS_MAX: usize = 3;
+    let Some(context) = &story.context else {
+        return html! {};
+    };
+    let [mut events, _] = context.split_events();
+    events.retain(|event| event.at <= context.at && event.level.is_none());
+    html! {
+        div.context {
+            ol {
+                @for event in &events[events.len().saturating_sub(EVENTS_MAX)..] { (row(story, context, event)) }
+                (symptom(context))
+            }
+            @if let Some(panic) = context.panics.first() { (trace(panic)) }
+        }
+    }
+}
+
+fn symptom(context: &Context) -> Markup {
+    html! { li.symptom { span { (clock::moment(context.at)) } span {} span {} div { (clip(&context.symptom)) } } }
+}
+
+fn trace(panic: &LogEntry) -> Markup {
+    html! { pre tabindex="0" { (clip(&panic.message)) "\n" (clip_lines(panic.split_fields().1)) } }
 }
 
 fn notes(story: &Story, heading: &str, sentences: &[String]) -> Markup {
@@ -48,7 +76,7 @@ fn events(story: &Story, context: &Context) -> Markup {
     html! {
         ol {
             (rows(before))
-            li.symptom { span { (clock::moment(context.at)) } span {} span {} div { (clip(&context.symptom)) } }
+            (symptom(context))
             (rows(after))
         }
         @if !rest.is_empty() {

@@ -1,24 +1,26 @@
-//! The top of the report: the violation, its fix, the command that reproduces it, and the proof.
+//! The first screen of the report: the headline, the picture that proves it, and the command that reproduces it.
 
 use checker::history::words::{count, printable, verb};
-use checker::verdict::{Guarantee, Verdict};
+use checker::verdict::Verdict;
 use maud::{Markup, html};
 use scenarios::plan::{Act, Action, Plan, StoreKind};
 
-use super::{context, describe, member};
+use super::{context, crash_states, describe, proof};
 use crate::recorded::Recorded;
-use crate::story::{Proof, RaftStates, Request, Story};
+use crate::story::{RaftStates, Story};
+use crate::text::fit_list;
 use crate::witness::write_story;
 use crate::{Text, clip, clock, document};
 
 /// A headline with more characters than this uses a smaller font.
-const LONG: usize = 80;
+const LONG: usize = 55;
+/// The number of characters that fit into a line of small text.
+const LINE: usize = 140;
 /// The limits on a new issue's title and body, in characters. GitHub rejects long URLs.
 const TITLE_MAX: usize = 200;
 const BODY_MAX: usize = 2_000;
 
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
-    let beside = story.proof.as_ref().is_some_and(is_narrow);
     html! {
         div.top.small {
             p { (describe_run(recorded, story)) }
@@ -28,28 +30,41 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             (headline(story))
             @if !story.fix.is_empty() { " " small { (describe(story, &story.fix)) } }
         }
-        div.first.beside[beside] {
-            div {
-                @if story.verdict == Verdict::Holds {
-                    p.lede { (workload(story)) " " (describe(story, &story.about)) }
-                } @else if !story.about.is_empty() { p.lede { (describe(story, &story.about)) } }
-                @if let Some(raft) = &story.raft {
-                    p.lede { (describe(story, &raft.quorum)) }
-                    div.scroll.raft {
-                        table {
-                            tr { @for heading in RaftStates::HEADINGS { th { (heading) } } }
-                            @for row in raft.rows() { tr { @for cell in row { td { (clip(&cell)) } } } }
-                        }
-                    }
-                }
-                @if !recorded.report.judgement.complete {
-                    p.lede { "The recording ends early, so this is not the whole run." }
-                }
-                (again(recorded, story))
+        div.first {
+            @if story.verdict == Verdict::Holds {
+                p.lede { (workload(story)) " " (describe(story, &story.about)) }
+            } @else if !story.about.is_empty() { p.lede { (describe(story, &story.about)) } }
+            div.evidence { (evidence(recorded, story)) }
+            (again(recorded, story))
+            @if story.verdict == Verdict::Holds && !story.not_covered.is_empty() {
+                p.small { a href="#not-covered" { "Not covered" } ": " (clip(&fit_list(&story.not_covered, LINE))) "." }
             }
-            @if let Some(proof) = &story.proof { (proof_table(proof, story)) }
+            @if !recorded.report.judgement.complete {
+                p.small { "The recording ends early, so this is not the whole run." }
+            }
         }
-        (context::section(story))
+    }
+}
+
+/// The picture that proves the headline. It is empty for a pass.
+fn evidence(recorded: &Recorded<'_>, story: &Story) -> Markup {
+    if let Some(strip) = crash_states::picture(recorded, story) {
+        return strip;
+    }
+    html! {
+        @match &story.proof {
+            Some(proof) => (proof::picture(proof, story)),
+            None => (context::last_events(story)),
+        }
+        @if let Some(raft) = &story.raft {
+            div.scroll.raft {
+                p { (describe(story, &raft.quorum)) }
+                table {
+                    tr { @for heading in RaftStates::HEADINGS { th { (heading) } } }
+                    @for row in raft.rows() { tr { @for cell in row { td { (clip(&cell)) } } } }
+                }
+            }
+        }
     }
 }
 
@@ -117,36 +132,16 @@ fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 "The plan names " code { (clip(&needs_consent.join(" "))) }
                 ", which gauntlet runs only with your consent. "
             }
-            "Runs it again in about " (clock::about(story.took))
-            @if recorded.run.crash_states().is_some() { ", and then restarts the crash states" } ". "
-            @if story.verdict == Verdict::Violated && !has_kept_state {
-                "Timing differs between runs, so a single run may not reproduce it. "
-            }
-            // A single known bug is already described in the paragraph above.
-            @if let known @ [_, _, ..] = recorded.report.judgement.known.as_slice() {
-                @for known in known {
-                    (printable(&known.issue)) ": " (printable(&known.title))
-                    @if !known.state.is_empty() { " (" (known.state) ")" }
-                    @if !known.by.is_empty() { ", identified by " (printable(&known.by)) } ". "
-                }
-            }
-            @if has_diverged_member(recorded, story) {
-                "An upgrade does not repair data: a member that has already diverged must be removed, and added "
-                "again with an empty directory. "
+            @if has_kept_state {
+                "Restarts the member from the kept crash state. "
+            } @else {
+                "Takes about " (clock::about(story.took))
+                @if recorded.run.crash_states().is_some() { " plus the crash states" }
+                @if story.verdict == Verdict::Violated { ", and may need several tries" } ". "
             }
             @if let Some(address) = new_issue(recorded, story) { a href=(address) { "Report it to etcd" } }
         }
     }
-}
-
-/// Whether a known bug of the release has left exactly one member diverged.
-fn has_diverged_member(recorded: &Recorded<'_>, story: &Story) -> bool {
-    let (plan, judgement) = (recorded.report.plan, recorded.report.judgement);
-    let differ = judgement
-        .broken()
-        .any(|guarantee| guarantee == Guarantee::Converges);
-    let of_release = plan.planted.is_none() && !judgement.known.is_empty();
-    differ && of_release && story.odd.len() == 1
 }
 
 /// The URL of a prefilled issue, if the violation may be a new bug of etcd.
@@ -182,64 +177,4 @@ fn issue_body(recorded: &Recorded<'_>, story: &Story) -> String {
         printable(&rerun_command(recorded, story)),
         summary.text(false).replace('\n', "\n    ")
     )
-}
-
-/// The maximum width, in characters, at which the table of requests that prove the violation fits beside the summary.
-const NARROW: usize = 46;
-
-fn is_narrow(proof: &Proof) -> bool {
-    let longest = |column: &Vec<&Request>| {
-        let texts = column.iter().map(|request| request.text.chars().count());
-        texts.max().unwrap_or(0) + 4
-    };
-    proof.columns().iter().map(longest).sum::<usize>() <= NARROW
-}
-
-fn proof_table(proof: &Proof, story: &Story) -> Markup {
-    let columns = proof.columns();
-    html! {
-        div.proof.wide[!is_narrow(proof)] {
-            p { (describe(story, &proof.lead)) }
-            @if !proof.question.is_empty() { p.small { (describe(story, &proof.question)) } }
-            table {
-                thead { tr {
-                    th { span.sr { "Member" } }
-                    @for time in times(&columns) { th { (time) } }
-                } }
-                tbody {
-                    @for name in proof.members() {
-                        tr {
-                            th scope="row" { (member(story, name)) }
-                            @for column in &columns {
-                                td { @for request in column.iter().filter(|request| request.member == name) { (cell(request)) } }
-                            }
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Formats the time of each column in the table of proving requests, with enough digits to distinguish the columns.
-fn times(columns: &[Vec<&Request>]) -> Vec<String> {
-    let times: Vec<u64> = columns.iter().map(|column| column[0].from).collect();
-    let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
-    let least = gaps.min().unwrap_or(u64::MAX);
-    let moments = times.iter().map(|at| clock::moment_to(*at, least));
-    moments.collect()
-}
-
-/// Renders a request and its response, linked to its bar in the figure.
-fn cell(request: &Request) -> Markup {
-    let at = clock::moment(request.from);
-    html! {
-        span.message.odd[request.odd] data-at=(at) {
-            @match request.operation {
-                Some(id) => button type="button" data-request=(id) title="Show it in the figure" { (printable(&request.text)) },
-                None => (printable(&request.text)),
-            }
-            @if request.odd { span.sr { " (wrong)" } }
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! Renders `report.html`.
 //!
-//! The top shows the violation, whether it is known, how to reproduce it, and the proof. The timeline, the members'
-//! final state, the checks and the collapsed details follow.
+//! The first screen has the headline, the picture that proves it, and the command. The timeline follows, and then the
+//! circumstances, the members' final state, the checks and the collapsed details.
 
 mod chart;
 mod checks;
@@ -14,6 +14,7 @@ mod first;
 mod folded;
 mod measurements;
 mod plots;
+pub(crate) mod proof;
 mod viewer;
 pub(crate) mod whole_run;
 
@@ -64,15 +65,16 @@ pub fn html_with_segments(
             Some(test) => (command::section(&recorded, story, test)),
             None => (first::section(&recorded, story)),
         }
-        (crash_states::section(&recorded))
         @if !is_violated { (whole_run) }
         (viewer::section(&recorded, story, &packed))
-        (checks::violations(&recorded))
+        (crash_states::section(&recorded))
+        (context::section(story))
+        (checks::violations(&recorded, story))
         (plots::section(&recorded))
         @if is_violated { (whole_run) }
         div.last {
             (end::section(&recorded, story))
-            (checks::section(&recorded))
+            (checks::section(&recorded, story))
         }
         (folded::section(&recorded, story, measurements))
     };
@@ -104,6 +106,7 @@ const STYLE: &str = concat!(
     include_str!("../../assets/command.css"),
     include_str!("../../assets/clients.css"),
     include_str!("../../assets/plots.css"),
+    include_str!("../../assets/states.css"),
 );
 
 fn around(recorded: &Recorded<'_>, story: &Story, body: &Markup, data: &str) -> String {

@@ -15,6 +15,7 @@
 
 mod about;
 mod context;
+mod gaps;
 mod proof;
 mod raft;
 mod requests;
@@ -24,7 +25,6 @@ use std::collections::BTreeMap;
 
 use checker::history::words::count;
 use checker::history::{Asked, LogLine, Response};
-use checker::run::Run;
 use checker::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
@@ -98,6 +98,9 @@ pub struct Story {
     /// What the verdict does not cover: see [`crate::not_checked()`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<String>,
+    /// All that the run did not cover: `not_checked`, and what it never exercised.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_covered: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,22 +154,17 @@ impl Story {
                 story.about = about.trim_start().to_owned();
             }
         }
+        story.not_covered.splice(..0, gaps::of_records(report));
         let states = report
             .run
             .crash_states()
-            .filter(|record| record.restarted > 0)
+            .filter(|record| record.restarted > 0 && story.verdict != Verdict::Violated)
             .map(crate::crash_states::summary);
-        let mut sentences = [
+        let sentences = [
             (!story.about.is_empty()).then_some(story.about),
             states,
             about::alterations(&recorded),
-            never_succeeded(report.run),
-            unimplemented(report.run),
         ];
-        if story.verdict == Verdict::Holds {
-            // What happened comes before what the pass does not cover.
-            sentences.rotate_left(1);
-        }
         story.about = Vec::from_iter(sentences.into_iter().flatten()).join(" ");
         story
     }
@@ -179,6 +177,7 @@ impl Story {
             scenario: plan.scenario.clone(),
             store: store_of(plan),
             not_checked: crate::not_checked(judgement),
+            not_covered: gaps::of_plan(plan, judgement),
             ..Self::default()
         };
         if judgement.verdict == Verdict::Holds {
@@ -187,7 +186,10 @@ impl Story {
                 StoreKind::Embedded => format!("{}.", capital(&passed)),
                 StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
             };
-            story.about = restrictions(plan, &story.not_checked);
+            if let Some(planted) = &plan.planted {
+                let bug = scenarios::bugs::named(&planted.issue);
+                story.about = format!("Planted, but not reproduced: {bug}.");
+            }
             story.unchecked_limits = judgement.checks.iter().any(|check| {
                 check.guarantee == Guarantee::Limits && !check.coverage.not_judged.is_empty()
             });
@@ -211,55 +213,6 @@ impl Story {
     pub fn place(&self) -> String {
         format!("{} on {}", self.scenario, self.store)
     }
-}
-
-/// Names the kinds of request that always failed, if there were any.
-fn never_succeeded(run: &Run<'_>) -> Option<String> {
-    let counts = run.never_succeeded().into_iter();
-    let kinds = Vec::from_iter(
-        counts.map(|(kind, failed)| format!("{kind} ({})", count(failed, "request"))),
-    );
-    // The request may have succeeded in an earlier segment.
-    (!kinds.is_empty() && run.carryover().is_none())
-        .then(|| format!("Never succeeded: {}.", kinds.join(", ")))
-}
-
-/// Describes the requests that the store rejected as not implemented, if there were any.
-fn unimplemented(run: &Run<'_>) -> Option<String> {
-    let counts = run.unimplemented();
-    let total = counts.values().sum();
-    let kinds = counts.iter().map(|(kind, count)| format!("{count} {kind}"));
-    (total > 0).then(|| {
-        format!(
-            "The store rejected {} as not implemented ({}); `gauntlet doctor --store` finds what to declare.",
-            count(total, "request"),
-            Vec::from_iter(kinds).join(", ")
-        )
-    })
-}
-
-/// What a pass does not cover.
-fn restrictions(plan: &Plan, not_checked: &[String]) -> String {
-    let planted = plan
-        .planted
-        .as_ref()
-        .map(|bug| scenarios::bugs::named(&bug.issue));
-    let lists = [
-        (
-            "Planted, but not reproduced",
-            Vec::from_iter(planted.as_deref()),
-        ),
-        (
-            "Not checked",
-            not_checked.iter().map(String::as_str).collect(),
-        ),
-        ("Avoided because of known bugs", plan.avoided()),
-        ("Flags omitted", plan.omitted_flags()),
-        ("Left out", plan.left_out()),
-    ];
-    let lists = lists.iter().filter(|(_, items)| !items.is_empty());
-    let sentences = lists.map(|(label, items)| format!("{label}: {}.", items.join("; ")));
-    Vec::from_iter(sentences).join(" ")
 }
 
 /// The faulty members. If a majority is unavailable, no single member is blamed.

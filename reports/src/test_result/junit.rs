@@ -11,8 +11,8 @@ use crate::text::Text;
 pub fn junit(test: &TestResult) -> String {
     let mut text = Text::new(100).whole();
     super::text::write_command(&mut text, test);
-    text.line(&format!("  Report     {}/report.html", test.run.dir));
-    text.line(&format!("  Run again  {}", test.again));
+    text.path_row("Report", &format!("{}/report.html", test.run.dir));
+    text.command_row("Run again", &test.again);
     let details = sanitize(&text.text(false));
     let headline = sanitize(&test.headline);
     let time = seconds(test.runs().map(|run| run.took_ms).sum());

@@ -8,8 +8,8 @@ use crate::text::{Text, TextStyle};
 use crate::witness::write_story;
 use crate::{Story, clock};
 
-const FINDINGS_MAX: usize = 3;
-const FAULTS_MAX: usize = 10;
+const FINDINGS_MAX: usize = 2;
+const FAULTS_MAX: usize = 3;
 
 /// Writes the result of the user's command, and then the verdict on the store.
 pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult) {
@@ -22,7 +22,7 @@ pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult) {
     }
     for (violation, report) in test.other_violations().take(FINDINGS_MAX) {
         list(text, "Other run", &[violation.to_owned()]);
-        text.line(&format!("  {:<11}{report}", ""));
+        text.path_row("", &report);
     }
     let omitted = test.other_violations().skip(FINDINGS_MAX).count();
     if omitted > 0 {
@@ -85,7 +85,6 @@ fn write_findings(
 
 fn list(text: &mut Text<'_>, label: &str, lines: &[String]) {
     for (index, line) in lines.iter().enumerate() {
-        let label = format!("  {:<11}", if index == 0 { label } else { "" });
-        text.styled((TextStyle::Dim, &label), line, &TextStyle::Plain);
+        text.row(if index == 0 { label } else { "" }, line);
     }
 }

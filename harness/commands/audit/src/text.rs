@@ -2,7 +2,7 @@
 
 use checker::history::words::{and, count, printable};
 use client::connect::query_failure;
-use reports::wrap;
+use reports::wrap_words;
 use scenarios::bugs::{self, Severity, Source};
 
 use crate::upgrade::Upgrade;
@@ -17,7 +17,7 @@ struct Lines(Vec<String>);
 
 impl Lines {
     fn paragraph(&mut self, indent: usize, text: &str) {
-        let lines = wrap(&printable(text), WIDTH - indent).into_iter();
+        let lines = wrap_words(&printable(text), WIDTH - indent).into_iter();
         self.0.extend(lines.map(|line| " ".repeat(indent) + &line));
     }
 

@@ -428,11 +428,15 @@ impl Outcome {
         let millis = u64::try_from(summary.time_to_verdict.as_millis());
         let story = &summary.story;
         // A pass also says what the run left out.
-        let sentence = if story.verdict == Verdict::Holds && !story.about.is_empty() {
-            format!("{} {}", story.sentence, story.about)
-        } else {
-            story.sentence.clone()
-        };
+        let mut sentence = story.sentence.clone();
+        if story.verdict == Verdict::Holds {
+            if !story.about.is_empty() {
+                sentence += &format!(" {}", story.about);
+            }
+            if !story.not_covered.is_empty() {
+                sentence += &format!(" Not checked: {}.", story.not_covered.join("; "));
+            }
+        }
         Self {
             as_expected,
             expected: expected.cloned(),

@@ -14,10 +14,15 @@ use crate::sealer::LongRun;
 use crate::system::console::errln;
 use crate::workload::traffic::Counters;
 
-/// The intervals between progress lines when the output is not a terminal. The second applies once a run has lasted
-/// [`LONG`].
-const LINE_INTERVALS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
-const LONG: Duration = Duration::from_secs(300);
+/// After this time, the status also has the figures of a long run.
+const LONG: Duration = Duration::from_secs(10);
+
+/// The time from a progress line at `elapsed` to the next, if the output is not a terminal. It doubles, so that a log
+/// stays short. It stops at five minutes, since some CI systems end a job that is silent for ten.
+#[doc(hidden)]
+pub fn log_interval(elapsed: Duration) -> Duration {
+    elapsed.clamp(Duration::from_secs(60), Duration::from_secs(300))
+}
 
 pub struct Progress {
     bar: Option<ProgressBar>,
@@ -42,7 +47,7 @@ impl ProgressStatus {
         let errors = self.counters.errors.load(Ordering::Relaxed);
         let at = self.start.elapsed().as_secs_f64();
         let Self { label, .. } = self;
-        let more = if self.start.elapsed() >= LINE_INTERVALS[0] {
+        let more = if self.start.elapsed() >= LONG {
             self.long_run.text()
         } else {
             String::new()
@@ -102,8 +107,7 @@ impl Progress {
 
 fn lines(live: &ProgressStatus, ended: &Receiver<()>) {
     loop {
-        let every = LINE_INTERVALS[usize::from(live.start.elapsed() >= LONG)];
-        match ended.recv_timeout(every) {
+        match ended.recv_timeout(log_interval(live.start.elapsed())) {
             Err(RecvTimeoutError::Timeout) => errln!("{}", live.line()),
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return,
         }

@@ -40,13 +40,20 @@ impl LongRun {
             return String::new();
         };
         let left = end.saturating_duration_since(Instant::now()).as_secs();
-        format!(
-            ", {} checked, {}, {}:{:02}:{:02} left",
+        let mut text = format!(
+            ", {} checked, {}",
             self.checked.load(Ordering::Relaxed),
-            count(self.faults.load(Ordering::Relaxed) as usize, "fault"),
-            left / 3600,
-            left / 60 % 60,
-            left % 60
-        )
+            count(self.faults.load(Ordering::Relaxed) as usize, "fault")
+        );
+        // Steps may outlast the planned traffic by an unknown time.
+        if left > 0 {
+            text += &format!(
+                ", {}:{:02}:{:02} left",
+                left / 3600,
+                left / 60 % 60,
+                left % 60
+            );
+        }
+        text
     }
 }

@@ -1,0 +1,118 @@
+//! Draws the requests that prove a violation.
+//!
+//! Each member has a lane, and concurrent requests share a column. An arrow joins two requests only if the first ended
+//! before the second began, which is the order that the store must respect. On a phone, the requests form a list.
+
+use checker::history::words::printable;
+use maud::{Markup, html};
+
+use super::{describe, member};
+use crate::{Proof, Request, Story, clock};
+
+pub(super) fn picture(proof: &Proof, story: &Story) -> Markup {
+    let lanes = proof.members();
+    let columns = proof.columns();
+    let orders: Vec<_> = columns
+        .windows(2)
+        .map(|pair| find_order(&pair[0], &pair[1]))
+        .collect();
+    let resolution = time_resolution(proof);
+    html! {
+        div.proof {
+            p { (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) } }
+            div.lanes {
+                div.names aria-hidden="true" { @for name in &lanes { div { (member(story, name)) } } }
+                @for (index, column) in columns.iter().enumerate() {
+                    div.requests {
+                        @for name in &lanes {
+                            div {
+                                @for request in column.iter().filter(|request| request.member == *name) {
+                                    (message(request, resolution))
+                                }
+                            }
+                        }
+                    }
+                    @if let Some(Some((earlier, later))) = orders.get(index) { (arrow(&lanes, earlier, later)) }
+                }
+            }
+            @if orders.iter().any(Option::is_some) { p.small { "Arrow: ended before the next began" } }
+        }
+    }
+}
+
+/// The shortest time between two columns. Times need enough digits to show it.
+pub(crate) fn time_resolution(proof: &Proof) -> u64 {
+    let columns = proof.columns();
+    let gaps = columns
+        .windows(2)
+        .map(|pair| pair[1][0].from - pair[0][0].from);
+    gaps.min().unwrap_or(u64::MAX)
+}
+
+/// Selects a request of each column such that the first ended before the second began. It prefers wrong responses.
+fn find_order<'a>(
+    first: &[&'a Request],
+    second: &[&'a Request],
+) -> Option<(&'a Request, &'a Request)> {
+    first
+        .iter()
+        .flat_map(|earlier| second.iter().map(move |later| (*earlier, *later)))
+        .filter(|(earlier, later)| earlier.until.is_some_and(|until| until < later.from))
+        .min_by_key(|(earlier, later)| (!later.odd, !earlier.odd))
+}
+
+fn arrow(lanes: &[&str], earlier: &Request, later: &Request) -> Markup {
+    let height = |request: &Request| {
+        let above = lanes.iter().take_while(|name| **name != request.member);
+        format!("{}%", (100 * above.count() + 50) / lanes.len())
+    };
+    let start = height(earlier);
+    let end = height(later);
+    html! {
+        div.then role="img" aria-label="and then" {
+            svg {
+                line x1="0" x2="40%" y1=(start) y2=(start) {}
+                line x1="40%" x2="40%" y1=(start) y2=(end) {}
+                line x1="40%" x2="95%" y1=(end) y2=(end) {}
+                svg x="100%" y=(end) { path d="M-2 0l-7-4v8z" {} }
+            }
+        }
+    }
+}
+
+/// Renders a request and its response, linked to its bar in the timeline.
+fn message(request: &Request, resolution: u64) -> Markup {
+    html! {
+        p.message.odd[request.odd] {
+            small { b { (printable(&request.member)) " " } (clock::moment_to(request.from, resolution)) } " "
+            @match request.operation {
+                Some(id) => button type="button" data-request=(id) title="Show it in the timeline" { (printable(&request.text)) },
+                None => span { (printable(&request.text)) },
+            }
+            @if request.odd { " " em { "wrong" } }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_request_that_has_ended_gets_an_arrow() {
+        for (until, has_arrow) in [(Some(4), true), (Some(6), false), (None, false)] {
+            let requests = [(1, until), (5, Some(7))].map(|(from, until)| Request {
+                member: "m1".into(),
+                from,
+                until,
+                ..Request::default()
+            });
+            let proof = Proof {
+                requests: requests.into(),
+                ..Proof::default()
+            };
+            let markup = picture(&proof, &Story::default()).into_string();
+            assert_eq!(markup.contains("<svg"), has_arrow, "{markup}");
+        }
+    }
+}

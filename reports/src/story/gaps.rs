@@ -1,0 +1,72 @@
+//! Lists what a run did not cover, most important first.
+//!
+//! Each item has the form `what (why)`. The report shows all of it. The terminal has one line, and omits the reasons
+//! if they do not fit.
+
+use checker::history::CrashStates;
+use checker::history::words::count;
+use checker::verdict::{Guarantee, Judgement, Verdict};
+use scenarios::plan::Plan;
+
+use crate::Report;
+
+/// The gaps that follow from the plan and the verdict alone.
+pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
+    let mut gaps = Vec::new();
+    for check in &judgement.checks {
+        let is_planned = check.guarantee == Guarantee::Watch && !plan.traffic.watchers.is_empty();
+        if is_planned && check.verdict == Verdict::NotRun {
+            gaps.push(format!("watches ({})", check.summary));
+        }
+    }
+    gaps.extend(crate::not_checked(judgement));
+    gaps.extend(plan.left_out().into_iter().map(str::to_owned));
+    for avoided in plan.avoided() {
+        gaps.push(avoided.replacen(" (", " (avoided because of ", 1));
+    }
+    for flag in plan.omitted_flags() {
+        gaps.push(format!("the flag {flag}"));
+    }
+    gaps
+}
+
+/// The gaps that only the records show.
+pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
+    let run = report.run;
+    let mut gaps = Vec::new();
+    for (kind, rejected) in run.unimplemented() {
+        gaps.push(format!(
+            "{kind} ({} rejected as not implemented; gauntlet doctor finds what to declare)",
+            count(rejected, "request")
+        ));
+    }
+    // The request may have succeeded in an earlier segment.
+    if run.carryover().is_none() {
+        for (kind, failed) in run.never_succeeded() {
+            gaps.push(format!(
+                "{kind} (never succeeded in {})",
+                count(failed, "request")
+            ));
+        }
+    }
+    gaps.extend(run.crash_states().into_iter().flat_map(of_crash_states));
+    gaps
+}
+
+fn of_crash_states(record: &CrashStates) -> Vec<String> {
+    let mut gaps = Vec::new();
+    if !record.ended_early.is_empty() && record.states > 1 {
+        gaps.push(format!(
+            "later crash states (none were derived {})",
+            record.ended_early
+        ));
+    }
+    let only_started: u64 = record.not_compared.values().sum();
+    if only_started > 0 {
+        gaps.push(format!(
+            "the data of {} (only the start could be checked)",
+            count(only_started as usize, "crash state")
+        ));
+    }
+    gaps
+}
