@@ -1,8 +1,12 @@
-//! Checks that links in and into the documentation resolve, and that its scenario files are valid.
+//! Checks that links in and into the documentation resolve, that its scenario files are valid, and that it agrees with
+//! the known-bug list.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use scenarios::bugs;
+use semver::Version;
 
 fn root() -> PathBuf {
     fs::canonicalize(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap()
@@ -153,4 +157,63 @@ fn documented_scenario_files_can_be_planned() {
     let text = fs::read_to_string(&file).unwrap();
     let scenario = scenarios::Scenario::parse("paused.toml", &text).unwrap();
     scenarios::plan(&scenario, 1, &scenarios::Overrides::default()).unwrap();
+}
+
+/// The cells of each row of a page's tables.
+fn table_rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
+    text.lines()
+        .filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"))
+        .map(|row| row.split(" | ").collect())
+}
+
+fn versions_in(text: &str) -> impl Iterator<Item = Version> {
+    text.split([' ', ',', ';'])
+        .filter_map(|word| word.parse().ok())
+}
+
+#[test]
+fn findings_name_the_releases_of_the_known_bug_list() {
+    let dir = root().join("docs/findings");
+    let index = fs::read_to_string(dir.join("README.md")).unwrap();
+    let mut compared = 0;
+    for row in table_rows(&index).filter(|row| row[1].starts_with('`')) {
+        let id = row[1].trim_matches('`');
+        let releases = bugs::find(id).expect(id).releases.to_string();
+        assert_eq!(row[2], releases, "{id}");
+        for page in links(row[0]) {
+            let text = fs::read_to_string(dir.join(page)).unwrap();
+            let affected = format!("**Affected:** {releases}");
+            let ends_with = |punctuation| text.contains(&format!("{affected}{punctuation}"));
+            assert!(ends_with('.') || ends_with(','), "{page} lacks {affected}");
+        }
+        compared += 1;
+    }
+    assert!(compared > 20, "{compared}");
+}
+
+#[test]
+fn the_ledger_has_every_known_bug_with_its_releases() {
+    let ledger = fs::read_to_string(root().join("docs/LEDGER.md")).unwrap();
+    let mut errors = Vec::new();
+    for bug in bugs::record() {
+        if bug.releases.ranges().is_empty() {
+            continue;
+        }
+        let name = format!("{bug}: ");
+        let Some(row) = table_rows(&ledger).find(|row| row[0].starts_with(&name)) else {
+            let unmeasured = format!("- {name}{} ({})", bug.title, bug.releases);
+            if !ledger.lines().any(|line| line == unmeasured) {
+                errors.push(format!("missing: {unmeasured}"));
+            }
+            continue;
+        };
+        for (cell, is_affected) in [(row[2], true), (row[3], false)] {
+            for version in versions_in(cell) {
+                if bug.releases.affects(&version) != is_affected {
+                    errors.push(format!("{name}{version} is in the wrong column"));
+                }
+            }
+        }
+    }
+    assert!(errors.is_empty(), "LEDGER.md:\n{}", errors.join("\n"));
 }
