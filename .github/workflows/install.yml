@@ -26,10 +26,12 @@ jobs:
 
   cargo:
     runs-on: ubuntu-latest
+    strategy:
+      matrix: {way: [clone, cargo]}
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
-      - run: .ci/try-install cargo
+      - run: .ci/try-install ${{ matrix.way }}
 
   image:
     runs-on: ubuntu-latest
