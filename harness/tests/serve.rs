@@ -233,7 +233,7 @@ fn a_failed_comparison_is_shown_as_failed_with_what_it_did_not_check() {
     let list = server.get("/");
     for part in [
         "1 failed job",
-        "href=\"./index.html\">✕ &lt;new&gt; is worse than base",
+        "href=\"./index.html\">✕ &lt;new&gt; (new) is worse than base (base)",
         "Worse: It logs an error. Seen in 7 of 7 pairs",
         "Not checked in survey-users: values of m2.",
     ] {

@@ -7,7 +7,7 @@ use reports::suite::comparison::{
     text,
 };
 
-use crate::suite::{story, suite};
+use crate::suite::{assert_fits, story, suite};
 
 fn difference(id: &str, effect: &str, status: &str, related: Option<&str>) -> Difference {
     let difference = serde_json::json!({
@@ -87,7 +87,7 @@ fn a_regression_is_shown_once_with_its_story() {
     differences[1].story = Some(story());
     let mut results = results(differences, None);
     results.comparison.lines = vec![lines(3, 5, false, true), lines(9, 9, true, false)];
-    for report in all_formats(&results) {
+    for report in &all_formats(&results)[1..] {
         for part in [
             "m3 has different data",
             "[[accept]]",
@@ -100,12 +100,21 @@ fn a_regression_is_shown_once_with_its_story() {
             assert!(report.contains(part), "{part}: {report}");
         }
     }
-    let [text, html, junit, _, annotations] = all_formats(&results);
-    assert!(text.contains("difference = \"log:corrupt\""), "{text}");
+    let [text, html, junit, summary, annotations] = all_formats(&results);
     assert!(
-        text.contains("Changed      endpoint:/debug") && !text.contains("noise"),
-        "{text}"
+        summary.contains("difference = \"log:corrupt\""),
+        "{summary}"
     );
+    for row in [
+        "Worse        m3 has different data",
+        "Also worse   The builds differ in log:corrupt",
+        "Changed      The builds differ in endpoint:/debug",
+        "Not covered  1 changed line; 1 unconfirmed difference",
+        "Covered: 3 of 4 changed lines",
+        "gauntlet ",
+    ] {
+        assert_eq!(text.matches(row).count(), 1, "{row}: {text}");
+    }
     assert!(html.contains("noise") && !html.contains("<script>alert"));
     assert_eq!(junit.matches("<failure").count(), 1);
     assert!(junit.contains(r#"tests="3" failures="1""#), "{junit}");
@@ -117,7 +126,7 @@ fn a_regression_is_shown_once_with_its_story() {
 fn an_unconfirmed_violation_leads_and_hides_no_regression() {
     let violation = difference("violation:durable", "worse", "unconfirmed", None);
     let alone = results(vec![violation.clone()], Some(Exit::Inconclusive));
-    assert_headline_ends(&alone, "had a violation that was not seen on etcd 3.5.1");
+    assert_headline_ends(&alone, "(new) may be worse than etcd 3.5.1 (base)");
     assert!(!text(&alone, "runs").contains("[[accept]]"));
     for related in ["violation:durable", "log:corrupt", "log:missing"] {
         let regression = difference("log:corrupt", "worse", "confirmed", Some(related));
@@ -141,7 +150,7 @@ fn a_harmless_change_is_never_called_worse() {
     );
     assert_headline_ends(
         &results(change, Some(Exit::Violated)),
-        "differs from etcd 3.5.1",
+        "differs from etcd 3.5.1 (base)",
     );
 }
 
@@ -159,18 +168,21 @@ fn the_accept_entry_can_be_pasted() {
 #[test]
 fn a_pass_says_how_much_of_the_change_ran() {
     let mut results = results(Vec::new(), None);
-    assert_headline_ends(&results, "against etcd 3.5.1");
+    assert_headline_ends(&results, "against etcd 3.5.1 (base)");
+    assert!(text(&results, "runs").contains("No function differs"));
     results.comparison.functions.not_watched = vec!["a.A".into()];
     assert_headline_ends(&results, "but no changed function is known to have run");
     results.comparison.functions.reached = vec!["a.B".into()];
-    assert_headline_ends(&results, "at least 1 of 2 changed functions ran");
+    assert!(text(&results, "runs").contains("Covered: 1 of 2 changed functions"));
     results.comparison.lines = vec![lines(3, 5, false, false)];
     assert_headline_ends(&results, "but no changed line ran");
     results
         .comparison
         .lines
         .extend([lines(5, 5, false, true), lines(5, 6, true, true)]);
-    assert_headline_ends(&results, "; 3 of 5 changed lines ran");
+    for report in &all_formats(&results)[..4] {
+        assert!(report.contains("3 of 5 changed lines"), "{report}");
+    }
     let annotations = github_annotations(&results);
     assert!(annotations[0].starts_with("::warning file=server/a%2Cb.go,line=3,endLine=5,"));
     assert!(annotations[2].starts_with("::notice file=server/a%2Cb.go,line=5,endLine=5,"));
@@ -182,7 +194,7 @@ fn one_package_does_not_fill_the_list_of_functions() {
     let reached = &mut results.comparison.functions.reached;
     reached.extend((0..20).map(|number| format!("go.etcd.io/bbolt.f{number}")));
     reached.push("go.etcd.io/etcd/server/v3/wal.Open".into());
-    assert!(text(&results, "runs").contains("wal.Open, bbolt.f0"));
+    assert!(github_summary(&results).contains("wal.Open, bbolt.f0"));
 }
 
 #[test]
@@ -194,7 +206,15 @@ fn every_summary_says_what_was_allowed_for_and_not_compared() {
     let coverage = &mut results.comparison.coverage;
     coverage.skipped = vec![("quota".into(), "a run failed".into())];
     coverage.not_checked = vec![("survey-users".into(), "values of m2".into())];
-    for summary in &all_formats(&results)[..4] {
+    let log = text(&results, "runs");
+    for part in [
+        "Allowed",
+        "Minor releases",
+        "quota (a run failed); parts of survey-users (values of m2)",
+    ] {
+        assert!(log.contains(part), "{part}: {log}");
+    }
+    for summary in &all_formats(&results)[1..4] {
         for part in [
             "Allowed",
             "Minor releases may differ.",
@@ -203,5 +223,56 @@ fn every_summary_says_what_was_allowed_for_and_not_compared() {
         ] {
             assert!(summary.contains(part), "{part}: {summary}");
         }
+    }
+}
+
+#[test]
+fn the_log_is_short_however_much_differs() {
+    let long = "long ".repeat(500);
+    for (kind, effect, status, problem, lines_max) in [
+        ("endpoint", "changed", "confirmed", None, 9),
+        ("log", "worse", "unconfirmed", Some(Exit::Inconclusive), 20),
+        ("response", "worse", "confirmed", None, 21),
+        (
+            "violation",
+            "worse",
+            "confirmed",
+            Some(Exit::HarnessFault),
+            20,
+        ),
+        (
+            "violation",
+            "worse",
+            "unconfirmed",
+            Some(Exit::Inconclusive),
+            20,
+        ),
+    ] {
+        let differences = (0..300).map(|number| Difference {
+            summary: long.clone(),
+            new: long.clone(),
+            base: long.clone(),
+            story: (kind == "violation").then(|| reports::Story {
+                sentence: long.clone(),
+                about: long.clone(),
+                ..story()
+            }),
+            ..difference(&format!("{kind}:{number}"), effect, status, None)
+        });
+        let mut results = results(differences.collect(), problem);
+        let comparison = &mut results.comparison;
+        comparison.allowance = Some(long.clone());
+        comparison.lines = (0..300)
+            .map(|line| lines(line, line, false, line < 100))
+            .collect();
+        let coverage = &mut comparison.coverage;
+        coverage.skipped = (0..300)
+            .map(|number| (format!("s{number}"), long.clone()))
+            .collect();
+        coverage.not_checked = coverage.skipped.clone();
+        coverage.warnings = vec![long.clone(); 50];
+        let log = text(&results, "runs");
+        assert_fits(&log, lines_max);
+        assert!(log.contains("Covered: 100 of 300 changed lines"), "{log}");
     }
 }

@@ -166,12 +166,61 @@ fn surprises_come_first_and_all_fits_a_screen() {
         page.contains("href=\"./defrag-crash/1/report.html\""),
         "{page}"
     );
-    let many = (0..30).map(|number| cell(&format!("scenario-{number}"), 0, &[New]));
-    let many = many.chain([cell("quota", 0, &[NotRun])]);
-    let many = text(&suite(many.collect()), "runs");
-    assert!(many.contains("Skipped on some store: 1 of 31."), "{many}");
-    assert!(many.lines().count() <= 40, "{many}");
-    assert!(many.contains("more.\n"), "{many}");
+}
+
+#[track_caller]
+pub(crate) fn assert_fits(log: &str, lines_max: usize) {
+    assert!(log.lines().count() <= lines_max, "{log}");
+    assert!(log.lines().all(|line| line.chars().count() <= 80), "{log}");
+    for label in ["Covered: ", "  Not covered  ", "runs/index.html"] {
+        assert_eq!(log.matches(label).count(), 1, "{label}: {log}");
+    }
+}
+
+#[test]
+fn the_log_is_short_however_large_the_suite() {
+    use Outcome::{Known, New, NotRun, Undecided};
+    let many = |outcome: Outcome| {
+        (0..200).map(move |number| {
+            let mut cell = cell(&format!("{outcome:?}-{number}"), 0, &[outcome]);
+            for bug in &mut cell.bugs {
+                bug.name = format!("#{number}");
+            }
+            let run = &mut cell.runs[0];
+            run.not_checked = vec![format!("limit {number} (too old)")];
+            run.dir = Some(cell.scenario.clone());
+            run.story = Some(Story {
+                bugs: cell.bugs.clone(),
+                about: "long ".repeat(500),
+                ..story()
+            });
+            cell
+        })
+    };
+    let mut suite = suite(many(Known).chain(many(NotRun)).collect());
+    let log = text(&suite, "runs");
+    assert_fits(&log, 8);
+    assert!(
+        log.contains("#1           runs/Known-1/report.html"),
+        "{log}"
+    );
+    assert!(
+        log.contains("200 scenarios; parts of 400 scenarios"),
+        "{log}"
+    );
+    assert!(html(&suite).contains("Known-199/report.html\">#199<"));
+
+    suite.cells.extend(many(Undecided).chain(many(New)));
+    suite.finds = vec!["Compact hangs".into(); 50];
+    suite.problems = vec![Problem::new(Exit::HarnessFault, "upload", &"long ".repeat(500)); 9];
+    suite.exit = suite.exit_code(false).code();
+    let log = text(&suite, "runs");
+    assert_fits(&log, 20);
+    assert_eq!(log.matches("gauntlet reproduce").count(), 1, "{log}");
+    assert!(
+        log.contains("runs/New-0/report.html") && log.contains("and 448 more"),
+        "{log}"
+    );
 }
 
 #[test]
@@ -296,7 +345,12 @@ fn a_pass_states_what_it_covered_and_skipped() {
             && !junit.contains("<failure")
             && !junit.contains("<error")
     );
-    for report in [&terminal, &page, &summary, &junit] {
+    assert!(terminal.contains("Not covered power-loss"), "{terminal}");
+    assert!(
+        terminal.ends_with("11 min (10 min requested)."),
+        "{terminal}"
+    );
+    for report in [&page, &summary, &junit] {
         assert!(report.contains("root and /dev/fuse are needed"), "{report}");
         assert!(report.contains("11 min (10 min requested)"), "{report}");
     }
@@ -367,13 +421,8 @@ fn every_summary_says_what_was_not_checked() {
     let job = reports::browse::Job::of_suite(&suite, None);
     let served =
         reports::browse::list_with_jobs(&[], &[], &[&job], &Default::default(), "runs", false);
-    for summary in [
-        text(&suite, "runs"),
-        html(&suite),
-        github::summary(&suite),
-        junit(&suite),
-        served,
-    ] {
+    assert!(text(&suite, "runs").contains("Not covered  power-loss; parts of 3 scenarios"));
+    for summary in [html(&suite), github::summary(&suite), junit(&suite), served] {
         for note in [
             "2 limits (too old)",
             "watch (inconclusive)",

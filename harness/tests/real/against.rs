@@ -80,6 +80,48 @@ fn a_different_response_is_reported_everywhere_and_can_be_accepted() {
     assert!(!text(&dir.join("runs/junit_gauntlet.xml")).contains("<failure"));
 }
 
+/// 3.5.5 and 3.5.16 both compact for a client that has not logged in.
+const ANONYMOUS_COMPACTION: &str = r#"{"members":1,"clients":1}
+{"call":"Auth/RoleAdd","request":{"name":"root"}}
+{"call":"Auth/UserAdd","request":{"name":"root","password":"correct horse of root"}}
+{"call":"Auth/UserGrantRole","request":{"role":"root","user":"root"}}
+{"call":"Auth/AuthEnable"}
+{"call":"KV/Put","request":{"key":"YQ==","value":"MQ=="}}
+{"call":"KV/Put","request":{"key":"YQ==","value":"Mg=="}}
+{"call":"KV/Compact","user":"","request":{"revision":"2"}}
+"#;
+/// Only 3.5.5 reports the progress of a watch that has not caught up.
+const EARLY_PROGRESS: &str = r#"{"call":"Watch/Watch","request":{"createRequest":{"key":"YQ==","startRevision":"3"}}}
+{"call":"Watch/Watch","request":{"progressRequest":{}}}
+"#;
+
+#[test]
+#[ignore = "needs etcd 3.5.5 and 3.5.16"]
+fn a_regression_is_not_described_by_a_bug_that_both_builds_have() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    fs::write(
+        dir.join("both.jsonl"),
+        ANONYMOUS_COMPACTION.to_owned() + &EARLY_PROGRESS.repeat(5),
+    )
+    .unwrap();
+    let (code, results) = compare(
+        &gauntlet,
+        "both.jsonl --store etcd@3.5.5 --against etcd@3.5.16 --seed 1",
+    );
+    assert_eq!(code, 1, "{results}");
+    let difference = &results["comparison"]["differences"][0];
+    let [new, base] = ["new_dir", "base_dir"].map(|field| {
+        let run = dir.join("runs").join(difference[field].as_str().unwrap());
+        serde_json::from_str::<reports::Story>(&text(&run.join("story.json"))).unwrap()
+    });
+    assert!(base.sentence.contains("had not logged in"), "{base:?}");
+    assert!(new.sentence.contains("received progress"), "{new:?}");
+    let bugs: Vec<_> = new.bugs.iter().map(|bug| &bug.name).collect();
+    assert_eq!(bugs, ["#15220"]);
+    assert_eq!(difference["story"], json!(new));
+}
+
 #[test]
 fn invalid_arguments_are_named() {
     let gauntlet = Gauntlet::new();

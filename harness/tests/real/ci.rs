@@ -37,7 +37,7 @@ fn junit_says_what_a_pass_did_not_check() {
     assert_eq!(junit.matches("Not checked: 1 limit").count(), 1, "{junit}");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(
-        printed.contains("Not checked in other-release: 1 limit"),
+        printed.contains("Not covered  parts of other-release (1 limit)"),
         "{printed}"
     );
 }
@@ -126,6 +126,26 @@ fn shards_with_different_seeds_run_each_scenario_once() {
 fn an_empty_shard_is_not_a_pass_and_does_not_wait_for_its_time() {
     let printed = expect(&Gauntlet::new(), "ci steady --shard 2/2 --for 10h", 4);
     assert!(printed.contains("This shard has no scenarios"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.5.1"]
+fn a_suite_keeps_and_names_one_report_of_a_known_bug() {
+    let gauntlet = Gauntlet::new();
+    let printed = expect(
+        &gauntlet,
+        "ci defrag-crash --store etcd@3.5.1 --runs 2 --seed 1",
+        0,
+    );
+    let (_, row) = printed.rsplit_once("#14685 ").unwrap();
+    let report = gauntlet.out.path().join(row.split(' ').next().unwrap());
+    assert!(text(&report).contains("#14685"), "{printed}");
+    let kept = std::fs::read_dir(gauntlet.out.path().join("runs/defrag-crash")).unwrap();
+    assert_eq!(
+        kept.count(),
+        printed.matches("report.html").count(),
+        "{printed}"
+    );
 }
 
 #[test]

@@ -98,7 +98,7 @@ pub(super) fn fenced(language: &str, code: &str) -> String {
 
 /// Renders Markdown that says whether a run's violation is a known bug, when it began, and how it affects clients.
 fn more(run: &Run) -> String {
-    let Some(story) = &run.story else {
+    let Some(story) = run.violation() else {
         return String::new();
     };
     let texts = [&story.fix, &story.about];

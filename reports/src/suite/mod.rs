@@ -5,6 +5,7 @@
 pub mod comparison;
 pub mod github;
 pub(crate) mod junit;
+mod log;
 mod page;
 mod reproduce;
 pub(crate) mod rows;
@@ -158,12 +159,26 @@ pub struct Run {
     /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The run's summary, if its result is unexpected.
+    /// The run's summary, if it has a new violation or is kept for a known bug.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<Story>,
-    /// The run directory relative to `results.json`, if the result is unexpected.
+    /// The run directory relative to `results.json`, if the result is unexpected or the run is the suite's first
+    /// to reproduce a known bug.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dir: Option<String>,
+}
+
+impl Run {
+    /// The summary of the run's new violation.
+    fn violation(&self) -> Option<&Story> {
+        self.story.as_ref().filter(|_| self.outcome == Outcome::New)
+    }
+
+    /// Whether known bugs explain all violations that the run may have.
+    #[doc(hidden)]
+    pub fn has_only_known_bugs(&self) -> bool {
+        matches!(self.outcome, Outcome::Known | Outcome::Absent)
+    }
 }
 
 /// The outcome of one run, or of all runs of a scenario on a store. Variants are ordered worst first.
@@ -406,6 +421,28 @@ impl Suite {
             }) => format!("{noun} of shard {shard} (the whole suite has {cells})"),
             _ => noun.into(),
         }
+    }
+
+    /// The known bugs that reproduced, each once.
+    fn known_bugs(&self) -> Vec<&Bug> {
+        let mut names = BTreeSet::new();
+        self.cells
+            .iter()
+            .filter(|cell| cell.runs.iter().any(Run::has_only_known_bugs))
+            .flat_map(|cell| &cell.bugs)
+            .filter(|bug| names.insert(&bug.name))
+            .collect()
+    }
+
+    /// The directory of the run that was kept for a known bug.
+    #[doc(hidden)]
+    pub fn run_of_bug(&self, bug: &Bug) -> Option<&str> {
+        let has_bug = |story: &Story| story.bugs.iter().any(|other| other.name == bug.name);
+        self.cells
+            .iter()
+            .flat_map(|cell| &cell.runs)
+            .filter(|run| run.has_only_known_bugs() && run.story.as_ref().is_some_and(has_bug))
+            .find_map(|run| run.dir.as_deref())
     }
 
     /// The hunt's new findings: a title, and a directory if it is known.

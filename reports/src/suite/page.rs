@@ -36,13 +36,48 @@ pub fn html(suite: &Suite) -> String {
             @for problem in suite.all_problems() { p.note { (problem.message) } }
             @for (title, dir) in suite.findings() { (finding(suite, title, dir)) }
             @for cell in suite.surprises() { (surprise(suite, cell)) }
-            @for sentence in rows::omissions(suite) { p.note { (sentence) } }
+            (known_bugs(suite))
+            (not_covered(suite))
             (table(suite, &rows))
             @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {
-                p.small { "* Partly checked: see the notes above the table." }
+                p.small { "* Partly checked: see “Not covered” above the table." }
             }
         }
     })
+}
+
+/// A line about the gaps, which expands to a sentence for each.
+fn not_covered(suite: &Suite) -> Markup {
+    let gaps = rows::not_covered(suite);
+    let sentences = rows::omissions(suite);
+    let explains_exit = suite.exit != 0 && suite.surprises().is_empty();
+    html! {
+        @if !sentences.is_empty() {
+            details.names.note open[explains_exit || gaps.is_empty()] {
+                summary { "Not covered: " (gaps.join("; ")) }
+                ul { @for sentence in sentences { li { (sentence) } } }
+            }
+        }
+    }
+}
+
+fn known_bugs(suite: &Suite) -> Markup {
+    let reports: Vec<_> = suite
+        .known_bugs()
+        .into_iter()
+        .filter_map(|bug| Some((bug, suite.run_of_bug(bug)?)))
+        .collect();
+    html! {
+        @if !reports.is_empty() {
+            p.note {
+                "Reports of known bugs: "
+                @for (index, (bug, dir)) in reports.iter().enumerate() {
+                    @if index > 0 { ", " }
+                    a href=(report(dir)) { (bug.name) }
+                }
+            }
+        }
+    }
 }
 
 fn finding(suite: &Suite, title: &str, dir: Option<&str>) -> Markup {
@@ -79,7 +114,7 @@ fn surprise(suite: &Suite, cell: &Cell) -> Markup {
                     None => { (heading) }
                 }
             }
-            @if let Some(story) = &run.story {
+            @if let Some(story) = run.violation() {
                 p { (describe(story, &story.fix)) " " (describe(story, &story.about)) }
             }
             @if let Some(command) = &suite.command_for(cell) { (document::command(command)) }

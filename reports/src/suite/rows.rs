@@ -102,13 +102,62 @@ pub(crate) fn headline(suite: &Suite) -> (char, String, String) {
     )
 }
 
-pub(super) fn coverage(suite: &Suite) -> String {
-    let (ran, requested) = (suite.cells_run(), suite.cells.len());
+/// For example, `15 of 16 scenarios in 23 s`.
+pub(super) fn covered(suite: &Suite) -> String {
+    let requested = suite.cells.len();
     let plural = if requested == 1 { "" } else { "s" };
     let noun = suite.cell_noun().replace("(s)", plural);
-    let mut text = format!("Ran {ran} of {requested} {noun} in {}.", took(suite));
+    format!(
+        "{} of {requested} {noun} in {}",
+        suite.cells_run(),
+        took(suite)
+    )
+}
+
+pub(super) fn coverage(suite: &Suite) -> String {
+    let mut text = format!("Ran {}.", covered(suite));
     text.extend(suite.hunt.iter().map(|hunt| format!(" Hunted for {hunt}.")));
     text
+}
+
+/// A few words for the skipped scenarios, and for the partly checked ones.
+pub(super) fn not_covered(suite: &Suite) -> Vec<String> {
+    let skipped = suite
+        .cells
+        .iter()
+        .filter(|cell| cell.outcome == Outcome::NotRun)
+        .map(|cell| {
+            let reason = cell.deciding().map_or("not started", |run| &run.summary);
+            (cell.scenario.as_str(), reason)
+        });
+    summarize_gaps(skipped, unchecked_parts(suite))
+}
+
+/// Like [`not_covered`], from pairs of a scenario and a reason.
+pub(super) fn summarize_gaps<'a>(
+    skipped: impl Iterator<Item = (&'a str, &'a str)>,
+    partly_checked: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<String> {
+    let parts = summarize_scenarios(partly_checked).map(|names| format!("parts of {names}"));
+    summarize_scenarios(skipped)
+        .into_iter()
+        .chain(parts)
+        .collect()
+}
+
+/// Names one scenario or counts several, and adds the reason if all have the same.
+fn summarize_scenarios<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
+    let (names, reasons): (BTreeSet<_>, BTreeSet<_>) = pairs.unzip();
+    let mut text = match names.len() {
+        0 | 1 => (*names.first()?).to_owned(),
+        several => count(several, "scenario"),
+    };
+    if reasons.len() == 1 {
+        // A note's own reason would nest the brackets.
+        let reason = reasons.first()?.split(" (").next()?;
+        text += &format!(" ({})", reason.trim_end_matches('.'));
+    }
+    Some(text)
 }
 
 /// Counts the runs with expected or inconclusive outcomes, for the line below the headline.
@@ -157,7 +206,7 @@ pub(crate) fn about(suite: &Suite) -> String {
 /// The headline of a run with an unexpected result and, if there is one, the sentence that says whether the bug is
 /// known.
 pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
-    match &run.story {
+    match run.violation() {
         Some(story) => (
             &story.sentence,
             Some(story.fix.as_str()).filter(|fix| !fix.is_empty()),
@@ -174,11 +223,15 @@ pub(crate) fn omissions(suite: &Suite) -> Vec<String> {
             let reasons = reasons(suite, outcome).into_iter();
             reasons.map(move |(why, names)| format!("{names} {}: {why}", outcome.words()))
         });
-    let parts = suite.cells.iter().flat_map(|cell| {
+    whole.chain(not_checked(unchecked_parts(suite))).collect()
+}
+
+/// Pairs of a scenario and something that it did not check.
+fn unchecked_parts(suite: &Suite) -> impl Iterator<Item = (&str, &str)> {
+    suite.cells.iter().flat_map(|cell| {
         let notes = cell.not_checked().into_iter();
         notes.map(|note| (cell.scenario.as_str(), note))
-    });
-    whole.chain(not_checked(parts)).collect()
+    })
 }
 
 /// Turns pairs of a scenario and a note into one sentence for each distinct note.

@@ -6,7 +6,8 @@
 //! match, `b` for a tie and `c` for a contradiction is therefore at best fair if `a + 2b + c <= 4` and `b <= 1`. By
 //! Ville's inequality, the product of fair bets ever reaches `1/p` with probability at most `p`.
 //!
-//! [`ErrorBudget`] gives each suspect its own `p`, so that all of them sum to less than [`FALSE_ALARM_RATE`].
+//! [`ErrorBudget`] gives each suspect its own `p`, so that all of them sum to less than [`FALSE_ALARM_RATE`]. A suspect
+//! gets it after its first match. A violation that the base build never had gets it at once, with the largest share.
 
 use std::collections::BTreeMap;
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use reports::quoted;
 use reports::suite::comparison::{Difference, DifferenceKind, Effect, Status};
-use reports::{Story, quoted};
 use runner::run::{judging, run_dir};
 
 use crate::changes::Changes;
@@ -14,6 +14,7 @@ use crate::evidence::ErrorBudget;
 use crate::id::DifferenceId;
 use crate::observation::Observation;
 use crate::pursuit::Pursuit;
+use crate::stories::Stories;
 use crate::suspect::{BASE, NEW, Suspect};
 use crate::trial::{Aim, Builds, Trial};
 
@@ -54,8 +55,7 @@ pub(crate) struct Investigation {
     pub(crate) suspects: Vec<Suspect>,
     /// The pair of runs, one per build, in which the suspected differences were found.
     pub(crate) first_pair: [Observation; 2],
-    /// The summary of the new build's first run, once a difference is reported.
-    story: Option<Story>,
+    stories: Stories,
     /// Whether a reported difference refers to the first pair's directories.
     is_reported: bool,
     /// The number of retests that have started.
@@ -76,7 +76,7 @@ impl Investigation {
             suspects: Vec::new(),
             first_pair,
             is_reported: false,
-            story: None,
+            stories: Stories::default(),
             started: 0,
             recorded: 0,
             finished: BTreeMap::new(),
@@ -234,11 +234,16 @@ impl Investigation {
             self.complete_run_dirs()?;
         }
         let mut dirs = self.first_pair.each_ref().map(|run| run.dir.clone());
-        let mut story = self.story.clone();
         if let Some(example) = self.examples.remove(&suspect.id) {
-            story = Some(judging::judge_and_write(&example, false)?.1);
+            judging::judge_and_write(&example, false)?;
             dirs[NEW] = Some(example);
         }
+        let is_violation =
+            (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Worse);
+        let story = match &dirs[NEW] {
+            Some(dir) if is_violation => self.stories.describe(dir, suspect, status)?,
+            _ => None,
+        };
         let dirs = dirs.map(|dir| Some(dir?.strip_prefix(builds.out).ok()?.to_owned()));
         let file = |name: &str| {
             let dir = dirs[BASE].as_ref().or(dirs[NEW].as_ref());
@@ -253,8 +258,6 @@ impl Investigation {
             Some(scenario) => scenario.argument().to_owned(),
             None => file(REQUESTS_FILE),
         };
-        let is_violation =
-            (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Worse);
         let [new, base] = builds
             .subjects
             .each_ref()
@@ -287,15 +290,15 @@ impl Investigation {
             base_dir,
             reason: None,
             by_design: false,
-            story: story.filter(|story| is_violation && is_about(story, suspect)),
+            story,
             variations: self.trial.variations.clone(),
             related: None,
         })
     }
 
     /// Adds files for the user to the directories of the first pair of runs: the scenario or requests, and a report.
-    fn complete_run_dirs(&mut self) -> anyhow::Result<()> {
-        for (build, run) in self.first_pair.iter().enumerate() {
+    fn complete_run_dirs(&self) -> anyhow::Result<()> {
+        for run in &self.first_pair {
             let Some(dir) = &run.dir else {
                 continue;
             };
@@ -306,10 +309,7 @@ impl Investigation {
                 // A run that ended early has stored only the requests that it sent.
                 run_dir::write_whole(&dir.join(REQUESTS_FILE), sequence.text().as_bytes())?;
             }
-            let (_, story) = judging::judge_and_write(dir, false)?;
-            if build == NEW {
-                self.story = Some(story);
-            }
+            judging::judge_and_write(dir, false)?;
         }
         Ok(())
     }
@@ -326,13 +326,4 @@ impl Investigation {
             .iter_mut()
             .try_for_each(Observation::remove_dir)
     }
-}
-
-/// Whether a run's summary describes a suspect. The windows of crash states in one run may have unrelated causes.
-fn is_about(story: &Story, suspect: &Suspect) -> bool {
-    !suspect.id.is_window()
-        || story
-            .sentence
-            .to_lowercase()
-            .contains(&suspect.signal.text.to_lowercase())
 }

@@ -6,7 +6,7 @@
 //!   compare, and `suspect` finds those that differ.
 //! - `harm`, `noise` and `violations` say how serious and how credible a suspect is.
 //! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides. For a violation,
-//!   a `pursuit` first makes it repeat, aimed at its `origin`.
+//!   a `pursuit` first makes it repeat, aimed at its `origin`, and `stories` describes it.
 //! - `scheduler` divides the time between new trials and retests.
 #![forbid(unsafe_code)]
 
@@ -26,6 +26,7 @@ mod origin;
 mod pursuit;
 mod reach;
 mod scheduler;
+mod stories;
 mod suspect;
 mod trial;
 mod violations;
@@ -194,24 +195,15 @@ fn unresolved_problem(
             &message,
         ));
     }
-    let (title, ids, what) = if violations.is_empty() {
-        (
-            "unfinished test",
-            tests,
-            "The time was up before these differences were confirmed or dismissed",
-        )
-    } else {
-        (
-            "rare violation",
-            violations,
-            "Only the new build had these violations, but too rarely to prove that the base build lacks them",
-        )
-    };
+    if !violations.is_empty() {
+        let message = "There were too few runs to prove that base lacks this. Pass a longer --for";
+        return Some(Problem::new(Exit::Inconclusive, "rare violation", message));
+    }
     let message = format!(
-        "{what}: {}. Run their commands, or pass a longer --for",
-        and(ids)
+        "The time was up while differences were retested. Pass a longer --for. Still open: {}",
+        and(tests)
     );
-    (!ids.is_empty()).then(|| Problem::new(Exit::Inconclusive, title, &message))
+    (!tests.is_empty()).then(|| Problem::new(Exit::Inconclusive, "unfinished test", &message))
 }
 
 /// Returns a problem if a harmless change is confirmed and not accepted.

@@ -1,17 +1,16 @@
 //! `gauntlet ci --against`: compares two builds.
 
-use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use checker::history::words::printable;
+use checker::history::words::{count, printable};
 use checker::verdict::Exit;
 use compare::{AcceptedDifferences, Options, Progress};
 use hunter::sequence::Sequence;
 use reports::suite::comparison::Results;
 use reports::suite::{Problem, Suite};
 use runner::campaign::exit_code::{exit_of, store_error};
-use runner::campaign::suite::store as store_summary;
+use runner::campaign::suite::{ProgressDisplay, store as store_summary};
 use runner::campaign::upload::Uploader;
 use runner::campaign::{random_seed, resolve};
 use runner::subject::{self, Subject};
@@ -24,8 +23,8 @@ use triage::replay;
 use super::{Args, SuiteName, millis, publish};
 use crate::cli::conclusion::Conclusion;
 
-/// The interval between progress lines.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+/// The maximum number of violations that are announced before the summary.
+const NOTICES_MAX: usize = 2;
 
 /// Compares the `--store` build with the `base` build. `suite` provides the result fields that do not depend on either.
 pub(super) fn main(
@@ -140,41 +139,33 @@ fn of_shard(mut scenarios: Vec<Scenario>, args: &Args) -> Vec<Scenario> {
     own.map(|(_, scenario)| scenario).collect()
 }
 
-/// Prints each violation when it is seen, each regression when it is confirmed, and the number of runs at intervals.
+/// Shows progress. A violation is announced at once, so that its report can be read during the retests. Another is
+/// announced only if the base build turns out to have that one too.
 fn progress_printer(out: &Path) -> impl FnMut(Progress<'_>) {
-    let (mut last_line, mut printed) = (Instant::now(), BTreeSet::new());
-    let mut seen = BTreeSet::new();
+    let mut display = ProgressDisplay::default();
+    let mut announced: Option<String> = None;
+    let mut notices = 0;
     move |progress| {
-        let is_gone = |id: &String| progress.differences.iter().all(|found| found.id != *id);
-        for id in seen.iter().filter(|id| is_gone(id)) {
-            errln!("  The base build has {} too.", printable(id));
+        let is_gone = |id: &mut String| progress.differences.iter().all(|found| found.id != *id);
+        if announced.take_if(is_gone).is_some() {
+            display.notice("  Base has that violation too.");
         }
-        seen.retain(|id| !is_gone(id));
-        for found in progress.differences {
-            if let Some(dir) = found.failed_run()
-                && found.pairs == 1
-                && seen.insert(found.id.clone())
-            {
-                errln!("! {}: {}", found.scenario, printable(&found.summary));
-                errln!("  Report: {}", out.join(dir).join("report.html").display());
-                errln!("  Testing whether the base build does this too.");
-            }
-        }
-        let differences = progress.differences.iter();
-        for regression in differences
-            .filter(|found| found.is_regression() && found.related.is_none())
-            .filter(|found| printed.insert(found.id.clone()))
+        if announced.is_none()
+            && notices < NOTICES_MAX
+            && let Some((found, dir)) = progress
+                .differences
+                .iter()
+                .find_map(|found| Some((found, found.failed_run()?)))
         {
-            let summary = printable(&regression.summary);
-            errln!("✕ {}: {summary}", regression.scenario);
+            announced = Some(found.id.clone());
+            notices += 1;
+            let report = out.join(dir).join("report.html");
+            display.notice(&format!("! Retesting a violation: {}", report.display()));
         }
-        if last_line.elapsed() >= PROGRESS_INTERVAL {
-            last_line = Instant::now();
-            errln!(
-                "{} runs done; latest scenario: {}",
-                progress.runs,
-                progress.scenario
-            );
-        }
+        let runs = count(progress.runs as usize, "run");
+        display.update(format!(
+            "{runs} done; latest scenario: {}",
+            printable(progress.scenario)
+        ));
     }
 }

@@ -83,7 +83,7 @@ pub(super) struct Args {
     /// Plant a known bug in the scenarios that reproduce it, to verify that the pipeline fails.
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
-    /// Directory for results.json, and for runs with a new violation, an internal error or an inconclusive result.
+    /// Directory for results.json, for failed and inconclusive runs, and for one run of each known bug.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
     /// The name under which the pipeline offers --out for download, for the `gauntlet reproduce` command in summaries

@@ -3,6 +3,9 @@
 //! [`Results`] is the content of `results.json`. [`text()`], [`html()`], [`junit()`], [`github_summary`] and
 //! [`github_annotations`] render it.
 
+mod coverage;
+#[doc(hidden)]
+pub mod focus;
 mod outline;
 mod page;
 mod pipelines;
@@ -14,7 +17,6 @@ use checker::verdict::Exit;
 use serde::{Deserialize, Serialize};
 
 use super::Suite;
-use crate::grouped;
 
 pub use page::html;
 pub use pipelines::{github_annotations, github_summary, junit};
@@ -84,7 +86,7 @@ pub struct Difference {
     /// Whether the difference is accepted because minor releases may differ by design.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_design: bool,
-    /// For a violation, the summary of the new build's run.
+    /// For a violation, its summary in the new build's run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<crate::Story>,
     /// The ID of the more serious difference that the same runs showed. Reports fold this one below it.
@@ -201,19 +203,6 @@ pub struct Coverage {
     pub warnings: Vec<String>,
 }
 
-impl Coverage {
-    /// What the comparison did not check, one sentence each: whole scenarios, and parts of the others.
-    pub(crate) fn omissions(&self) -> Vec<String> {
-        let skipped = self.skipped.iter();
-        let skipped = skipped
-            .map(|(name, why)| format!("{name} was not compared: {}.", why.trim_end_matches('.')));
-        let parts = self.not_checked.iter();
-        let parts =
-            super::rows::not_checked(parts.map(|(name, note)| (name.as_str(), note.as_str())));
-        skipped.chain(parts).collect()
-    }
-}
-
 impl Difference {
     pub fn is_regression(&self) -> bool {
         (self.status, self.effect) == (Status::Confirmed, Effect::Worse)
@@ -301,20 +290,27 @@ impl Difference {
         format!("in {differing} of {pairs} of runs of {scenario}{cause}")
     }
 
-    /// The labelled values that every report lists under the summary.
+    /// What each build did, and how often.
+    fn evidence(&self) -> Vec<(&'static str, String)> {
+        let base = ("Base", self.base.clone());
+        if self.kind == DifferenceKind::Violation {
+            // The values already count the runs.
+            vec![("New", format!("{} of {}", self.new, self.scenario)), base]
+        } else {
+            vec![("New", self.new.clone()), base, ("Seen", self.frequency())]
+        }
+    }
+
+    /// The labelled values that reports list under the summary.
     fn facts(&self) -> Vec<(&'static str, String)> {
         let stories = self.story.iter();
         let mut facts = Vec::from_iter(
             stories
-                .flat_map(|story| [("Details", story.about.clone()), ("Bug", story.fix.clone())]),
+                .flat_map(|story| [("Bug", story.fix.clone()), ("Details", story.about.clone())]),
         );
         facts.retain(|(_, value)| !value.is_empty());
-        facts.extend([
-            ("New", self.new.clone()),
-            ("Base", self.base.clone()),
-            ("Seen", self.frequency()),
-            ("ID", self.id.clone()),
-        ]);
+        facts.extend(self.evidence());
+        facts.push(("ID", self.id.clone()));
         facts.extend(
             (!self.variations.is_empty()).then(|| ("Variations", self.variations.join(", "))),
         );
@@ -353,26 +349,26 @@ impl Results {
         differences.filter(|difference| difference.is_regression())
     }
 
-    /// The labelled commands that reproduce a violation from the job's artifact, and that compare the builds again.
+    /// The command that reproduces a violation from the job's artifact. Any other difference needs both builds.
+    fn reproduce(&self, difference: &Difference) -> String {
+        let Some(dir) = difference.failed_run() else {
+            return difference.command.clone();
+        };
+        let differences = self.comparison.differences.iter();
+        let has_others = differences
+            .filter_map(Difference::failed_run)
+            .any(|other| other != dir);
+        self.suite
+            .reproduce_command(self.suite.stores.first(), dir, has_others)
+    }
+
+    /// The labelled commands that reproduce a difference and, for a violation, compare the builds again.
     fn commands(&self, difference: &Difference) -> Vec<(&'static str, String)> {
-        let reproduce = difference.failed_run().map(|dir| {
-            let mut failures = self
-                .comparison
-                .differences
-                .iter()
-                .filter_map(Difference::failed_run);
-            let has_others = failures.any(|other| other != dir);
-            (
-                "Reproduce",
-                self.suite
-                    .reproduce_command(self.suite.stores.first(), dir, has_others),
-            )
-        });
-        Vec::from_iter(
-            reproduce
-                .into_iter()
-                .chain([("Run again", difference.command.clone())]),
-        )
+        let mut commands = vec![("Reproduce", self.reproduce(difference))];
+        if difference.failed_run().is_some() {
+            commands.push(("Compare again", difference.command.clone()));
+        }
+        commands
     }
 
     /// The sentences that follow the headline: reasons for the exit code, and what was allowed for.
@@ -398,8 +394,17 @@ impl Results {
         self.suite.stores.get(index).map_or("", |store| &store.name)
     }
 
+    /// The path of a binary, or else the name of the store.
+    fn build_name(&self, index: usize) -> &str {
+        match self.suite.stores.get(index) {
+            Some(store) if store.name.ends_with(&format!("({})", store.spec)) => &store.spec,
+            _ => self.store_name(index),
+        }
+    }
+
     pub(crate) fn headline(&self) -> String {
-        let (new, base) = (self.store_name(0), self.store_name(1));
+        let new = format!("{} (new)", self.build_name(0));
+        let base = format!("{} (base)", self.build_name(1));
         let has_violation = self
             .comparison
             .differences
@@ -412,77 +417,14 @@ impl Results {
             Exit::Violated => format!("✕ {new} differs from {base}"),
             Exit::Holds => format!(
                 "✓ No regression in {new} against {base}{}",
-                self.comparison.reach_clause()
+                self.comparison.reach().caveat()
             ),
             Exit::Inconclusive if has_violation => {
-                format!("✕ Inconclusive: {new} had a violation that was not seen on {base}")
+                format!("✕ Inconclusive: {new} may be worse than {base}")
             }
             Exit::NothingRan => format!("✕ Not compared: {new} against {base}"),
             Exit::Inconclusive => format!("✕ Inconclusive: {new} against {base}"),
             _ => format!("✕ gauntlet failed to compare {new} with {base}"),
         }
-    }
-
-    /// What was compared, and how far the result can be trusted.
-    fn coverage(&self) -> String {
-        let coverage = &self.comparison.coverage;
-        let number = |number: u64, noun| count(number as usize, noun);
-        let requests = match coverage.responses {
-            0 => String::new(),
-            responses => format!(
-                " and the responses to {} generated requests",
-                grouped(responses)
-            ),
-        };
-        let mut text = format!(
-            "Compared {}{requests}, in {} and {}.",
-            count(coverage.scenarios.len(), "scenario"),
-            number(coverage.runs, "run"),
-            super::rows::took(&self.suite),
-        );
-        for (amount, noun, label) in [
-            (coverage.values, "value", "Compared exactly"),
-            (
-                coverage.variations.len() as u64,
-                "variation",
-                "Applied to both builds",
-            ),
-            (
-                coverage.probed.len() as u64,
-                "scenario",
-                "Reached no changed function",
-            ),
-            (
-                coverage.searched.len() as u64,
-                "scenario",
-                "Searched on the new build alone",
-            ),
-            (
-                coverage.strict_searches,
-                "trial",
-                "Under the strict disk model",
-            ),
-            (
-                coverage.function_faults,
-                "trial",
-                "With delays or a kill near the change",
-            ),
-            (
-                coverage.error_faults,
-                "trial",
-                "Tried to reach a changed error path",
-            ),
-            (coverage.retests, "run", "Retests"),
-            (coverage.dismissed, "difference", "Did not reproduce"),
-            (coverage.not_retested, "difference", "Not retested"),
-        ] {
-            if amount > 0 {
-                text += &format!(" {label}: {}.", number(amount, noun));
-            }
-        }
-        let percent = 100.0 * self.comparison.false_alarm_rate;
-        text += &format!(" False-alarm rate of the comparison: at most {percent} %.");
-        let warnings = coverage.warnings.iter();
-        text + &String::from_iter(warnings.map(|warning| format!(" Warning: {warning}")))
     }
 }

@@ -17,6 +17,7 @@ pub fn html(results: &Results) -> String {
     let (suite, comparison) = (&results.suite, &results.comparison);
     let (headline, coverage) = (results.headline(), &comparison.coverage);
     let outline = Outline::new(&comparison.differences);
+    let gaps = results.not_covered();
     let lines = |reached| {
         Vec::from_iter(
             comparison
@@ -33,9 +34,13 @@ pub fn html(results: &Results) -> String {
     };
     document.around(&html! {
         main {
-            p.small { "gauntlet compared two builds, " (suite.began) }
+            p.small { "gauntlet compared " (results.store_name(0)) " with " (results.store_name(1)) ", " (suite.began) }
             h1 { span.odd[suite.exit != 0] { (headline) } }
             @for remark in results.remarks() { p.note { (remark) } }
+            dl.facts.note {
+                dt { "Covered" } dd { (results.covered()) }
+                @if !gaps.is_empty() { dt { "Not covered" } dd { (gaps.join("; ")) } }
+            }
             @for finding in &outline.findings {
                 section.surprise {
                     h2 { span.odd { (finding.main.label()) ": " } (finding.main.title()) }
@@ -49,7 +54,8 @@ pub fn html(results: &Results) -> String {
                 }
             }
             section.surprise {
-                h2 { (comparison.reach_summary()) }
+                h2 { "Changed code" }
+                p { (comparison.reach_summary()) }
                 (list("Lines not reached", &lines(false)))
                 (list("Lines reached", &lines(true)))
                 @for (label, functions) in comparison.functions.lists() {
@@ -58,7 +64,7 @@ pub fn html(results: &Results) -> String {
             }
             section.surprise {
                 h2 { "Coverage" }
-                p { (results.coverage()) }
+                @for sentence in results.coverage_details() { p { (sentence) } }
                 (list("Scenarios", &coverage.scenarios))
                 (list("Variations", &coverage.variations))
                 (list("Reached no changed function", &coverage.probed))
@@ -82,9 +88,12 @@ fn evidence(results: &Results, difference: &Difference) -> Markup {
                     _ => dd { (value) },
                 }
             }
-            @for (build, dir) in runs {
-                @if let Some(dir) = dir {
-                    dt { "Report" } dd { a href=(report(dir)) { "a run of the " (build) " build" } }
+            @if runs.iter().any(|(_, dir)| dir.is_some()) {
+                dt { "Reports" }
+                dd.links {
+                    @for (build, dir) in runs {
+                        @if let Some(dir) = dir { a href=(report(dir)) { "a run of " (build) } " " }
+                    }
                 }
             }
         }
@@ -109,7 +118,7 @@ fn folded_list(
                 summary { (label) " (" (differences.len()) ")" }
                 @for difference in differences.iter().take(NAMES_MAX) {
                     details {
-                        summary { (difference.label()) ": " (difference.summary) }
+                        summary { (difference.label()) ": " (difference.title()) }
                         (evidence(results, difference))
                     }
                 }

@@ -93,7 +93,8 @@ pub fn junit(results: &Results) -> String {
                 }
                 "\n"
                 system-out {
-                    (sanitize(&results.coverage())) " " (sanitize(&comparison.reach_summary()))
+                    "Covered: " (sanitize(&results.covered())) ". " (sanitize(&results.coverage_details().join(" ")))
+                    " " (sanitize(&comparison.reach_summary()))
                     @for sentence in comparison.allowance.iter().chain(&coverage.omissions()) { "\n" (sanitize(sentence)) }
                     @for lines in &comparison.lines {
                         @if lines.reached { "\nReached: " } @else { "\nNot reached: " }
@@ -120,16 +121,29 @@ pub fn github_summary(results: &Results) -> String {
     let others = outline.findings.iter().skip(DETAILED_MAX);
     let listed = Vec::from_iter(others.map(|finding| finding.main).chain(outline.harmless));
     text += &bullet_list(&listed);
+    text += &coverage_section(results);
+    text += &folded_list("Unconfirmed differences", &outline.unconfirmed);
+    text + "The full report is `index.html` in this job's artifacts.\n"
+}
+
+/// A line each for what was and was not covered, and the folded lists.
+fn coverage_section(results: &Results) -> String {
+    let comparison = &results.comparison;
+    let mut text = format!("**Covered:** {}\n\n", escape(&results.covered()));
+    let gaps = results.not_covered();
+    if !gaps.is_empty() {
+        let _ = writeln!(text, "**Not covered:** {}\n", escape(&gaps.join("; ")));
+    }
+    text += "<details><summary>Coverage and warnings</summary>\n\n";
     let _ = writeln!(text, "{}\n", escape(&comparison.reach_summary()));
     for (label, all) in comparison.reach_lists() {
         let mut names = Vec::from_iter(all.iter().take(LISTED_MAX).map(|name| escape(name)));
         names.extend((all.len() > LISTED_MAX).then(|| "…".into()));
         let _ = writeln!(text, "* **{label}:** {}", names.join(", "));
     }
-    let _ = writeln!(text, "\n{}", escape(&results.coverage()));
-    let _ = writeln!(text, "{}", omission_list(&comparison.coverage.omissions()));
-    text += &folded_list("Unconfirmed differences", &outline.unconfirmed);
-    text + "The full report is `index.html` in this job's artifacts.\n"
+    text += &omission_list(&results.coverage_details());
+    text += &omission_list(&comparison.coverage.omissions());
+    text + "\n</details>\n\n"
 }
 
 fn finding_section(results: &Results, Finding { main, related }: &Finding<'_>) -> String {
@@ -138,9 +152,7 @@ fn finding_section(results: &Results, Finding { main, related }: &Finding<'_>) -
         let _ = writeln!(text, "* **{name}:** {}", escape(&value));
     }
     text.push('\n');
-    for (_, command) in results.commands(main) {
-        let _ = writeln!(text, "{}", code_block(&command));
-    }
+    let _ = writeln!(text, "{}", code_block(&results.reproduce(main)));
     if let Some(entry) = main.accept_entries(related) {
         let _ = writeln!(text, "{ACCEPT_HINT}\n\n{}", fenced("toml", &entry));
     }

@@ -7,33 +7,59 @@ use checker::history::words::{and, count, printable};
 use super::{ChangedFunctions, ChangedLines, Comparison, short_name};
 use crate::grouped;
 
-impl Comparison {
-    /// The end of the headline of a pass. Empty if no code is known to differ.
-    pub(super) fn reach_clause(&self) -> String {
-        let functions = &self.functions;
-        let (reached, missed, unknown, noun) = if self.lines.is_empty() {
-            (
-                functions.reached.len(),
-                functions.not_reached.len(),
-                functions.not_watched.len(),
-                "changed function",
-            )
-        } else {
-            let (reached, missed) = self.count_lines();
-            (reached, missed, 0, "changed line")
-        };
-        let share = format!(
-            "{} of {}",
-            grouped(reached as u64),
-            count(reached + missed + unknown, noun)
-        );
-        match (reached, missed, unknown) {
-            (0, 0, 0) => String::new(),
-            (0, _, 0) => format!(", but no {noun} ran"),
-            (0, _, _) => format!(", but no {noun} is known to have run"),
-            (_, _, 0) => format!("; {share} ran"),
-            _ => format!("; at least {share} ran"),
+/// The numbers of changed lines, or of changed functions if the lines are unknown.
+pub(super) struct Reach {
+    noun: &'static str,
+    reached: usize,
+    missed: usize,
+    /// Functions that had no breakpoint.
+    unknown: usize,
+}
+
+impl Reach {
+    /// For example, `3 of 5 changed lines`. `None` if no code is known to differ.
+    pub(super) fn share(&self) -> Option<String> {
+        let all = self.reached + self.missed + self.unknown;
+        (all > 0).then(|| format!("{} of {}", self.reached, count(all, self.noun)))
+    }
+
+    /// The end of the headline of a pass that did not test the change. Otherwise empty.
+    pub(super) fn caveat(&self) -> String {
+        match (self.reached, self.missed, self.unknown) {
+            (1.., _, _) | (0, 0, 0) => String::new(),
+            (0, _, 0) => format!(", but no {} ran", self.noun),
+            (0, _, _) => format!(", but no {} is known to have run", self.noun),
         }
+    }
+}
+
+impl Comparison {
+    pub(super) fn reach(&self) -> Reach {
+        if self.lines.is_empty() {
+            return Reach {
+                noun: "changed function",
+                reached: self.functions.reached.len(),
+                missed: self.functions.not_reached.len(),
+                unknown: self.functions.not_watched.len(),
+            };
+        }
+        let (reached, missed) = self.count_lines();
+        Reach {
+            noun: "changed line",
+            reached,
+            missed,
+            unknown: 0,
+        }
+    }
+
+    /// A few words for the changed code that is not known to have run.
+    pub(super) fn describe_unreached(&self) -> Option<String> {
+        if let Some(why) = &self.functions.unaimed {
+            return Some(format!("which code changed ({why})"));
+        }
+        let reach = self.reach();
+        let unreached = reach.missed + reach.unknown;
+        (unreached > 0).then(|| count(unreached, reach.noun))
     }
 
     /// The numbers of changed lines that ran and did not run. A line that is inlined in several functions counts once.
@@ -138,7 +164,7 @@ impl ChangedLines {
 }
 
 impl ChangedFunctions {
-    fn sentence(&self) -> String {
+    pub(super) fn sentence(&self) -> String {
         if let Some(why) = &self.unaimed {
             return format!("Changed functions are unknown: {why}.");
         }

@@ -1,112 +1,100 @@
-//! Renders a comparison for a terminal or log.
+//! Renders a comparison for a terminal or log: the first regression in full, and a line for each of the next.
 
-use checker::history::words::count;
 use checker::verdict::Exit;
 
-use super::outline::{Finding, Outline};
-use super::{ACCEPT_HINT, Difference, Results};
-use crate::suite::text::add_omissions;
-use crate::text::Text;
-
-const WIDTH: usize = 80;
-const LABEL_WIDTH: usize = 13;
-/// The maximum number of differences that the terminal shows in full. Up to `LISTED_MAX` are shown as one line each.
-/// The HTML page lists all differences.
-const DETAILED_MAX: usize = 3;
-const LISTED_MAX: usize = 12;
-const RELATED_MAX: usize = 3;
-const NAMES_MAX: usize = 8;
+use super::outline::Outline;
+use super::{ChangedFunctions, Difference, Results};
+use crate::suite::log::{self, Log};
 
 /// Renders the final summary. `place` is the directory of `results.json`.
 pub fn text(results: &Results, place: &str) -> String {
-    let comparison = &results.comparison;
-    let mut text = Text::new(WIDTH).whole();
-    text.paragraph("", &format!("{}.", results.headline()));
-    for remark in results.remarks() {
-        text.end();
-        text.paragraph("  ", remark);
-    }
-    let mut outline = Outline::new(&comparison.differences);
-    for finding in outline.findings.iter().take(DETAILED_MAX) {
-        add_finding(&mut text, results, finding, place);
-    }
-    let others = outline.findings.iter().skip(DETAILED_MAX);
-    let mut listed = Vec::from_iter(others.map(|finding| finding.main).chain(outline.harmless));
-    if outline.findings.is_empty() && Exit::of(results.suite.exit) == Exit::Inconclusive {
-        // An unfinished retest may be the reason for the exit code.
-        listed.append(&mut outline.unconfirmed);
-    }
-    if !listed.is_empty() {
-        text.end();
-        add_list(&mut text, &listed, LISTED_MAX, Difference::label);
-    }
-    text.end();
-    text.paragraph("  ", &comparison.reach_summary());
-    for (title, names) in comparison.reach_lists() {
-        text.paragraph(
-            &label(title),
-            &first_names(names.iter().map(String::as_str).collect()),
-        );
-    }
-    text.end();
-    text.paragraph("  ", &results.coverage());
-    if !outline.unconfirmed.is_empty() {
-        let number = count(outline.unconfirmed.len(), "unconfirmed difference");
-        text.paragraph("  ", &format!("The summary page also lists {number}."));
-    }
-    add_omissions(&mut text, &comparison.coverage.omissions());
-    text.line(&format!("{}{place}/index.html", label("Summary")));
-    text.text(false)
+    let outline = Outline::new(&results.comparison.differences);
+    let others: Vec<_> = other_differences(results, &outline)
+        .into_iter()
+        .map(list_item)
+        .collect();
+    let functions = &results.comparison.functions;
+    let is_same_code =
+        *functions == ChangedFunctions::default() && results.comparison.lines.is_empty();
+    log::fit(&results.suite, |log| {
+        log.text.paragraph("", &format!("{}.", results.headline()));
+        log.remarks(results.remarks());
+        if results.suite.exit == 0 && is_same_code {
+            // The job may have built one commit twice.
+            log.text.paragraph("  ", &functions.sentence());
+        }
+        if let Some(first) = outline.findings.first() {
+            log.text.end();
+            add_difference(log, results, first.main, place);
+            log.text.end();
+        }
+        log.list(&others);
+        if outline.findings.is_empty() {
+            add_first_warning(log, &results.comparison.coverage.warnings);
+        }
+        log.finish(&results.covered(), &results.not_covered(), place);
+    })
 }
 
-fn add_finding(text: &mut Text<'_>, results: &Results, finding: &Finding<'_>, place: &str) {
-    let difference = finding.main;
-    text.end();
-    text.paragraph(&label(difference.label()), difference.title());
-    for (name, value) in difference.facts() {
-        text.paragraph(&label(name), &value);
+/// The differences that get a line each, the most serious first.
+fn other_differences<'a>(results: &Results, outline: &Outline<'a>) -> Vec<&'a Difference> {
+    let mut others: Vec<_> = outline
+        .findings
+        .iter()
+        .skip(1)
+        .map(|finding| finding.main)
+        .collect();
+    let related = outline.findings.iter().flat_map(|finding| &finding.related);
+    others.extend(related.filter(|difference| difference.is_regression()));
+    others.sort_by_key(|difference| difference.status);
+    if outline.findings.is_empty() && Exit::of(results.suite.exit) == Exit::Inconclusive {
+        // An unfinished retest may be the reason for the exit code.
+        others.extend(&outline.unconfirmed);
     }
-    add_list(text, &finding.related, RELATED_MAX, |_| "Related");
-    if let Some(dir) = &difference.new_dir {
-        text.line(&format!("{}{place}/{dir}/report.html", label("Run report")));
+    others.extend(&outline.harmless);
+    others
+}
+
+fn list_item(difference: &Difference) -> (&'static str, String) {
+    let label = if difference.is_regression() {
+        "Also worse"
+    } else {
+        difference.label()
+    };
+    (label, difference.title().to_owned())
+}
+
+fn add_difference(log: &mut Log, results: &Results, difference: &Difference, place: &str) {
+    log.headline_row(difference.label(), difference.title());
+    if let Some(story) = &difference.story {
+        log.row("", &story.fix);
+        log.row("Details", &story.about);
     }
-    for (name, command) in results.commands(difference) {
-        text.command(&label(name), &command);
+    for (label, value) in difference.evidence() {
+        log.row(label, &value);
     }
-    if let Some(entry) = difference.accept_entries(&finding.related) {
-        text.paragraph(&label("Accept"), ACCEPT_HINT);
+    // The report of one run cannot show any other kind of difference.
+    if let Some(dir) = difference.failed_run() {
+        log.text
+            .path_row("Report", &format!("{place}/{dir}/report.html"));
+    }
+    log.text
+        .command_row("Reproduce", &results.reproduce(difference));
+    // A violation is rarely intended, so only the other reports have its entry.
+    if !difference.is_new_violation()
+        && let Some(entry) = difference.accept_entry()
+    {
+        log.text.row("If intended", "add this to the --known file:");
         for line in entry.lines() {
-            text.line(&(label("") + line));
+            log.text.path_row("", line);
         }
     }
 }
 
-fn add_list(
-    text: &mut Text<'_>,
-    differences: &[&Difference],
-    limit: usize,
-    name: fn(&Difference) -> &'static str,
-) {
-    for difference in differences.iter().take(limit) {
-        text.paragraph(&label(name(difference)), &difference.brief());
+fn add_first_warning(log: &mut Log, warnings: &[String]) {
+    match warnings {
+        [] => {}
+        [only] => log.row("Warning", only),
+        [first, ..] => log.row(&format!("Warning 1/{}", warnings.len()), first),
     }
-    if differences.len() > limit {
-        text.line(&format!(
-            "{}And {} more.",
-            label(""),
-            differences.len() - limit
-        ));
-    }
-}
-
-fn label(name: &str) -> String {
-    format!("  {name:LABEL_WIDTH$}")
-}
-
-fn first_names(names: Vec<&str>) -> String {
-    if names.len() <= NAMES_MAX {
-        return names.join(", ");
-    }
-    let more = names.len() - NAMES_MAX;
-    format!("{} and {more} more", names[..NAMES_MAX].join(", "))
 }

@@ -1,5 +1,12 @@
 //! Chooses which trials (workloads that run once on each build) to run in search of differences, the most promising
 //! first.
+//!
+//! Scenarios are ordered by how well they reach the changed functions (see `reach`). If only a variation reaches one,
+//! the surveys also run under it. In the first pass, a scenario outside the suite that reaches no changed function is
+//! not run on the base build. The closest trials are repeated with other seeds and variations.
+//!
+//! Crash states and overlapping requests each get about 40 % of the time that the suite leaves, and less if they reach
+//! few lines of the changed functions. A fifth of the crash states are aimed at the file operations of those functions.
 
 mod searches;
 mod variations;

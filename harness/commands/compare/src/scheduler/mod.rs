@@ -533,14 +533,14 @@ impl<'a> Scheduler<'a> {
             .skipped
             .retain(|(name, _)| !is_compared(name) && !coverage.searched.contains(name));
         coverage.scenarios.sort();
-        coverage
-            .warnings
-            .extend(self.base_violations.describe_windows());
         let unused = self.options.accepted.unused().join(", ");
         if !unused.is_empty() && !differences.iter().any(Difference::is_regression) {
             let warning = format!("These accepted differences did not occur: {unused}.");
             coverage.warnings.push(warning);
         }
+        coverage
+            .warnings
+            .extend(self.base_violations.describe_windows());
 
         let comparison = Comparison {
             false_alarm_rate: FALSE_ALARM_RATE,

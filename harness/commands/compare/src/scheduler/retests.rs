@@ -1,4 +1,7 @@
 //! Decides which suspects are worth a retest.
+//!
+//! Suspects are ranked by harm, and by size against the base build's own spread. With a time limit, probable noise gets
+//! a small share of the runs. A doubtful measurement gets none once a search reaches the changed lines.
 
 use reports::suite::comparison::{Effect, Status};
 

@@ -2,11 +2,11 @@
 
 pub(crate) mod split;
 
-use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checker::verdict::Exit;
+use checker::history::words::printable;
+use checker::verdict::{Exit, Guarantee};
 use indicatif::{ProgressBar, ProgressStyle};
 use reports::quoted;
 use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
@@ -17,8 +17,8 @@ use crate::campaign::exit_code::exit_of;
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
 use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy, typed_time};
-use crate::run::Interrupted;
-use crate::run::progress::{Progress, spinner};
+use crate::run::progress::{Progress, log_interval, spinner};
+use crate::run::{Interrupted, remove_data};
 use crate::subject::{self, EMBEDDED, Subject};
 use crate::system::console::{causes, errln};
 use crate::system::usage::usage;
@@ -30,8 +30,6 @@ const CONTROL_RUNS: u64 = 2;
 /// expected bug.
 const FURTHER_RUNS: u64 = 2;
 
-/// The interval between progress lines when the output is not a terminal.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// One in this many runs of a scenario has extended traffic, starting with its second run.
 const LONG_EVERY: u64 = 10;
 
@@ -229,39 +227,68 @@ impl<'a> Work<'a> {
     }
 
     /// Adds a run to the results of its scenario and store. Keeps the run directory only for a new violation, a harness
-    /// failure or an inconclusive run.
+    /// failure, an inconclusive run, or the first reproduction of a known bug.
     fn record(
         &mut self,
         index: usize,
         executed: &Cell<'_>,
         mut outcome: Outcome,
-    ) -> io::Result<()> {
-        let (cell, subject) = (&mut self.suite.cells[index], executed.subject);
+    ) -> anyhow::Result<()> {
         let mut run = to_result(&outcome, executed);
+        let mut bugs = outcome.story.iter().flat_map(|story| &story.bugs);
+        let is_first_of_bug =
+            run.has_only_known_bugs() && bugs.any(|bug| self.suite.run_of_bug(bug).is_none());
+        if is_first_of_bug {
+            run.story.clone_from(&outcome.story);
+        }
+        if is_final_surprise(run.outcome) {
+            self.announce_failure(&outcome);
+        }
+        let cell = &mut self.suite.cells[index];
         for bug in outcome.story.iter().flat_map(|story| &story.bugs) {
             if !cell.bugs.iter().any(|listed| listed.name == bug.name) {
                 cell.bugs.push(bug.clone());
             }
         }
-        let keep = [Rating::New, Rating::Failed, Rating::Undecided].contains(&run.outcome);
+        let keep = is_first_of_bug
+            || [Rating::New, Rating::Failed, Rating::Undecided].contains(&run.outcome);
         if let (true, Some(dir)) = (keep, &outcome.dir) {
             let within = dir.strip_prefix(self.out).unwrap_or(dir);
             run.dir = Some(within.display().to_string());
-            if run.outcome.is_surprise() {
+            if is_final_surprise(run.outcome) {
                 self.uploader.send(dir, &cell.scenario);
+            } else if is_first_of_bug {
+                // Preallocated WALs would add hundreds of megabytes to the artifact of a job that passes.
+                remove_data(dir)?;
             }
         } else {
             outcome.remove()?;
-        }
-        if is_final_surprise(run.outcome) {
-            self.board.surprise(&cell.scenario, subject, &run);
         }
         if !(is_skipped(&run) && cell.runs.iter().any(is_skipped)) {
             cell.runs.push(run);
         }
         cell.outcome = suite::Cell::outcome_of(&cell.runs);
-        self.board.show(&self.suite.cells, subject, index);
+        self.board.show(&self.suite.cells, executed.subject, index);
         Ok(())
+    }
+
+    /// Announces the suite's first failure, unless the summary is about to follow.
+    fn announce_failure(&self, outcome: &Outcome) {
+        let has_failed = self
+            .suite
+            .cells
+            .iter()
+            .any(|cell| is_final_surprise(cell.outcome));
+        let is_last_run = self.until.is_none() && self.board.finished + 1 >= self.board.all;
+        if has_failed || is_last_run {
+            return;
+        }
+        let run = match &outcome.dir {
+            Some(dir) => dir.display().to_string(),
+            None => outcome.scenario.clone(),
+        };
+        self.board
+            .notice(&format!("! Continuing after a failure: {run}"));
     }
 }
 
@@ -353,9 +380,11 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
         Exit::NothingRan => Rating::NotRun,
         _ => Rating::Failed,
     };
+    // The story's command restarts a crash state from the run directory, which may be deleted.
+    let may_lose_state = result != Rating::New && outcome.broken.contains(&Guarantee::Recovers);
     let command = match &outcome.story {
-        Some(story) => story.command.clone(),
-        None => {
+        Some(story) if !may_lose_state => story.command.clone(),
+        _ => {
             let (scenario, store) = (
                 quoted(cell.scenario.argument()),
                 quoted(&cell.subject.pin.spec),
@@ -399,11 +428,12 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
     }
 }
 
-/// Live output: a progress line, and each unexpected result as soon as it occurs.
+/// Live output: a progress line, and notices that should not wait for the summary.
 pub struct ProgressDisplay {
     bar: ProgressBar,
     all: u64,
     finished: u64,
+    start: Instant,
     last: Instant,
 }
 
@@ -413,6 +443,7 @@ impl Default for ProgressDisplay {
             bar: spinner(ProgressStyle::with_template("{spinner} {elapsed}  {msg}")),
             all: 0,
             finished: 0,
+            start: Instant::now(),
             last: Instant::now(),
         }
     }
@@ -429,22 +460,24 @@ impl ProgressDisplay {
         };
         let (finished, all, scenario) = (self.finished, self.all, &cells[index].scenario);
         let store = store(subject).name;
-        let line = format!("{finished} of {all}  {scenario} on {store}{surprises}");
+        self.update(format!(
+            "{finished} of {all}  {scenario} on {store}{surprises}"
+        ));
+    }
+
+    /// Replaces the progress line on a terminal. A log gets it only at intervals.
+    #[doc(hidden)]
+    pub fn update(&mut self, line: String) {
         if !self.bar.is_hidden() {
             self.bar.set_message(line);
-        } else if self.last.elapsed() >= LOG_INTERVAL {
+        } else if self.last.elapsed() >= log_interval(self.last - self.start) {
             self.last = Instant::now();
             errln!("{line}");
         }
     }
 
-    fn surprise(&self, scenario: &str, subject: &Subject, run: &Run) {
-        let store = store(subject).name;
-        self.bar.suspend(|| {
-            errln!("✕ {scenario} on {store}: {}", run.summary);
-            if let Some(command) = &run.command {
-                errln!("  {command}");
-            }
-        });
+    #[doc(hidden)]
+    pub fn notice(&self, line: &str) {
+        self.bar.suspend(|| errln!("{}", printable(line)));
     }
 }

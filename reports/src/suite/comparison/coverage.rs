@@ -1,0 +1,112 @@
+//! Says what a comparison covered and what it did not: in a line each, and in detail.
+
+use checker::history::words::count;
+
+use super::outline::Outline;
+use super::{Coverage, Results};
+use crate::suite::rows;
+use crate::{clock, grouped};
+
+fn borrow_pairs(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
+    pairs
+        .iter()
+        .map(|(scenario, note)| (scenario.as_str(), note.as_str()))
+}
+
+impl Coverage {
+    /// What the comparison did not check, one sentence each: whole scenarios, and parts of the others.
+    pub(crate) fn omissions(&self) -> Vec<String> {
+        self.skipped
+            .iter()
+            .map(|(name, why)| format!("{name} was not compared: {}.", why.trim_end_matches('.')))
+            .chain(rows::not_checked(borrow_pairs(&self.not_checked)))
+            .collect()
+    }
+}
+
+impl Results {
+    /// For example, `7 of 9 changed lines, 27 scenarios, 79 runs in 3 min`.
+    pub(super) fn covered(&self) -> String {
+        let coverage = &self.comparison.coverage;
+        let mut parts = Vec::new();
+        parts.extend(self.comparison.reach().share());
+        if let scenarios @ 1.. = coverage.scenarios.len() + coverage.searched.len() {
+            parts.push(count(scenarios, "scenario"));
+        }
+        parts.push(count(coverage.runs as usize, "run"));
+        let took = clock::about(self.suite.took_ms.saturating_mul(1_000_000));
+        format!("{} in {took}", parts.join(", "))
+    }
+
+    /// A few words for each kind of gap.
+    pub(super) fn not_covered(&self) -> Vec<String> {
+        let coverage = &self.comparison.coverage;
+        let mut gaps = Vec::new();
+        gaps.extend(self.comparison.describe_unreached());
+        gaps.extend(rows::summarize_gaps(
+            borrow_pairs(&coverage.skipped),
+            borrow_pairs(&coverage.not_checked),
+        ));
+        if let unconfirmed @ 1.. = Outline::new(&self.comparison.differences).unconfirmed.len() {
+            gaps.push(count(unconfirmed, "unconfirmed difference"));
+        }
+        gaps
+    }
+
+    /// What was compared, and how far the result can be trusted, one sentence each.
+    pub(super) fn coverage_details(&self) -> Vec<String> {
+        let coverage = &self.comparison.coverage;
+        let amounts = [
+            (
+                "Scenarios run on both builds",
+                coverage.scenarios.len() as u64,
+            ),
+            (
+                "Scenarios run on new alone, which had no new violation",
+                coverage.searched.len() as u64,
+            ),
+            (
+                "Scenarios that reached no changed function",
+                coverage.probed.len() as u64,
+            ),
+            ("Variations of scenarios", coverage.variations.len() as u64),
+            (
+                "Responses to generated requests compared",
+                coverage.responses,
+            ),
+            ("Other values compared exactly", coverage.values),
+            ("Searches for missing syncs", coverage.strict_searches),
+            (
+                "Searches with delays or a kill near the change",
+                coverage.function_faults,
+            ),
+            (
+                "Attempts to reach changed error handling",
+                coverage.error_faults,
+            ),
+            ("Runs that retested a difference", coverage.retests),
+            ("Differences that did not repeat", coverage.dismissed),
+            (
+                "Possible differences that there was no time to retest",
+                coverage.not_retested,
+            ),
+        ];
+        let mut sentences: Vec<_> = amounts
+            .into_iter()
+            .filter(|(_, amount)| *amount > 0)
+            .map(|(label, amount)| format!("{label}: {}.", grouped(amount)))
+            .collect();
+        sentences.push(format!("Time: {}.", rows::took(&self.suite)));
+        let percent = 100.0 * self.comparison.false_alarm_rate;
+        sentences.push(format!(
+            "At most {percent} % of comparisons of equal builds report a regression."
+        ));
+        sentences.extend(
+            coverage
+                .warnings
+                .iter()
+                .map(|warning| format!("Warning: {warning}")),
+        );
+        sentences
+    }
+}

@@ -1,0 +1,54 @@
+//! Makes a run's report open on a chosen violation.
+//!
+//! A run of the new build may also have bugs that the base build has, and one of those may rank first. So a comparison
+//! marks the violation that is the difference in a copy of the verdict, and renders the report from that copy. The mark
+//! is an option that names the guarantee; the violation is the first finding of that guarantee's check.
+
+use std::borrow::Cow;
+
+use checker::known::Failure;
+use checker::verdict::{CheckReport, Finding, Judgement};
+
+const OPTION: &str = "headline";
+
+/// A copy of `judgement` whose reports open on `finding`, which is one of its violations.
+pub fn on(judgement: &Judgement, finding: &Finding) -> Judgement {
+    let mut focused = judgement.clone();
+    focused.options.retain(|(name, _)| name != OPTION);
+    for check in &mut focused.checks {
+        if let Some(index) = check.findings.iter().position(|other| other == finding) {
+            check.findings[..=index].rotate_right(1);
+            let guarantee = check.guarantee.name();
+            focused.options.push((OPTION.into(), guarantee.into()));
+            break;
+        }
+    }
+    focused
+}
+
+/// The violation that was passed to [`on`].
+pub fn chosen(judgement: &Judgement) -> Option<(&CheckReport, &Finding)> {
+    let (_, guarantee) = judgement.options.iter().find(|(name, _)| name == OPTION)?;
+    let mut checks = judgement.checks.iter();
+    let check = checks.find(|check| check.guarantee.name() == guarantee)?;
+    Some((check, check.findings.first()?))
+}
+
+/// The verdict with only the known bugs that explain the chosen violation. Unchanged if none is chosen.
+pub fn without_other_bugs(judgement: &Judgement) -> Cow<'_, Judgement> {
+    let chosen = chosen(judgement).map(|(_, finding)| finding);
+    let mut failures = Failure::each(judgement);
+    let Some((failure, _)) = failures.find(|(_, finding)| Some(*finding) == chosen) else {
+        return Cow::Borrowed(judgement);
+    };
+    let is_ambiguous = judgement
+        .known
+        .iter()
+        .any(|bug| bug.ambiguous && failure.known.contains(&bug.issue));
+    let mut narrowed = judgement.clone();
+    narrowed.new = u64::from(failure.is_new());
+    narrowed
+        .known
+        .retain(|bug| failure.known.contains(&bug.issue) || is_ambiguous && bug.ambiguous);
+    Cow::Owned(narrowed)
+}
