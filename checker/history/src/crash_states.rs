@@ -123,8 +123,14 @@ impl fmt::Display for Uncompared {
 #[non_exhaustive]
 pub struct CrashWindow {
     pub member: String,
-    /// What went wrong after the first of the bad states.
+    /// What went wrong in the window's *example*: the one bad state that is reported, and may be kept.
     pub problem: CrashProblem,
+    /// The operation that the example's crash follows, with the time of that crash. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub example: Option<FileOperation>,
+    /// How to see the problem of a kept state without gauntlet, if that is possible. From format 1.11 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub query: Option<CrashQuery>,
     /// The kinds of crash that left bad states, such as `kill`.
     pub crashes: Vec<String>,
     /// The number of bad states that were found.
@@ -195,6 +201,36 @@ impl CrashWindow {
             .as_ref()
             .map_or(self.last.at, |(_, before)| before.at)
     }
+
+    /// The operation that the reported crash follows.
+    #[doc(hidden)]
+    pub fn crashed_after(&self) -> &FileOperation {
+        self.example.as_ref().unwrap_or(&self.first)
+    }
+
+    /// The time of the reported crash. For a window within a recovery, that of the first crash.
+    #[doc(hidden)]
+    pub fn crashed_at(&self) -> u64 {
+        self.first_crash
+            .as_ref()
+            .map_or(self.crashed_after().at, |(_, before)| before.at)
+    }
+}
+
+/// A search in the output of etcdctl, or in etcd's log, whose result is wrong on a kept state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CrashQuery {
+    /// The member accepts Raft messages only with this ID, in hexadecimal.
+    pub cluster_id: String,
+    /// The arguments of etcdctl. Empty if the log is searched.
+    pub etcdctl: Vec<String>,
+    /// A pattern for `grep -o`.
+    pub pattern: String,
+    /// What it matches on the kept state, and on a sound member. Either may be empty.
+    pub wrong: String,
+    pub right: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

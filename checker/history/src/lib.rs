@@ -40,7 +40,7 @@ pub use archive::is_tar;
 pub use bytes::Bytes;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
 pub use crash_states::{
-    CrashProblem, CrashStates, CrashStrip, CrashWindow, FileOperation, Uncompared,
+    CrashProblem, CrashQuery, CrashStates, CrashStrip, CrashWindow, FileOperation, Uncompared,
 };
 pub use damage::{FileChange, FileEvent};
 pub use duration::parse_duration;

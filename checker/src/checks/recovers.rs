@@ -198,11 +198,12 @@ fn describe(window: &CrashWindow) -> Finding {
         (_, field) => format!("with the wrong {field}"),
     };
     let crash = window.crashes.first().map_or("crash", String::as_str);
-    let when = match window.first_crash {
-        Some(_) => "during its recovery".into(),
-        None => format!("at {}", moment(first.at)),
+    let at = moment(window.crashed_at());
+    let cause = match &window.first_crash {
+        Some((earlier, _)) => format!("a {earlier} at {at} and a {crash} during the recovery"),
+        None => format!("a {crash} at {at}"),
     };
-    let title = format!("a {crash} {when} would leave {member} {result}");
+    let title = format!("{cause} would leave {member} {result}");
     let mut lines = vec![problem.text.clone()];
     lines.extend(window.describe_loss());
     if let Some((crash, before)) = &window.first_crash {

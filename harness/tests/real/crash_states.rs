@@ -1,13 +1,16 @@
 //! Restarts from crash states.
 
+use std::path::PathBuf;
+use std::process::Command;
+
 use serde_json::Value;
 
 use crate::builds::{call, embedded_store, wrapper};
-use crate::support::{Gauntlet, dir_of, text};
+use crate::support::{Gauntlet, dir_of, processes_naming, text};
 
 /// Makes puts right before a defragmentation, while the backend commits rarely. The data that it commits is therefore
 /// ahead of the last consistent index, and the states that follow are most of the run's.
-const DEFRAGMENTS: &str = r#"
+pub(crate) const DEFRAGMENTS: &str = r#"
 name = "defragments"
 title = "A defragmentation right after puts"
 step = [
@@ -58,7 +61,13 @@ fn the_planted_defragmentation_bug_is_found_without_a_crash_and_reproduced_from_
     );
     assert_eq!(check["findings"][0]["issue"], "etcd #14685", "{check}");
     assert!(!text(&dir.join("faults.jsonl")).contains("kill"));
-    assert!(text(&dir.join("report.html")).contains("with bad states"));
+    let title = check["findings"][0]["title"].as_str().unwrap();
+    let (crash, _) = title.split_once(" would leave").unwrap();
+    let label = crash.replace("a kill", "kill of m1");
+    assert!(
+        text(&dir.join("report.html")).contains(&format!(">{label}</b>")),
+        "the picture lacks {label}"
+    );
 
     let (code, printed) = call(
         &gauntlet,
@@ -128,7 +137,7 @@ fn a_write_by_another_process_makes_the_run_inconclusive() {
         nix::unistd::mkfifo(pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
     }
     std::thread::spawn(move || {
-        let data = std::path::PathBuf::from(text(&pipes[0]).trim_end());
+        let data = PathBuf::from(text(&pipes[0]).trim_end());
         std::fs::write(data.join("unseen"), "data").unwrap();
         std::fs::write(&pipes[1], "\n").unwrap();
     });
@@ -194,5 +203,83 @@ fn a_wrapper_that_fixes_a_port_passes_and_one_that_moves_the_wal_is_inconclusive
         let (runs, code) =
             gauntlet.run(&["defragments.toml", "--crash-states=20", "--store=./etcd"]);
         assert_eq!(code, expected, "{}", recovers(&runs[0]));
+    }
+}
+
+/// The text of the element whose start tag contains `marker`.
+fn element_text(report: &str, marker: &str) -> String {
+    let (_, rest) = report.split_once(marker).unwrap();
+    let escaped = rest.split(['>', '<']).nth(1).unwrap();
+    [
+        ("&quot;", "\""),
+        ("&lt;", "<"),
+        ("&gt;", ">"),
+        ("&amp;", "&"),
+    ]
+    .iter()
+    .fold(escaped.into(), |text: String, (entity, letter)| {
+        text.replace(entity, letter)
+    })
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn the_commands_without_gauntlet_print_the_reported_result() {
+    for (scenario, release, label) in [
+        ("states-defrag", "3.5.5", "\"Revision\" : "),
+        ("states-alone-busy", "3.5.4", "lastindex: "),
+    ] {
+        let gauntlet = Gauntlet::new();
+        let binary = |release: &str| {
+            call(&gauntlet, &format!("etcd install {release}"));
+            PathBuf::from(
+                call(&gauntlet, &format!("etcd path {release}"))
+                    .1
+                    .trim_end(),
+            )
+        };
+        let (runs, _) = gauntlet.run(&[
+            scenario,
+            "--crash-states=10",
+            &format!("--store=etcd@{release}"),
+        ]);
+        let dir = dir_of(&runs[0]);
+        let report = text(&dir.join("report.html"));
+        let script = element_text(&report, "id=\"kept-state\"");
+        let [wrong, right] = ["Wrong", "Right"].map(|side| {
+            let prefix = format!("# {side}: {label}");
+            script
+                .lines()
+                .find_map(|line| line.strip_prefix(&prefix))
+                .expect(&script)
+        });
+        if scenario == "states-defrag" {
+            let finding = recovers(&runs[0])["findings"][0].to_string();
+            assert!(
+                finding.contains(&format!("revision {wrong}, and the cluster had {right}.")),
+                "{finding}"
+            );
+        }
+
+        // The link's name identifies the script's process.
+        let scratch = tempfile::tempdir().unwrap();
+        let etcd = scratch.path().join("etcd");
+        std::os::unix::fs::symlink(binary(release), &etcd).unwrap();
+        let output = Command::new("sh")
+            .args(["-c", &script])
+            .current_dir(&dir)
+            .env("ETCD", &etcd)
+            .env("ETCDCTL", binary("3.5.16").with_file_name("etcdctl"))
+            .env("TMPDIR", scratch.path())
+            .env("ETCD_WAL_DIR", scratch.path().join("the user's own"))
+            .output()
+            .unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&output.stdout),
+            format!("{label}{wrong}\n"),
+            "{output:?}"
+        );
+        assert!(processes_naming(etcd.to_str().unwrap()).is_empty());
+        assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 1);
     }
 }

@@ -47,6 +47,10 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
     };
     is_met.then(|| Trigger {
         at,
-        text: format!("a {crash} of {} at {}", window.member, moment(at)),
+        text: format!(
+            "a {crash} of {} at {}",
+            window.member,
+            moment(window.crashed_at())
+        ),
     })
 }

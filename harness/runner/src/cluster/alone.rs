@@ -34,6 +34,8 @@ pub(crate) struct LoneSetup<'a> {
     pub(crate) has_stand_in: bool,
     /// Whether it gets the breakpoints of the run's [`ReachProbe`](super::ReachProbe), which take time.
     pub(crate) is_probed: bool,
+    /// Whether it runs without the plan's flags, variables and shrunk constants, as it would without gauntlet.
+    pub(crate) has_defaults: bool,
 }
 
 pub(crate) struct LoneMember {
@@ -166,7 +168,11 @@ impl Cluster {
             ..
         } = setup;
         let options = &self.inner.options;
-        let plan = self.lone_plan(name, has_stand_in);
+        let mut plan = self.lone_plan(name, has_stand_in);
+        if setup.has_defaults {
+            plan.flags.clear();
+            plan.env.clear();
+        }
         let tls = if has_stand_in {
             None
         } else {
@@ -247,7 +253,7 @@ impl Cluster {
             Some(_) => inner.spawner.spawn_recorded(spec).await?,
             None => inner.spawner.spawn_unsynced_paused(spec).await?,
         };
-        if inner.options.plan.shrink {
+        if inner.options.plan.shrink && !setup.has_defaults {
             inner.shrinker.apply(binary, &process).await;
         }
         if let Some(prepared) = recording {

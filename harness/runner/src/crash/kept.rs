@@ -1,7 +1,7 @@
 //! Keeps one bad state in the run directory, and restarts it again.
 //!
 //! The archive has the data directory `data`, and all else that is needed to judge it: `log`, with the cluster's entries,
-//! and `state.json`.
+//! and `state.json`. For etcd, `raft-message` lets the member serve without gauntlet.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -287,22 +287,8 @@ impl<'a> Leader<'a> {
 
     /// Makes the member a voter, since a learner rejects most requests.
     pub(super) async fn promote(&mut self) -> anyhow::Result<()> {
-        let context = format!(r#"{{"id":{},"isPromote":true}}"#, self.member).into_bytes();
-        let data = Change {
-            kind: raft::ADD_VOTER,
-            member: self.member,
-            context,
-        }
-        .encode_to_vec();
-        self.append(
-            vec![Entry {
-                r#type: raft::CHANGE,
-                data,
-                ..Entry::default()
-            }],
-            false,
-        )
-        .await
+        self.append(vec![Change::promotion(self.member).to_entry()], false)
+            .await
     }
 
     /// Responds to the member's proposals and reads until `work` is done.

@@ -131,7 +131,10 @@ pub(super) async fn explain(
         )
         .await?;
     for Described {
-        window, example, ..
+        window,
+        example,
+        promised,
+        ..
     } in &mut restarted
     {
         let simplest = explanations(timeline, *example).into_iter().find(|state| {
@@ -145,6 +148,12 @@ pub(super) async fn explain(
         });
         if window.lost == Some(Loss::Nothing) && example.crash != Crash::Kill {
             window.crashes.insert(0, Crash::Kill.name().into());
+            // The finding now names a kill, so that is the state to describe and to keep.
+            example.crash = Crash::Kill;
+            *promised = timeline.promised(*example);
+            if let Some(StateResult::Bad(problem)) = results.get(example) {
+                window.problem.clone_from(problem);
+            }
         }
     }
     if timeline.model != Metadata::Strict {

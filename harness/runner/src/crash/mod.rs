@@ -14,7 +14,8 @@
 //! 5. `windows` groups the bad states, and asks for the states that show where a window begins and ends.
 //! 6. `losses` finds what the crash of each window must lose.
 //!
-//! The result is one observation, from which the checker derives the verdict. `kept` saves one bad state.
+//! The result is one observation, from which the checker derives the verdict. `kept` saves one bad state, and
+//! `restart::demonstration` adds what shows its problem without gauntlet.
 
 mod acknowledged;
 mod export;
@@ -24,6 +25,7 @@ mod leader;
 mod log;
 mod losses;
 mod promises;
+mod queries;
 mod raft;
 mod restart;
 mod sample;
@@ -294,7 +296,7 @@ fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
     }
 }
 
-/// Records each window with the result of its member's control, and keeps a state of the first.
+/// Records each window with the result of its member's control, and keeps the example of the window that is reported first.
 async fn add_windows(
     restarter: &Restarter<'_>,
     timeline: &Timeline,
@@ -311,15 +313,11 @@ async fn add_windows(
             window.lost_change().map(|change| !change.changes_data()),
         )
     });
-    for Described {
-        mut window,
-        example: state,
-        promised,
-        was_restarted,
-    } in windows
-    {
+    for found in &windows {
+        let mut window = found.window.clone();
+        let state = found.example;
         let name = timeline.member(state);
-        if was_restarted {
+        if found.was_restarted {
             if !controls.contains_key(name) {
                 let intact = timeline.intact_state(name).unwrap_or(state);
                 let failure = restarter
@@ -329,14 +327,29 @@ async fn add_windows(
             }
             window.failed_control.clone_from(&controls[name]);
         }
-        if record.windows.is_empty() && window.failed_control.is_none() {
-            // The finding stands without its state, for example if the disk is full.
-            let saved = export(state).and_then(|files| {
-                block_in_place(|| kept::save(restarter, files.path(), &window, promised, dir))
-            });
-            window.is_kept = saved.is_ok();
-        }
         record.windows.push(window);
+    }
+    // A new bug is reported before a known one, and only the checker can tell them apart.
+    let leading = match windows.len() {
+        0 => return Ok(()),
+        1 => 0,
+        _ => block_in_place(|| crate::judging::leading_window(dir, record)).unwrap_or(0),
+    };
+    let Described {
+        example, promised, ..
+    } = windows[leading];
+    let window = &mut record.windows[leading];
+    if window.failed_control.is_none() {
+        let keep = async {
+            let files = export(example)?;
+            window.query = restarter
+                .demonstrate(window, promised, files.path(), export(example)?.path())
+                .await
+                .unwrap_or_default();
+            block_in_place(|| kept::save(restarter, files.path(), window, promised, dir))
+        };
+        // The finding stands without its state, for example if the disk is full.
+        window.is_kept = keep.await.is_ok();
     }
     Ok(())
 }

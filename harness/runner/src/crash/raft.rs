@@ -59,6 +59,24 @@ pub(super) struct Change {
 }
 
 impl Change {
+    pub(super) fn promotion(member: u64) -> Self {
+        let context = format!(r#"{{"id":{member},"isPromote":true}}"#).into_bytes();
+        Self {
+            kind: ADD_VOTER,
+            member,
+            context,
+        }
+    }
+
+    /// The entry has no index or term yet.
+    pub(super) fn to_entry(&self) -> Entry {
+        Entry {
+            r#type: CHANGE,
+            data: self.encode_to_vec(),
+            ..Entry::default()
+        }
+    }
+
     pub(super) fn of(entry: &Entry) -> Option<Self> {
         (entry.r#type == CHANGE).then(|| Self::decode(entry.data.as_slice()).ok())?
     }

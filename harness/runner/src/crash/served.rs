@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::bail;
 use api::pb::storagepb::Lease;
 use checker::history::{
-    AccountsRequest, Bytes, ClusterRequest, CrashProblem, ErrorOrigin, KeyValue,
+    AccountsRequest, Bytes, ClusterRequest, CrashProblem, CrashQuery, ErrorOrigin, KeyValue,
     MaintenanceRequest, Outcome, RangeRequest, RangeResponse, Request, Response,
 };
 use checker::verdict::FindingKind;
@@ -17,6 +17,7 @@ use futures_util::future::try_join_all;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
+use super::queries::{self, Query};
 use super::restart::{LIMIT, problem};
 
 /// The keys that are compared one by one. etcd's hash covers the others.
@@ -43,7 +44,13 @@ pub(super) struct Served {
     revision: i64,
     /// A description of each thing by its name.
     parts: BTreeMap<Part, BTreeMap<String, String>>,
+    /// The queries that show each thing, by its name. They take much memory, so they are listed only on request.
+    #[serde(skip)]
+    queries: Option<BTreeMap<String, Vec<Query>>>,
 }
+
+/// The name of the revision among the queries.
+const REVISION: &str = "the revision";
 
 pub(super) fn all_keys(revision: i64, limit: usize, serializable: bool) -> Request {
     let (key, range_end) = (Bytes::from("\0"), Bytes::from("\0"));
@@ -127,14 +134,32 @@ impl Served {
             .insert(name.into(), value.to_string());
     }
 
+    /// Adds a thing that etcdctl can show.
+    fn add_shown(
+        &mut self,
+        part: Part,
+        name: &str,
+        value: impl ToString,
+        queries: impl FnOnce() -> Vec<Query>,
+    ) {
+        self.add(part, name, value);
+        if let Some(listed) = &mut self.queries {
+            listed.insert(name.into(), queries());
+        }
+    }
+
     /// Reads the state of the etcd member `id`, whose data directory is `data`. `was_learner` says that it is a voter only
     /// to be read.
     pub(super) async fn read(
         session: &Session,
         data: &Path,
         (id, was_learner): (u64, bool),
+        lists_queries: bool,
     ) -> anyhow::Result<Self> {
-        let mut served = Self::default();
+        let mut served = Self {
+            queries: lists_queries.then(BTreeMap::new),
+            ..Self::default()
+        };
         // A compaction at a past revision waits for the one that is running, and then commits the database.
         let barrier = ask(
             session,
@@ -219,9 +244,17 @@ impl Served {
                 header, kvs, count, ..
             }) if part == Part::Keys => {
                 self.revision = header.revision;
-                self.add(part, "the number of keys", count);
-                kvs.iter()
-                    .for_each(|kv| self.add(part, format!("key {}", kv.key), describe(kv)));
+                self.add_shown(part, REVISION, header.revision, || {
+                    queries::of_range("Revision", header.revision)
+                });
+                self.add_shown(part, "the number of keys", count, || {
+                    queries::of_range("Count", count)
+                });
+                for kv in &kvs {
+                    self.add_shown(part, &format!("key {}", kv.key), describe(kv), || {
+                        queries::of_key(kv)
+                    });
+                }
             }
             Response::Range(range) => self.add(
                 part,
@@ -229,27 +262,37 @@ impl Served {
                 digest(range.kvs.iter()),
             ),
             Response::HashKv(hash) => {
-                self.add(
+                self.add_shown(
                     Part::Compaction,
                     "the compacted revision",
                     hash.compact_revision.max(0),
+                    || queries::of_hash("compact_revision", hash.compact_revision),
                 );
-                self.add(
+                self.add_shown(
                     part,
                     "the hash of all revisions",
                     format!("{:x}", hash.hash),
+                    || queries::of_hash("hash", hash.hash),
                 );
                 let oldest = hash.compact_revision.max(1);
                 return [oldest, oldest.midpoint(hash.header.revision)]
                     .map(|revision| (part, all_keys(revision, KEYS_MAX, true)))
                     .into();
             }
-            Response::Leases { leases, .. } => leases
-                .iter()
-                .for_each(|lease| self.add(part, format!("lease {lease}"), "present")),
-            Response::Alarms { alarms, .. } => alarms
-                .iter()
-                .for_each(|alarm| self.add(part, format!("the alarm {alarm}"), "active")),
+            Response::Leases { leases, .. } => {
+                for lease in &leases {
+                    self.add_shown(part, &format!("lease {lease}"), "present", || {
+                        queries::of_lease(lease)
+                    });
+                }
+            }
+            Response::Alarms { alarms, .. } => {
+                for alarm in &alarms {
+                    self.add_shown(part, &format!("the alarm {alarm}"), "active", || {
+                        queries::of_alarm(alarm)
+                    });
+                }
+            }
             Response::Cluster { members, .. } => {
                 for member in members {
                     let role = if member.learner || member.id == id && was_learner {
@@ -283,10 +326,11 @@ impl Served {
             } => {
                 let revision =
                     auth_revision.map(|revision| format!(" at auth revision {revision}"));
-                self.add(
+                self.add_shown(
                     part,
-                    format!("the response to {name:?}"),
+                    &format!("the response to {name:?}"),
                     format!("{listed:?}{}", revision.unwrap_or_default()),
+                    || queries::of_accounts(request, &listed, auth_revision),
                 );
                 let details = listed
                     .into_iter()
@@ -326,25 +370,10 @@ impl Served {
                 ),
             );
         }
-        let get = |served: &Self, part: &Part, name: &String| {
-            served
-                .parts
-                .get(part)
-                .and_then(|items| items.get(name))
-                .cloned()
-        };
-        let mut names = Vec::from_iter(
-            self.parts
-                .iter()
-                .chain(&expected.parts)
-                .flat_map(|(part, items)| items.keys().map(move |name| (part, name))),
-        );
-        names.sort();
-        let (part, name) = names
-            .into_iter()
-            .find(|(part, name)| get(self, part, name) != get(expected, part, name))?;
-        let [own, other] =
-            [self, expected].map(|served| get(served, part, name).unwrap_or("absent".into()));
+        let (part, name) = self.first_difference(expected)?;
+        let values = [self, expected].map(|served| served.get(part, name).unwrap_or("absent"));
+        let brief = values.map(without_details);
+        let [own, other] = if brief[0] == brief[1] { values } else { brief };
         wrong(
             &format!("{part:?}").to_lowercase(),
             format!(
@@ -352,6 +381,43 @@ impl Served {
             ),
         )
     }
+
+    /// A query that shows the difference which [`compare`](Self::compare) reports.
+    pub(super) fn find_query(&self, expected: &Self) -> Option<CrashQuery> {
+        let name = if self.revision == expected.revision {
+            self.first_difference(expected)?.1
+        } else {
+            REVISION
+        };
+        let [wrong, right] = [self, expected].map(|served| {
+            let listed = served
+                .queries
+                .as_ref()
+                .and_then(|queries| queries.get(name));
+            listed.map_or(&[][..], Vec::as_slice)
+        });
+        queries::first_difference(wrong, right)
+    }
+
+    fn get(&self, part: Part, name: &str) -> Option<&str> {
+        Some(self.parts.get(&part)?.get(name)?)
+    }
+
+    fn first_difference<'a>(&'a self, other: &'a Self) -> Option<(Part, &'a str)> {
+        let parts = self.parts.iter().chain(&other.parts);
+        parts
+            .flat_map(|(part, items)| items.keys().map(|name| (*part, name.as_str())))
+            .filter(|(part, name)| self.get(*part, name) != other.get(*part, name))
+            .min()
+    }
+}
+
+/// The part of a [description](describe) or [digest] before its hash.
+fn without_details(value: &str) -> &str {
+    let split = value
+        .rsplit_once(" (hash ")
+        .or_else(|| value.rsplit_once(" with the hash "));
+    split.map_or(value, |(start, _)| start)
 }
 
 fn lease_rows(data: &Path) -> Vec<Lease> {

@@ -298,6 +298,9 @@ pub(super) fn describe(
         described.crashes.dedup();
         described.bad_states = promise.map_or(window.bad.len() as u64, |promise| promise.count);
         (described.first, described.last) = (operation(first.operation), operation(last.operation));
+        let mut crash = operation(example.operation);
+        crash.at = promise.map_or(crash.at, |promise| promise.at);
+        described.example = Some(crash);
         described.is_exact = promise.is_some()
             || lost_kind(timeline, first).is_none()
                 && window.gaps(timeline, results).iter().all(Vec::is_empty);

@@ -18,6 +18,7 @@
 //! # Ok::<(), anyhow::Error>(())
 //! ```
 
+pub(crate) mod command;
 mod conformance;
 pub mod expiry;
 mod known_bugs;
@@ -35,7 +36,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{Folder, read_text};
+use checker::history::{CrashStates, Folder, ObservationRecord, read_text};
 use checker::linearizable;
 use checker::run::{ApiArea, Run};
 use checker::verdict::{Finding, Guarantee, Judgement};
@@ -144,11 +145,30 @@ pub fn judgement_assuming(dir: &Path, areas: &[ApiArea]) -> anyhow::Result<Judge
     Ok(stored.judge()?.judgement)
 }
 
+/// The index of the window that will be reported first, once `states` is added to the records in `dir`.
+pub(crate) fn leading_window(dir: &Path, states: &CrashStates) -> Option<usize> {
+    let mut stored = StoredRun::as_stored(dir).ok()?;
+    let observations = &mut stored.segment.recorded.observations.list;
+    observations.push(ObservationRecord::CrashStates(Box::new(states.clone())));
+    let checks = stored.judge().ok()?.judgement.checks;
+    let check = checks
+        .iter()
+        .find(|check| check.guarantee == Guarantee::Recovers)?;
+    let leading = check.findings.first()?.crash_window(states)?;
+    states.windows.iter().position(|window| window == leading)
+}
+
 /// Writes `story.json`, `witness.txt` and `report.html` for a stored verdict.
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     let stored = StoredRun::as_stored(dir)?;
     let judged = stored.with_verdict(judgement)?;
     judged.write_pages(&judged.measurements(), false)
+}
+
+/// Like [`write_report`], but writes nothing.
+#[doc(hidden)]
+pub fn summarize(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
+    StoredRun::as_stored(dir)?.with_verdict(judgement)?.story()
 }
 
 /// Renders the report of a stored verdict from the files in `folder` alone, so without the members' logs. `dir` is the

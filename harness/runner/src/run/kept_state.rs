@@ -81,7 +81,7 @@ pub(super) async fn record(
         return Ok(None);
     };
     copy_kept_files(original, &dir)?;
-    write_observations(original, &dir, *states)?;
+    write_observations(original, &dir, &states)?;
     Ok(Some(Driven {
         dir,
         operations,
@@ -89,18 +89,18 @@ pub(super) async fn record(
     }))
 }
 
-fn write_observations(original: &Path, dir: &Path, states: CrashStates) -> anyhow::Result<()> {
+fn write_observations(original: &Path, dir: &Path, states: &CrashStates) -> anyhow::Result<()> {
     let name = ObservationRecord::NAME;
-    let new = serde_json::to_string(&ObservationRecord::CrashStates(Box::new(states)))?;
     remove_if_present(&in_either_form(dir, name))?;
     let mut output = BufWriter::new(File::create(dir.join(name))?);
     for line in Folder::Dir(original).open(name)?.lines() {
-        let line = line?;
-        let is_replaced = matches!(
-            serde_json::from_str(&line),
-            Ok(ObservationRecord::CrashStates(_))
-        );
-        writeln!(output, "{}", if is_replaced { &new } else { &line })?;
+        let mut line = line?;
+        if let Ok(ObservationRecord::CrashStates(earlier)) = serde_json::from_str(&line) {
+            let mut states = Box::new(states.clone());
+            states.strips = earlier.strips;
+            line = serde_json::to_string(&ObservationRecord::CrashStates(states))?;
+        }
+        writeln!(output, "{line}")?;
     }
     Ok(output.flush()?)
 }

@@ -52,6 +52,7 @@ struct Follower<'a> {
     session: Session,
     /// Whether the leader has promoted the member only to read it.
     was_learner: bool,
+    lists_queries: bool,
 }
 
 impl Follower<'_> {
@@ -73,6 +74,7 @@ impl Follower<'_> {
                 &self.session,
                 &self.member.data_dir(),
                 (self.id, self.was_learner),
+                self.lists_queries,
             ))
             .await?
     }
@@ -95,6 +97,7 @@ impl Restarter<'_> {
             leader: Leader::new(&self.log, ids, member.peer_port()).await?,
             session: Session::new(&member.endpoint())?,
             was_learner: false,
+            lists_queries: self.is_demonstration,
         })
     }
 
@@ -222,19 +225,19 @@ pub(super) fn find_broken_promise(
         && log.term(promised.index) == term;
     if promised.has_voted && (position.term < term || position.has_voted_again) {
         let text = format!(
-            "The member had voted in term {term}. After the restart, it can vote in that term again."
+            "The member had voted in term {term}, but after the restart it can vote in that term again."
         );
         return Some(problem(FindingKind::LostVote, "", text));
     }
     if position.term < term || lacks_entries {
         let text = format!(
-            "The member had acknowledged index {} in term {term}. After the restart, its log ends at index {} and its term is {}.",
+            "The member had acknowledged index {} in term {term}, but after the restart its log ends at index {} and its term is {}.",
             promised.index, position.matched, position.term
         );
         return Some(problem(FindingKind::LostEntries, "", text));
     }
     (index < promised.write).then(|| {
-        let text = format!("A change at index {} had been acknowledged. After the restart, the log ends at index {index}.", promised.write);
+        let text = format!("A change at index {} had been acknowledged, but after the restart the log ends at index {index}.", promised.write);
         // A late sync does not explain the loss of an entry that was synced.
         let field = if index < promised.synced { "synced" } else { "" };
         problem(FindingKind::EarlyResponse, field, text)

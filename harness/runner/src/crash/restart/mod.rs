@@ -8,6 +8,7 @@
 //! * A state is restarted a second time, on its own, only if the machine or another restart may have spoilt the first.
 //! * A member is blamed only if its [control](Restarter::control) starts.
 
+mod demonstration;
 mod etcd;
 mod other_store;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -110,9 +112,11 @@ pub(super) struct Restarted {
 pub(super) struct Restarter<'a> {
     cluster: &'a Cluster,
     pub recordings: &'a Recordings,
-    pub log: ClusterLog,
+    pub log: Arc<ClusterLog>,
     pub expectations: Expectations,
     is_etcd: bool,
+    /// Whether members start with etcd's defaults, and are read together with their [queries](super::queries).
+    is_demonstration: bool,
     timeouts: AtomicUsize,
     /// Whether members have competed for a port, as they do if a wrapper adds a fixed one.
     shares_port: AtomicBool,
@@ -128,15 +132,17 @@ impl<'a> Restarter<'a> {
     pub(super) fn new(
         cluster: &'a Cluster,
         recordings: &'a Recordings,
-        log: ClusterLog,
+        log: impl Into<Arc<ClusterLog>>,
         expectations: Expectations,
     ) -> Self {
+        let log = log.into();
         Self {
             cluster,
             recordings,
             is_etcd: is_etcd(cluster, &log),
             log,
             expectations,
+            is_demonstration: false,
             timeouts: AtomicUsize::new(0),
             shares_port: AtomicBool::new(false),
         }
@@ -161,6 +167,7 @@ impl<'a> Restarter<'a> {
                     ..Restarted::default()
                 });
             }
+            // Further entries take time, so only one restart in three gets them.
             let continues = state.operation.is_multiple_of(3);
             let restarted = self
                 .restart(
@@ -243,6 +250,7 @@ impl<'a> Restarter<'a> {
             dir,
             has_stand_in: self.is_etcd,
             is_probed: false,
+            has_defaults: self.is_demonstration,
         }
     }
 

@@ -48,7 +48,7 @@ impl Restarter<'_> {
         }
         if revision < promised.write {
             let text = format!(
-                "A write at revision {} had been acknowledged. After the restart, the store is at revision {revision}.",
+                "A write at revision {} had been acknowledged, but after the restart the store is at revision {revision}.",
                 promised.write
             );
             return Ok(Some(StateResult::Bad(problem(

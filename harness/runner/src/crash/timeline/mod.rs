@@ -91,6 +91,8 @@ pub(super) struct Process {
 
 /// A promise that was not durable. A power loss in `state` breaks it.
 pub(super) struct BrokenPromise {
+    /// When the member sent the acknowledgement.
+    pub at: u64,
     pub state: State,
     pub promised: Promised,
     pub problem: CrashProblem,
@@ -241,7 +243,7 @@ impl Timeline {
             .iter()
             .find_map(|name| self.power_loss_at(name, change.at))?;
         let text = format!(
-            "At {} {} acknowledged a change ({}) that {} had synced. A majority is {quorum}.",
+            "At {} {} acknowledged a change ({}) that {} had synced, while a majority is {quorum}.",
             moment(change.at),
             change.member,
             change.name,
@@ -249,6 +251,7 @@ impl Timeline {
         );
         let promised = self.promised(state);
         Some(BrokenPromise {
+            at: change.at,
             state,
             promised: Promised {
                 write: change.index.unwrap_or(promised.write),

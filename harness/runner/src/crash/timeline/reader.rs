@@ -398,6 +398,7 @@ impl<'a> Reader<'a> {
                 crash: Crash::PowerLoss,
             };
             timeline.add_broken(BrokenPromise {
+                at,
                 state,
                 promised,
                 problem,

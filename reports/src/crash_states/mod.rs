@@ -1,0 +1,180 @@
+//! Describes the crash states of a run in plain words.
+//!
+//! A file operation is named by what it does to which kind of file, and by the innermost caller that says why: "the commit
+//! in defrag". A window lies between the operation that makes a crash harmful, and the one that makes it harmless again.
+
+mod commands;
+
+use checker::history::words::printable;
+use checker::history::{CrashStates, CrashWindow, FileOperation};
+use checker::verdict::FindingKind;
+
+pub use self::commands::kept_state_commands;
+use crate::grouped;
+
+/// Functions through which many different operations pass, without any trailing number.
+const GENERAL_FUNCTIONS: [&str; 10] = [
+    "Commit",
+    "End",
+    "ForceCommit",
+    "Sync",
+    "Unlock",
+    "deferwrap",
+    "func",
+    "run",
+    "start",
+    "sync",
+];
+
+/// Says how many states were restarted.
+pub(crate) fn summary(record: &CrashStates) -> String {
+    let share = match (record.restarted, record.states) {
+        (1, 1) => return "The kept crash state was restarted.".into(),
+        (restarted, states) if restarted == states => "All".into(),
+        (restarted, _) => format!("{} of the", grouped(restarted)),
+    };
+    format!(
+        "{share} {} states that a crash could leave were restarted.",
+        grouped(record.states)
+    )
+}
+
+fn file(operation: &FileOperation) -> String {
+    let path = operation.path_pattern();
+    match path.as_str() {
+        "" | "." => "the data directory",
+        "member/snap/db" => "the database",
+        "member/snap/*.snap" => "a snapshot file",
+        "member/snap/*.snap.db" | "member/snap/*" => "a received snapshot",
+        "member/snap" => "the snapshot directory",
+        "member/wal" | "member/wal.tmp" => "the WAL directory",
+        _ if path.starts_with("member/snap/db.tmp") => "the database's copy",
+        _ if path.starts_with("member/wal") => "a WAL file",
+        other => other,
+    }
+    .into()
+}
+
+fn caller(operation: &FileOperation) -> Option<&str> {
+    let mut names = operation
+        .functions
+        .iter()
+        .filter_map(|function| function.rsplit('.').next());
+    names.find(|name| {
+        let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        !stem.is_empty() && !GENERAL_FUNCTIONS.contains(&stem)
+    })
+}
+
+/// Names an operation: "the commit in defrag", or "a write to a WAL file" if it has no telling caller.
+pub(crate) fn event(operation: &FileOperation) -> String {
+    let file = file(operation);
+    let action = match operation.verb.as_str() {
+        "write" | "sync" if operation.path == "member/snap/db" => "commit".into(),
+        _ if operation.changes_data() => format!("write to {file}"),
+        verb @ ("sync" | "rename") => format!("{verb} of {file}"),
+        "remove" => format!("removal of {file}"),
+        _ => format!("creation of {file}"),
+    };
+    match caller(operation) {
+        Some(caller) => format!("the {action} in {caller}"),
+        None => format!("a {action}"),
+    }
+}
+
+/// Whether the member acknowledged something before it synced it. Such a window is recorded as the one operation before
+/// the acknowledgement, however much later the sync is.
+fn is_early_acknowledgement(window: &CrashWindow) -> bool {
+    use FindingKind::{EarlyResponse, LostEntries, LostVote};
+    let kind = FindingKind::from_name(&window.problem.kind);
+    matches!(kind, Some(EarlyResponse | LostEntries | LostVote))
+        && window.is_exact
+        && window.lost.is_none()
+        && window.first == window.last
+}
+
+/// The first operation after a window at which a crash was seen to be harmless, if the window's end is known.
+pub(crate) fn end(window: &CrashWindow) -> Option<&FileOperation> {
+    if !window.is_exact || is_early_acknowledgement(window) {
+        return None;
+    }
+    let mut later = window
+        .around
+        .iter()
+        .filter(|operation| operation.number > window.last.number);
+    later.find(|operation| operation.is_bad == Some(false))
+}
+
+/// Says when a crash is harmful: "between the commit in defrag and the commit in Snapshot".
+pub(crate) fn span(window: &CrashWindow) -> String {
+    let first = event(&window.first);
+    let end = end(window).unwrap_or(&window.last);
+    if is_early_acknowledgement(window) {
+        "between the acknowledgement and its sync".into()
+    } else if end.number == window.first.number {
+        format!("right after {first}")
+    } else if event(end) == first {
+        format!("between {first} and a later one")
+    } else {
+        format!("between {first} and {}", event(end))
+    }
+}
+
+/// Two sentences: what the restarted member got wrong, and when a crash has that result.
+pub(crate) fn about(window: &CrashWindow) -> String {
+    let again = if window.first_crash.is_some() {
+        " again while it recovers,"
+    } else {
+        ""
+    };
+    let loss = match window.lost_change() {
+        Some(change) if change.changes_data() => {
+            format!(", and loses unsynced writes to {}", file(change))
+        }
+        Some(change) => format!(", and loses {}", event(change)),
+        None => String::new(),
+    };
+    let model = if window.needs_strict_model {
+        " (only under the strict disk model)"
+    } else {
+        ""
+    };
+    printable(&format!(
+        "{} It goes wrong if {} crashes{again} {}{loss}{model}.",
+        window.problem.text,
+        window.member,
+        span(window)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_is_named_by_its_kind_of_file_and_its_first_telling_caller() {
+        for (call, expected) in [
+            (
+                "write member/snap/db backend.(*backend).defrag",
+                "the commit in defrag",
+            ),
+            ("sync member/snap/db backend.(*backend).run", "a commit"),
+            (
+                "write member/snap/db mvcc.End.deferwrap1 mvcc.End lease.Revoke",
+                "the commit in Revoke",
+            ),
+            (
+                "rename member/wal/01-2f.wal wal.(*WAL).cut",
+                "the rename of a WAL file in cut",
+            ),
+            ("remove tables/0042.sst", "a removal of tables/*.sst"),
+        ] {
+            let mut words = call.split(' ').map(String::from);
+            let mut operation = FileOperation::default();
+            operation.verb = words.next().unwrap();
+            operation.path = words.next().unwrap();
+            operation.functions = words.collect();
+            assert_eq!(event(&operation), expected);
+        }
+    }
+}
