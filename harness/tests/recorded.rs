@@ -6,6 +6,7 @@
 
 mod attribution;
 mod ground_truth;
+mod proofs;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -256,13 +257,8 @@ fn reported(table: &mut String, name: &str, story: &Story) {
     writeln!(table, "{name}").expect("text");
     let proof = story.proof.iter();
     let lead = proof.clone().map(|proof| &proof.lead);
-    let question = proof.clone().map(|proof| &proof.question);
     let texts = [&story.sentence, &story.fix, &story.about].into_iter();
-    for text in texts
-        .chain(lead)
-        .chain(question)
-        .filter(|text| !text.is_empty())
-    {
+    for text in texts.chain(lead).filter(|text| !text.is_empty()) {
         writeln!(table, "  {}", marked(text)).expect("text");
     }
     for one in proof.flat_map(|proof| &proof.requests) {

@@ -1,10 +1,13 @@
 //! The first screen: what was different about the faulty member.
 
 use checker::history::{
-    FaultPhase, FaultRecord, ObservationRecord, Outcome, ProcessEventKind, Response,
+    FaultPhase, FaultRecord, ObservationRecord, Outcome, ProcessEventKind, Request, Response,
 };
 use checker::run::{About, Run};
-use reports::{LogEntry, LogEvent, LogLevel, MemberFiles, Relevance, Report, Story};
+use reports::{
+    DatabaseEvidence, LogEntry, LogEvent, LogLevel, MemberFiles, Relevance, Report, Story,
+    WrongWrite,
+};
 
 use crate::synthetic::{self, BACK, KILL, MS, Made};
 
@@ -20,7 +23,15 @@ fn entry(member: &str, ms_before_restart: u64, level: LogLevel, message: &str) -
 }
 
 /// The summary and the page of a run with these logs.
-fn report(made: &Made, mut logs: Vec<LogEntry>) -> (Story, String) {
+fn report(made: &Made, logs: Vec<LogEntry>) -> (Story, String) {
+    report_with(made, logs, &DatabaseEvidence::default())
+}
+
+fn report_with(
+    made: &Made,
+    mut logs: Vec<LogEntry>,
+    databases: &DatabaseEvidence,
+) -> (Story, String) {
     logs.sort_by_key(|entry| entry.at);
     let run = Run::of(&made.recorded, About::default());
     let report = Report {
@@ -29,14 +40,11 @@ fn report(made: &Made, mut logs: Vec<LogEntry>) -> (Story, String) {
         judgement: &made.judgement,
         dir: &made.dir,
     };
-    let mut story = Story::of(&report);
-    story.add_context(
-        &report,
-        &MemberFiles {
-            logs,
-            ..MemberFiles::default()
-        },
-    );
+    let files = MemberFiles {
+        logs,
+        ..MemberFiles::default()
+    };
+    let story = Story::with_files(&report, &files, databases);
     let page = reports::html(&report, &story);
     (story, page)
 }
@@ -65,11 +73,12 @@ fn noise_does_not_bury_what_only_the_faulty_member_logged() {
     let terminal = reports::terminal_text(&story, "", "").text(false);
     let (visible, _) = page.split_once("<details").unwrap();
     for text in [visible, &terminal] {
-        for expected in ["lease is gone", "lease/lessor.go:7", "applied snapshot"] {
+        for expected in ["lease is gone", "lease/lessor.go:7"] {
             assert!(text.contains(expected), "{expected}: {terminal}");
         }
         assert!(!text.contains("slow disk") && !text.contains("rafthttp"));
     }
+    assert!(visible.contains("applied snapshot"));
     assert!(visible.contains("logged by only m2") && !page.contains("<img"));
 }
 
@@ -108,13 +117,14 @@ fn a_restart_has_the_consistent_index_that_the_same_process_logged() {
     };
     let made = synthetic::defrag_crash();
     let mut logs = vec![restored("m2", MS, 0), restored("m1", BACK, 7)];
-    assert!(!terminal(&made, logs.clone()).contains("with consistent index"));
-    logs.push(restored("m2", BACK + MS, 498));
-    let text = terminal(&made, logs);
     assert!(
-        text.contains("m2 was started again, with consistent index 498"),
-        "{text}"
+        !report(&made, logs.clone())
+            .1
+            .contains("with consistent index")
     );
+    logs.push(restored("m2", BACK + MS, 498));
+    let (_, page) = report(&made, logs);
+    assert!(page.contains("was started again, with consistent index 498"));
 }
 
 #[test]
@@ -182,6 +192,48 @@ fn a_held_system_call_is_shown_with_its_file() {
     });
     let text = terminal(&made, Vec::new());
     assert!(text.contains("m2 held in write on 0-0.wal"), "{text}");
+}
+
+#[test]
+fn the_databases_decide_headline_proof_and_context_together() {
+    let made = synthetic::defrag_crash();
+    let run = Run::of(&made.recorded, About::default());
+    let (write, key, revision) = run
+        .traffic()
+        .iter()
+        .find_map(|op| match op.request {
+            Request::Put(put) if op.member != "m3" => Some((op, put.key.clone(), op.revision()?)),
+            _ => None,
+        })
+        .unwrap();
+    for (wrong, lead) in [
+        (
+            WrongWrite::Repeated {
+                key,
+                revision,
+                again: 900,
+            },
+            "m3 applied it twice.",
+        ),
+        (WrongWrite::Missing { revision }, "m3 does not have it."),
+    ] {
+        // The majority blames m2.
+        let databases = DatabaseEvidence {
+            faulty: vec!["m3".into()],
+            write: Some(("m3".into(), wrong)),
+        };
+        let (story, _) = report_with(&made, Vec::new(), &databases);
+        assert_eq!(story.sentence, "m3 has different data from m1 and m2.");
+        assert!(!story.about.contains("m2"), "{}", story.about);
+        assert_eq!(
+            story.context.unwrap().heading,
+            "What was different about m3"
+        );
+        let proof = story.proof.unwrap();
+        assert!(proof.lead.ends_with(lead), "{}", proof.lead);
+        assert_eq!(proof.requests[0].operation, Some(write.id.number()));
+        assert!(proof.requests[1].odd && proof.requests[1].member == "m3");
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! In a run with a planted bug or a skipped function, the faulty members and the earliest time of a wrong message are
-//! known. No finding or headline may contradict them.
+//! known. No finding, headline or proof may contradict them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,14 +11,16 @@ use checker::verdict::{Finding, FindingKind, Guarantee};
 use reports::Story;
 use store::bugs::Bug;
 
-use self::Cause::{Fault, Traffic};
-use super::{RUNS, unpack};
+use self::Cause::{CutLink, Fault, Traffic};
+use super::{RUNS, proofs, unpack};
 
 /// What makes a member faulty.
 #[derive(Clone, Copy)]
 enum Cause {
     /// Being the target of this action of `faults.jsonl`.
     Fault(&'static str),
+    /// Being the receiver on a link that is cut in one direction.
+    CutLink,
     /// Client requests alone, on every member.
     Traffic,
 }
@@ -53,7 +55,7 @@ const CAUSES: &[(&str, Cause)] = &[
     ("embedded/lease-keepalive-early-expiry", Traffic),
     ("embedded/promotion-lost", Fault("restart")),
     ("embedded/quota-22139", Traffic),
-    ("embedded/read-index-20418", Fault("cut")),
+    ("embedded/read-index-20418", CutLink),
     ("embedded/steady-old-reads", Traffic),
     ("embedded/steady-prev-kv", Traffic),
     ("embedded/wal-crash-14370", Fault("kill")),
@@ -69,22 +71,29 @@ struct Truth<'a>(BTreeMap<&'a str, u64>);
 
 impl<'a> Truth<'a> {
     fn of(run: &Run<'a>, cause: Cause) -> Self {
-        let Fault(wanted) = cause else {
+        if let Traffic = cause {
             let start = run.traffic()[0].call;
             return Self(run.ops.iter().map(|op| (op.member, start)).collect());
-        };
+        }
         let mut faulty = BTreeMap::new();
         for record in &run.recorded.faults.list {
             if let FaultRecord::Fault {
                 at,
                 action,
                 targets,
+                detail,
                 ..
             } = record
-                && action == wanted
             {
-                for target in targets {
-                    faulty.entry(target.as_str()).or_insert(*at);
+                let members = match (cause, detail.split_once('→')) {
+                    (Fault(wanted), _) if action == wanted => {
+                        targets.iter().map(String::as_str).collect()
+                    }
+                    (CutLink, Some((_, receiver))) if action == "cut" => vec![receiver],
+                    _ => Vec::new(),
+                };
+                for member in members {
+                    faulty.entry(member).or_insert(*at);
                 }
             }
         }
@@ -134,7 +143,7 @@ fn unrecorded_process_events(run: &Run<'_>, story: &Story) -> Vec<String> {
         for (claim, is_start) in [
             (" was killed at ", false),
             (" exited unexpectedly at ", false),
-            (" was started again at ", true),
+            (", and restarted at ", true),
         ] {
             if let Some((before, time)) = sentence.split_once(claim)
                 && let Some(member) = before.rsplit(' ').find(|word| is_member(word))
@@ -169,15 +178,73 @@ pub(super) fn contradictions(dir: &Path, story: &Story) -> Vec<String> {
     let run = Run::of(&recorded, About::default());
     let mut wrong = unrecorded_process_events(&run, story);
     wrong.extend(unobserved_wait(&run, story));
+    let lead = story.proof.as_ref().map_or("", |proof| &proof.lead);
+    for (text, sentences_max) in [(story.about.as_str(), 3), (lead, 1)] {
+        if text.split(". ").count() > sentences_max {
+            wrong.push(format!("too many sentences: {text}"));
+        }
+    }
+    if story.since.is_some() && story.since != story.context.as_ref().map(|context| context.at) {
+        wrong.push("the context has another time than the summary".into());
+    }
     wrong
 }
 
-/// The findings and the headline of a run that contradict its cause.
+/// The ways in which a summary's proof fails to show the violation, or to show it on a faulty member.
+fn flaws_of_proof(run: &Run<'_>, truth: &Truth<'_>, story: &Story) -> Vec<String> {
+    let Some(proof) = &story.proof else {
+        let is_crash = run.processes().any(|exit| {
+            !exit.is_planned() && story.odd.contains(&exit.member) && Some(exit.at) == story.since
+        });
+        return Vec::from_iter((!is_crash).then(|| "neither a proof nor a crash".into()));
+    };
+    let (marked, unmarked): (Vec<_>, Vec<_>) =
+        proof.requests.iter().cloned().partition(|row| row.odd);
+    let rest = reports::Proof {
+        requests: unmarked,
+        ..proof.clone()
+    };
+    let is_faulty = |row: &reports::Request| truth.is_faulty(&row.member, row.until);
+    let is_blamed = |row: &reports::Request| story.odd.contains(&row.member);
+    let summary = format!("{} {}", story.sentence, story.about);
+    let demands = [
+        (
+            proofs::is_contradiction(run, proof),
+            "contradict the guarantees",
+        ),
+        (
+            marked.is_empty() || !proofs::is_contradiction(run, &rest),
+            "be consistent without its wrong responses",
+        ),
+        (marked.iter().all(is_faulty), "mark only faulty members"),
+        (
+            story.odd.is_empty() || !marked.is_empty() && marked.iter().all(is_blamed),
+            "mark the headline's member",
+        ),
+        (
+            marked.iter().all(|row| story.since <= row.until),
+            "follow the first sign",
+        ),
+        (
+            proof.requests.iter().any(|row| {
+                truth.0.contains_key(row.member.as_str()) && summary.contains(&row.member)
+            }),
+            "have a faulty member that the summary names",
+        ),
+    ];
+    let unmet = demands.iter().filter(|(is_met, _)| !is_met);
+    unmet
+        .map(|(_, demand)| format!("the proof must {demand}: {proof:?}"))
+        .collect()
+}
+
+/// The findings, the headline and the proof of a run that contradict its cause.
 fn false_statements(dir: &Path, cause: Cause) -> Vec<String> {
     let recorded = Recorded::read(dir).expect("a run");
-    let truth = Truth::of(&Run::of(&recorded, About::default()), cause);
+    let run = Run::of(&recorded, About::default());
+    let truth = Truth::of(&run, cause);
     let (judgement, story) = harness::judging::judge(dir).expect("a run");
-    let mut wrong = Vec::new();
+    let mut wrong = flaws_of_proof(&run, &truth, &story);
     if !truth.admits(&story.odd, story.since) {
         wrong.push(format!("{} (since {:?})", story.sentence, story.since));
     }
@@ -199,7 +266,7 @@ fn false_statements(dir: &Path, cause: Cause) -> Vec<String> {
 }
 
 #[test]
-fn no_finding_names_a_correct_member_or_a_time_before_its_cause() {
+fn every_planted_bug_is_proved_on_a_faulty_member_after_its_cause() {
     let mut unrecorded = BTreeSet::from_iter(Bug::ALL.iter().map(|bug| bug.id()));
     let mut wrong = BTreeMap::new();
     for (name, cause) in CAUSES {

@@ -1,151 +1,141 @@
-//! Builds the text below the headline: whether the bug is known, when it began, and how it affects clients.
+//! Builds the text below the headline: whether the bug is known, after which event it appeared, and what went wrong.
 
 use std::collections::BTreeSet;
 
 use checker::history::words::{and, count, printable, range, verb};
-use checker::history::{
-    self, AuthRequest, FaultAction, How, ObservationRecord, ProcessEvent, ProcessEventKind,
-};
-use checker::run::Class;
-use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
+use checker::history::{self, AuthRequest, ObservationRecord, ProcessEvent};
+use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::bugs;
-use scenarios::plan::about;
 
 use super::proof::user_of;
 use super::requests::SHORT;
-use super::sentence::{changed, leading, others};
-use super::{Bug, is_about_outage};
-use crate::faults::{FaultSpan, FaultState};
+use super::sentence::{changed, leading};
+use super::violation::Violation;
+use super::{Bug, Proof, event, is_word_at};
 use crate::recorded::Recorded;
-use crate::{Report, capital, clip, clock};
+use crate::suite::comparison::focus;
+use crate::{LogEntry, Report, capital, clip, clock};
+
+const SENTENCES_MAX: usize = 3;
 
 /// Builds the paragraph below the headline. Empty if there is nothing to add.
 pub(super) fn of(
     recorded: &Recorded<'_>,
-    check: &CheckReport,
-    finding: &Finding,
-    since: Option<u64>,
+    violation: &Violation<'_>,
+    headline: &str,
+    logs: &[LogEntry],
 ) -> String {
+    let bug = known_bug(recorded.report.judgement);
+    let cause = bug.map(|bug| format!("The bug: {}.", bug.title));
     let mut sentences = Vec::new();
-    let member = match finding.odd.as_slice() {
-        [only] => Some(only.as_str()),
-        _ => None,
-    };
-    if let Some(window) = recorded
-        .run
-        .crash_states()
-        .and_then(|record| finding.crash_window(record))
-    {
+    if let Some(window) = violation.crash_window {
         sentences.push(crate::crash_states::about(window));
-    } else if let (Some(member), Some(since)) = (member, since.or(finding.at)) {
-        sentences.extend(last_fault(recorded, member, since));
+        sentences.extend(cause);
+        return sentences.join(" ");
     }
-    match check.guarantee {
-        Guarantee::AuthConsistent => {
-            sentences.extend(member.and_then(|member| describe_denials(recorded, member, finding)))
-        }
-        Guarantee::ProcessStaysUp => {
-            sentences.extend(fatal_message(finding));
-            sentences.extend(describe_other_exits(recorded, check, finding));
-        }
-        _ => {}
-    }
-    if let (Some(member), Some(since)) = (member, since)
-        && matches!(
-            check.guarantee,
-            Guarantee::Converges | Guarantee::Durable | Guarantee::Linearizable
-        )
-    {
-        let others = others(recorded, &finding.odd);
-        sentences.push(format!(
-            "By {}, {member}'s responses differed from those of {others}.",
-            clock::moment(since)
-        ));
-    }
-    if check.guarantee != Guarantee::Durable {
-        sentences.extend(describe_lost_writes(recorded, &finding.odd));
-    }
-    if is_about_outage(recorded.report.judgement) {
-        sentences.extend(describe_safety_violation(recorded));
-    }
-    sentences.extend(costs(recorded));
+    sentences.extend(event::before(recorded, violation, logs));
+    sentences.extend(locate(recorded, violation, headline));
+    sentences.extend(details(recorded, violation));
+    sentences.extend(alterations(recorded));
+    sentences.truncate(SENTENCES_MAX - usize::from(cause.is_some()));
+    sentences.extend(cause);
+    sentences.extend(bug.map(|bug| format!("{}.", capital(&bug.costs))));
+    sentences.truncate(SENTENCES_MAX);
     sentences.join(" ")
 }
 
-/// Describes the last fault on a member before it diverged: "m3 was killed at 1.89 s while it was defragmented, and
-/// was started again at 2.04 s."
-fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<String> {
-    let hits = |span: &&FaultSpan<'_>| {
-        span.from <= since && span.targets.iter().any(|target| target == member)
+/// Names the member if the headline does not, and says if no fault preceded the violation.
+fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, headline: &str) -> Option<String> {
+    if let Some(leader) = violation.leader {
+        return Some(format!(
+            "{leader} was the leader, and only the leader expires leases."
+        ));
+    }
+    if matches!(
+        violation.check.guarantee,
+        Guarantee::Limits | Guarantee::Live | Guarantee::ProcessStaysUp
+    ) {
+        return None;
+    }
+    let is_named = |member: &String| {
+        member.is_empty()
+            || headline
+                .char_indices()
+                .any(|(at, _)| is_word_at(headline, at, member))
     };
-    let word = |action: &str| {
-        about(action)
-            .map(|row| row.effect)
-            .filter(|sentences| !sentences.is_empty())
-    };
-    let spans: Vec<_> = recorded.faults.iter().filter(hits).collect();
-    let ends = recorded
-        .run
-        .processes()
-        .filter(|event| event.member == member && event.at <= since);
-    let end = ends
-        .filter(|event| event.event != ProcessEventKind::Started && event.is_planned())
-        .last();
-    let last = spans
-        .iter()
-        .rev()
-        .find(|span| span.state != FaultState::Skipped && word(span.action).is_some());
-    let at = |ns| clock::moment(ns);
-    let (sentences, from) = match (end, last) {
-        // An armed fault kills without a step of its own.
-        (Some(end), last) if last.is_none_or(|last| last.from < end.at) => {
-            let by_step = last.filter(|last| {
-                last.until >= end.at && last.kind() != Some(FaultAction::Defragment)
-            });
-            (
-                by_step
-                    .and_then(|last| word(last.action))
-                    .unwrap_or_else(|| ended(end)),
-                end.at,
-            )
+    let since = violation.since?;
+    let is_undisturbed = recorded.run.carryover().is_none()
+        && !recorded
+            .faults
+            .iter()
+            .any(|span| span.was_done() && span.from <= since);
+    let members = and(&violation.members);
+    let place = match violation.proof.as_ref().and_then(Proof::wrong_response) {
+        Some(_) if violation.check.guarantee == Guarantee::Watch => {
+            format!("One such watch was on {members}")
         }
-        (_, Some(last)) => (effect_at_start(last.action, word(last.action)?), last.from),
-        _ => return None,
+        Some(_) => format!("The wrong response came from {members}"),
+        None if violation.proof.is_some() => format!("The responses came from {members}"),
+        None => format!("The violation was seen on {members}"),
     };
-    let during = spans.iter().find(|span| {
-        let own = word(span.action) == Some(sentences);
-        !own && span.from <= from
-            && span.ended.is_none_or(|ended| ended >= from)
-            && span.kind().is_some_and(is_circumstance)
-    });
-    let during = during.and_then(|span| word(span.action));
-    let during = during.map_or_else(String::new, |during| format!(" while it {during}"));
-    let back = recorded.run.processes().find(|event| {
-        event.member == member && event.event == ProcessEventKind::Started && event.at > from
-    });
-    let back = match (back, end) {
-        (Some(back), Some(end)) if end.at >= from && sentences != "was restarted" => {
-            format!(", and was started again at {}", at(back.at))
-        }
-        _ => String::new(),
-    };
-    Some(format!(
-        "{member} {sentences} at {}{during}{back}.",
-        at(from)
-    ))
-}
-
-/// Words a step's effect for the time at which the step began. A member joins seconds later.
-pub(super) fn effect_at_start<'a>(action: &str, effect: &'a str) -> &'a str {
-    if action == "member_add" {
-        "began to join the cluster"
-    } else {
-        effect
+    match (violation.members.iter().all(is_named), is_undisturbed) {
+        (true, false) => None,
+        (true, true) => Some("No fault had been injected.".into()),
+        (false, false) => Some(format!("{place}.")),
+        (false, true) => Some(format!("{place}, and no fault had been injected.")),
     }
 }
 
+/// What the headline omits, most important first.
+fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
+    let Violation { check, finding, .. } = violation;
+    let mut sentences = Vec::new();
+    match check.guarantee {
+        Guarantee::Converges if violation.odd == finding.odd => {
+            sentences.extend(describe_revisions(finding))
+        }
+        Guarantee::Durable => sentences.extend(describe_lost_writes(finding)),
+        Guarantee::AuthConsistent => {
+            sentences.extend(describe_permission_change(recorded, finding))
+        }
+        Guarantee::Live => sentences.extend(describe_safety_violation(recorded, finding)),
+        Guarantee::ProcessStaysUp => {
+            sentences.extend(fatal_message(finding));
+            sentences.extend(describe_safety_violation(recorded, finding));
+            sentences.extend(describe_other_exits(recorded, check, finding));
+        }
+        Guarantee::Limits => {
+            let others = check.findings[1..]
+                .iter()
+                .filter(|other| other.kind.is_some())
+                .count();
+            if others > 0 {
+                let more = count(others, "more finding");
+                sentences.push(format!("The report has {more} about limits."));
+            }
+        }
+        _ => {}
+    }
+    sentences
+}
+
+fn describe_revisions(finding: &Finding) -> Option<String> {
+    let (FindingKind::Revision, [own, usual], [_, ..]) = (
+        finding.finding_kind()?,
+        finding.revisions.as_slice(),
+        finding.odd.as_slice(),
+    ) else {
+        return None;
+    };
+    let side = if own > usual { "many" } else { "few" };
+    let odd = and(&finding.odd);
+    Some(format!(
+        "{odd} counted too {side} writes, and ended at revision {own} instead of {usual}."
+    ))
+}
+
 /// Says what became of the members whose files a step has altered, and that a restore has discarded requests.
-pub(super) fn alterations(recorded: &Recorded<'_>) -> Option<String> {
+pub(super) fn alterations(recorded: &Recorded<'_>) -> Vec<String> {
     let checks = &recorded.report.judgement.checks;
     let exits = checks
         .iter()
@@ -174,52 +164,19 @@ pub(super) fn alterations(recorded: &Recorded<'_>) -> Option<String> {
                 .into(),
         );
     }
-    (!sentences.is_empty()).then(|| sentences.join(" "))
+    sentences
 }
 
-/// Whether an action is mentioned if another fault happens during it.
-fn is_circumstance(action: FaultAction) -> bool {
-    matches!(
-        action,
-        FaultAction::Defragment
-            | FaultAction::Kill
-            | FaultAction::Terminate
-            | FaultAction::Pause
-            | FaultAction::Cut
-            | FaultAction::CompactPastWatches
-            | FaultAction::BlackholeMember
-            | FaultAction::ExpireLeases
-            | FaultAction::PowerCycle
-            | FaultAction::ForceNewCluster
-            | FaultAction::RollingRestart
-            | FaultAction::Restore
-    )
-}
-
-/// Describes a process exit that a fault caused, but that is not a nemesis step itself: "panicked at a failpoint".
-fn ended(end: &ProcessEvent) -> &'static str {
-    match end.excuse().map(|cause| cause.how) {
-        Some(How::Failed) => "exited after injected system call failures",
-        Some(How::Damaged | How::FilesDamaged | How::RolledBack) => {
-            "exited after its files were damaged"
-        }
-        Some(How::StartedAfterRemoval) => "exited after its removal",
-        Some(How::Unheard) => "could not join",
-        Some(How::Panicked) => "panicked at a failpoint",
-        Some(How::Killed | How::Stopped | How::Untraced | How::Removed) | None => "was killed",
-    }
-}
-
-/// Describes the last change to a user's permissions, and how many requests `member` has rejected since.
-fn describe_denials(recorded: &Recorded<'_>, member: &str, finding: &Finding) -> Option<String> {
+/// Describes the last change to a user's permissions.
+fn describe_permission_change(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
     let asked = finding.observations.first()?;
     let asked = recorded.run.asked().find(|request| request.id == *asked)?;
     let user = user_of(asked)?;
     let name = printable(user);
-    let change = changed(recorded, user);
-    let since = change.map_or(0, |change| change.until);
-    let (at, keys) = (clock::moment(since), |key, end| range(key, end, SHORT));
-    let changed = change.and_then(|change| match &change.request {
+    let change = changed(recorded, user)?;
+    let at = clock::moment(change.until);
+    let keys = |key, end| range(key, end, SHORT);
+    match &change.request {
         history::Request::Auth(AuthRequest::RoleGrantPermission { key, range_end, .. }) => Some(
             format!("{name} was granted {} at {at}.", keys(key, range_end)),
         ),
@@ -227,18 +184,7 @@ fn describe_denials(recorded: &Recorded<'_>, member: &str, finding: &Finding) ->
             format!("{name} lost access to {} at {at}.", keys(key, range_end)),
         ),
         _ => None,
-    });
-    let refused = recorded.run.traffic().iter().filter(|op| {
-        let is_theirs = op.member == member && op.user == Some(user);
-        is_theirs && op.class == Class::Refused && op.call > since
-    });
-    let changed = changed?;
-    Some(match refused.count() {
-        0 => changed,
-        number => {
-            format!("{changed} {member} has rejected {number} of {name}'s requests since.")
-        }
-    })
+    }
 }
 
 /// Quotes the message of a crash, which other log lines can follow.
@@ -251,7 +197,7 @@ fn describe_other_exits(
     recorded: &Recorded<'_>,
     check: &CheckReport,
     leading: &Finding,
-) -> Option<String> {
+) -> Vec<String> {
     let is_violation = |exit: &&ProcessEvent| {
         check.findings.iter().any(|finding| {
             finding.kind.is_some()
@@ -265,37 +211,33 @@ fn describe_other_exits(
         let (member, at) = (&exit.member, clock::moment(exit.at));
         format!("{member} exited unexpectedly at {at}.")
     });
-    others.reduce(|text, next| format!("{text} {next}"))
+    others.collect()
 }
 
-/// Quotes a violation that the headline about an outage would hide. Lost writes have their own sentence.
-fn describe_safety_violation(recorded: &Recorded<'_>) -> Option<String> {
-    use Guarantee::{Durable, Limits, Live, ProcessStaysUp};
-    let check = recorded.report.judgement.checks.iter().find(|check| {
-        check.verdict == Verdict::Violated
-            && !matches!(check.guarantee, Durable | Limits | Live | ProcessStaysUp)
-    })?;
-    let title = clip(&check.findings.first()?.title);
-    Some(format!(
-        "The run also violates {}: {title}.",
-        check.guarantee
-    ))
+/// Names the violated guarantees that a headline about an outage would hide.
+fn describe_safety_violation(recorded: &Recorded<'_>, outage: &Finding) -> Option<String> {
+    use Guarantee::{Limits, Live, ProcessStaysUp};
+    let is_related = |other: &Finding| other.kind.is_some() && other.issue == outage.issue;
+    let names: Vec<_> = recorded
+        .report
+        .judgement
+        .checks
+        .iter()
+        .filter(|check| !matches!(check.guarantee, Limits | Live | ProcessStaysUp))
+        .filter(|check| check.verdict == Verdict::Violated && check.findings.iter().any(is_related))
+        .map(|check| check.guarantee.name())
+        .collect();
+    let checks = verb(names.len(), "check", "checks");
+    (!names.is_empty()).then(|| format!("The run also fails the {} {checks}.", and(&names)))
 }
 
-/// Describes the writes that the faulty members lost. The others may lack a write that only a diverged member made.
-fn describe_lost_writes(recorded: &Recorded<'_>, odd: &[String]) -> Option<String> {
-    let mut checks = recorded.report.judgement.checks.iter();
-    let durable = checks.find(|check| {
-        check.guarantee == Guarantee::Durable && check.verdict == Verdict::Violated
-    })?;
-    let is_theirs =
-        |lost: &&Finding| odd.is_empty() || lost.members.iter().any(|name| odd.contains(name));
-    let first = durable.findings.iter().find(is_theirs)?;
-    let (facts, members) = (&first.facts, and(&first.members));
+fn describe_lost_writes(finding: &Finding) -> Option<String> {
+    let facts = &finding.facts;
+    let members = and(&finding.members);
     let (keys, is) = (count(facts.keys, "key"), |one, many| {
         verb(facts.keys, one, many)
     });
-    Some(match first.finding_kind()? {
+    Some(match finding.finding_kind()? {
         _ if facts.keys == 0 => return None,
         FindingKind::Lost => {
             let (writes, are) = (facts.writes, verb(facts.writes, "is", "are"));
@@ -314,28 +256,20 @@ fn describe_lost_writes(recorded: &Recorded<'_>, odd: &[String]) -> Option<Strin
     })
 }
 
-/// Describes the known bug, its impact, and the evidence that identifies it, if there is any.
-fn costs(recorded: &Recorded<'_>) -> Option<String> {
-    let judgement = recorded.report.judgement;
+/// The one known bug that explains the headline's violation and all others.
+fn known_bug(judgement: &Judgement) -> Option<&'static bugs::Bug> {
+    let judgement = focus::without_other_bugs(judgement);
     let ([known], 0) = (judgement.known.as_slice(), judgement.new) else {
         return None;
     };
-    let bug = bugs::record()
-        .iter()
-        .find(|bug| bug.name() == known.issue)?;
-    let sentences = format!("The bug: {}. {}.", bug.title, capital(&bug.costs));
-    Some(if known.likely || known.by.is_empty() {
-        sentences
-    } else {
-        format!("{sentences} It is identified by {}.", printable(&known.by))
-    })
+    bugs::record().iter().find(|bug| bug.name() == known.issue)
 }
 
 const ETCD: &str = "https://github.com/etcd-io/etcd";
 
 /// Says whether the violation is a known bug and which release fixes it. Also returns the bugs mentioned.
 pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
-    let judgement = report.judgement;
+    let judgement = &*focus::without_other_bugs(report.judgement);
     if judgement.broken().next().is_none() {
         return (String::new(), Vec::new());
     }

@@ -6,7 +6,7 @@
 //!
 //! 1. [`sentence`](Story::sentence), the headline: what is wrong, and on which member.
 //! 2. [`fix`](Story::fix): whether the bug is known, and which release fixes it.
-//! 3. [`about`](Story::about): when it began, and how it affects clients; may be empty.
+//! 3. [`about`](Story::about): after which event, what the member got wrong, and the known cause; may be empty.
 //! 4. [`proof`](Story::proof): two to five requests, by member and time.
 //! 5. [`context`](Story::context) and [`files`](Story::files): what was different about the faulty members.
 //! 6. [`command`](Story::command): reproduces the run.
@@ -15,27 +15,29 @@
 
 mod about;
 mod context;
+mod divergence;
+mod event;
 mod gaps;
 mod proof;
 mod raft;
 mod requests;
 mod sentence;
+mod violation;
 
-use std::collections::BTreeMap;
-
-use checker::history::words::count;
-use checker::history::{Asked, LogLine, Response};
-use checker::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
+use checker::history::LogLine;
+use checker::verdict::{Guarantee, Judgement, Verdict};
 use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
 
 pub use context::{Context, ContextEvent, Relevance};
+pub use divergence::{DatabaseEvidence, WrongWrite};
 pub use proof::{Proof, Request};
 pub use raft::{RaftState, RaftStates};
 
+use self::violation::Violation;
 use crate::recorded::Recorded;
 use crate::test_result::TestResult;
-use crate::{Report, capital, commands};
+use crate::{MemberFiles, Report, capital, commands};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Story {
@@ -50,7 +52,8 @@ pub struct Story {
     /// Whether the bug is known and fixed: "A known bug, fixed in etcd 3.5.6: #14685." Empty without a violation.
     #[serde(default, rename = "mend")]
     pub fix: String,
-    /// When the violation began, and how it affects clients. May be empty.
+    /// For a violation, at most three sentences: after which event, what the member got wrong, and the known bug's
+    /// cause. May be empty.
     #[serde(default)]
     pub about: String,
     /// The diverged members. Empty if there is no majority to compare with.
@@ -116,6 +119,24 @@ pub struct Bug {
 
 impl Story {
     pub fn of(report: &Report<'_>) -> Self {
+        Self::build(report, None, &DatabaseEvidence::default())
+    }
+
+    /// Like [`Story::of`] and [`Story::add_context`], but the members' files also contribute to the blame and the proof.
+    #[doc(hidden)]
+    pub fn with_files(
+        report: &Report<'_>,
+        files: &MemberFiles,
+        databases: &DatabaseEvidence,
+    ) -> Self {
+        Self::build(report, Some(files), databases)
+    }
+
+    fn build(
+        report: &Report<'_>,
+        files: Option<&MemberFiles>,
+        databases: &DatabaseEvidence,
+    ) -> Self {
         let recorded = Recorded::new(report);
         let judgement = report.judgement;
         let (fix, bugs) = about::fix(report);
@@ -132,40 +153,30 @@ impl Story {
             took: recorded.end,
             ..Self::by_verdict(&effective_plan(report), judgement)
         };
-        if let Some((check, finding)) = sentence::leading(judgement)
-            && check.verdict == Verdict::Violated
-        {
-            story.sentence = sentence::broken(&recorded, check, finding);
-            story.odd = odd(&recorded, check, finding);
-            story.since = since(&recorded, check, finding, &story.odd);
-            story.about = about::of(&recorded, check, finding, story.since);
-            // The records of a finding from an earlier segment are not at hand.
-            if finding.cited().next().is_some() || finding.at.is_none_or(|at| at >= recorded.start)
-            {
-                story.proof = proof::of(&recorded, check.guarantee, finding);
-            }
-            let others = check.findings[1..]
-                .iter()
-                .filter(|other| other.kind.is_some())
-                .count();
-            if check.guarantee == Guarantee::Limits && others > 0 {
-                let more = count(others, "more finding");
-                let about = format!("{} The report has {more} about limits.", story.about);
-                story.about = about.trim_start().to_owned();
-            }
-        }
         story.not_covered.splice(..0, gaps::of_records(report));
+        if let Some(violation) = Violation::of(&recorded, databases) {
+            let logs = files.map_or(&[][..], |files| &files.logs);
+            story.sentence = sentence::broken(&recorded, &violation);
+            story.about = about::of(&recorded, &violation, &story.sentence, logs);
+            if let Some(files) = files {
+                story.set_context(&recorded, &violation, files);
+            }
+            story.odd = violation.odd;
+            story.since = violation.since;
+            story.proof = violation.proof;
+            return story;
+        }
         let states = report
             .run
             .crash_states()
-            .filter(|record| record.restarted > 0 && story.verdict != Verdict::Violated)
+            .filter(|record| record.restarted > 0)
             .map(crate::crash_states::summary);
-        let sentences = [
-            (!story.about.is_empty()).then_some(story.about),
-            states,
-            about::alterations(&recorded),
-        ];
-        story.about = Vec::from_iter(sentences.into_iter().flatten()).join(" ");
+        let sentences = [(!story.about.is_empty()).then_some(story.about), states];
+        let sentences = sentences
+            .into_iter()
+            .flatten()
+            .chain(about::alterations(&recorded));
+        story.about = sentences.collect::<Vec<_>>().join(" ");
         story
     }
 
@@ -215,88 +226,10 @@ impl Story {
     }
 }
 
-/// The faulty members. If a majority is unavailable, no single member is blamed.
-fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<String> {
-    if check.guarantee != Guarantee::Live {
-        return finding.odd.clone();
-    }
-    let mut odd: Vec<_> = check
-        .findings
-        .iter()
-        .flat_map(|finding| &finding.odd)
-        .cloned()
-        .collect();
-    odd.sort_unstable();
-    odd.dedup();
-    let most = 2 * odd.len() > recorded.run.roster().members().len();
-    if most { Vec::new() } else { odd }
-}
-
-/// When the first wrong message of the leading finding's failure arrived.
-fn since(
-    recorded: &Recorded<'_>,
-    leading: &CheckReport,
-    finding: &Finding,
-    odd: &[String],
-) -> Option<u64> {
-    // Different crashes and limits are not signs of one failure.
-    if matches!(
-        leading.guarantee,
-        Guarantee::ProcessStaysUp | Guarantee::Limits
-    ) {
-        return finding.at;
-    }
-    let is_divergence = is_divergence(leading.guarantee);
-    let checks = recorded.report.judgement.checks.iter().filter(|check| {
-        check.guarantee == leading.guarantee || is_divergence && shows_divergence(check.guarantee)
-    });
-    let related = checks.flat_map(|check| &check.findings).filter(|other| {
-        other.kind.is_some()
-            && other.issue == finding.issue
-            && other.is_harmless() == finding.is_harmless()
-            && (odd.is_empty() || involves(other, odd))
-    });
-    let diverged_at = match odd {
-        [only] if is_divergence => diverged_at(recorded, only),
-        _ => None,
-    };
-    let times = related.flat_map(|other| [other.since, other.at]);
-    times.chain([diverged_at]).flatten().min()
-}
-
 /// Whether the headline is about a hang or a crash, whose time says nothing about when the members' data diverged.
 pub(crate) fn is_about_outage(judgement: &Judgement) -> bool {
     let leading = sentence::leading(judgement).map(|(check, _)| check.guarantee);
     matches!(leading, Some(Guarantee::Live | Guarantee::ProcessStaysUp))
-}
-
-/// Whether a member that violates this guarantee has a different state from the others.
-fn is_divergence(guarantee: Guarantee) -> bool {
-    use Guarantee as G;
-    matches!(
-        guarantee,
-        G::Converges | G::Durable | G::Linearizable | G::AuthConsistent
-    )
-}
-
-/// Whether a violation of this guarantee can be the first sign of a divergence.
-fn shows_divergence(guarantee: Guarantee) -> bool {
-    use Guarantee as G;
-    is_divergence(guarantee)
-        || matches!(
-            guarantee,
-            G::Watch | G::Serializable | G::RefusedHasNoEffect
-        )
-}
-
-/// Whether a finding blames one of `members` or, if it blames no member, concerns one.
-fn involves(finding: &Finding, members: &[String]) -> bool {
-    let named = if finding.odd.is_empty() {
-        &finding.members
-    } else {
-        &finding.odd
-    };
-    named.iter().any(|member| members.contains(member))
 }
 
 /// A copy of the run's plan whose list of upgrade and downgrade targets keeps only the stores that a member was
@@ -327,10 +260,11 @@ pub fn store_of(plan: &Plan) -> String {
     match pin.kind {
         StoreKind::Etcd if pin.version.is_empty() => pin.spec.clone(),
         StoreKind::Etcd => {
-            let releases: Vec<_> = std::iter::once(pin)
+            let mut releases: Vec<_> = std::iter::once(pin)
                 .chain(&plan.swaps)
                 .map(|pin| pin.version.as_str())
                 .collect();
+            releases.dedup();
             format!("etcd {}", releases.join(" to "))
         }
         StoreKind::Embedded => "the embedded store".into(),
@@ -381,42 +315,6 @@ fn is_word_at(text: &str, at: usize, name: &str) -> bool {
         && text[at..].starts_with(name)
         && !text[..at].ends_with(in_word)
         && !text[at + name.len()..].starts_with(in_word)
-}
-
-/// Status is not atomic: its revision can lag its applied index by up to this many entries.
-const SLACK: u64 = 64;
-
-/// The time from which a member's revision permanently differed from the others' at the same applied index. `None` if
-/// there is no Status response from that period, or if the difference was transient.
-pub(super) fn diverged_at(recorded: &Recorded<'_>, member: &str) -> Option<u64> {
-    let point = |asked: &Asked| match asked.outcome.response()? {
-        Response::Status(status) => Some((status.raft_applied_index, status.header.revision)),
-        _ => None,
-    };
-    let (mut own, mut others) = (Vec::new(), BTreeMap::new());
-    for asked in recorded.run.asked() {
-        match point(asked) {
-            Some((applied, revision)) if asked.member == member => {
-                own.push((asked.until, applied, revision))
-            }
-            Some((applied, revision)) => {
-                others.insert(applied, revision);
-            }
-            None => {}
-        }
-    }
-    let differs = |(_, applied, revision): &&(u64, u64, i64)| {
-        let before = others.range(..applied.saturating_sub(SLACK)).next_back();
-        let after = others.range(applied..).next();
-        before.is_some_and(|(_, other)| revision < other)
-            || after.is_some_and(|(_, other)| revision > other)
-    };
-    own.sort_unstable();
-    own.iter()
-        .rev()
-        .take_while(differs)
-        .last()
-        .map(|(at, ..)| *at)
 }
 
 #[cfg(test)]

@@ -1,25 +1,26 @@
 //! Selects the few requests that prove a finding, and describes each briefly.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeBounds as _;
+use std::collections::BTreeSet;
 
-use checker::history::words::{and, compaction, printable, range};
-use checker::history::{self, Asked, Bytes, KeyValue, Purpose, Response, TxnOp};
+use checker::history::words::{compaction, printable, range};
+use checker::history::{self, Asked, Bytes, Purpose, Response, TxnOp};
 use checker::run::Op;
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::requests::{Focus, SHORT, describe, refusal, value};
+use super::divergence::{self, DatabaseEvidence};
+use super::requests::{Focus, SHORT, describe, refusal, sender};
+use super::violation::is_different_data;
 use crate::recorded::Recorded;
 
-const REQUESTS_MAX: usize = 5;
+pub(super) const REQUESTS_MAX: usize = 5;
 
 /// Two to five requests that demonstrate a violation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
-    /// Explains why the responses cannot all be correct.
+    /// One sentence that explains why the responses cannot all be correct.
     pub lead: String,
-    /// The request, if all members received the same one. [`Request::text`] is then only the response.
+    /// Only in older runs: the request that all members received. [`Request::text`] is then only the response.
     #[serde(default)]
     pub question: String,
     pub requests: Vec<Request>,
@@ -33,7 +34,7 @@ pub struct Request {
     /// When the response arrived, if it did.
     #[serde(default)]
     pub until: Option<u64>,
-    /// A short description of the request and its response: `k/1 is c2.64`.
+    /// A short description of the request and its response: `k/1 is "c2.64"`.
     pub text: String,
     /// Whether this response contradicts the others.
     #[serde(default)]
@@ -43,7 +44,25 @@ pub struct Request {
     pub operation: Option<u64>,
 }
 
+impl Request {
+    pub(super) fn wrong(self) -> Self {
+        Self { odd: true, ..self }
+    }
+}
+
 impl Proof {
+    pub(super) fn new(lead: String, requests: Vec<Request>) -> Self {
+        Self {
+            lead,
+            question: String::new(),
+            requests,
+        }
+    }
+
+    pub(super) fn wrong_response(&self) -> Option<&Request> {
+        self.requests.iter().find(|request| request.odd)
+    }
+
     /// The distinct members in the proof, sorted by name.
     pub fn members(&self) -> Vec<&str> {
         let names: BTreeSet<_> = self
@@ -87,145 +106,25 @@ pub(super) fn of(
     recorded: &Recorded<'_>,
     guarantee: Guarantee,
     finding: &Finding,
+    odd: &[String],
+    databases: &DatabaseEvidence,
 ) -> Option<Proof> {
-    let odd = &finding.odd;
+    // The records of a finding from an earlier segment are not at hand.
+    if finding.cited().next().is_none() && finding.at.is_some_and(|at| at < recorded.start) {
+        return None;
+    }
     let proof = match guarantee {
-        Guarantee::Converges => {
-            held(recorded, odd).or_else(|| from_final_status(recorded, finding))
+        _ if is_different_data(guarantee, finding) => {
+            divergence::prove(recorded, finding, odd, databases)
+                .or_else(|| from_final_status(recorded, finding, odd))
         }
+        Guarantee::Converges => from_final_status(recorded, finding, odd),
         Guarantee::AuthConsistent => from_auth_probes(recorded, finding),
         _ => None,
     };
-    let mut proof = proof.or_else(|| cited(recorded, guarantee, finding))?;
+    let mut proof = proof.or_else(|| cited(recorded, guarantee, finding, odd))?;
     proof.requests.sort_by_key(|request| request.from);
     Some(proof)
-}
-
-struct FinalContent<'a> {
-    asked: &'a Asked,
-    keys: BTreeMap<&'a Bytes, &'a KeyValue>,
-}
-
-impl<'a> FinalContent<'a> {
-    fn get(&self, key: &Bytes) -> Option<&'a KeyValue> {
-        self.keys.get(key).copied()
-    }
-}
-
-fn reads<'a>(recorded: &Recorded<'a>) -> Vec<FinalContent<'a>> {
-    let mut reads: BTreeMap<&str, FinalContent<'_>> = BTreeMap::new();
-    for asked in recorded.run.asked_for(Purpose::ConvergenceContent) {
-        if let Some(Response::Range(content)) = asked.outcome.response() {
-            // A store that cannot read all keys at once has one read for each prefix.
-            let earlier = reads.remove(asked.member.as_str());
-            let mut keys = earlier.map(|read| read.keys).unwrap_or_default();
-            if let history::Request::Range(range) = &asked.request {
-                let bounds = checker::model::bounds(&range.key, &range.range_end);
-                keys.retain(|key, _| !bounds.is_some_and(|bounds| bounds.contains(*key)));
-            }
-            keys.extend(content.kvs.iter().map(|kv| (&kv.key, kv)));
-            reads.insert(&asked.member, FinalContent { asked, keys });
-        }
-    }
-    reads.into_values().collect()
-}
-
-/// Builds a proof of divergence from one key: its final value on each member, and the put that wrote the wrong value.
-fn held(recorded: &Recorded<'_>, odd: &[String]) -> Option<Proof> {
-    let reads = reads(recorded);
-    let keys: BTreeSet<_> = reads
-        .iter()
-        .flat_map(|read| read.keys.keys().copied())
-        .collect();
-    let differs = |key: &&Bytes| {
-        let mut held = reads.iter().map(|read| {
-            let kv = read.get(key)?;
-            Some((&kv.value, kv.mod_revision))
-        });
-        let first = held.next();
-        held.any(|kv| Some(kv) != first)
-    };
-    // Prefer a key with different values, then a missing key, then one that differs only in revision.
-    let preference = |key: &&Bytes| {
-        let values: BTreeSet<_> = reads
-            .iter()
-            .map(|read| read.get(key).map(|kv| &kv.value))
-            .collect();
-        (
-            values.len() < 2,
-            key.as_slice().starts_with(b"gauntlet/"),
-            values.contains(&None),
-        )
-    };
-    let key = keys.into_iter().filter(differs).min_by_key(preference)?;
-    let by_value = !preference(&key).0;
-    let name = SHORT.key(key);
-    let is_odd = |member: &str| odd.iter().any(|name| name == member);
-    let mut requests: Vec<_> = reads
-        .iter()
-        .map(|read| {
-            let text = match read.get(key) {
-                None => format!("{name} is not there"),
-                Some(kv) if by_value => format!("{name} is {}", value(&kv.value)),
-                Some(kv) => format!("{name} has revision {}", kv.mod_revision),
-            };
-            asked(read.asked, text, is_odd(&read.asked.member))
-        })
-        .collect();
-    // Members that agree need not all be shown.
-    while requests.len() > REQUESTS_MAX - 1 {
-        let place = requests.iter().rposition(|req| !req.odd)?;
-        requests.remove(place);
-    }
-    let of_odd = reads.iter().find(|read| is_odd(&read.asked.member));
-    if let Some(kv) = of_odd.and_then(|read| read.get(key)).filter(|_| by_value) {
-        let wrote = recorded.run.traffic().iter().find(|op| {
-            op.request
-                .puts()
-                .any(|put| put.key == kv.key && put.value == kv.value)
-        });
-        let key = key.to_string();
-        let focus = Focus {
-            key: Some(&key),
-            ..Focus::default()
-        };
-        requests.extend(wrote.map(|op| of_op(op, focus)));
-    }
-    let members = reads.iter().map(|read| read.asked.member.as_str());
-    let same = match applied(recorded) {
-        Some(index) => format!(
-            ", and {} have applied the same {index} log entries",
-            and(members)
-        ),
-        None => String::new(),
-    };
-    Some(Proof {
-        lead: match recorded
-            .run
-            .boundary()
-            .and_then(|boundary| boundary.revision)
-        {
-            Some(revision) => {
-                format!("Each member was read at revision {revision}. Yet {name} differs:")
-            }
-            None => format!("Writes have stopped{same}. Yet {name} differs:"),
-        },
-        question: String::new(),
-        requests,
-    })
-}
-
-/// The final applied index, if it is the same on all members.
-fn applied(recorded: &Recorded<'_>) -> Option<u64> {
-    let mut last = BTreeMap::new();
-    for asked in recorded.run.asked_for(Purpose::ConvergenceStatus) {
-        if let Some(Response::Status(status)) = asked.outcome.response() {
-            last.insert(&asked.member, status.raft_applied_index);
-        }
-    }
-    let mut indexes = last.into_values();
-    let first = indexes.next()?;
-    indexes.all(|index| index == first).then_some(first)
 }
 
 /// The harness's own requests that the finding cites.
@@ -235,7 +134,7 @@ fn cited_probes<'a>(recorded: &Recorded<'a>, finding: &Finding) -> impl Iterator
 }
 
 /// Proves divergence with differing Status or HashKV responses.
-fn from_final_status(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
+fn from_final_status(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<Proof> {
     let cited_probes = cited_probes(recorded, finding);
     let requests = cited_probes.filter_map(|req| {
         let text = match req.outcome.response()? {
@@ -246,14 +145,17 @@ fn from_final_status(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof
             Response::HashKv(hash) => format!("hash {:08x}", hash.hash),
             _ => return None,
         };
-        Some(asked(req, text, finding.odd.contains(&req.member)))
+        Some(asked(req, text, odd.contains(&req.member)))
     });
     let requests: Vec<_> = requests.collect();
-    (requests.len() > 1).then(|| Proof {
-        lead: printable(finding.rule()),
-        question: String::new(),
-        requests,
-    })
+    let lead = match finding.finding_kind()? {
+        FindingKind::Revision => {
+            "Members that have applied the same log must be at the same revision.".into()
+        }
+        FindingKind::Hash => "All members must return the same hash for the same revision.".into(),
+        _ => rule(finding),
+    };
+    (requests.len() > 1).then(|| Proof::new(lead, requests))
 }
 
 /// The user who sent the request, or who logs in with it.
@@ -299,22 +201,36 @@ fn from_auth_probes(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof>
         _ => format!("{user} may {may}"),
     };
     let requests = cited_probes.iter().map(|req| {
-        let text = refusal(&req.outcome);
+        let text = format!("{question}: {}", refusal(&req.outcome));
         asked(req, text, finding.odd.contains(&req.member))
     });
-    Some(Proof {
-        lead: format!("{may}. The members have caught up, and each is asked:"),
-        question,
-        requests: requests.collect(),
-    })
+    let lead = format!("{may}, whichever member is asked.");
+    Some(Proof::new(lead, requests.collect()))
 }
 
-fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Option<Proof> {
-    let ops: Vec<_> = finding
+/// Builds a proof from the requests that the finding cites.
+fn cited(
+    recorded: &Recorded<'_>,
+    guarantee: Guarantee,
+    finding: &Finding,
+    odd: &[String],
+) -> Option<Proof> {
+    let mut ops: Vec<_> = finding
         .cited()
         .filter_map(|id| recorded.run.op(id))
-        .take(REQUESTS_MAX)
         .collect();
+    // Of several lost keys, one is enough.
+    if let (Guarantee::Durable, Some(key)) = (guarantee, finding.keys.first())
+        && ops
+            .iter()
+            .any(|op| op.request.writes() && concerns(op, key))
+    {
+        ops.retain(|op| !op.request.writes() || concerns(op, key));
+    }
+    // The last request is usually the one that contradicts the others.
+    if ops.len() > REQUESTS_MAX {
+        ops.drain(REQUESTS_MAX - 1..ops.len() - 1);
+    }
     let kind = finding.kinds().last().and_then(Kind::finding_kind);
     let field = finding.kind.as_ref().map_or("", |kind| &kind.field);
     let order = matches!(
@@ -337,15 +253,122 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
             .or(finding.keys.first())
             .map(String::as_str)
             .filter(|_| !order),
-        revision: order,
+        revision: order
+            || guarantee == Guarantee::Watch
+            || finding.finding_kind() == Some(FindingKind::Previous),
+        previous: matches!(
+            guarantee,
+            Guarantee::Linearizable | Guarantee::Permitted | Guarantee::RefusedHasNoEffect
+        ) && !order
+            && field != "lease",
+        user: guarantee == Guarantee::Permitted,
         lease: field == "lease" || field == "lease_id",
         count: kind == Some(FindingKind::Count),
     };
     let mut requests: Vec<_> = ops.iter().map(|op| of_op(op, focus)).collect();
-    if guarantee == Guarantee::Watch {
-        events(finding, &ops, &mut requests);
+    let wrong = wrong_response(guarantee, finding, odd, &ops);
+    for (index, (op, request)) in ops.iter().zip(&mut requests).enumerate() {
+        request.odd = wrong == Some(index);
+        if let Some((at, did)) = watch_message(recorded, finding, op, request.odd) {
+            request.text = format!("{}'s watch {did}", sender(op, focus));
+            request.from = at;
+            request.until = Some(at);
+        }
     }
+    let lead = impossible_order(kind, &ops).unwrap_or_else(|| lead(recorded, guarantee, finding));
+    (!requests.is_empty()).then(|| Proof::new(lead, requests))
+}
+
+/// The index of the response that is wrong. `None` if the responses conflict, and any of them may be the wrong one.
+fn wrong_response(
+    guarantee: Guarantee,
+    finding: &Finding,
+    odd: &[String],
+    ops: &[&Op<'_>],
+) -> Option<usize> {
+    use Guarantee as G;
+    let kind = finding.kind.as_ref()?;
+    match guarantee {
+        G::Watch => ops
+            .iter()
+            .position(|op| matches!(op.request, history::Request::Watch(_))),
+        _ if !odd.is_empty() => ops
+            .iter()
+            .rposition(|op| odd.iter().any(|name| name == op.member)),
+        G::Linearizable => match kind.finding_kind()? {
+            FindingKind::DuplicateRevision | FindingKind::CompactedTwice => None,
+            FindingKind::Inversion => (0..ops.len()).max_by_key(|index| ops[*index].call),
+            _ => ops.iter().rposition(|op| {
+                op.request.kind() == kind.request && finding.members == [op.member]
+            }),
+        },
+        // The response is true: the lease still exists.
+        G::Lease if kind.finding_kind()? == FindingKind::Outlived => None,
+        G::Permitted | G::Errors | G::Headers | G::Membership | G::Lease if ops.len() == 1 => {
+            Some(0)
+        }
+        G::Permitted | G::Errors | G::Lease | G::Quota | G::Durable => ops
+            .iter()
+            .rposition(|op| op.ret.is_some() && op.ret == finding.at),
+        _ => None,
+    }
+}
+
+/// Says why no order of two requests explains their revisions.
+fn impossible_order(kind: Option<FindingKind>, ops: &[&Op<'_>]) -> Option<String> {
+    let mut pair: [&Op<'_>; 2] = ops.try_into().ok()?;
+    pair.sort_by_key(|op| op.call);
+    let [first, second] = pair;
+    let earlier = first.revision()?;
+    let later = second.revision()?;
+    match kind? {
+        FindingKind::Inversion | FindingKind::WentBack
+            if first.latest() < second.call && later < earlier =>
+        {
+            Some(format!(
+                "The second request began after the first had ended at revision {earlier}, so it cannot be at the older revision {later}."
+            ))
+        }
+        FindingKind::DuplicateRevision if earlier == later => Some(format!(
+            "Every write raises the revision, so in neither order can both writes get revision {later}."
+        )),
+        _ => None,
+    }
+}
+
+/// Says which rule the cited requests break.
+fn lead(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> String {
+    let kind = finding.finding_kind();
     let lead = match guarantee {
+        Guarantee::Linearizable if kind == Some(FindingKind::Previous) => {
+            "A write must return the value that its key had just before it."
+        }
+        Guarantee::Durable if kind == Some(FindingKind::Lost) => {
+            "This write was acknowledged and never replaced, but the final state lacks it."
+        }
+        Guarantee::Permitted if kind == Some(FindingKind::Unguarded) && finding.keys.is_empty() => {
+            "Auth was enabled, so this request had to be rejected."
+        }
+        Guarantee::Watch
+            if finding.facts.missing.is_some() && kind == Some(FindingKind::Reliable) =>
+        {
+            "A watch must deliver every change to its keys, without gaps."
+        }
+        Guarantee::Lease => match kind {
+            Some(FindingKind::Outlived) => {
+                "The lease was not renewed, yet it still existed long after its TTL."
+            }
+            Some(FindingKind::EndedEarly) => {
+                "The lease was not revoked and had time left, yet it was gone."
+            }
+            Some(FindingKind::RenewedWhenGone | FindingKind::ShownWhenGone) => {
+                "The lease was gone and not granted again, yet a later request found it alive."
+            }
+            Some(FindingKind::UntrueTimeLeft) => {
+                "A lease's remaining time must fit its TTL and its last renewal."
+            }
+            _ => return rule(finding),
+        },
         Guarantee::RefusedHasNoEffect => "A rejected request must have no effect, yet:",
         Guarantee::Live if recorded.run.about.undisturbed => {
             "The last attempt after traffic had ended:"
@@ -361,14 +384,19 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
         {
             "While the store is out of space, nothing may be added, yet:"
         }
+        Guarantee::Membership if kind == Some(FindingKind::Differs) => {
+            "All members must return the same member list."
+        }
         Guarantee::Membership => "Membership changes go through consensus like any write, yet:",
-        _ => finding.rule(),
+        _ => return rule(finding),
     };
-    (!requests.is_empty()).then(|| Proof {
-        lead: printable(lead),
-        question: String::new(),
-        requests,
-    })
+    lead.to_owned()
+}
+
+/// The first sentence of the rule that the checker states.
+fn rule(finding: &Finding) -> String {
+    let first = finding.rule().split_inclusive(". ").next();
+    printable(first.unwrap_or_default().trim_end())
 }
 
 /// Whether a request writes the key or returns it.
@@ -383,22 +411,46 @@ fn concerns(op: &Op<'_>, key: &str) -> bool {
     }
 }
 
-/// Replaces the description of a watch request with what the watch received, and when.
-fn events(finding: &Finding, ops: &[&Op<'_>], requests: &mut [Request]) {
-    let did = &finding.facts.watch;
-    let is_watch = |op: &&Op<'_>| matches!(op.request, history::Request::Watch(_));
-    let place = ops.iter().position(is_watch);
-    if let (false, Some(place), Some(at)) = (did.is_empty(), place, finding.at) {
-        let who = ops[place]
-            .client
-            .map_or_else(String::new, |client| format!("c{client}'s "));
-        let request = &mut requests[place];
-        request.text = format!("{who}watch {}", printable(did));
-        (request.from, request.until, request.odd) = (at, Some(at), true);
+/// When a cited watch received the message that matters, and what it received. `None` for any other request.
+fn watch_message(
+    recorded: &Recorded<'_>,
+    finding: &Finding,
+    op: &Op<'_>,
+    is_wrong: bool,
+) -> Option<(u64, String)> {
+    let watch = recorded
+        .run
+        .watches
+        .iter()
+        .find(|watch| watch.op.id == op.id)?;
+    if is_wrong && !finding.facts.watch.is_empty() {
+        let did = finding
+            .facts
+            .watch
+            .replace(" on went on to ", " went on to ");
+        return Some((finding.at?, printable(&did)));
     }
+    let key = finding.keys.first()?;
+    let revision = finding.revisions.first();
+    watch.messages.iter().find_map(|message| {
+        let event = message.response.events.iter().find(|event| {
+            revision.is_none_or(|revision| *revision == event.kv.mod_revision)
+                && event.kv.key.to_string() == *key
+        })?;
+        let change = match event.kind {
+            history::EventKind::Put => "put",
+            history::EventKind::Delete => "delete",
+        };
+        let did = format!(
+            "got the {change} of {} at revision {}",
+            SHORT.key(&event.kv.key),
+            event.kv.mod_revision
+        );
+        Some((message.at, did))
+    })
 }
 
-fn asked(asked: &Asked, text: String, odd: bool) -> Request {
+pub(super) fn asked(asked: &Asked, text: String, odd: bool) -> Request {
     Request {
         member: asked.member.clone(),
         from: asked.at,
@@ -409,7 +461,7 @@ fn asked(asked: &Asked, text: String, odd: bool) -> Request {
     }
 }
 
-fn of_op(op: &Op<'_>, focus: Focus<'_>) -> Request {
+pub(super) fn of_op(op: &Op<'_>, focus: Focus<'_>) -> Request {
     Request {
         member: op.member.to_owned(),
         from: op.call,

@@ -26,14 +26,26 @@ pub(super) struct Focus<'a> {
     pub(super) lease: bool,
     /// Whether to show a range's count in place of its keys.
     pub(super) count: bool,
+    /// Whether to show the previous value that a put returned.
+    pub(super) previous: bool,
+    /// Whether to name the sender by its user.
+    pub(super) user: bool,
 }
 
-/// Describes a request and its response, for example `c12 sets k/1 to c12.84: done` for a put by client 12.
+/// Names the sender of a request.
+pub(super) fn sender(op: &Op<'_>, focus: Focus<'_>) -> String {
+    match op.user {
+        Some(user) if focus.user => printable(user),
+        None if focus.user => "an anonymous client".into(),
+        _ => op
+            .client
+            .map_or("gauntlet".into(), |client| format!("c{client}")),
+    }
+}
+
+/// Describes a request and its response, for example `c12 sets k/1 to "c12.84": done` for a put by client 12.
 pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
-    let who = match op.client {
-        Some(client) => format!("c{client} "),
-        None => String::new(),
-    };
+    let who = sender(op, focus);
     let (asked, answer_text) = match (op.request, op.response()) {
         (history::Request::Txn(txn), Some(Response::Txn(answer))) => of_txn(txn, answer, focus),
         (history::Request::Txn(txn), None) => (changes(&txn.success, focus), describe_failure(op)),
@@ -41,14 +53,23 @@ pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
         (_, None) => (verb(op.request, focus), describe_failure(op)),
     };
     let at = op.revision().filter(|_| focus.revision);
-    let at = at.map_or_else(String::new, |at| format!(", revision {at}"));
-    format!("{who}{asked}: {answer_text}{at}")
+    let at = at.map_or_else(String::new, |at| {
+        // "Replaced x at revision 5" and "x at revision 5" would seem to date the value.
+        if answer_text == "done" {
+            format!(" at revision {at}")
+        } else {
+            format!(", store at revision {at}")
+        }
+    });
+    format!("{who} {asked}: {answer_text}{at}")
 }
 
 fn put(put: &PutRequest, focus: Focus<'_>) -> String {
     let key = SHORT.key(&put.key);
     if focus.lease {
         format!("sets {key} with {}", lease(put.lease))
+    } else if put.ignore_value {
+        format!("rewrites {key}")
     } else {
         format!("sets {key} to {}", value(&put.value))
     }
@@ -76,7 +97,7 @@ fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
         history::Request::LeaseGrant { ttl, .. } => format!("asks for a lease of {ttl} s"),
         history::Request::LeaseRevoke { id } => format!("revokes lease {id:x}"),
         history::Request::LeaseKeepAlive { id } => format!("renews lease {id:x}"),
-        history::Request::LeaseTimeToLive { id, .. } => format!("asks for lease {id:x}"),
+        history::Request::LeaseTimeToLive { id, .. } => format!("looks up lease {id:x}"),
         history::Request::Watch(watch) => {
             let from = match watch.start_revision {
                 ..=0 => String::new(),
@@ -102,7 +123,7 @@ fn describe_response(response: &Response, focus: Focus<'_>) -> String {
         Response::Put(PutResponse {
             prev_kv: Some(before),
             ..
-        }) => format!("done, it was {}", value(&before.value)),
+        }) if focus.previous => format!("replaced {}", value(&before.value)),
         Response::LeaseKeepAlive { ttl: 0, .. } | Response::LeaseTimeToLive { ttl: ..0, .. } => {
             "it is gone".into()
         }
@@ -174,6 +195,14 @@ fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, 
                 let asked = verb(&history::Request::Range(range.clone()), focus);
                 Some((asked, describe_read(&answer.kvs, focus)))
             }
+            (TxnOp::Put(asked), TxnOpResponse::Put(answer)) if Some(op) == about(branch, focus) => {
+                let result = match &answer.prev_kv {
+                    _ if !focus.previous || !asked.prev_kv => "done".into(),
+                    Some(before) => format!("replaced {}", value(&before.value)),
+                    None => "no previous value".into(),
+                };
+                Some((put(asked, focus), result))
+            }
             _ => None,
         });
     read.unwrap_or_else(|| (changes(branch, focus), "done".into()))
@@ -187,7 +216,7 @@ fn about<'t>(ops: &'t [TxnOp], focus: Focus<'_>) -> Option<&'t TxnOp> {
     found.min_by_key(|op| matches!(op, TxnOp::Range(_)))
 }
 
-/// Describes a transaction branch: `sets k/1 to c3.4`, or `changes k/1 and k/4`.
+/// Describes a transaction branch: `sets k/1 to "c3.4"`, or `changes k/1 and k/4`.
 fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
     let is_write = |op: &&TxnOp| op.writes();
     let nested = ops.iter().find_map(|op| match op {
@@ -256,7 +285,7 @@ pub(super) fn refusal(outcome: &Outcome) -> String {
     plain.chars().take(ERROR_CHARS).collect()
 }
 
-/// Formats a value without the harness's padding, truncated if it is long.
+/// Quotes a value without the harness's padding, truncated if it is long.
 pub(super) fn value(bytes: &Bytes) -> String {
     let text = bytes.to_string();
     let bare = text.trim_end_matches('x');
@@ -268,7 +297,10 @@ pub(super) fn value(bytes: &Bytes) -> String {
     let plain = printable(text);
     match plain.chars().count() {
         0 => "nothing".into(),
-        1..=VALUE_CHARS => plain,
-        _ => plain.chars().take(VALUE_CHARS - 1).chain(['…']).collect(),
+        1..=VALUE_CHARS => format!("\"{plain}\""),
+        _ => {
+            let start: String = plain.chars().take(VALUE_CHARS - 1).collect();
+            format!("\"{start}…\"")
+        }
     }
 }

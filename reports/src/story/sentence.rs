@@ -8,8 +8,10 @@ use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 
 use super::proof::user_of;
+use super::violation::{Violation, is_different_data};
 use crate::capital;
 use crate::recorded::Recorded;
+use crate::suite::comparison::focus;
 
 /// The guarantees, ordered by how much a violation tells the user.
 const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
@@ -36,6 +38,9 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
 /// Selects the finding for the headline: violations before inconclusive results, new ones before known ones, and
 /// harmful ones before harmless ones.
 pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)> {
+    if let Some(chosen) = focus::chosen(judgement) {
+        return Some(chosen);
+    }
     let of = |verdict| {
         judgement
             .checks
@@ -62,22 +67,22 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
 }
 
 /// Describes a violation in one sentence. Uses the finding's title if there is no specific wording for its kind.
-pub(super) fn broken(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> String {
+pub(super) fn broken(recorded: &Recorded<'_>, violation: &Violation<'_>) -> String {
+    let Violation { check, finding, .. } = violation;
     finding
         .finding_kind()
         .and_then(|kind| {
-            of_object(check.guarantee, finding, kind)
-                .or_else(|| of_kind(recorded, check, finding, kind))
+            of_object(check.guarantee, finding, kind).or_else(|| of_kind(recorded, violation, kind))
         })
         .unwrap_or_else(|| capital(&printable(&finding.title)) + ".")
 }
 
 fn of_kind(
     recorded: &Recorded<'_>,
-    check: &CheckReport,
-    finding: &Finding,
+    violation: &Violation<'_>,
     kind: FindingKind,
 ) -> Option<String> {
+    let Violation { check, finding, .. } = violation;
     match check.guarantee {
         Guarantee::ProcessStaysUp if kind == FindingKind::NoExit => None,
         Guarantee::ProcessStaysUp => ended(recorded, finding),
@@ -86,7 +91,7 @@ fn of_kind(
         }
         Guarantee::Live => not_recovered(recorded, check),
         Guarantee::AuthConsistent => auth(recorded, finding),
-        Guarantee::Converges => differ(recorded, check, finding),
+        Guarantee::Converges => differ(recorded, violation, kind),
         Guarantee::Durable => lost(finding, kind),
         Guarantee::Linearizable => answers(recorded, finding, kind),
         Guarantee::RefusedHasNoEffect => refused(finding),
@@ -119,6 +124,10 @@ fn of_kind(
         ),
         // These titles start with the name of a measurement or an action, which is not capitalized.
         Guarantee::Limits if kind != FindingKind::LogLine => Some(printable(&finding.title) + "."),
+        Guarantee::Permitted if kind == FindingKind::Unguarded && finding.keys.is_empty() => {
+            sole_member(finding)
+                .map(|member| format!("{member} served a client that had not logged in."))
+        }
         Guarantee::Permitted
         | Guarantee::Membership
         | Guarantee::Limits
@@ -247,14 +256,8 @@ pub(super) fn others(recorded: &Recorded<'_>, odd: &[String]) -> String {
         .filter(|name| !odd.iter().any(|odd| odd == name)))
 }
 
-fn differ(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Option<String> {
-    let has = |kinds: &[FindingKind]| {
-        check
-            .findings
-            .iter()
-            .any(|finding| is_any_of(finding, kinds))
-    };
-    let mut excluded = finding.odd.clone();
+fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind) -> Option<String> {
+    let mut excluded = violation.odd.clone();
     if recorded.run.boundary().is_some() {
         // Faults may have kept members from being compared.
         let is_unread = |name: &&&str| {
@@ -272,21 +275,23 @@ fn differ(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Op
         );
     }
     let others = others(recorded, &excluded);
-    let data = has(&[FindingKind::Revision, FindingKind::Content]);
-    if finding.odd.is_empty() {
-        return data.then(|| format!("{others} have different data."));
+    let is_data = |finding| is_different_data(Guarantee::Converges, finding);
+    if violation.odd.is_empty() {
+        return is_data(violation.finding).then(|| format!("{others} have different data."));
     }
-    let odd = and(&finding.odd);
-    let verb = |one, many| verb(finding.odd.len(), one, many);
-    let (has_one, is) = (verb("has", "have"), verb("is", "are"));
-    Some(if data {
-        format!("{odd} {has_one} different data from {others}.")
-    } else if has(&[FindingKind::Hash]) {
-        format!("{odd} {has_one} a different hash from {others}, but the same keys and values.")
-    } else if has(&[FindingKind::Compaction]) {
-        format!("{odd} {is} not compacted as far as {others}.")
-    } else {
-        return None;
+    let odd = and(&violation.odd);
+    let has = verb(violation.odd.len(), "has", "have");
+    let is = verb(violation.odd.len(), "is", "are");
+    Some(match kind {
+        _ if others.is_empty() => format!("{odd} {has} different data from what the WAL yields."),
+        FindingKind::Revision | FindingKind::Content => {
+            format!("{odd} {has} different data from {others}.")
+        }
+        FindingKind::Hash if !violation.check.findings.iter().any(is_data) => {
+            format!("{odd} {has} a different hash from {others}, but the same keys and values.")
+        }
+        FindingKind::Compaction => format!("{odd} {is} not compacted as far as {others}."),
+        _ => return None,
     })
 }
 

@@ -1,12 +1,13 @@
 //! Completes a run's summary with the evidence in its members' files.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use checker::history::Folder;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use reports::inspection::{self, Answer, Inspection, Wrong};
 use reports::test_result::TestResult;
-use reports::{MemberFiles, Report, SealedSegments, Story};
+use reports::{DatabaseEvidence, MemberFiles, Report, SealedSegments, Story, WrongWrite};
 
 use super::member_files;
 use crate::judging::sealed::{kept, read_summaries, run_of};
@@ -31,13 +32,14 @@ pub(super) fn read(
     let mut files = member_files::read(run_of(dir).unwrap_or(dir), report, times.collect());
     let bytes = report.run.data_bytes(u64::MAX);
     let mut stored_state = Vec::new();
+    let mut databases = DatabaseEvidence::default();
     if bytes > INSPECTED_BYTES_MAX && may_be_explained_by_data(report.judgement) {
         story.files = vec![format!(
             "The members' files were not inspected, since a database has {} MiB: run gauntlet inspect on members/*/data.",
             bytes >> 20
         )];
     } else if let Some(found) = inspect_data(dir, report, &story) {
-        correct_blame(&mut story, report.judgement, &found);
+        databases = database_evidence(dir, report.judgement, &found);
         story.files = diagnosis(report.judgement, &found);
         files.raft_entries = member_files::raft_entries(dir, report.run, &found);
         stored_state = found.compare_state();
@@ -48,7 +50,13 @@ pub(super) fn read(
     if violates(report.judgement, &[Guarantee::Live]) {
         story.raft = super::raft_states::read(run_of(dir).unwrap_or(dir), report.run);
     }
-    story.add_context(report, &files);
+    if story.verdict == Verdict::Violated {
+        story = Story {
+            files: story.files,
+            raft: story.raft,
+            ..Story::with_files(report, &files, &databases)
+        };
+    }
     if let Some(context) = &mut story.context {
         context.stored_state = stored_state;
     }
@@ -114,21 +122,66 @@ fn inspect_data(dir: &Path, report: &Report<'_>, story: &Story) -> Option<Inspec
     Some(found)
 }
 
-/// If replaying the WAL identifies the faulty member, that takes precedence over comparing members with the majority.
-/// It does not override the blame for being unavailable.
-fn correct_blame(story: &mut Story, judgement: &Judgement, found: &Inspection) {
-    let wrong = found.members.iter().filter(|member| member.wrong.is_some());
-    let names = Vec::from_iter(wrong.map(|member| member.name.clone()));
-    if found.verdict == inspection::Verdict::Differ
-        && !violates(judgement, &AVAILABILITY)
-        && found.replayed > 0
-        && !story.odd.is_empty()
-        && !names.is_empty()
-        && names != story.odd
+/// The faulty members and their first wrong write, according to a replay of the WAL. The files of a member that is
+/// unavailable may be outdated, so they identify no member.
+fn database_evidence(dir: &Path, judgement: &Judgement, found: &Inspection) -> DatabaseEvidence {
+    if found.verdict != inspection::Verdict::Differ
+        || found.replayed == 0
+        || violates(judgement, &AVAILABILITY)
     {
-        story.sentence = found.sentence();
-        story.odd = names;
+        return DatabaseEvidence::default();
     }
+    let faulty: Vec<_> = found
+        .members
+        .iter()
+        .filter_map(|member| Some((&member.name, member.wrong.as_ref()?)))
+        .collect();
+    let write = faulty.iter().find_map(|&(name, wrong)| {
+        let write = match (wrong, &found.since) {
+            (Wrong::Again { revision, .. }, _) => {
+                repeated_write(&dir.join("members").join(name).join("data"), *revision)?
+            }
+            (Wrong::Lost { entry }, Some(since)) if since.entry == Some(*entry) => {
+                WrongWrite::Missing {
+                    revision: since.revision,
+                }
+            }
+            _ => return None,
+        };
+        Some((name.clone(), write))
+    });
+    DatabaseEvidence {
+        faulty: faulty.into_iter().map(|(name, _)| name.clone()).collect(),
+        write,
+    }
+}
+
+/// The first put from revision `diverged_at` on that brings back a value which its key had before that revision.
+fn repeated_write(data_dir: &Path, diverged_at: i64) -> Option<WrongWrite> {
+    let database = datadir::Database::find(data_dir).ok()?;
+    let member = datadir::Member::from_database(database).ok()?;
+    let mut first_revisions = HashMap::new();
+    let mut current_values = HashMap::new();
+    for row in member.revisions().ok()? {
+        let row = row.ok()?;
+        let kv = row.key_value()?;
+        let previous = current_values.insert(kv.key.clone(), kv.value.clone());
+        // A put with `ignore_value` rightly stores the current value again.
+        if row.is_delete || previous.as_ref() == Some(&kv.value) {
+            continue;
+        }
+        let revision = *first_revisions
+            .entry((kv.key.clone(), kv.value))
+            .or_insert(row.main);
+        if revision < diverged_at && diverged_at <= row.main {
+            return Some(WrongWrite::Repeated {
+                key: kv.key[..].into(),
+                revision,
+                again: row.main,
+            });
+        }
+    }
+    None
 }
 
 /// Describes what the inspection found, starting with its verdict.

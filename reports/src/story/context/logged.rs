@@ -111,7 +111,7 @@ impl<'a> Group<'a> {
         let relevance = |entry: &LogEntry| match event {
             LogEvent::Alarm => Relevance::Severe,
             LogEvent::SnapshotInstalled | LogEvent::Defragmentation => Relevance::Distinctive,
-            LogEvent::WalPurged if has_crashed(entry) => Relevance::Distinctive,
+            LogEvent::WalPurged if has_crashed(entry) => Relevance::Severe,
             _ if is_during_setup(recorded, entry) => Relevance::Routine,
             LogEvent::Compaction if self.is_distinctive(recorded, focus) => Relevance::Distinctive,
             _ => Relevance::Ordinary,
@@ -189,6 +189,7 @@ impl<'a> Group<'a> {
             caller: entry.caller.as_deref().map(clip),
             logged_by,
             relevance,
+            is_in_summary: false,
         }
     }
 }

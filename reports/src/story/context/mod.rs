@@ -7,10 +7,11 @@ mod records;
 
 use checker::history::LogLine;
 use checker::history::words::and;
-use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
+use checker::verdict::Guarantee;
 use serde::{Deserialize, Serialize};
 
-use super::{Story, sentence};
+use super::violation::Violation;
+use super::{DatabaseEvidence, Story};
 use crate::recorded::Recorded;
 use crate::{LogEntry, LogLevel, MemberFiles, Report, StackGroup};
 
@@ -18,7 +19,7 @@ const SECOND: u64 = 1_000_000_000;
 /// The number of events that the report shows without a click, and the number that it has in all.
 const PROMINENT_MAX: usize = 14;
 const EVENTS_MAX: usize = 40;
-const KEY_EVENTS_MAX: usize = 7;
+const KEY_EVENTS_MAX: usize = 2;
 const STACK_GROUPS_MAX: usize = 150;
 
 /// The circumstances of a violation.
@@ -62,13 +63,16 @@ pub struct ContextEvent {
     /// Which members logged the message during the run, and how often: "only m4, 193 times".
     pub logged_by: String,
     pub relevance: Relevance,
+    /// Whether [`Story::about`] already tells this event.
+    #[serde(skip)]
+    is_in_summary: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Relevance {
-    /// An error, an alarm, or a fault inside a function.
+    /// An error, an alarm, a fault inside a function, or the purge of a crashed member's WAL file.
     Severe,
     /// An event that sets a member apart from the others.
     Distinctive,
@@ -87,15 +91,14 @@ impl Context {
         [by_time(prominent), by_time(rest)]
     }
 
-    /// The few events of the short form, in the order of time.
+    /// The most telling events that the summary omits, in the order of time: severe events, and warnings that only the
+    /// faulty members logged.
     pub(crate) fn key_events(&self) -> Vec<&ContextEvent> {
-        let mut warnings = 0;
         let events = self.events.iter().filter(|event| match event.relevance {
-            Relevance::Distinctive if event.level == Some(LogLevel::Warn) => {
-                warnings += 1;
-                warnings == 1
-            }
-            relevance => relevance <= Relevance::Distinctive,
+            _ if event.is_in_summary => false,
+            Relevance::Severe => true,
+            Relevance::Distinctive => event.level == Some(LogLevel::Warn),
+            Relevance::Ordinary | Relevance::Routine => false,
         });
         by_time(events.take(KEY_EVENTS_MAX))
     }
@@ -146,36 +149,43 @@ impl Focus<'_> {
 impl Story {
     /// Fills [`context`](Self::context) and [`log`](Self::log), if the run has a violation.
     pub fn add_context(&mut self, report: &Report<'_>, files: &MemberFiles) {
-        let leading = sentence::leading(report.judgement);
-        let violation = leading.filter(|(check, _)| check.verdict == Verdict::Violated);
-        self.context = violation
-            .map(|(check, finding)| describe(&Recorded::new(report), self, check, finding, files));
-        if let ([member], Some(since)) = (self.odd.as_slice(), self.since) {
+        let recorded = Recorded::new(report);
+        match Violation::of(&recorded, &DatabaseEvidence::default()) {
+            Some(violation) => self.set_context(&recorded, &violation, files),
+            None => self.context = None,
+        }
+    }
+
+    pub(super) fn set_context(
+        &mut self,
+        recorded: &Recorded<'_>,
+        violation: &Violation<'_>,
+        files: &MemberFiles,
+    ) {
+        let mut context = describe(recorded, violation, files);
+        for event in &mut context.events {
+            event.is_in_summary = is_told(event, &self.about);
+        }
+        self.context = Some(context);
+        if let ([member], Some(since)) = (violation.odd.as_slice(), violation.since) {
             self.log = lines_around(&files.logs, member, since);
         }
     }
 }
 
-fn describe(
-    recorded: &Recorded<'_>,
-    story: &Story,
-    check: &CheckReport,
-    finding: &Finding,
-    files: &MemberFiles,
-) -> Context {
+/// Whether a summary has an event's text, or the place at which an armed fault killed its member.
+fn is_told(event: &ContextEvent, summary: &str) -> bool {
+    let text = event.text.trim_start_matches("panic: ");
+    summary.contains(text.strip_prefix("killed ").unwrap_or(text))
+}
+
+fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFiles) -> Context {
+    let check = violation.check;
     let is_liveness = check.guarantee == Guarantee::Live;
-    // An unavailable majority has one finding for each member, so the first finding singles out none.
-    // A limit on log lines can count those of all members, although its finding names only one.
-    let is_log_limit = check.guarantee == Guarantee::Limits
-        && finding.finding_kind() == Some(FindingKind::LogLine);
-    let named = if story.odd.is_empty() && !is_liveness && !is_log_limit {
-        &finding.members
-    } else {
-        &story.odd
-    };
+    let named = &violation.members;
     let mut members = recorded.members.clone();
     members.retain(|member| named.is_empty() || named.iter().any(|name| name == member));
-    let dated = story.since.or(finding.at);
+    let dated = violation.since.or(violation.finding.at);
     let at = dated.unwrap_or(recorded.end);
     let last_write = records::last_write(recorded, &members, at).filter(|_| is_liveness);
     let onset = last_write.as_ref().map_or(at, |write| write.at);
@@ -187,6 +197,16 @@ fn describe(
     events.extend(records::holds(recorded, &focus));
     events.extend(last_write);
     events.extend(logged::events(recorded, &focus, &files.logs));
+    if violation.crash_window.is_some() {
+        // A crash state depends only on what its member did before. The run itself went on, and nothing in it is suspect.
+        events.retain(|event| {
+            event.at <= at && event.members.iter().any(|name| focus.includes(name))
+        });
+        for event in &mut events {
+            event.members.retain(|name| focus.includes(name));
+            event.relevance = event.relevance.max(Relevance::Ordinary);
+        }
+    }
     events.sort_by_key(|event| (event.relevance, event.at.abs_diff(onset)));
     events.truncate(EVENTS_MAX);
     let has_crash = recorded
@@ -195,7 +215,7 @@ fn describe(
         .broken()
         .any(|broken| broken == Guarantee::ProcessStaysUp);
     Context {
-        heading: heading(recorded, story, &focus),
+        heading: heading(recorded, violation, &focus),
         at,
         symptom: dated
             .map_or("the end of the run", |_| symptom(check.guarantee))
@@ -213,10 +233,10 @@ fn describe(
     }
 }
 
-fn heading(recorded: &Recorded<'_>, story: &Story, focus: &Focus<'_>) -> String {
+fn heading(recorded: &Recorded<'_>, violation: &Violation<'_>, focus: &Focus<'_>) -> String {
     if focus.members.is_empty() || focus.members.len() == recorded.members.len() {
         "What happened in the cluster".into()
-    } else if story.odd.is_empty() {
+    } else if violation.odd.is_empty() || violation.crash_window.is_some() {
         format!("What happened on {}", and(&focus.members))
     } else {
         format!("What was different about {}", and(&focus.members))
@@ -228,7 +248,7 @@ fn symptom(guarantee: Guarantee) -> &'static str {
         Guarantee::Live => "the outage was first observed",
         Guarantee::ProcessStaysUp => "the process failed",
         Guarantee::Recovers => "a crash would have left a bad state",
-        _ => "the violation was observed",
+        _ => "the first sign of the violation",
     }
 }
 

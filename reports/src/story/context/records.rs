@@ -10,7 +10,7 @@ use scenarios::plan::{Act, Action, about};
 use super::{ContextEvent, Focus, Relevance};
 use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
-use crate::story::about::effect_at_start;
+use crate::story::event::effect_at_start;
 use crate::{LogEntry, clip, clock};
 
 /// Earlier repetitions of an event are routine.

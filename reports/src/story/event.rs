@@ -1,0 +1,233 @@
+//! Names the event after which a member went wrong: "m1 was killed at 2.48 s, just after defragmentation".
+//!
+//! The event is the last fault on that member before the violation. That is an observation, not a proof of the cause.
+//! A kill is rarely enough to break a member, so the sentence also says what the member was doing.
+
+use checker::history::words::printable;
+use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
+use scenarios::plan::about;
+
+use super::violation::Violation;
+use crate::clock::moment;
+use crate::faults::{FaultSpan, FaultState};
+use crate::recorded::Recorded;
+use crate::{LogEntry, LogEvent};
+
+/// A fault on a member that is not known to be faulty is mentioned only if it ended this shortly before the violation.
+const RECENT_NS: u64 = 5_000_000_000;
+
+/// An exit is "just after" a step that ended this shortly before it.
+const JUST_AFTER_NS: u64 = 500_000_000;
+
+struct Event {
+    from: u64,
+    /// When the event's direct effect ended.
+    until: u64,
+    sentence: String,
+}
+
+/// Describes the last event on the violation's members before its first sign.
+pub(super) fn before(
+    recorded: &Recorded<'_>,
+    violation: &Violation<'_>,
+    logs: &[LogEntry],
+) -> Option<String> {
+    let since = violation.since?;
+    let is_blamed = !violation.odd.is_empty() || violation.leader.is_some();
+    let is_concerned = |member: &&&str| {
+        violation.members.is_empty() || violation.members.iter().any(|name| name == **member)
+    };
+    recorded
+        .members
+        .iter()
+        .filter(is_concerned)
+        .filter_map(|member| {
+            last_event(recorded, member, since, logs)
+                .or_else(|| last_cut_link(recorded, member, since))
+        })
+        .filter(|event| is_blamed || since.saturating_sub(event.until) <= RECENT_NS)
+        .max_by_key(|event| event.from)
+        .map(|event| event.sentence)
+}
+
+fn last_event(
+    recorded: &Recorded<'_>,
+    member: &str,
+    since: u64,
+    logs: &[LogEntry],
+) -> Option<Event> {
+    let spans: Vec<_> = recorded
+        .faults
+        .iter()
+        .filter(|span| span.from <= since && span.state != FaultState::Skipped)
+        .filter(|span| span.action == "compact" || span.targets.iter().any(|name| name == member))
+        .collect();
+    let exit = recorded
+        .run
+        .processes()
+        .filter(|event| event.member == member && event.at <= since)
+        .filter(|event| event.event != ProcessEventKind::Started && event.is_planned())
+        .last();
+    // A hit that kills can be recorded after the exit, so hits count only if nothing else happened.
+    let step = spans
+        .iter()
+        .rev()
+        .find_map(|span| Some((*span, effect(span)?)));
+    let (from, until, text) = match (exit, step) {
+        (Some(exit), step) if step.is_none_or(|(span, _)| span.from < exit.at) => {
+            let restart = recorded.run.processes().find(|event| {
+                event.member == member
+                    && event.event == ProcessEventKind::Started
+                    && event.at > exit.at
+            });
+            let restart = restart.map(|event| event.at).filter(|at| *at <= since);
+            (
+                exit.at,
+                restart.unwrap_or(since),
+                describe_exit(exit, &spans, restart),
+            )
+        }
+        (_, Some((span, effect))) => {
+            let effect = effect_at_start(span.action, effect);
+            (
+                span.from,
+                span.until,
+                format!("{effect} at {}", moment(span.from)),
+            )
+        }
+        (_, None) => {
+            let (span, trigger) = spans
+                .iter()
+                .rev()
+                .find_map(|span| Some((span, span.trigger.as_ref()?)))?;
+            let text = format!(
+                "hit an injected fault at {} ({})",
+                moment(span.from),
+                printable(trigger)
+            );
+            (span.from, span.until, text)
+        }
+    };
+    let has_snapshot = logs.iter().any(|entry| {
+        entry.member == member
+            && entry.event == Some(LogEvent::SnapshotInstalled)
+            && (from..=since).contains(&entry.at)
+    });
+    let snapshot = if has_snapshot {
+        ", then caught up from a snapshot"
+    } else {
+        ""
+    };
+    Some(Event {
+        from,
+        until,
+        sentence: format!("{member} {text}{snapshot}."),
+    })
+}
+
+/// The last cut of a link to `member`. The target of such a step is the sender.
+fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Event> {
+    let mut cuts = recorded
+        .faults
+        .iter()
+        .rev()
+        .filter(|span| span.kind() == Some(FaultAction::Cut) && span.from <= since);
+    cuts.find_map(|span| {
+        let (sender, receiver) = span.details.first()?.split_once('→')?;
+        (receiver == member).then(|| Event {
+            from: span.from,
+            until: span.until,
+            sentence: format!(
+                "The link from {sender} to {member} was cut at {}.",
+                moment(span.from)
+            ),
+        })
+    })
+}
+
+/// What a step does to its target, such as "was paused". `None` if it is not a fault.
+fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
+    about(span.action)
+        .map(|row| row.effect)
+        .filter(|effect| !effect.is_empty())
+}
+
+fn describe_exit(exit: &ProcessEvent, spans: &[&FaultSpan<'_>], restart: Option<u64>) -> String {
+    // An armed fault kills without a step of its own.
+    let how = spans
+        .iter()
+        .rfind(|span| effect(span).is_some())
+        .filter(|span| span.until >= exit.at && span.kind() != Some(FaultAction::Defragment))
+        .and_then(|span| effect(span))
+        .unwrap_or_else(|| ended(exit));
+    let mut text = format!("{how} at {}", moment(exit.at));
+    if let Some(circumstance) = circumstance(spans, exit.at) {
+        text += &format!(", {circumstance}");
+    }
+    if let Some(at) = restart
+        && !how.starts_with("was restarted")
+    {
+        text += &format!(", and restarted at {}", moment(at));
+    }
+    text
+}
+
+/// What a member was doing when it exited at `at`.
+fn circumstance(spans: &[&FaultSpan<'_>], at: u64) -> Option<String> {
+    let recent = || {
+        spans
+            .iter()
+            .rev()
+            .filter(|span| at.saturating_sub(span.until) <= JUST_AFTER_NS)
+    };
+    let activity = recent().filter(|span| span.from <= at).find_map(|span| {
+        // An interrupted request can fail before the exit is recorded, but not before the kill begins.
+        let is_during = span.until >= at
+            || spans.iter().any(|kill| {
+                kill.kind() == Some(FaultAction::Kill)
+                    && (span.from..span.until).contains(&kill.from)
+            });
+        match (span.action, is_during) {
+            ("defragment", true) => Some("during defragmentation"),
+            ("defragment", false) => Some("just after defragmentation"),
+            ("compact", _) => Some("just after a compaction began"),
+            ("pause", true) => Some("while it was paused"),
+            ("cut", true) => Some("while it was cut off"),
+            _ => None,
+        }
+    });
+    if let Some(activity) = activity {
+        return Some(activity.to_owned());
+    }
+    let trigger = recent()
+        .filter(|span| span.from.saturating_sub(at) <= JUST_AFTER_NS)
+        .find_map(|span| span.trigger.as_deref())?;
+    match trigger.split_once(' ')? {
+        ("killed", place) => Some(printable(place)),
+        ("held", place) => Some(format!("just after it was held {}", printable(place))),
+        _ => None,
+    }
+}
+
+/// Words a step's effect for the time at which the step began. A member joins seconds later.
+pub(super) fn effect_at_start<'a>(action: &str, effect: &'a str) -> &'a str {
+    if action == "member_add" {
+        "began to join the cluster"
+    } else {
+        effect
+    }
+}
+
+/// Describes a process exit that a fault caused, but that is not a nemesis step itself: "panicked at a failpoint".
+fn ended(end: &ProcessEvent) -> &'static str {
+    match end.excuse().map(|cause| cause.how) {
+        Some(How::Failed) => "exited after injected system call failures",
+        Some(How::Damaged | How::FilesDamaged | How::RolledBack) => {
+            "exited after its files were damaged"
+        }
+        Some(How::StartedAfterRemoval) => "exited after its removal",
+        Some(How::Unheard) => "could not join",
+        Some(How::Panicked) => "panicked at a failpoint",
+        Some(How::Killed | How::Stopped | How::Untraced | How::Removed) | None => "was killed",
+    }
+}

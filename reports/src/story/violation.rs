@@ -1,0 +1,263 @@
+//! The one violation that a summary tells.
+//!
+//! A broken member usually violates several guarantees, and each finding has its own members and times. A summary that
+//! mixes them contradicts itself. So [`Violation`] selects one finding, and settles its proof, members and time. The
+//! headline, the sentences below it and the context are all derived from that value.
+
+use std::collections::BTreeMap;
+
+use checker::history::{Asked, CrashWindow, Response};
+use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
+
+use super::{DatabaseEvidence, Proof, proof, sentence};
+use crate::recorded::Recorded;
+
+pub(super) struct Violation<'a> {
+    pub(super) check: &'a CheckReport,
+    pub(super) finding: &'a Finding,
+    /// The members that are known to be faulty.
+    pub(super) odd: Vec<String>,
+    /// The members that the summary is about: the faulty ones if known, or else those on which the violation was seen.
+    /// Empty if it is about the whole cluster.
+    pub(super) members: Vec<String>,
+    /// The leader, if the violation is in a task that only the leader has. It is then the only one of `members`.
+    pub(super) leader: Option<&'a str>,
+    /// When the proof's wrong response arrived or, if a faulty member showed the same failure earlier, that time.
+    pub(super) since: Option<u64>,
+    pub(super) proof: Option<Proof>,
+    pub(super) crash_window: Option<&'a CrashWindow>,
+}
+
+impl<'a> Violation<'a> {
+    /// `None` if no guarantee is violated.
+    pub(super) fn of(recorded: &Recorded<'a>, databases: &DatabaseEvidence) -> Option<Self> {
+        let (check, leading) = sentence::leading(recorded.report.judgement)?;
+        if check.verdict != Verdict::Violated {
+            return None;
+        }
+        let finding = plainest_form(check, leading);
+        let mut odd = odd(recorded, check, finding);
+        // A replay of the WAL takes precedence over the majority. With auth, sound members reject entries too, so the
+        // replay alone does not decide.
+        if is_different_data(check.guarantee, finding)
+            && !databases.faulty.is_empty()
+            && !(odd.is_empty() && recorded.run.auth_was_on())
+        {
+            odd.clone_from(&databases.faulty);
+        }
+        let proof = proof::of(recorded, check.guarantee, finding, &odd, databases);
+        let wrong_response = proof.as_ref().and_then(Proof::wrong_response);
+        let crash_states = recorded.run.crash_states();
+        let crash_window = crash_states.and_then(|record| finding.crash_window(record));
+        let proved_at = wrong_response.and_then(|request| request.until);
+        let since = match crash_window {
+            Some(window) => Some(window.crashed_at()),
+            // Unless a member is broken, each wrong response is a failure of its own.
+            None if odd.is_empty() && proved_at.is_some() => proved_at,
+            None => first_sign(recorded, check, finding, &odd)
+                .into_iter()
+                .chain(proved_at)
+                .min(),
+        };
+        let leader = responsible_leader(recorded, finding);
+        let members = if !odd.is_empty() {
+            odd.clone()
+        } else if let Some(leader) = leader {
+            vec![leader.to_owned()]
+        } else if let Some(request) = wrong_response {
+            vec![request.member.clone()]
+        } else if is_about_cluster(check.guarantee, finding) {
+            Vec::new()
+        } else {
+            finding.members.clone()
+        };
+        Some(Self {
+            check,
+            finding,
+            odd,
+            members,
+            leader,
+            since,
+            proof,
+            crash_window,
+        })
+    }
+}
+
+/// Whether a finding says that members have different revisions or key-values.
+pub(super) fn is_different_data(guarantee: Guarantee, finding: &Finding) -> bool {
+    guarantee == Guarantee::Converges
+        && matches!(
+            finding.finding_kind(),
+            Some(FindingKind::Revision | FindingKind::Content)
+        )
+}
+
+/// Prefers different data to the different hashes that follow from it.
+fn plainest_form<'a>(check: &'a CheckReport, leading: &'a Finding) -> &'a Finding {
+    check
+        .findings
+        .iter()
+        .find(|other| other.issue == leading.issue && is_different_data(check.guarantee, other))
+        .unwrap_or(leading)
+}
+
+/// Whether a finding that blames no member names only an arbitrary one of those that it concerns: one of an unavailable
+/// majority, of members that all differ, or of those whose log lines were counted.
+fn is_about_cluster(guarantee: Guarantee, finding: &Finding) -> bool {
+    match finding.finding_kind() {
+        Some(FindingKind::LogLine) => true,
+        Some(FindingKind::OwnContent) => false,
+        _ => matches!(guarantee, Guarantee::Live | Guarantee::Converges),
+    }
+}
+
+/// The leader that failed to expire a lease; other members only reported that the lease existed. `None` unless the
+/// Status responses of the preceding seconds, for which the lease was overdue, agree on it.
+fn responsible_leader<'a>(recorded: &Recorded<'a>, finding: &Finding) -> Option<&'a str> {
+    const STABLE_NS: u64 = 5_000_000_000;
+    if finding.finding_kind() != Some(FindingKind::Outlived) {
+        return None;
+    }
+    let at = finding.at?;
+    let mut reports: Vec<_> = recorded
+        .run
+        .asked()
+        .filter_map(|asked| match asked.outcome.response()? {
+            Response::Status(status) => Some((asked.until, status.leader)),
+            _ => None,
+        })
+        .collect();
+    reports.sort_unstable();
+    // Status is not polled all the time, so the responses just outside the period count too.
+    let start = reports.partition_point(|(time, _)| *time < at.saturating_sub(STABLE_NS));
+    let end = reports.partition_point(|(time, _)| *time <= at);
+    let mut leaders = reports
+        .iter()
+        .take(end + 1)
+        .skip(start.saturating_sub(1))
+        .map(|(_, leader)| *leader);
+    let leader = leaders.next()?;
+    if leader == 0 || leaders.any(|other| other != leader) {
+        return None;
+    }
+    let (name, _) = recorded
+        .known
+        .iter()
+        .find(|(_, member)| member.id == leader)?;
+    Some(name)
+}
+
+/// The faulty members. If a majority is unavailable, no single member is blamed.
+fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<String> {
+    if check.guarantee != Guarantee::Live {
+        return finding.odd.clone();
+    }
+    let mut odd: Vec<_> = check
+        .findings
+        .iter()
+        .flat_map(|finding| &finding.odd)
+        .cloned()
+        .collect();
+    odd.sort_unstable();
+    odd.dedup();
+    let most = 2 * odd.len() > recorded.run.roster().members().len();
+    if most { Vec::new() } else { odd }
+}
+
+/// When the first wrong message of the leading finding's failure arrived.
+fn first_sign(
+    recorded: &Recorded<'_>,
+    leading: &CheckReport,
+    finding: &Finding,
+    odd: &[String],
+) -> Option<u64> {
+    // Different crashes and limits are not signs of one failure.
+    if matches!(
+        leading.guarantee,
+        Guarantee::ProcessStaysUp | Guarantee::Limits
+    ) {
+        return finding.at;
+    }
+    let is_divergence = is_divergence(leading.guarantee);
+    let checks = recorded.report.judgement.checks.iter().filter(|check| {
+        check.guarantee == leading.guarantee || is_divergence && shows_divergence(check.guarantee)
+    });
+    let related = checks.flat_map(|check| &check.findings).filter(|other| {
+        other.kind.is_some()
+            && other.issue == finding.issue
+            && other.is_harmless() == finding.is_harmless()
+            && (odd.is_empty() || involves(other, odd))
+    });
+    let diverged_at = match odd {
+        [only] if is_divergence => diverged_at(recorded, only),
+        _ => None,
+    };
+    let times = related.flat_map(|other| [other.since, other.at]);
+    times.chain([diverged_at]).flatten().min()
+}
+
+/// Whether a member that violates this guarantee has a different state from the others.
+fn is_divergence(guarantee: Guarantee) -> bool {
+    use Guarantee as G;
+    matches!(
+        guarantee,
+        G::Converges | G::Durable | G::Linearizable | G::AuthConsistent
+    )
+}
+
+/// Whether a violation of this guarantee can be the first sign of a divergence.
+fn shows_divergence(guarantee: Guarantee) -> bool {
+    use Guarantee as G;
+    is_divergence(guarantee)
+        || matches!(
+            guarantee,
+            G::Watch | G::Serializable | G::RefusedHasNoEffect
+        )
+}
+
+/// Whether a finding blames one of `members` or, if it blames no member, concerns one.
+fn involves(finding: &Finding, members: &[String]) -> bool {
+    let named = if finding.odd.is_empty() {
+        &finding.members
+    } else {
+        &finding.odd
+    };
+    named.iter().any(|member| members.contains(member))
+}
+
+/// Status is not atomic: its revision can lag its applied index by up to this many entries.
+const SLACK: u64 = 64;
+
+/// The time from which a member's revision permanently differed from the others' at the same applied index. `None` if
+/// there is no Status response from that period, or if the difference was transient.
+fn diverged_at(recorded: &Recorded<'_>, member: &str) -> Option<u64> {
+    let point = |asked: &Asked| match asked.outcome.response()? {
+        Response::Status(status) => Some((status.raft_applied_index, status.header.revision)),
+        _ => None,
+    };
+    let (mut own, mut others) = (Vec::new(), BTreeMap::new());
+    for asked in recorded.run.asked() {
+        match point(asked) {
+            Some((applied, revision)) if asked.member == member => {
+                own.push((asked.until, applied, revision))
+            }
+            Some((applied, revision)) => {
+                others.insert(applied, revision);
+            }
+            None => {}
+        }
+    }
+    let differs = |(_, applied, revision): &&(u64, u64, i64)| {
+        let before = others.range(..applied.saturating_sub(SLACK)).next_back();
+        let after = others.range(applied..).next();
+        before.is_some_and(|(_, other)| revision < other)
+            || after.is_some_and(|(_, other)| revision > other)
+    };
+    own.sort_unstable();
+    own.iter()
+        .rev()
+        .take_while(differs)
+        .last()
+        .map(|(at, ..)| *at)
+}
