@@ -37,7 +37,7 @@ fn junit_says_what_a_pass_did_not_check() {
     assert_eq!(junit.matches("Not checked: 1 limit").count(), 1, "{junit}");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(
-        printed.contains("Not covered  parts of other-release (1 limit)"),
+        printed.contains("Not covered  parts of other-release (1 limit"),
         "{printed}"
     );
 }

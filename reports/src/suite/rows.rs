@@ -145,17 +145,19 @@ pub(super) fn summarize_gaps<'a>(
         .collect()
 }
 
-/// Names one scenario or counts several, and adds the reason if all have the same.
+/// Names one scenario or counts several, and adds their reasons if there are few.
 fn summarize_scenarios<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
     let (names, reasons): (BTreeSet<_>, BTreeSet<_>) = pairs.unzip();
     let mut text = match names.len() {
         0 | 1 => (*names.first()?).to_owned(),
         several => count(several, "scenario"),
     };
-    if reasons.len() == 1 {
+    if reasons.len() <= REASONS_MAX {
         // A note's own reason would nest the brackets.
-        let reason = reasons.first()?.split(" (").next()?;
-        text += &format!(" ({})", reason.trim_end_matches('.'));
+        let reasons = reasons
+            .iter()
+            .filter_map(|reason| reason.trim_end_matches('.').split(" (").next());
+        text += &format!(" ({})", and(reasons));
     }
     Some(text)
 }
@@ -270,6 +272,7 @@ fn group_by_reason<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(
 
 /// Up to this many scenarios are listed by name; more are only counted.
 const NAMES_MAX: usize = 8;
+const REASONS_MAX: usize = 2;
 
 /// The time used, and the time requested with `--for`.
 pub(super) fn took(suite: &Suite) -> String {
