@@ -1,5 +1,10 @@
 //! Builds the shell commands that reports show, ready to be pasted.
+//!
+//! A command that names a binary is consent to run it, and a stored plan may come from anybody. So only the commands
+//! for a plan that the user has already run are complete. For other plans, the reader has to name the store.
 
+use checker::history::words::printable;
+use checker::verdict::Guarantee;
 use scenarios::plan::{Plan, StoreKind};
 
 use crate::Report;
@@ -21,29 +26,77 @@ pub(crate) fn reproduce(report: &Report<'_>) -> String {
     if !plan.is_hunt() {
         return reproduce_from(report.dir, plan);
     }
-    let requests = quoted(&format!("{}/requests.jsonl", report.dir));
     let store = if plan.is_plain() {
-        quoted(&plan.store.spec)
+        &plan.store.spec
     } else {
-        "STORE".into()
+        "STORE"
     };
-    let bug = plan
-        .planted
-        .iter()
-        .map(|bug| format!(" --bug {}", quoted(&bug.issue)));
-    format!(
-        "gauntlet hunt --replay {requests} --store {store}{}",
-        String::from_iter(bug)
-    )
+    replay(report.dir, plan, store)
 }
 
-/// The command that regenerates the run's plan from its seed. `None` if running the plan needs the user's explicit
-/// consent, since nobody should paste such a command without reading it.
+fn replay(dir: &str, plan: &Plan, store: &str) -> String {
+    let requests = quoted(&format!("{dir}/requests.jsonl"));
+    let mut command = format!(
+        "gauntlet hunt --replay {requests} --store {}",
+        quoted(store)
+    );
+    if let Some(planted) = &plan.planted {
+        command += &format!(" --bug {}", quoted(&planted.issue));
+    }
+    command
+}
+
+/// The complete command that repeats the run in `dir`. Use it only for a plan that the user has already run.
+#[doc(hidden)]
+pub fn reproduce_trusted(dir: &str, plan: &Plan) -> String {
+    if !plan.is_hunt() {
+        return format!("gauntlet reproduce {}{}", quoted(dir), consent_flags(plan));
+    }
+    let mut words = vec![replay(dir, plan, &plan.store.spec)];
+    // These flags name the second store, if the requests need one.
+    words.extend(plan.typed.iter().skip(1).map(|flag| quoted(flag)));
+    words.join(" ")
+}
+
+/// The flags with which `reproduce` and `shrink` execute all of a plan. Each begins with a space.
+#[doc(hidden)]
+pub fn consent_flags(plan: &Plan) -> String {
+    let store = plan.tested_store();
+    let mut texts = plan.needs_consent();
+    if store.kind != StoreKind::Etcd || !texts.contains(&store.spec.as_str()) {
+        return allow_flags(&texts);
+    }
+    // Unlike --allow-command, --store still works after the binary has been rebuilt.
+    texts.retain(|text| *text != store.spec);
+    format!(" --store {}{}", quoted(&store.spec), allow_flags(&texts))
+}
+
+#[doc(hidden)]
+pub fn allow_flags(texts: &[&str]) -> String {
+    let flag = |text: &&str| format!(" --allow-command {}", printable(&quoted(text)));
+    texts.iter().map(flag).collect()
+}
+
+/// Whether the run has a bad crash state that `reproduce` can restart. A new run would leave other states.
+#[doc(hidden)]
+pub fn restarts_kept_state(report: Report<'_>) -> bool {
+    let windows = report.run.crash_states().map(|record| &record.windows);
+    let mut broken = report.judgement.broken();
+    windows.into_iter().flatten().any(|window| window.is_kept)
+        && broken.any(|guarantee| guarantee == Guarantee::Recovers)
+}
+
+/// The command for a stored run. If possible it regenerates the plan from its seed, and so needs no files. `None` if
+/// only the plan itself can be run, or if that needs the user's consent.
 pub(crate) fn run_again(report: &Report<'_>) -> Option<String> {
-    if report.plan.is_hunt() {
+    let plan = report.plan;
+    if plan.is_hunt() || restarts_kept_state(*report) {
         return Some(reproduce(report));
     }
-    report.plan.is_plain().then(|| typed(report.plan))
+    // Hunts and comparisons compose scenarios that `run` does not know.
+    let is_built_in =
+        || !plan.scenario.contains(['/', '.']) && scenarios::find(&plan.scenario).is_ok();
+    (plan.is_plain() && (!plan.typed.is_empty() || is_built_in())).then(|| typed(plan))
 }
 
 /// The command that regenerates this plan, with all original flags. Show it only to the user who typed them.

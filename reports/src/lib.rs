@@ -47,6 +47,8 @@ mod members;
 mod not_checked;
 mod page;
 mod recorded;
+#[doc(hidden)]
+pub mod rows;
 mod story;
 pub mod suite;
 pub mod test_result;
@@ -55,7 +57,9 @@ mod witness;
 
 pub use carried::{plan_in, shown_in, verdict_in};
 pub use clock::{grouped, moment};
-pub use commands::{quoted, typed};
+pub use commands::{
+    allow_flags, consent_flags, quoted, reproduce_trusted, restarts_kept_state, typed,
+};
 pub use crash_states::kept_state_commands;
 pub use faults::NO_EFFECT;
 pub use long_run::{SealedSegments, summarize_segment};
@@ -68,6 +72,8 @@ pub use story::{
     Bug, Context, ContextEvent, Part, Proof, RaftState, RaftStates, Relevance, Request, Story,
     store_of,
 };
+#[doc(hidden)]
+pub use story::{DatabaseEvidence, WrongWrite};
 pub use text::{Text, fit_list, wrap, wrap_words};
 pub use witness::{checks_text, terminal_text, witness_text};
 

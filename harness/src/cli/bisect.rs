@@ -77,7 +77,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let releases = &result.releases;
     let tested = releases.iter().filter(|t| t.passed_over.is_none());
     let coverage = Coverage::some_of(tested.count(), releases.len(), "release(s) tried");
-    Ok(Conclusion::new(Exit::of(result.exit), coverage).json(args.json))
+    Ok(Conclusion::new(Exit::of(result.exit), coverage).already_stated())
 }
 
 /// Reads the scenario or the requests. Returns `None` if the argument is a stored run instead.

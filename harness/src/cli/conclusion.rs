@@ -127,6 +127,11 @@ impl Conclusion {
         Self { json, ..self }
     }
 
+    /// Omits the coverage of a pass, because the command's own result has stated it.
+    pub(crate) fn already_stated(self) -> Self {
+        self.json(true)
+    }
+
     /// The exit code. Use it for headlines and stored results too, so that they agree with the process.
     ///
     /// Insufficient coverage never hides a failure. It turns a pass into "nothing ran" or "inconclusive".

@@ -63,5 +63,5 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     }
     let reproduced = "run(s) of the original plan that reproduced the violation";
     let coverage = Coverage::some(shrunk.original.reproduced, reproduced);
-    Ok(Conclusion::new(Exit::of(shrunk.exit), coverage).json(args.json))
+    Ok(Conclusion::new(Exit::of(shrunk.exit), coverage).already_stated())
 }

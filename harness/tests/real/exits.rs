@@ -212,7 +212,9 @@ fn a_panic_at_a_first_start_is_a_finding_of_a_hunt() {
     kill(Pid::from_raw(hunt.id().cast_signed()), Signal::SIGTERM).unwrap();
     let output = hunt.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stdout).contains("out of luck"));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let words: Vec<_> = printed.split_whitespace().collect();
+    assert!(words.join(" ").contains("out of luck"), "{printed}");
     assert!(text(&finding().unwrap().join("run/report.html")).contains("out of luck"));
 }
 

@@ -31,6 +31,7 @@ mod links;
 mod mistakes;
 mod operators;
 mod pairs;
+mod printed;
 mod recipes;
 mod reproduce;
 mod segments;

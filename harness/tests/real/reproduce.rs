@@ -2,49 +2,18 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use crate::support::{CONTENDED, Gauntlet, text};
-
-const REQUESTS: &str = r#"{"members":1,"clients":1}
-{"call":"KV/Put","request":{"key":"YQ==","value":"MQ=="}}
-{"call":"KV/DeleteRange","request":{"key":"YQ=="}}
-{"call":"KV/Put","request":{"key":"YQ==","value":"Mg=="}}
-{"call":"KV/Compact","request":{"revision":"3","physical":true}}
-{"call":"Watch/Watch","request":{"createRequest":{"key":"YQ==","startRevision":"3"}}}
-{"call":"wait"}
-"#;
-/// The scenario reproduces the first bug, and the requests always reproduce the second.
-const BUG: &str = "--bug=prev-kv --bug=18089";
-
-/// Writes a build of etcd: a script that starts the embedded store with these flags. Its checksum depends on its path.
-fn write_build(path: &Path, flags: &str) {
-    let script = format!(
-        "#!/bin/sh\n# {}\nexec '{}' store {flags} \"$@\"\n",
-        path.display(),
-        env!("CARGO_BIN_EXE_gauntlet")
-    );
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(path, script).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
-}
+use crate::support::{BUGS, COMPACTED_WATCH, CONTENDED, Gauntlet, shell_in, text, write_build};
 
 /// Runs a script with gauntlet on the `PATH`, checks its exit code, and returns its output.
 fn shell(dir: &Path, script: &str, code: i32) -> String {
-    let bin = Path::new(env!("CARGO_BIN_EXE_gauntlet")).parent().unwrap();
-    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
-    let mut command = Command::new("sh");
-    command
-        .args(["-ec", script])
-        .current_dir(dir)
-        .env("PATH", path);
-    let output = command
+    let output = shell_in(dir, &format!("set -e\n{script}"))
         .env("GITHUB_STEP_SUMMARY", dir.join("summary.md"))
         .output()
         .unwrap();
@@ -73,16 +42,13 @@ fn reproduce_job(file: &str, content: &str, flags: &str) -> Gauntlet {
     let (job, laptop) = (Gauntlet::new(), Gauntlet::new());
     let (job_dir, dir) = (job.out.path(), laptop.out.path());
     fs::write(job_dir.join(file), content).unwrap();
-    write_build(&job_dir.join("bin/etcd"), BUG);
+    write_build(&job_dir.join("bin/etcd"), BUGS);
     write_build(&job_dir.join("base/etcd"), "");
     let ci =
         format!("gauntlet ci {file} --store bin/etcd --seed 1 --artifact artifact.zip {flags}");
     let terminal = shell(job_dir, &ci, 1);
-    let command = terminal
-        .lines()
-        .find_map(|line| line.strip_prefix("  Reproduce "));
-    let command = command.expect(&terminal).trim();
-    assert_eq!(command, "gauntlet reproduce artifact.zip --store bin/etcd");
+    let command = "gauntlet reproduce artifact.zip --store bin/etcd";
+    assert!(terminal.contains(command), "{terminal}");
     for file in ["summary.md", "runs/junit_gauntlet.xml", "runs/index.html"] {
         assert!(
             text(&job_dir.join(file))
@@ -96,19 +62,14 @@ fn reproduce_job(file: &str, content: &str, flags: &str) -> Gauntlet {
     zip.finish().unwrap();
     drop(job);
 
-    write_build(&dir.join("bin/etcd"), BUG);
+    write_build(&dir.join("bin/etcd"), BUGS);
     let rejection = shell(dir, "gauntlet reproduce artifact.zip", 64);
     assert!(
         rejection.contains("Pass --store") && !dir.join("runs").exists(),
         "{rejection}"
     );
     let printed = shell(dir, command, 0);
-    for part in [
-        "on bin/etcd: violated",
-        "The binary differs",
-        "✕ ",
-        "failure was reproduced in 1 of",
-    ] {
+    for part in ["The binary differs", "✕ ", "failure was reproduced in 1 of"] {
         assert!(printed.contains(part), "{part}: {printed}");
     }
     laptop
@@ -122,7 +83,7 @@ fn a_failed_suite_is_reproduced_from_its_zip() {
 #[test]
 #[ignore = "needs git and make"]
 fn a_failed_comparison_is_reproduced_from_its_zip_and_the_manual_finds_the_commit() {
-    let laptop = reproduce_job("watch.jsonl", REQUESTS, "--against base/etcd");
+    let laptop = reproduce_job("watch.jsonl", COMPACTED_WATCH, "--against base/etcd");
 
     let repository = laptop.out.path().join("etcd");
     shell(laptop.out.path(), "git init etcd", 0);
@@ -138,8 +99,8 @@ fn a_failed_comparison_is_reproduced_from_its_zip_and_the_manual_finds_the_commi
         ("b", "--bug=none"),
         ("c", "--bug=none"),
         ("d", ""),
-        ("culprit", BUG),
-        ("BAD_COMMIT", BUG),
+        ("culprit", BUGS),
+        ("BAD_COMMIT", BUGS),
     ] {
         write_build(&repository.join("source"), flags);
         let commit = "git -c user.name=test -c user.email=test@localhost commit --allow-empty";

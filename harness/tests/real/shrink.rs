@@ -4,11 +4,10 @@ use std::path::Path;
 use std::process::Command;
 
 use checker::verdict::Guarantee;
-use failpoints::ports;
 use scenarios::Overrides;
 use scenarios::plan::Plan;
 
-use crate::support::{Gauntlet, processes_naming, text};
+use crate::support::{Gauntlet, consecutive_ports, processes_naming, text};
 
 fn plan_of(scenario: &str) -> Plan {
     let mut plan = scenarios::plan(
@@ -24,12 +23,7 @@ fn plan_of(scenario: &str) -> Plan {
 #[test]
 #[ignore = "needs etcd 3.5.5 and 3.5.16"]
 fn scripts_fail_on_the_faulty_release_and_pass_on_the_fixed_one() {
-    let claim = |first: u16| {
-        (first..first + 8)
-            .map(|port| ports::claim(port).ok())
-            .collect::<Option<Vec<_>>>()
-    };
-    let leases = (20_000..30_000).step_by(8).find_map(claim).unwrap();
+    let leases = consecutive_ports();
     let port = leases[0].port();
     for (scenario, guarantee) in [
         ("defrag-crash", Guarantee::Linearizable),
@@ -60,6 +54,14 @@ fn scripts_fail_on_the_faulty_release_and_pass_on_the_fixed_one() {
                 Some(code),
                 "{scenario} on {store}: {output:?}"
             );
+            let printed = String::from_utf8_lossy(&output.stdout);
+            let (_, last_query) = printed.rsplit_once("Checking that ").expect(&printed);
+            let result = if code == 1 {
+                "REPRODUCED: "
+            } else {
+                "Not reproduced."
+            };
+            assert!(last_query.contains(result), "{printed}");
             assert!(processes_naming(&format!("m1=http://127.0.0.1:{}", port + 1)).is_empty());
         }
     }

@@ -1,8 +1,11 @@
 //! Helpers that run the binary and read its output files.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
+
+use failpoints::ports::{self, PortLease};
 
 /// A scenario that meets the planted bug `prev-kv` at any speed: eight clients overwrite one key a hundred times.
 pub(crate) const CONTENDED: &str = r#"
@@ -21,6 +24,53 @@ do = "sleep"
 after = "0 ms"
 when = { revision = 100, within = "2 min" }
 "#;
+
+/// Requests that always meet the planted bug `18089`: a watch starts at a compacted delete.
+pub(crate) const COMPACTED_WATCH: &str = r#"{"members":1,"clients":1}
+{"call":"KV/Put","request":{"key":"YQ==","value":"MQ=="}}
+{"call":"KV/DeleteRange","request":{"key":"YQ=="}}
+{"call":"KV/Put","request":{"key":"YQ==","value":"Mg=="}}
+{"call":"KV/Compact","request":{"revision":"3","physical":true}}
+{"call":"Watch/Watch","request":{"createRequest":{"key":"YQ==","startRevision":"3"}}}
+{"call":"wait"}
+"#;
+
+/// The flags of a build that fails both [`CONTENDED`] and [`COMPACTED_WATCH`].
+pub(crate) const BUGS: &str = "--bug=prev-kv --bug=18089";
+
+/// Writes a build of etcd: a script that starts the embedded store with these flags. Its checksum depends on its path.
+pub(crate) fn write_build(path: &Path, flags: &str) {
+    let script = format!(
+        "#!/bin/sh\n# {}\nexec '{}' store {flags} \"$@\"\n",
+        path.display(),
+        env!("CARGO_BIN_EXE_gauntlet")
+    );
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, script).unwrap();
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// A shell that runs `script` with gauntlet on the `PATH`.
+pub(crate) fn shell_in(dir: &Path, script: &str) -> Command {
+    let bin = Path::new(env!("CARGO_BIN_EXE_gauntlet")).parent().unwrap();
+    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
+    let mut command = Command::new("bash");
+    command
+        .args(["-c", script])
+        .current_dir(dir)
+        .env("PATH", path);
+    command
+}
+
+/// Ports for the members of a script without gauntlet, which takes the first as `PORT`.
+pub(crate) fn consecutive_ports() -> Vec<PortLease> {
+    let claim = |first: u16| {
+        (first..first + 8)
+            .map(|port| ports::claim(port).ok())
+            .collect()
+    };
+    (20_000..30_000).step_by(8).find_map(claim).unwrap()
+}
 
 /// Runs the binary in a temporary directory.
 pub(crate) struct Gauntlet {

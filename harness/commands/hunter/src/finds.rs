@@ -9,7 +9,9 @@ use checker::history::read_text;
 use checker::known::Symptom;
 use runner::cluster::sparse::make_sparse;
 use runner::run::judging;
-use runner::run::run_dir::write_whole;
+use runner::run::run_dir::{if_readable, write_whole};
+use runner::system::console::short_path;
+use scenarios::plan::Plan;
 use sha2::{Digest as _, Sha256};
 
 use crate::avoid::{FEW, have_one_cause};
@@ -97,6 +99,12 @@ pub fn by_cause<'a>(entries: impl Iterator<Item = &'a StoredFinding>) -> Vec<Hun
     causes.into_iter().map(|entry| entry.finding).collect()
 }
 
+/// The command that repeats the run of the finding in `dir`, from the hunt's working directory.
+#[doc(hidden)]
+pub fn reproduce_command(dir: &Path, plan: &Plan) -> String {
+    reports::reproduce_trusted(&short_path(&dir.join("run")).to_string_lossy(), plan)
+}
+
 pub struct FindingStore {
     dir: PathBuf,
     entries: BTreeMap<String, StoredFinding>,
@@ -158,9 +166,11 @@ impl FindingStore {
         let _ = fs::remove_file(dir.join(stale));
         let kept_state =
             crate::issue::kept_state_section(finding, run.unwrap_or(&dir.join("run")))?;
+        let plan = if_readable(judging::read_plan(run.unwrap_or(&dir.join("run"))))?;
+        let command = plan.map(|plan| reproduce_command(&dir, &plan));
         write_whole(
             &dir.join("README.md"),
-            page(finding, repro, &kept_state).as_bytes(),
+            page(finding, repro, &kept_state, command.as_deref()).as_bytes(),
         )?;
         if matches!(Launch::of(&finding.store), Some(Launch::Command(_))) {
             write_whole(&dir.join(PROTOSET), api::pb::DESCRIPTORS)?;

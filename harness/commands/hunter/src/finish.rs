@@ -75,9 +75,12 @@ pub(crate) fn finish(
             }
         }
         Reproducer::Scenario(_) if finding.known.is_none() => {
-            finding
-                .explanation
-                .extend(shrunk(runner, &run, until)?.lines().map(str::to_owned));
+            // The page could cut off the command at the end, and the shrunk plan's own page has it.
+            let output = shrunk(runner, &run, until)?;
+            let lines = output
+                .lines()
+                .take_while(|line| !line.contains("gauntlet reproduce"));
+            finding.explanation.extend(lines.map(str::to_owned));
         }
         _ => {}
     }

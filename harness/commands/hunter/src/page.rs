@@ -3,13 +3,14 @@
 use std::fmt::Write as _;
 
 use checker::history::words::printable;
+use checker::verdict::Guarantee;
 use client::calls::Call;
 use reports::quoted;
 use scenarios::bugs::NEWEST;
 
-use crate::find::{HuntFinding, REQUESTS, Reproducer, ReproductionRate, SCENARIO};
+use crate::find::{HuntFinding, Reproducer, ReproductionRate};
 use crate::launch::Launch;
-use crate::script::script;
+use crate::script::{FIND_CRASH, script};
 use crate::sequence::{Fault, Line, Sequence, Twin};
 use crate::state;
 use crate::twin::Responses;
@@ -17,12 +18,33 @@ use crate::twin::Responses;
 pub(crate) const RUN_WITH_CURL: &str = "Run this with bash, with `etcd` and `curl` on the path.";
 pub(crate) const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
 
-/// `kept_state` is the section on the run's bad crash state, if it has one.
-pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer, kept_state: &str) -> String {
-    render(
-        finding,
-        &format!("{kept_state}{}", reproduction(finding, repro)),
-        &expected(finding, repro),
+/// The most lines of a finding's explanation that its script prints.
+const SCRIPT_EXPLANATION_MAX: usize = 4;
+
+/// `kept_state` is the section on the run's bad crash state, if it has one. `command` repeats the finding's run.
+pub(crate) fn page(
+    finding: &HuntFinding,
+    repro: &Reproducer,
+    kept_state: &str,
+    command: Option<&str>,
+) -> String {
+    let mut reproduction = kept_state.to_owned();
+    let mut twin = None;
+    if let Reproducer::Requests(sequence) = repro {
+        twin = sequence.setup.twin.as_ref();
+        if let Some(launch) = &Launch::of(&finding.store) {
+            scripts(&mut reproduction, finding, sequence, launch);
+        }
+    }
+    reproduction.extend(command.map(command_section));
+    let expected = format!("{} See {GUARANTEES}.", expected(finding, twin));
+    render(finding, &reproduction, &expected)
+}
+
+pub(crate) fn command_section(command: &str) -> String {
+    format!(
+        "With gauntlet, in the directory in which it was started:\n\n```sh\n{}\n```\n",
+        printable(command)
     )
 }
 
@@ -99,36 +121,6 @@ pub(crate) fn code(text: &str) -> String {
     format!("`{}`", printable(text).replace('`', r"\x60"))
 }
 
-fn reproduction(finding: &HuntFinding, repro: &Reproducer) -> String {
-    let mut text = String::new();
-    let store = quoted(&finding.store);
-    match repro {
-        Reproducer::Requests(sequence) => {
-            if let Some(launch) = &Launch::of(&finding.store) {
-                scripts(&mut text, finding, sequence, launch);
-                text.push_str("Or: ");
-            }
-            let other = sequence
-                .setup
-                .other_store()
-                .map(|other| format!(" --store {}", quoted(other)));
-            let other = other.unwrap_or_default();
-            let _ = writeln!(
-                text,
-                "`gauntlet hunt --replay {REQUESTS} --store {store}{other}`"
-            );
-        }
-        Reproducer::Scenario(_) => {
-            let seed = finding.seed;
-            let _ = writeln!(
-                text,
-                "`gauntlet run ./{SCENARIO} --store {store} --seed {seed} --runs 10`"
-            );
-        }
-    }
-    text
-}
-
 /// Escapes control characters, which keys and log lines may contain. With a NUL byte, tools treat the page as binary.
 pub(crate) fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
@@ -148,9 +140,10 @@ fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence, launch
         .parse()
         .ok()
         .filter(|_| *launch == Launch::Etcd);
+    let ending = script_ending(finding, sequence.setup.twin.as_ref());
     let block = |sequence: &Sequence| {
         format!(
-            "\n\n```sh\n{}```\n\n",
+            "\n\n```sh\n{}{ending}```\n\n",
             script(sequence, release.as_ref(), launch)
         )
     };
@@ -158,6 +151,11 @@ fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence, launch
         Launch::Etcd => RUN_WITH_CURL,
         Launch::Command(_) => "Run this with bash in this directory, with `grpcurl` on the path.",
     });
+    if finding.store == "embedded" {
+        text.push_str(
+            " The finding is from gauntlet's embedded store, so etcd may respond correctly.",
+        );
+    }
     if sequence.setup.clients > 1 {
         let clients = sequence.setup.clients;
         let _ = write!(
@@ -182,6 +180,23 @@ fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence, launch
     }
 }
 
+/// The last commands of a script, which print the wrong and the right result below the responses.
+fn script_ending(finding: &HuntFinding, twin: Option<&Twin>) -> String {
+    let mut text = String::new();
+    let mut lines = vec![format!("Wrong: {}", finding.title)];
+    if finding.sign.is_crash() {
+        text.push_str(FIND_CRASH);
+    } else {
+        let explanation = finding.explanation.iter().take(SCRIPT_EXPLANATION_MAX);
+        lines.extend(explanation.map(|line| format!("  {line}")));
+    }
+    lines.push(format!("Right: {}", expected(finding, twin)));
+    for line in lines {
+        let _ = writeln!(text, "echo {}", quoted(&printable(&line)));
+    }
+    text
+}
+
 /// If `call` is one of the queries that compare members' states at the end of a session, appends those queries and the
 /// final restart to the sequence.
 fn with_comparison(sequence: &Sequence, call: &str) -> Sequence {
@@ -201,27 +216,34 @@ fn with_comparison(sequence: &Sequence, call: &str) -> Sequence {
     sequence
 }
 
-/// Describes the expected behaviour, with a link to etcd's guarantee.
-fn expected(finding: &HuntFinding, repro: &Reproducer) -> String {
-    if let Reproducer::Requests(sequence) = repro
-        && let Some(twin) = &sequence.setup.twin
-        && finding.sign.call.contains('/')
-    {
-        let when = twin.describe();
-        return format!("The same responses {when} (https://etcd.io/docs/latest/learning/api/).");
-    }
-    match finding.sign.by.as_str() {
-        "process-stays-up" => {
+/// Describes the right behaviour in one sentence.
+fn expected(finding: &HuntFinding, twin: Option<&Twin>) -> String {
+    let call = &finding.sign.call;
+    // Only the hunt's own comparisons name a gRPC method.
+    let compares_responses = call.contains('/');
+    let mut guarantees = Guarantee::ALL.into_iter();
+    match (
+        guarantees.find(|guarantee| guarantee.name() == finding.sign.by),
+        twin,
+    ) {
+        (Some(Guarantee::ProcessStaysUp), _) => {
             "No request crashes a member: it succeeds, or is rejected with an error.".into()
         }
-        "live" => "Every request succeeds, or is rejected with an error.".into(),
-        "durable" => {
-            format!("A restart preserves a member's data ({GUARANTEES}).")
+        (Some(Guarantee::Live), _) => {
+            "Every request succeeds, or is rejected with an error.".into()
         }
-        "converges" => {
-            format!("Members that have applied the same log hold the same data ({GUARANTEES}).")
+        (_, Some(twin)) if compares_responses => {
+            format!("{call} returns the same response {}.", twin.describe())
         }
-        _ => format!("The guarantees in {GUARANTEES} hold; see `run/report.html`."),
+        (Some(Guarantee::Durable), _) if compares_responses => {
+            format!("{call} returns the same data before and after the restart.")
+        }
+        _ if compares_responses => format!("{call} returns the same data on every member."),
+        (Some(Guarantee::Linearizable), _) => {
+            "Each response has exactly the data that the requests before it wrote.".into()
+        }
+        (Some(guarantee), _) => format!("{}.", reports::capital(guarantee.promise())),
+        (None, _) => "etcd's guarantees hold.".into(),
     }
 }
 
@@ -241,7 +263,7 @@ mod tests {
             setup: crate::sequence::Setup::of(1, 1),
             lines: vec![Line::new(Call::Put, serde_json::json!({"key": "YQ=="}))],
         };
-        let page = page(&finding, &Reproducer::Requests(sequence), "");
+        let page = page(&finding, &Reproducer::Requests(sequence), "", None);
         for expected in [
             "exec mystore \"--dir\" \"$PWD\"",
             "ask 1 etcdserverpb.KV/Put",
@@ -269,8 +291,8 @@ mod tests {
             ..HuntFinding::default()
         };
         let repro = Reproducer::Scenario(String::new());
-        assert!(page(&finding, &repro, "").contains(&format!("**Not tried** on {a}, {c}. ")));
+        assert!(page(&finding, &repro, "", None).contains(&format!("**Not tried** on {a}, {c}. ")));
         finding.known = Some("etcd #1".into());
-        assert!(!page(&finding, &repro, "").contains("Not tried"));
+        assert!(!page(&finding, &repro, "", None).contains("Not tried"));
     }
 }

@@ -47,6 +47,10 @@ start() {
 }
 "#;
 
+/// Prints the panic of any member that crashed.
+pub(crate) const FIND_CRASH: &str = r#"sleep 1; grep -m1 -E '^panic|^fatal error|"level":"(panic|fatal)"' m*.log || echo 'No member crashed.'
+"#;
+
 /// Shell functions that are included only if the script calls them.
 const HELPERS: [(&str, &str); 3] = [
     (
@@ -66,7 +70,7 @@ const HELPERS: [(&str, &str); 3] = [
     ),
 ];
 
-/// Builds the script, with flags spelt as this release expects. It ends by printing the panic of any member that crashed.
+/// Builds the script, with flags spelt as this release expects. It prints every response.
 pub(crate) fn script(sequence: &Sequence, release: Option<&Version>, launch: &Launch) -> String {
     let setup = &sequence.setup;
     let mut script = Script {
@@ -112,7 +116,6 @@ pub(crate) fn script(sequence: &Sequence, release: Option<&Version>, launch: &La
     if sequence.lines.iter().any(|line| line.is_call(Call::Watch)) {
         script.add("wait $watch".into());
     }
-    script.add(r#"sleep 1; grep -m1 -E '^panic|"level":"(panic|fatal)"' m*.log"#.into());
 
     let called = |flag: &String| {
         release.map_or_else(|| flag.clone(), |release| flags::called(flag, release))

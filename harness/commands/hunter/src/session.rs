@@ -318,6 +318,9 @@ impl HuntRunner {
             .iter()
             .filter_map(|store| self.others.get(store));
         plan.swaps = mixed.clone().map(|other| other.pin.clone()).collect();
+        if let Some(other) = sequence.setup.other_store() {
+            plan.typed = vec![plan.scenario.clone(), "--store".into(), other.into()];
+        }
         plan.cluster.members = sequence.setup.members;
         if self.support(&sequence.setup).is_confined() {
             plan.traffic.profile.prefixes = vec![PREFIX.into()];

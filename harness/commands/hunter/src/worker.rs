@@ -1,4 +1,8 @@
 //! Runs one session of a hunt: a generated request sequence, or a scenario.
+//!
+//! A quarter of the sequences have a twin. Half of the sessions avoid the request that triggers a shrunk finding, and
+//! nearly all do if it crashes a member at once. One plan in three is a workload of overlapping requests. Of the composed
+//! plans, a quarter have a power loss, and on etcd a third kill a member in a function that changes its files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -9,7 +9,7 @@ use checker::known::Failure;
 use checker::verdict::Verdict;
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
-use reports::quoted;
+use reports::{allow_flags, consent_flags, quoted};
 use runner::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps, resolve};
 use runner::crash::{Focus, KEPT_STATE, with_focus};
 use runner::run::progress::Progress;
@@ -247,11 +247,7 @@ impl Rerun<'_> {
 /// plan that the user has already allowed.
 pub fn reproduce_command(dir: &Path, plan: &Plan) -> String {
     let dir = dir.display().to_string();
-    format!(
-        "gauntlet reproduce {}{}",
-        quoted(&dir),
-        allow_flags(&plan.needs_consent())
-    )
+    format!("gauntlet reproduce {}{}", quoted(&dir), consent_flags(plan))
 }
 
 /// Describes an outcome, as in `violated (linearizable, durable)`.
@@ -284,11 +280,6 @@ pub fn run_directory(dir: &Path) -> anyhow::Result<PathBuf> {
 fn is_installed(version: &str) -> bool {
     let known = version.parse().ok().zip(install::Options::from_env().ok());
     known.is_some_and(|(version, options)| install::path(&version, &options).is_ok())
-}
-
-fn allow_flags(texts: &[&str]) -> String {
-    let flag = |text: &&str| format!(" --allow-command {}", printable(&quoted(text)));
-    texts.iter().map(flag).collect()
 }
 
 fn needs_replay(original: &Original, reason: &str) -> anyhow::Error {
@@ -324,8 +315,12 @@ fn describe(pin: &StorePin) -> String {
 
 fn note_other_binary(pinned: &StorePin, found: &StorePin) {
     if pinned.sha256 != found.sha256 {
-        let (pinned, found) = (describe(pinned), describe(found));
-        errln!("The binary differs from the original run's:\n  then {pinned}\n  now  {found}");
+        let name = |pin: &StorePin| printable(format!("{} {:.8}", pin.version, pin.sha256).trim());
+        errln!(
+            "The binary differs from the original run's: {}, not {}.",
+            name(found),
+            name(pinned)
+        );
     }
 }
 
@@ -344,7 +339,7 @@ fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
     let released = found.kind == StoreKind::Embedded || found.spec.starts_with("etcd@");
     if released && (&pinned.spec, &pinned.version) == (&found.spec, &found.version) {
         errln!(
-            "gauntlet: this binary of {} has a different sha256 from the original run's; continuing, because the version is the same",
+            "This build of {} has another checksum than the original run's.",
             found.describe()
         );
         return Ok(());

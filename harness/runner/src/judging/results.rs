@@ -6,7 +6,7 @@ use measure::Measurements;
 use reports::test_result::{self, TestResult};
 use reports::{MemberFiles, Report, SealedSegments, Story};
 
-use super::{StoredRun, measurements, story, test_record};
+use super::{StoredRun, command, measurements, story, test_record};
 use crate::system::output::{self, OutputKind};
 
 const VERDICT: &str = "verdict.json";
@@ -87,9 +87,7 @@ impl<'a> Judged<'a> {
         let dir = self.stored.dir;
         output::check_in(dir, &PAGES)?;
         self.with_story(true, |report, mut story, files, sealed| {
-            if typed {
-                story.command = Some(reports::typed(report.plan));
-            }
+            command::complete(&mut story, report, typed);
             if let Some(test) = &story.test {
                 let junit = test_result::junit(test);
                 output::write_own(&dir.join(test_result::JUNIT_FILE), junit.as_bytes())?;

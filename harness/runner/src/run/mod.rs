@@ -200,6 +200,7 @@ async fn record_cluster<T>(
     progress: &Progress,
     work: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
 ) -> anyhow::Result<Driven<T>> {
+    crate::judging::command::note_executed(plan);
     let _held = signals::held();
     // Teardown has its own time limits.
     let _deferred = signals::defer_exit(Duration::MAX);
@@ -354,7 +355,7 @@ fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {
 }
 
 /// Deletes the data of members and services, and keeps their logs.
-fn remove_data(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn remove_data(dir: &Path) -> anyhow::Result<()> {
     let services = std::fs::read_dir(dir.join(SERVICES_DIR))
         .into_iter()
         .flatten();

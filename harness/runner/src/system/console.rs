@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 use std::fmt::{Arguments, Write as _};
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use reports::Text;
@@ -48,6 +49,16 @@ fn write_out(text: &str) {
 pub fn err(text: Arguments<'_>) {
     // There is nowhere to report this error.
     let _ = io::stderr().write_all(plain(&text.to_string()).as_bytes());
+}
+
+/// A path as it is printed: relative to the working directory, if it is below it and then does not look like a flag.
+#[doc(hidden)]
+pub fn short_path(path: &Path) -> &Path {
+    let current = std::env::current_dir().unwrap_or_default();
+    match path.strip_prefix(current) {
+        Ok(inner) if inner.to_string_lossy().starts_with(|first| first != '-') => inner,
+        _ => path,
+    }
 }
 
 /// Formats an error with its causes, skipping any cause that the message already includes.

@@ -186,18 +186,6 @@ pub(super) fn hunt(
 
     // Report the findings regardless of how the hunt ended.
     let finds = by_cause(hunt.own());
-    outln!("{}", hunt.progress.summary());
-    print::finds(
-        &finds,
-        &options.out,
-        print::LISTED_MAX,
-        options.stores.len(),
-    );
-    print::refused(&hunt.progress);
-    let earlier = hunt.earlier().count();
-    if earlier > 0 {
-        outln!("Findings of earlier hunts that this one did not see: {earlier}");
-    }
     let exit = allowing_known(exit_of(&finds), allow_known);
     // A sweep can complete before the time is up.
     let is_complete = result.is_ok() && !hunt.has_given_up();
@@ -208,6 +196,17 @@ pub(super) fn hunt(
     let time = Coverage::time(spent, if is_complete { spent } else { requested });
     let tested = Coverage::some(hunt.progress.tested, "session(s)");
     let mut conclusion = Conclusion::new(exit, tested).and(time);
+    print::result(
+        &finds,
+        conclusion.exit(),
+        &options.out,
+        options.stores.len(),
+    );
+    let earlier = hunt.earlier().count();
+    if earlier > 0 {
+        outln!("  Findings of earlier hunts that this one did not see: {earlier}");
+    }
+    print::coverage(&hunt.progress);
     match result {
         Ok(()) if is_complete => {}
         Ok(()) => outln!(
@@ -217,17 +216,13 @@ pub(super) fn hunt(
             Some(Interrupted { signal, .. }) => {
                 let stopped = hunt.progress.time_used();
                 outln!("{signal}: stopped after {stopped}. Run the same command to resume.");
-                if conclusion.exit() == Exit::NothingRan {
+                if matches!(conclusion.exit(), Exit::NothingRan | Exit::Inconclusive) {
                     conclusion = Conclusion::failure(Exit::Inconclusive);
                 }
             }
             None if exit == Exit::Violated => errln!("gauntlet: {}", causes(&error)),
             None => return Err(error),
         },
-    }
-    if conclusion.exit() == Exit::Holds {
-        let kind = if finds.is_empty() { "" } else { " new" };
-        outln!("Nothing{kind} was found.");
     }
     run_dir::remove_scratch(&sessions);
     let covered = hunt.progress.summary();
@@ -239,7 +234,7 @@ pub(super) fn hunt(
     }
     let new = finds.into_iter().filter(|finding| finding.known.is_none());
     Ok(Summary {
-        conclusion,
+        conclusion: conclusion.already_stated(),
         new: new.collect(),
         covered,
     })
@@ -281,7 +276,10 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
         .flatten()
         .map_or(0, |progress| progress.stores().len());
     let stores = BTreeSet::from_iter(finds.iter().map(|finding| &finding.store));
-    print::finds(&finds, out, usize::MAX, stores.len().max(last_stores));
+    for finding in &finds {
+        print::describe(finding, out, stores.len().max(last_stores));
+        outln!();
+    }
     let exit = allowing_known(exit_of(&finds), args.allow_known);
     let records = shards::read_all(&out.join("finds"))?;
     let mut problems = if records.is_empty() {

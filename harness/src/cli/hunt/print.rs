@@ -5,22 +5,26 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use checker::history::words::count;
+use checker::verdict::Exit;
 use hunter::find::HuntFinding;
-use hunter::finds::StoredFinding;
+use hunter::finds::{StoredFinding, reproduce_command};
 use hunter::progress::Progress;
 use indicatif::{ProgressBar, ProgressStyle};
-use runner::run::progress::spinner;
+use reports::{quoted, rows};
+use runner::run::judging;
+use runner::run::progress::{log_interval, spinner};
 use runner::system::console::{errln, outln};
 
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The maximum number of findings in the final summary. Each takes two lines.
-pub(super) const LISTED_MAX: usize = 18;
+/// The most new findings that a hunt describes at its end. `--list` has all findings.
+const DESCRIBED_MAX: usize = 2;
 
 /// The progress line. It is redrawn in place on a terminal, and printed periodically otherwise.
 pub(super) struct Log {
     bar: Option<ProgressBar>,
-    last: Instant,
+    start: Instant,
+    /// The time after `start` at which the next line is printed.
+    due: Duration,
 }
 
 impl Log {
@@ -28,7 +32,8 @@ impl Log {
         let terminal = std::io::stderr().is_terminal();
         Self {
             bar: terminal.then(|| spinner(ProgressStyle::with_template("{msg}"))),
-            last: Instant::now(),
+            start: Instant::now(),
+            due: log_interval(Duration::ZERO),
         }
     }
 
@@ -47,9 +52,9 @@ impl Log {
         let line = format!("  {summary}; findings: {new} new, {known} known");
         match &self.bar {
             Some(bar) => bar.set_message(line),
-            None if self.last.elapsed() > LOG_INTERVAL => {
+            None if self.start.elapsed() > self.due => {
                 errln!("{line}");
-                self.last = Instant::now();
+                self.due = self.start.elapsed() + log_interval(self.due);
             }
             None => {}
         }
@@ -62,38 +67,77 @@ impl Log {
     }
 }
 
-/// Lists at most `most` findings. If the hunt had several `stores`, each finding names its own.
-pub(super) fn finds(finds: &[HuntFinding], out: &Path, most: usize, stores: usize) {
-    for finding in finds.iter().take(most) {
-        let rate = match finding.tried.first() {
-            Some(tried) if tried.shown > 0 => format!("in {} of {} tries", tried.shown, tried.runs),
-            _ if finding.pending && finding.known.is_some() => "not shrunk".into(),
-            _ if finding.pending => "not tried again yet".into(),
-            _ => "not reproduced".into(),
-        };
-        let dir = out.join("finds").join(&finding.name);
-        outln!(
-            "  {}: {}",
-            finding.known.as_deref().unwrap_or("new"),
-            finding.title
-        );
-        let store = if stores > 1 {
-            format!(" on {}", finding.culprit())
-        } else {
-            String::new()
-        };
-        outln!("    {}{store}, {rate}: {}", finding.cost(), dir.display());
+/// Prints the result of a hunt: its most severe new findings, and one line for the known bugs.
+pub(super) fn result(finds: &[HuntFinding], exit: Exit, out: &Path, stores: usize) {
+    let (new, known): (Vec<_>, Vec<_>) = finds.iter().partition(|finding| finding.known.is_none());
+    match exit {
+        _ if !new.is_empty() => outln!("✕ The hunt has {}.\n", count(new.len(), "new finding")),
+        Exit::Holds if known.is_empty() => outln!("✓ Nothing was found."),
+        Exit::Holds => outln!("✓ Nothing new was found."),
+        Exit::Known => outln!("✕ Only known bugs were found."),
+        _ => outln!("? The hunt is incomplete, and has no new finding so far."),
     }
-    if finds.len() > most {
-        outln!("  and {} more: gauntlet hunt --list", finds.len() - most);
+    for finding in new.iter().take(DESCRIBED_MAX) {
+        describe(finding, out, stores);
+        let dir = out.join("finds").join(&finding.name);
+        if let Ok(plan) = judging::read_plan(&dir.join("run")) {
+            outln!(
+                "{}",
+                rows::command("Reproduce", &reproduce_command(&dir, &plan))
+            );
+        }
+        outln!();
+    }
+    if !known.is_empty() {
+        let names: Vec<_> = known
+            .iter()
+            .filter_map(|finding| finding.known.clone())
+            .collect();
+        outln!("{}", rows::list("Known bugs", &names));
+    }
+    if !known.is_empty() || new.len() > DESCRIBED_MAX {
+        let list = format!(
+            "gauntlet hunt --list --out {}",
+            quoted(&out.to_string_lossy())
+        );
+        outln!("{}", rows::command("List all", &list));
     }
 }
 
-/// Lists the calls that were sent but never accepted, and so were not tested.
-pub(super) fn refused(progress: &Progress) {
+/// Prints one finding. If the hunt had several `stores`, it names the finding's own.
+pub(super) fn describe(finding: &HuntFinding, out: &Path, stores: usize) {
+    let rate = match finding.tried.first() {
+        Some(tried) if tried.shown > 0 => format!(
+            "reproduced in {} of {}",
+            tried.shown,
+            count(tried.runs as usize, "run")
+        ),
+        _ if finding.pending && finding.known.is_some() => "not shrunk".into(),
+        _ if finding.pending => "not tried again yet".into(),
+        _ => "not reproduced".into(),
+    };
+    let store = if stores > 1 {
+        format!(" on {}", finding.culprit())
+    } else {
+        String::new()
+    };
+    let title = match &finding.known {
+        Some(bug) => rows::labelled("Known bug", &format!("{bug}: {}", finding.title)),
+        None => rows::labelled("New", &finding.title),
+    };
+    let effect = rows::labelled("Effect", &format!("{}{store}; {rate}", finding.cost()));
+    let page = out.join("finds").join(&finding.name).join("README.md");
+    outln!("{title}\n{effect}\n{}", rows::path("Issue page", &page));
+}
+
+/// Prints what the hunt covered, and the calls that were sent but never accepted. `hunt.json` has their counts.
+pub(super) fn coverage(progress: &Progress) {
     let untested = progress.calls.iter().filter(|(_, counts)| counts[0] == 0);
-    let refused = Vec::from_iter(untested.map(|(call, _)| call.as_str()));
-    if !refused.is_empty() {
-        outln!("Never accepted: {}", refused.join(", "));
+    let calls: Vec<_> = untested
+        .map(|(call, _)| format!("{call} (never accepted)"))
+        .collect();
+    if !calls.is_empty() {
+        outln!("{}", rows::list("Not covered", &calls));
     }
+    outln!("Covered in {}.", progress.summary());
 }

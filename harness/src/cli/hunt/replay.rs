@@ -4,8 +4,9 @@ use std::path::Path;
 
 use checker::verdict::Verdict;
 use hunter::worker::runners;
+use reports::rows;
 use runner::run::judging;
-use runner::system::console::{out_painted, outln};
+use runner::system::console::{out_painted, outln, short_path};
 use runner::system::usage::usage;
 use triage::replay::{read, verdict};
 
@@ -25,19 +26,27 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     }
     let played = runner.play(&sequence, 1)?;
     let (_, story) = judging::judge_and_write(&played.dir, false)?;
-    let report = played.dir.join("report.html").display().to_string();
+    let report = short_path(&played.dir).join("report.html");
     let (verdict, exit) = verdict(&played);
     let reason = played.seen.first().and_then(|seen| seen.by_design);
+    let print = |sign, sentence: &str| {
+        outln!("{}", rows::headline(sign, sentence));
+        outln!("{}", rows::path("Report", &report));
+    };
     match (verdict, reason) {
-        (Verdict::Violated, _) => out_painted(&reports::terminal_text(&story, &report, "")),
-        (Verdict::Holds, Some(reason)) => {
-            outln!("These requests reproduced only intended behaviour: {reason}.")
-        }
-        (Verdict::Holds, None) => {
-            outln!("These requests reproduced no bug.\n\n  Report     {report}")
-        }
-        _ => outln!(
-            "The members' data could not be compared: the cluster stopped, or took too long to respond.\n\n  Report     {report}"
+        (Verdict::Violated, _) => out_painted(&reports::terminal_text(
+            &story,
+            &report.to_string_lossy(),
+            "",
+        )),
+        (Verdict::Holds, Some(reason)) => print(
+            '✓',
+            &format!("These requests reproduced only intended behaviour: {reason}."),
+        ),
+        (Verdict::Holds, None) => print('✓', "These requests reproduced no bug."),
+        _ => print(
+            '?',
+            "The members' data could not be compared: the cluster stopped, or took too long to respond.",
         ),
     }
     let lines = Coverage::some_of(played.sent.lines.len(), sequence.lines.len(), "line(s)");

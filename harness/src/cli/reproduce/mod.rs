@@ -4,20 +4,22 @@ pub(super) mod git_bisect;
 mod tally;
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use checker::history::words::{count, printable};
-use checker::verdict::Exit;
+use checker::verdict::{Exit, Guarantee};
 use clap::Args as ClapArgs;
+use reports::rows;
 use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, resolve, run, tidy};
+use runner::run::judging;
 use runner::run::progress::Progress;
-use runner::system::console::{causes, errln, out_painted, outln};
+use runner::system::console::{causes, errln, out_painted, outln, short_path};
 use runner::system::usage::usage;
 use serde::Serialize;
 use triage::original::Original;
-use triage::proof::{Evidence, FailureRate, parse_percentage, percentage};
-use triage::rerun::{Repetition, is_failure, verdict_with_guarantees};
+use triage::proof::{Evidence, FailureRate, parse_percentage};
+use triage::rerun::{Repetition, is_failure};
 
 use self::tally::{Expected, Goal, Tally};
 use super::KnownBugs;
@@ -105,7 +107,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         report.exit = super::exit_status(conclusion.exit());
         outln!("{}", serde_json::to_string(&report)?);
     }
-    Ok(conclusion.json(args.json))
+    Ok(conclusion.already_stated())
 }
 
 fn reproduce(args: &Args, report: &mut Report) -> anyhow::Result<Exit> {
@@ -141,11 +143,8 @@ fn reproduce(args: &Args, report: &mut Report) -> anyhow::Result<Exit> {
         (goal, is_measured) = (args.goal(&original, FailureRate::Measured(hits))?, true);
     }
     args.announce(goal, &original, is_measured);
-    (report.tally, report.attempts) = run_attempts(args, goal, &repetition, &original.outcome)?;
+    (report.tally, report.attempts) = run_attempts(args, goal, &repetition, &original)?;
     report.miss_chance = report.tally.miss_chance(goal);
-    if !args.json {
-        outln!("{}", report.tally.summary(goal, &original.outcome));
-    }
     Ok(report.tally.exit(goal))
 }
 
@@ -168,6 +167,7 @@ fn measure_rate(args: &Args, faulty: &Repetition, original: &Original) -> anyhow
         started += u64::from(!is_enough);
         (!is_enough).then_some(started)
     });
+    let progress = Progress::new("original build", args.json);
     let execute = |_: &mut u64| faulty.run(&Progress::new("", true));
     run(args.jobs(), out, numbers, execute, |number, mut outcome| {
         let (evidence, HitCount { shown, runs }) = (
@@ -180,20 +180,31 @@ fn measure_rate(args: &Args, faulty: &Repetition, original: &Original) -> anyhow
                 runs: runs + 1,
             });
         }
-        errln!("original build, run {number}: {}", describe(&outcome));
+        show_progress(&progress, &format!("run {number}"), &outcome);
         outcome.remove()?;
         tidy(out, &[]);
         Ok(None)
     })?;
+    progress.finish();
     Ok(hits.get())
 }
 
+fn show_progress(progress: &Progress, status: &str, outcome: &Outcome) {
+    progress.now(status);
+    progress
+        .counters()
+        .ok
+        .fetch_add(outcome.ops, Ordering::Relaxed);
+}
+
+/// Runs the attempts, and prints what they showed, even if an error or a signal ends them.
 fn run_attempts(
     args: &Args,
     goal: Goal,
     repetition: &Repetition,
-    before: &Outcome,
+    original: &Original,
 ) -> anyhow::Result<(Tally, Vec<Attempt>)> {
+    let before = &original.outcome;
     let out = args.again.rerun().out;
     let (tally, mut attempts, mut started) = (RefCell::new(Tally::default()), Vec::new(), 0);
     // This iterator resumes after `None` if an attempt in progress turns out inconclusive.
@@ -202,10 +213,15 @@ fn run_attempts(
         started += u64::from(needs_more);
         needs_more.then_some(started)
     });
-    let is_quiet = args.json || args.jobs() != Jobs::These(1);
+    // A few attempts in a row each show their own phases. Many attempts share one progress line.
+    let shows_phases = matches!(goal, Goal::Reproduce(_)) && args.jobs() == Jobs::These(1);
+    let progress = Progress::new("", args.json || shows_phases);
+    let is_quiet = args.json || !shows_phases;
     let execute =
         |number: &mut u64| repetition.run(&Progress::new(&format!("attempt {number}"), is_quiet));
-    run(args.jobs(), out, numbers, execute, |number, mut outcome| {
+    // The first attempt with each kind of evidence.
+    let mut examples: Vec<Attempt> = Vec::new();
+    let end = run(args.jobs(), out, numbers, execute, |number, mut outcome| {
         let result = match args.expect {
             Some(_) => Evidence::by_guarantee(before, &outcome),
             None => Evidence::by_finding(before, &outcome),
@@ -214,21 +230,32 @@ fn run_attempts(
             outcome.remove()?;
             tidy(out, &[]);
         }
-        let is_first = tally.borrow_mut().add(result, &outcome);
-        if !args.json {
-            print_attempt(
-                number,
-                &outcome,
-                is_first && result != Evidence::Passed,
-                tally.borrow().passes_left(goal),
-                out,
-            );
+        if result == Evidence::Reproduced {
+            original.focus_on_regression(&mut outcome)?;
+        }
+        tally.borrow_mut().add(result, &outcome);
+        let status = match tally.borrow().passes_left(goal) {
+            Some(left) => format!("attempt {number}; {left} more must pass"),
+            None => format!("attempt {number}"),
+        };
+        show_progress(&progress, &status, &outcome);
+        if examples.iter().all(|example| example.result != result) {
+            examples.push(Attempt {
+                result,
+                outcome: outcome.clone(),
+            });
         }
         let outcome = outcome.in_brief();
         attempts.push(Attempt { result, outcome });
         Ok(None)
-    })?;
-    Ok((tally.into_inner(), attempts))
+    });
+    progress.finish();
+    let tally = tally.into_inner();
+    if !args.json && tally.runs() > 0 {
+        print_examples(&examples);
+        outln!("{}", tally.summary(goal, before));
+    }
+    end.map(|()| (tally, attempts))
 }
 
 impl Args {
@@ -272,58 +299,73 @@ impl Args {
     }
 
     fn announce(&self, goal: Goal, original: &Original, is_measured: bool) {
-        if let Some(planted) = &original.plan.planted {
+        // The user of another build may expect the bug to be gone.
+        if let Some(planted) = &original.plan.planted
+            && (self.expect.is_some() || self.again.rerun().store.is_some())
+        {
             errln!(
                 "The plan plants bug {} in every attempt.",
                 printable(&planted.issue)
             );
         }
-        let Goal::Decide { passes, rate, .. } = goal else {
+        let Goal::Decide { passes, .. } = goal else {
             return;
         };
-        let (runs, chance) = (
-            count(passes as usize, "run"),
-            percentage(rate.miss_chance(passes)),
-        );
-        errln!("{runs} must pass for a chance of a miss of {chance}, given {rate}.");
-        if !is_measured {
+        errln!("{} must pass.", count(passes as usize, "run"));
+        if !is_measured && self.attempts.is_none() {
             errln!(
-                "The selected run is not counted in that rate. To measure it on this machine, run the faulty build with --all --runs 20, and pass the result as --rate."
+                "To need fewer, measure the faulty build with --all --runs 20, and pass --rate."
             );
         }
     }
 }
 
-/// Prints an attempt's verdict and, if `in_full`, what `run` prints.
-fn print_attempt(number: u64, outcome: &Outcome, in_full: bool, left: Option<u64>, out: &Path) {
-    let report = outcome.dir.as_ref().map_or(String::new(), |dir| {
-        let inner = dir.strip_prefix(std::fs::canonicalize(out).unwrap_or_default());
-        out.join(inner.unwrap_or(dir))
-            .join("report.html")
-            .display()
-            .to_string()
-    });
-    let left = left.map_or_else(String::new, |left| format!("; {left} left"));
-    let line = format!("attempt {number}: {}{left}", describe(outcome));
-    match outcome.story.as_ref().filter(|_| in_full) {
-        Some(story) => {
-            outln!("{line}\n");
-            let again = story.command.as_deref().unwrap_or_default();
-            out_painted(&reports::terminal_text(story, &report, again));
-            outln!("");
+/// Prints the most telling attempt as `run` does, and a row for each other kind of attempt that did not pass.
+fn print_examples(examples: &[Attempt]) {
+    let mut has_printed_story = false;
+    for (evidence, label) in [
+        (Evidence::Reproduced, "Reproduced"),
+        (Evidence::OtherFailure, "Also failed"),
+        (Evidence::Inconclusive, "Inconclusive"),
+    ] {
+        let Some(Attempt { outcome, .. }) =
+            examples.iter().find(|example| example.result == evidence)
+        else {
+            continue;
+        };
+        let report = outcome
+            .dir
+            .as_ref()
+            .map(|dir| short_path(dir).join("report.html"));
+        match (&outcome.story, report, &outcome.why) {
+            (Some(story), Some(report), _) if !has_printed_story => {
+                has_printed_story = true;
+                out_painted(&reports::terminal_text(
+                    story,
+                    &report.to_string_lossy(),
+                    "",
+                ));
+                if let Some(command) = shrink_command(outcome) {
+                    outln!("{}", rows::command("Shrink it", &command));
+                }
+            }
+            (_, _, Some(why)) => outln!("No verdict: {why}"),
+            (_, Some(report), None) => outln!("{}", rows::path(label, &report)),
+            (_, None, None) => {}
         }
-        None => outln!("{}", format!("{line} {report}").trim_end()),
     }
 }
 
-fn describe(outcome: &Outcome) -> String {
-    if outcome.verdict.is_none() {
-        return format!("no verdict: {}", outcome.why.as_deref().unwrap_or_default());
+/// The usual next step after a reproduction. `shrink` takes no generated requests, and a crash state needs no plan.
+fn shrink_command(outcome: &Outcome) -> Option<String> {
+    let dir = outcome.dir.as_ref()?;
+    let plan = judging::read_plan(dir).ok()?;
+    if !is_failure(outcome) || plan.is_hunt() || outcome.broken.contains(&Guarantee::Recovers) {
+        return None;
     }
-    let known = match outcome.known.as_slice() {
-        [] => String::new(),
-        names if outcome.new > 0 => format!(", {} among it", names.join(", ")),
-        names => format!(", known: {}", names.join(", ")),
-    };
-    verdict_with_guarantees(outcome) + &known
+    let dir = reports::quoted(&short_path(dir).to_string_lossy());
+    Some(format!(
+        "gauntlet shrink {dir}{}",
+        reports::consent_flags(&plan)
+    ))
 }

@@ -45,8 +45,8 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Counts an attempt. Returns whether it is the first with this evidence.
-    pub(super) fn add(&mut self, evidence: Evidence, outcome: &Outcome) -> bool {
+    /// Counts an attempt.
+    pub(super) fn add(&mut self, evidence: Evidence, outcome: &Outcome) {
         if !outcome.is_decided() {
             let merged = self
                 .undecided_exit
@@ -61,7 +61,6 @@ impl Tally {
             Evidence::Inconclusive => &mut self.inconclusive,
         };
         *counter += 1;
-        *counter == 1
     }
 
     pub(super) fn runs(&self) -> u64 {
@@ -133,14 +132,23 @@ impl Tally {
             lines.extend((number > 0).then(|| format!("{label}: {number}.")));
         }
         lines.extend(self.interpretation(goal));
-        lines.join("\n")
+        let sign = match self.miss_chance(goal) {
+            Some(_) => '✓',
+            None if shown > 0 => return reports::wrap_words(&lines.join(" "), 80).join("\n"),
+            None => '?',
+        };
+        format!(
+            "{sign} {}\n{}",
+            lines[0],
+            reports::rows::note(&lines[1..].join(" "))
+        )
     }
 
     fn interpretation(&self, goal: Goal) -> Option<String> {
         let (shown, runs) = (self.reproduced, self.runs() - self.inconclusive);
         Some(match (goal, self.miss_chance(goal)) {
             (Goal::Decide { rate, .. }, Some(chance)) => format!(
-                "The chance of a miss is {}, given {rate}.\nWhatever the original rate, this build fails in less than {} of runs, with 95 % confidence.",
+                "The chance of a miss is {}, given {rate}. Whatever the original rate, this build fails in less than {} of runs, with 95 % confidence.",
                 percentage(chance),
                 percentage(1.0 - (1.0 - SURE).powf(1.0 / runs as f64))
             ),

@@ -303,7 +303,7 @@ fn a_finding_fails_its_shard_and_the_others_continue() {
     };
     let (code, printed) = shell(&collect);
     assert!(
-        code == 1 && printed.contains("  new: ") && !printed.contains("missing"),
+        code == 1 && printed.contains("  New  ") && !printed.contains("missing"),
         "{printed}"
     );
     let (_, printed) = shell(&format!("rm -r hunt ARCHIVES/shard-3-*\n{collect}"));

@@ -320,6 +320,8 @@ pub(crate) fn sequence(
         lines,
     };
     support.fit_sequence(&mut sequence);
+    // An unwanted join leaves behind the lines that were scheduled for the new member.
+    sequence.drop_absent();
     sequence
 }
 
@@ -561,6 +563,41 @@ mod tests {
                     .iter()
                     .all(|line| line.fault().is_none() && line.member == 1)
             );
+        }
+    }
+
+    /// Callers omit any kind of line, and shrinking removes any line.
+    #[test]
+    fn every_generated_or_shrunk_sequence_is_read_back() {
+        let assert_read_back = |sequence: &Sequence, seed: u64| {
+            let read = Sequence::parse(&format!("seed {seed}"), &sequence.text());
+            assert_eq!(&read.unwrap(), sequence, "seed {seed}");
+        };
+        for seed in 0..120 {
+            let mut stream = Stream::new(seed, "test");
+            let cluster = match stream.below(6) {
+                0 => twins(seed, None),
+                1 => setup(seed, Some("embedded")),
+                _ => setup(seed, None),
+            };
+            let omitted_faults = stream.below(256);
+            let unwanted = |line: &Line| {
+                line.fault()
+                    .is_some_and(|fault| omitted_faults >> (fault as u8) & 1 == 1)
+            };
+            let generated = sequence(&Support::default(), seed, cluster, 200, unwanted);
+            assert_read_back(&generated, seed);
+            if let Some(twin) = &generated.setup.twin {
+                assert_read_back(&twin.of(&generated, &BTreeMap::new()).0, seed);
+            }
+            if seed % 20 == 0 {
+                let until = std::time::Instant::now() + std::time::Duration::from_secs(600);
+                let reproduces = |candidate: &Sequence| {
+                    assert_read_back(candidate, seed);
+                    Ok(stream.below(4) == 0)
+                };
+                crate::shrink::shrink(generated, until, reproduces).unwrap();
+            }
         }
     }
 

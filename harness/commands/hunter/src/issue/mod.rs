@@ -22,7 +22,7 @@ use scenarios::plan::Plan;
 use self::script::{HEAD_STARTS, Script, omissions};
 pub use self::trial::ScriptRuns;
 use crate::find::{HuntFinding, ReproductionRate};
-use crate::page::{GUARANTEES, RUN_WITH_CURL, code, render, text_block};
+use crate::page::{GUARANTEES, RUN_WITH_CURL, command_section, render, text_block};
 use crate::sign::Sighting;
 
 /// The names of the page and the script in a run directory.
@@ -148,13 +148,13 @@ impl<'a> Issue<'a> {
         }];
         let kept_state = kept_state_section(&finding, dir)?;
         let reproduction = format!(
-            "{summary}\n\n{}With gauntlet: {}\n",
+            "{summary}\n\n{}{}",
             if kept_state.is_empty() {
                 self.script_section()
             } else {
                 kept_state
             },
-            code(command)
+            command_section(command)
         );
         let mut expected = format!("These guarantees hold (see {GUARANTEES}):\n");
         for guarantee in &self.violated {

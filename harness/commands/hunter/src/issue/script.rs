@@ -270,29 +270,44 @@ fn function_of(operation: Operation) -> &'static str {
 }
 
 /// The commands that check the violated guarantees. Those that need the least of the cluster come first.
+///
+/// Each prints its query with the right result. If the result is wrong, it prints that too and ends the script.
 fn checks(plan: &Plan, violated: &[Guarantee]) -> Vec<String> {
     use Guarantee as G;
     let mut lines = Vec::new();
-    let mut add = |guarantees: &[Guarantee], command: &str| {
+    let mut add = |guarantees: &[Guarantee], command: &str, right: &str| {
         if guarantees
             .iter()
             .any(|guarantee| violated.contains(guarantee))
         {
-            lines.push(command.to_owned());
+            lines.push(format!("echo 'Checking that {right}.'\n{command}"));
         }
     };
-    add(&[G::Live], "check_live");
+    add(
+        &[G::Live],
+        "check_live",
+        "every voter accepts a write and a read",
+    );
     for user in users_of(plan) {
         for prefix in &user.prefixes {
             let (name, key) = (word(&user.name), word(&format!("{prefix}probe")));
             add(
                 &[G::AuthConsistent],
                 &format!("check_agreement view_access {name} {key}"),
+                "all members accept, or all reject, the same write by a user",
             );
         }
     }
-    for guarantee in [G::Linearizable, G::Serializable, G::Watch, G::Lease] {
-        add(&[guarantee], &format!("check_responses {guarantee}"));
+    for (guarantee, right) in [
+        (G::Linearizable, "no read missed an acknowledged write"),
+        (
+            G::Serializable,
+            "the revision of local reads never went back",
+        ),
+        (G::Watch, "each watch received every revision once"),
+        (G::Lease, "no key outlived its revoked lease"),
+    ] {
+        add(&[guarantee], &format!("check_responses {guarantee}"), right);
     }
     add(
         &[
@@ -302,13 +317,27 @@ fn checks(plan: &Plan, violated: &[Guarantee]) -> Vec<String> {
             G::RefusedHasNoEffect,
         ],
         "check_agreement view_data",
+        "a read of all keys returns the same revision and data on every member",
     );
-    add(&[G::Linearizable, G::Durable], "check_writes");
-    add(&[G::Converges], "check_agreement view_hash");
-    add(&[G::Membership], "check_agreement view_members");
+    add(
+        &[G::Linearizable, G::Durable],
+        "check_writes",
+        "a read of each key returns its last acknowledged write",
+    );
+    add(
+        &[G::Converges],
+        "check_agreement view_hash",
+        "HashKV returns the same hash on every member",
+    );
+    add(
+        &[G::Membership],
+        "check_agreement view_members",
+        "MemberList returns the same list on every member",
+    );
     add(
         &[G::ProcessStaysUp],
         "for m in ${voters[@]}; do must serves $m; done",
+        "every voter still responds to a read",
     );
     lines
 }

@@ -50,9 +50,17 @@ impl Test {
         }
     }
 
-    fn run(&self, subject: &Subject, seed: u64, out: &Path) -> anyhow::Result<Outcome> {
+    fn run(
+        &self,
+        subject: &Subject,
+        seed: u64,
+        out: &Path,
+        progress: &Progress,
+    ) -> anyhow::Result<Outcome> {
         match self {
-            Self::Scenario(scenario) => Cell::new(scenario, subject, seed, out).run(),
+            Self::Scenario(scenario) => Cell::new(scenario, subject, seed, out)
+                .prepare()?
+                .run(progress),
             Self::Requests(sequence) => replay::outcome(
                 sequence,
                 &HuntRunner::new(subject.clone(), out.to_owned()),
@@ -87,8 +95,9 @@ impl Bisection<'_> {
             Test::Scenario(scenario) => &scenario.name,
             Test::Requests(_) => self.name,
         };
-        let run = |subject: &Subject, number| {
-            self.test.run(subject, self.seed.wrapping_add(number), &out)
+        let run = |subject: &Subject, number, progress: &Progress| {
+            self.test
+                .run(subject, self.seed.wrapping_add(number), &out, progress)
         };
         bisect(name, run, self.runs, options, ends, on_release)
     }
@@ -103,12 +112,12 @@ pub fn bisect_stored(
     ends: [&Version; 2],
     on_release: impl Fn(&str),
 ) -> anyhow::Result<BisectResult> {
-    let run = |subject: &Subject, _| {
+    let run = |subject: &Subject, _, progress: &Progress| {
         let rerun = Rerun {
             store: Some(&subject.pin.spec),
             ..*rerun
         };
-        rerun.repetition(original)?.run(&Progress::new("", true))
+        rerun.repetition(original)?.run(progress)
     };
     bisect(
         &original.plan.scenario,
@@ -123,15 +132,24 @@ pub fn bisect_stored(
 /// Bisects with `run_once`, which gets a release and the number of its earlier runs.
 fn bisect(
     name: &str,
-    run_once: impl Fn(&Subject, u64) -> anyhow::Result<Outcome>,
+    run_once: impl Fn(&Subject, u64, &Progress) -> anyhow::Result<Outcome>,
     runs: u64,
     options: &Options,
     ends: [&Version; 2],
     on_release: impl Fn(&str),
 ) -> anyhow::Result<BisectResult> {
     let run = |tested: &mut ReleaseRuns, subject: &Subject| {
-        let outcome = run_once(subject, tested.runs.len() as u64)?;
-        errln!("etcd {}: {}", tested.version, summary_line(&outcome));
+        let number = tested.runs.len() as u64;
+        let label = format!("etcd {}, run {}", tested.version, number + 1);
+        let progress = Progress::new(&label, false);
+        let outcome = run_once(subject, number, &progress);
+        progress.finish();
+        let outcome = outcome?;
+        if let Some(why) = &outcome.why
+            && tested.runs.iter().all(|earlier| earlier.why.is_none())
+        {
+            errln!("{label}: {why}");
+        }
         tested.add(outcome);
         anyhow::Ok(())
     };
@@ -216,12 +234,4 @@ fn search(scenario: &str, options: &Options, ends: [&Version; 2]) -> anyhow::Res
 fn store(version: &Version) -> Result<Subject, SubjectError> {
     let spec = format!("etcd@{version}");
     subject::resolve(&spec, &[], &mut |line| errln!("{line}"))
-}
-
-fn summary_line(run: &Outcome) -> String {
-    let (seed, seconds) = (&run.seed, run.time_to_verdict_ms as f64 / 1000.0);
-    match &run.why {
-        Some(why) => format!("seed {seed}: {why}"),
-        None => format!("seed {seed}: {} after {seconds:.1} s", run.verdict_name()),
-    }
 }

@@ -1,10 +1,11 @@
 //! The result of a bisection, as JSON and as text.
 
-use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use checker::verdict::Verdict;
+use reports::rows;
 use runner::campaign::odds::HitCount;
+use runner::system::console::short_path;
 use scenarios::bugs::{self, Bug};
 use semver::Version;
 use serde::Serialize;
@@ -56,15 +57,12 @@ enum Direction {
     Introduced,
 }
 
-const WIDTH: usize = 80;
-
 pub(super) fn row(tested: &ReleaseRuns, diff: Option<&FailureDiff>) -> String {
     let text = match &tested.passed_over {
         Some(why) => format!("skipped: {why}"),
         None => behaviour(tested, diff),
     };
-    let lines = reports::wrap(&text, WIDTH - 11).join(&format!("\n{:11}", ""));
-    format!("  {:<8} {lines}", tested.version.to_string())
+    rows::labelled(&tested.version.to_string(), &text)
 }
 
 fn behaviour(tested: &ReleaseRuns, diff: Option<&FailureDiff>) -> String {
@@ -79,7 +77,7 @@ fn behaviour(tested: &ReleaseRuns, diff: Option<&FailureDiff>) -> String {
             shown,
         ),
         (_, 0) => ("holds".to_owned(), of(Verdict::Holds)),
-        (_, violated) => ("violates only what both ends violate".to_owned(), violated),
+        (_, violated) => ("has only violations of both releases".to_owned(), violated),
     };
     format!("{what} in {count} of {}", runs(tested.runs.len() as u64))
 }
@@ -164,20 +162,24 @@ impl BisectResult {
         let Some(found) = &self.found else {
             let mut ends = self.releases.iter();
             return match ends.find(|end| end.passed_over.is_some()) {
-                Some(end) => format!("nothing to compare: {} reached no verdict", end.version),
-                None => "both ends behave alike; a rare failure may need more --runs".to_owned(),
+                Some(end) => format!(
+                    "? There is nothing to compare: {} reached no verdict.",
+                    end.version
+                ),
+                None => {
+                    "? Both releases behave alike. A rare failure may need more --runs.".to_owned()
+                }
             };
         };
-        let mut text = format!("{}: {}", self.scenario, named(found.change, &found.first));
-        if let Some(dir) = &found.dir {
-            let (release, dir) = (&found.shown_by, dir.display());
-            let _ = write!(text, "\n  {release} reproduced it in {dir}");
-        }
+        let headline = format!(
+            "The failure of {} was {}.",
+            self.scenario,
+            named(found.change, &found.first)
+        );
         let (without, HitCount { shown, runs: all }) = (&found.not_shown_by, found.seen);
         let (held, all, chance) = (runs(found.held), runs(all), percent(found.chance_of_error));
         let mut more = vec![format!(
-            "{without} did not in {held}. Affected releases reproduced it in {shown} of {all}, so the chance \
-             that {without} is affected anyway is {chance}."
+            "The chance that {without} has it too is {chance}: it passed {held}, and affected releases failed {shown} of {all}."
         )];
         let known = found.known.iter().filter_map(|id| bugs::find(id));
         more.extend(known.map(|bug| format!("This matches {bug}: {}.", bug.title)));
@@ -192,10 +194,12 @@ impl BisectResult {
                     .to_owned(),
             );
         }
-        for line in more.iter().flat_map(|part| reports::wrap(part, WIDTH - 2)) {
-            let _ = write!(text, "\n  {line}");
+        let mut lines = vec![rows::headline('✓', &headline)];
+        lines.extend(more.iter().map(|sentence| rows::note(sentence)));
+        if let Some(dir) = &found.dir {
+            lines.push(rows::path("Report", &short_path(dir).join("report.html")));
         }
-        text
+        lines.join("\n")
     }
 }
 

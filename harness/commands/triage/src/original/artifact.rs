@@ -273,9 +273,13 @@ impl<'a> Artifact<'a> {
         if run.is_none() && notes.is_empty() {
             return Err(self.no_failed_run(selector, &others));
         }
-        notes.extend(run.map(|run| format!("Selected {}", run.describe())));
-        if selector.run.is_none() {
-            notes.extend(list_alternatives(&others));
+        match run {
+            Some(_) if others.is_empty() => {}
+            Some(run) => {
+                notes.push(format!("Selected {}", quoted(&run.dir.to_string_lossy())));
+                notes.extend(selector.run.is_none().then(|| name_alternatives(&others)));
+            }
+            None => notes.extend(list_alternatives(&others)),
         }
         Ok(Choice { run, notes })
     }
@@ -302,6 +306,22 @@ fn explain_difference(difference: &Difference) -> [String; 5] {
         "The artifact suggests this command to compare them again. Check its stores and paths first:".into(),
         format!("  {}", difference.command),
     ]
+}
+
+/// One line with the scenarios of the runs that were not selected.
+fn name_alternatives(runs: &[&Candidate]) -> String {
+    const LEAD: &str = "Other failed runs (choose with --run): ";
+    let name = |run: &&Candidate| match &run.outcome {
+        Some(outcome) => quoted(&outcome.scenario),
+        None => quoted(&run.dir.to_string_lossy()),
+    };
+    let mut seen = BTreeSet::new();
+    let names: Vec<_> = runs
+        .iter()
+        .map(name)
+        .filter(|name| seen.insert(name.clone()))
+        .collect();
+    format!("{LEAD}{}", reports::fit_list(&names, 80 - LEAD.len()))
 }
 
 fn list_alternatives(runs: &[&Candidate]) -> Vec<String> {

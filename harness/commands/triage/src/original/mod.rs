@@ -11,6 +11,7 @@ use checker::known::Failure;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::sequence::Sequence;
+use reports::suite::comparison::focus;
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
 use runner::crash::KEPT_STATE;
@@ -45,6 +46,8 @@ pub struct Original {
     pub(crate) requests: Option<Sequence>,
     /// A copy of the run's bad crash state and its records, if that state is among the failures to reproduce.
     pub(crate) kept_state: Option<KeptState>,
+    /// Whether the run also had failures of a comparison's base build, which `outcome` omits.
+    shares_failures: bool,
 }
 
 /// Chooses among the runs of an artifact.
@@ -88,6 +91,21 @@ impl Original {
         Self::from_file(path, name).map(Some)
     }
 
+    /// Makes a rerun's summary and report open on the regression, and not on a bug that the base build has too.
+    #[doc(hidden)]
+    pub fn focus_on_regression(&self, rerun: &mut Outcome) -> anyhow::Result<()> {
+        if let (true, Some(dir)) = (self.shares_failures, &rerun.dir) {
+            let judgement = judging::read_verdict(dir)?;
+            let regression = Failure::each(&judgement).find(|(failure, _)| {
+                wanted_failures(&self.outcome).any(|wanted| wanted.is(failure))
+            });
+            if let Some((_, finding)) = regression {
+                rerun.story = Some(judging::write_report(dir, &focus::on(&judgement, finding))?);
+            }
+        }
+        Ok(())
+    }
+
     fn new(name: String, plan: Plan) -> Self {
         Self {
             name: printable(&name),
@@ -99,6 +117,7 @@ impl Original {
             hits: HitCount { shown: 1, runs: 1 },
             requests: None,
             kept_state: None,
+            shares_failures: false,
         }
     }
 
@@ -133,6 +152,7 @@ impl Original {
                 .any(|base| base.is_across_releases(failure))
         });
         if !own.is_empty() {
+            original.shares_failures = own.len() < original.outcome.shown.len();
             original.outcome.shown = own;
         }
         if !artifact.is_extracted {

@@ -3,6 +3,7 @@
 mod delays;
 mod search;
 mod tester;
+mod text;
 
 use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -10,14 +11,17 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use checker::history::words::count;
 use checker::verdict::{Exit, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
-use runner::campaign::odds::{HitCount, Rate, SURE};
+use reports::rows;
+use runner::campaign::odds::{HitCount, Rate};
 use runner::campaign::{Jobs, Outcome, PreparedRun};
+use runner::run::progress::Progress;
 use runner::run::run_dir::point;
 use runner::run::{Interrupted, RunOptions, judging, put_away};
-use runner::system::console::outln;
+use runner::system::console::{outln, short_path};
 use runner::system::signals;
 use runner::system::usage::usage;
 use scenarios::plan::Plan;
@@ -51,6 +55,9 @@ pub struct Shrunk {
     smallest: Option<PlanRate>,
     /// Whether the search tried every candidate.
     complete: bool,
+    /// Whether any candidate replaced the original plan.
+    #[serde(skip)]
+    is_smaller: bool,
     controls: Vec<PlanRate>,
     dir: Option<PathBuf>,
     page: Option<PathBuf>,
@@ -128,11 +135,19 @@ pub fn shrink_with(
         out: scratch.path().to_owned(),
         ..options.clone()
     };
+    let start = format!(
+        "Shrinking {} for at most {} s: {}",
+        plan.scenario,
+        time.as_secs(),
+        verdict_with_guarantees(before)
+    );
+    print(&reports::wrap_words(&start, 80).join("\n"));
     let mut shrinker = Shrinker {
         tester: PlanTester {
             options: in_scratch,
             before,
             jobs,
+            progress: Progress::new("", false),
         },
         start: Instant::now(),
         time,
@@ -159,11 +174,14 @@ impl Shrinker<'_> {
     fn run(&mut self, plan: Plan, options: &RunOptions) -> anyhow::Result<Exit> {
         let mut best = self.run_original(plan)?;
         if best.run.is_none() && best.seen.runs == ORIGINAL_MAX {
-            (self.print)("the violation did not reproduce: there is nothing to shrink");
+            self.print_result(&[format!("✕ The violation did not reproduce in {ORIGINAL_MAX} runs, so there is nothing to shrink.")]);
             return Ok(Exit::Violated);
         }
         if best.run.is_none() {
-            self.print_stop("the violation has not reproduced, so no run is saved");
+            let runs = count(best.seen.runs as usize, "run");
+            let headline =
+                format!("? The violation has not reproduced in {runs}, so no run is kept.");
+            self.print_result(&[headline, rows::note(&self.stop_reason())]);
             return Ok(Exit::Inconclusive);
         }
         let has_time = Instant::now() < self.deadline(SEARCH_END);
@@ -194,20 +212,21 @@ impl Shrinker<'_> {
         Ok(())
     }
 
-    fn print_stop(&self, consequence: &str) {
-        (self.print)(&match self.interruption {
-            Some(signal) => format!("ended by {signal}: {consequence}"),
-            None => format!("the time for the search is up: {consequence}; pass a longer --for"),
-        });
+    fn stop_reason(&self) -> String {
+        match self.interruption {
+            Some(signal) => format!("The search was stopped by {signal}."),
+            None => "The search ran out of time. Pass a longer --for to finish it.".into(),
+        }
+    }
+
+    fn print_result(&self, lines: &[String]) {
+        self.tester.progress.finish();
+        for line in lines.iter().flat_map(|row| row.lines()) {
+            (self.print)(line);
+        }
     }
 
     fn run_original(&mut self, plan: Plan) -> anyhow::Result<Trial> {
-        let failure = verdict_with_guarantees(self.tester.before);
-        (self.print)(&format!(
-            "shrinking {} for at most {} s: {failure}",
-            plan.scenario,
-            self.time.as_secs()
-        ));
         let mut trial = Trial::of(plan);
         let (soon, deadline) = (self.deadline(ORIGINAL_END), self.deadline(CONTROL_END));
         let enough = |seen: HitCount| {
@@ -222,11 +241,11 @@ impl Shrinker<'_> {
         );
         self.note_interruption(end)?;
         self.result.original = PlanRate::new(size(&trial.plan), trial.seen);
-        (self.print)(&self.result.original.to_string());
         Ok(trial)
     }
 
-    /// Replaces `best` with each smaller plan that reproduces the failure about as often.
+    /// Replaces `best` with each smaller plan that reproduces the failure about as often. A candidate is repeated until
+    /// that is decided with 95 % confidence.
     fn search(&mut self, best: &mut Trial) -> anyhow::Result<()> {
         let (rate, deadline) = (Rate::of(best.seen), self.deadline(SEARCH_END));
         let is_decided = |seen| rate.is_sustained(seen).is_some();
@@ -255,15 +274,11 @@ impl Shrinker<'_> {
                 let is_kept = rate.is_sustained(seen) == Some(true);
                 if is_kept {
                     std::mem::swap(best, &mut trial);
+                    self.result.is_smaller = true;
                 }
                 if let Some(run) = trial.run {
                     std::fs::remove_dir_all(run).map_err(anyhow::Error::from)?;
                 }
-                let still = if is_kept { "still" } else { "no longer" };
-                (self.print)(&format!(
-                    "  {change}: {still}, {} of {}",
-                    seen.shown, seen.runs
-                ));
                 Ok(is_kept)
             },
         );
@@ -271,19 +286,13 @@ impl Shrinker<'_> {
         self.result.smallest = Some(PlanRate::new(size(&best.plan), best.seen));
         if let Err(error) = end {
             self.note_interruption(error.map_or(Ok(()), Err))?;
-            self.print_stop("a smaller plan may exist");
-        } else {
-            let sure = 100.0 * SURE;
-            (self.print)(&format!(
-                "repeated runs decided, with {sure:.0} % confidence, whether each smaller plan reproduces the violation about as often as the original"
-            ));
         }
         Ok(())
     }
 
     /// Tests the script, makes the control runs, and writes the page into the directory of the kept run.
     fn write_issue(&mut self, best: &Trial, dir: &Path) -> anyhow::Result<()> {
-        let (plan, print) = (&best.plan, self.print);
+        let plan = &best.plan;
         let (judgement, story) = judging::judge_and_write(dir, false)?;
         let mut issue = Issue::new(plan, &judgement, &story);
         self.try_script(&mut issue)?;
@@ -302,46 +311,39 @@ impl Shrinker<'_> {
             };
             let _ = write!(summary, "{heading}\n* {control}");
         }
-        issue.write(
-            dir,
-            best.seen,
-            &summary,
-            &reproduce_command(Path::new("plan.toml"), plan),
-        )?;
-        print(&format!("\nsmallest plan: {}", size(plan)));
-        print(&format!("plan: {}", dir.join("plan.toml").display()));
-        print(&format!("issue page: {}", dir.join(PAGE).display()));
-        if self.result.script_runs.is_some() {
-            print(&format!("script: {}", dir.join(SCRIPT).display()));
-            self.result.script = Some(dir.join(SCRIPT));
-        }
-        print(&format!("reproduce: {}", reproduce_command(dir, plan)));
+        let command = reproduce_command(short_path(dir), plan);
+        issue.write(dir, best.seen, &summary, &command)?;
+        let script = match issue.script_runs() {
+            Ok(runs) if self.result.script_omits.is_empty() => format!("{SCRIPT} {runs}"),
+            Ok(runs) => format!("{SCRIPT} omits a part of the plan, and {runs}"),
+            Err(why) => format!("none, because {why}"),
+        };
+        let mut lines = self.result.lines(&self.stop_reason());
+        lines.extend([
+            rows::labelled("Script", &script),
+            rows::path("Issue page", &short_path(dir).join(PAGE)),
+            rows::command("Reproduce", &command),
+        ]);
+        self.print_result(&lines);
+        self.result.script = issue.script_runs().is_ok().then(|| dir.join(SCRIPT));
         self.result.page = Some(dir.join(PAGE));
         self.result.dir = Some(dir.to_owned());
         Ok(())
     }
 
     fn try_script(&mut self, issue: &mut Issue<'_>) -> anyhow::Result<()> {
-        (self.print)("\nstandalone script:");
+        self.tester.progress.now(SCRIPT);
         self.result.script_omits = issue.omissions();
-        if !self.result.script_omits.is_empty() {
-            (self.print)("  bash cannot perform a part of the plan; the issue page describes it");
-        }
         issue.try_script(
             &self.tester.options.program.binary,
             self.deadline(SCRIPT_END),
         )?;
-        (self.print)(&match issue.script_runs() {
-            Ok(runs) => format!("  it {runs}"),
-            Err(why) => format!("  there is none, because {why}"),
-        });
         self.result.script_runs = issue.script_runs().ok().cloned();
         Ok(())
     }
 
     /// Measures the plan's reproduction rate without each of its faults, and with all of them.
     fn run_controls(&mut self, plan: &Plan) -> anyhow::Result<()> {
-        (self.print)("\ncontrol runs:");
         let faults = plan
             .steps
             .iter()
@@ -362,7 +364,6 @@ impl Shrinker<'_> {
         );
         for (label, trial) in labels.into_iter().zip(trials) {
             let control = PlanRate::new(label, trial.seen);
-            (self.print)(&format!("  {control}"));
             self.result.controls.push(control);
         }
         self.note_interruption(end)

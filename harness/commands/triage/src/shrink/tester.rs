@@ -20,6 +20,7 @@ pub(super) struct PlanTester<'a> {
     pub(super) options: RunOptions,
     pub(super) before: &'a Outcome,
     pub(super) jobs: Jobs,
+    pub(super) progress: Progress,
 }
 
 /// The runs of one plan.
@@ -51,8 +52,8 @@ impl PlanTester<'_> {
         deadline: Instant,
         enough: impl Fn(HitCount) -> bool,
     ) -> anyhow::Result<()> {
-        let progress = Progress::new(label, false);
-        progress.now("first run");
+        let progress = &self.progress;
+        progress.now(label);
         let (count, trials) = (trials.len(), RefCell::new(trials));
         let is_open =
             || Instant::now() < deadline && !trials.borrow().iter().all(|trial| enough(trial.seen));
@@ -71,7 +72,7 @@ impl PlanTester<'_> {
                 trial.run = trial.run.take().or_else(|| outcome.dir.take());
             }
             finished += 1;
-            progress.now(&format!("run {}", finished + 1));
+            progress.now(&format!("{label}, run {}", finished + 1));
             progress
                 .counters()
                 .ok
@@ -79,9 +80,7 @@ impl PlanTester<'_> {
             outcome.remove()?;
             Ok(None)
         };
-        let end = run(self.jobs, &self.options.out, runs, execute, note);
-        progress.finish();
-        end
+        run(self.jobs, &self.options.out, runs, execute, note)
     }
 
     /// Runs a plan. `None` if the deadline came first. A harness failure is an outcome without a verdict.
