@@ -49,7 +49,7 @@ fn script(window: &CrashWindow, query: &CrashQuery) -> String {
     --advertise-client-urls=unix://client:0 --election-timeout=3000 \
     --initial-election-tick-advance=false >etcd.log 2>&1 &
   pid=$!
-  trap '{{ kill -9 $pid; wait; }} 2>/dev/null; rm -r "$dir"' EXIT
+  trap 'exec 2>/dev/null; kill -9 $pid; wait; rm -r "$dir"' EXIT
   until [ -S peer:0 ] || ! kill -0 $pid 2>/dev/null; do sleep 0.1; done
   curl -sm 30 --unix-socket peer:0 localhost/raft --data-binary @raft-message \
     -H {cluster} -H 'X-Server-Version: 3.4.0' ||
