@@ -4,6 +4,7 @@ use checker::history::{
     FaultPhase, FaultRecord, ObservationRecord, Outcome, ProcessEventKind, Request, Response,
 };
 use checker::run::{About, Run};
+use checker::verdict::{FindingKind, Guarantee, Kind};
 use reports::{
     DatabaseEvidence, LogEntry, LogEvent, LogLevel, MemberFiles, Relevance, Report, Story,
     WrongWrite,
@@ -71,7 +72,8 @@ fn noise_does_not_bury_what_only_the_faulty_member_logged() {
     ]);
     let (story, page) = report(&synthetic::defrag_crash(), logs);
     let terminal = reports::terminal_text(&story, "", "").text(false);
-    let (visible, _) = page.split_once("<details").unwrap();
+    let (_, context) = page.split_once("id=\"context-head\"").unwrap();
+    let (visible, _) = context.split_once("<details").unwrap();
     for text in [visible, &terminal] {
         for expected in ["lease is gone", "lease/lessor.go:7"] {
             assert!(text.contains(expected), "{expected}: {terminal}");
@@ -196,7 +198,12 @@ fn a_held_system_call_is_shown_with_its_file() {
 
 #[test]
 fn the_databases_decide_headline_proof_and_context_together() {
-    let made = synthetic::defrag_crash();
+    let mut made = synthetic::defrag_crash();
+    let mut checks = made.judgement.checks.iter_mut();
+    let converges = checks
+        .find(|check| check.guarantee == Guarantee::Converges)
+        .unwrap();
+    converges.findings[0].kind = Some(Kind::new(FindingKind::Revision));
     let run = Run::of(&made.recorded, About::default());
     let (write, key, revision) = run
         .traffic()

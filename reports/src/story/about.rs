@@ -63,12 +63,16 @@ fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, headline: &str) ->
                 .char_indices()
                 .any(|(at, _)| is_word_at(headline, at, member))
     };
-    let since = violation.since?;
+    let requests = violation.proof.iter().flat_map(|proof| &proof.requests);
+    let end = requests
+        .filter_map(|request| request.until)
+        .chain(violation.since)
+        .max()?;
     let is_undisturbed = recorded.run.carryover().is_none()
         && !recorded
             .faults
             .iter()
-            .any(|span| span.was_done() && span.from <= since);
+            .any(|span| span.was_done() && span.from <= end);
     let members = and(&violation.members);
     let place = match violation.proof.as_ref().and_then(Proof::wrong_response) {
         Some(_) if violation.check.guarantee == Guarantee::Watch => {

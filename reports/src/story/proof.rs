@@ -18,7 +18,7 @@ pub(super) const REQUESTS_MAX: usize = 5;
 /// Two to five requests that demonstrate a violation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
-    /// One sentence that explains why the responses cannot all be correct.
+    /// Explains briefly why the responses cannot all be correct.
     pub lead: String,
     /// Only in older runs: the request that all members received. [`Request::text`] is then only the response.
     #[serde(default)]
@@ -153,7 +153,7 @@ fn from_final_status(recorded: &Recorded<'_>, finding: &Finding, odd: &[String])
             "Members that have applied the same log must be at the same revision.".into()
         }
         FindingKind::Hash => "All members must return the same hash for the same revision.".into(),
-        _ => rule(finding),
+        _ => printable(finding.rule()),
     };
     (requests.len() > 1).then(|| Proof::new(lead, requests))
 }
@@ -243,6 +243,16 @@ fn cited(
                 | FindingKind::WentBack
         )
     );
+    let dates_value = field == "mod_revision"
+        || matches!(
+            finding.finding_kind(),
+            Some(
+                FindingKind::WriteRevision
+                    | FindingKind::StaleList
+                    | FindingKind::LostWrite
+                    | FindingKind::NotWritten
+            )
+        );
     // Focus on the key that all the requests share; their other keys are incidental.
     let shared = finding
         .keys
@@ -253,7 +263,9 @@ fn cited(
             .or(finding.keys.first())
             .map(String::as_str)
             .filter(|_| !order),
+        mod_revision: dates_value,
         revision: order
+            || dates_value
             || guarantee == Guarantee::Watch
             || finding.finding_kind() == Some(FindingKind::Previous),
         previous: matches!(
@@ -367,7 +379,7 @@ fn lead(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Str
             Some(FindingKind::UntrueTimeLeft) => {
                 "A lease's remaining time must fit its TTL and its last renewal."
             }
-            _ => return rule(finding),
+            _ => return printable(finding.rule()),
         },
         Guarantee::RefusedHasNoEffect => "A rejected request must have no effect, yet:",
         Guarantee::Live if recorded.run.about.undisturbed => {
@@ -388,15 +400,9 @@ fn lead(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Str
             "All members must return the same member list."
         }
         Guarantee::Membership => "Membership changes go through consensus like any write, yet:",
-        _ => return rule(finding),
+        _ => return printable(finding.rule()),
     };
     lead.to_owned()
-}
-
-/// The first sentence of the rule that the checker states.
-fn rule(finding: &Finding) -> String {
-    let first = finding.rule().split_inclusive(". ").next();
-    printable(first.unwrap_or_default().trim_end())
 }
 
 /// Whether a request writes the key or returns it.

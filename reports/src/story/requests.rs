@@ -23,6 +23,8 @@ pub(super) struct Focus<'a> {
     /// The only key to show if the request has several.
     pub(super) key: Option<&'a str>,
     pub(super) revision: bool,
+    /// Whether to show the revision at which a read value was set.
+    pub(super) mod_revision: bool,
     pub(super) lease: bool,
     /// Whether to show a range's count in place of its keys.
     pub(super) count: bool,
@@ -164,6 +166,12 @@ fn describe_read(kvs: &[KeyValue], focus: Focus<'_>) -> String {
     let wanted = |kv: &&KeyValue| focus.key.is_some_and(|key| kv.key.to_string() == key);
     match (kvs.iter().find(wanted), focus.key, kvs) {
         (Some(kv), ..) if focus.lease => format!("{} has {}", SHORT.key(&kv.key), lease(kv.lease)),
+        (Some(kv), ..) if focus.mod_revision => format!(
+            "{} is {}, set at revision {}",
+            SHORT.key(&kv.key),
+            value(&kv.value),
+            kv.mod_revision
+        ),
         (Some(kv), _, [_, _, ..]) => format!("{} is {}", SHORT.key(&kv.key), value(&kv.value)),
         (Some(kv), ..) | (None, _, [kv]) => value(&kv.value),
         (None, Some(key), [_, ..]) => format!("{} is not there", printable(key)),
@@ -199,7 +207,7 @@ fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, 
                 let result = match &answer.prev_kv {
                     _ if !focus.previous || !asked.prev_kv => "done".into(),
                     Some(before) => format!("replaced {}", value(&before.value)),
-                    None => "no previous value".into(),
+                    None => "learns that the key did not exist".into(),
                 };
                 Some((put(asked, focus), result))
             }

@@ -173,10 +173,10 @@ impl Story {
     }
 }
 
-/// Whether a summary has an event's text, or the place at which an armed fault killed its member.
-fn is_told(event: &ContextEvent, summary: &str) -> bool {
+/// Whether [`Story::about`] has an event's text, or the place at which an armed fault killed its member.
+fn is_told(event: &ContextEvent, about: &str) -> bool {
     let text = event.text.trim_start_matches("panic: ");
-    summary.contains(text.strip_prefix("killed ").unwrap_or(text))
+    about.contains(text.strip_prefix("killed ").unwrap_or(text))
 }
 
 fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFiles) -> Context {
@@ -204,6 +204,7 @@ fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFi
         });
         for event in &mut events {
             event.members.retain(|name| focus.includes(name));
+            event.text = event.text.replace("were the targets", "was a target");
             event.relevance = event.relevance.max(Relevance::Ordinary);
         }
     }
