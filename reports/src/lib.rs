@@ -68,6 +68,8 @@ pub use member_files::{
 };
 pub use not_checked::not_checked;
 pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
+#[doc(hidden)]
+pub use story::focus;
 pub use story::{
     Bug, Context, ContextEvent, Part, Proof, RaftState, RaftStates, Relevance, Request, Story,
     store_of,

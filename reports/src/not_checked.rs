@@ -12,7 +12,7 @@ pub fn not_checked(judgement: &Judgement) -> Vec<String> {
     }
     for check in &judgement.checks {
         if check.verdict == Verdict::Inconclusive {
-            notes.push(format!("{} (inconclusive)", check.guarantee));
+            notes.push(format!("the {} check (inconclusive)", check.guarantee));
         } else if check.guarantee == Guarantee::Limits {
             notes.extend(check.coverage.not_judged.iter().map(|cases| {
                 format!(
@@ -49,7 +49,7 @@ mod tests {
         let judgement = Judgement::read(judgement.to_string().as_bytes()).unwrap();
         assert_eq!(
             not_checked(&judgement),
-            ["watch (inconclusive)", "2 limits (too old)"]
+            ["the watch check (inconclusive)", "2 limits (too old)"]
         );
     }
 }

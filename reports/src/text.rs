@@ -157,15 +157,12 @@ impl<'s> Text<'s> {
         }
     }
 
-    /// Adds a command that can be pasted. It wraps with backslashes, unless it contains quotes.
+    /// Adds a command that can be pasted. It wraps with backslashes, but never inside quotes.
     pub(crate) fn command(&mut self, label: &str, command: &str) {
         self.add(TextStyle::Dim, label);
-        if command.contains('\'') {
-            return self.line(command);
-        }
         // A flag stays with its value.
         let mut parts: Vec<String> = Vec::new();
-        for word in command.split(' ') {
+        for word in split_command(command) {
             let awaits = |last: &str| last.starts_with("--") && !last.contains(['=', ' ']);
             match parts.last_mut() {
                 Some(last) if awaits(last) && !word.starts_with('-') => {
@@ -242,6 +239,24 @@ impl<'s> Text<'s> {
         }
         text
     }
+}
+
+/// Splits a shell command at the spaces that are neither quoted nor escaped.
+fn split_command(command: &str) -> impl Iterator<Item = &str> {
+    let mut quote = None;
+    let mut is_escaped = false;
+    command.split(move |char| {
+        if std::mem::take(&mut is_escaped) {
+            return false;
+        }
+        match (char, quote) {
+            ('\\', None | Some('"')) => is_escaped = true,
+            ('\'' | '"', None) => quote = Some(char),
+            _ if quote == Some(char) => quote = None,
+            _ => {}
+        }
+        char == ' ' && quote.is_none()
+    })
 }
 
 fn pad_label(label: &str) -> String {
@@ -352,6 +367,13 @@ mod tests {
         ] {
             assert_eq!(fit_list(&items, width), line);
         }
+    }
+
+    #[test]
+    fn quoted_words_stay_whole() {
+        let words = ["run", "'a  b'", r"'it'\''s c'", r#""d \" e""#, r"'\'", "f"];
+        let command = words.join(" ");
+        assert_eq!(split_command(&command).collect::<Vec<_>>(), words);
     }
 
     #[test]

@@ -231,11 +231,8 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     }
     text.end();
     text.line("Run it again");
-    text.command("  ", &commands::reproduce(report));
-    let test_again = story.test.as_ref().and(story.command.clone());
-    if let Some(command) = test_again.or_else(|| commands::run_again(report)) {
-        text.command("  ", &command);
-    }
+    let from_directory = commands::reproduce(report);
+    text.command("  ", story.command.as_ref().unwrap_or(&from_directory));
     text.paragraph("  ", commands::RERUN_CAVEAT);
     text.text(false)
 }

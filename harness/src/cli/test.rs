@@ -216,7 +216,10 @@ fn act_as_etcd(options: &TestOptions, flags: &[String]) -> anyhow::Result<Conclu
 }
 
 fn report_path(judged: &JudgedRun) -> String {
-    judged.dir.join("report.html").display().to_string()
+    runner::system::console::short_path(&judged.dir)
+        .join("report.html")
+        .display()
+        .to_string()
 }
 
 fn conclude(result: &TestResult) -> Conclusion {

@@ -123,8 +123,6 @@ fn rerun_command(recorded: &Recorded<'_>, story: &Story) -> String {
 /// Renders the command that reruns the scenario, with notes on what to expect.
 fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let needs_consent = recorded.report.plan.needs_consent();
-    let windows = recorded.run.crash_states().map(|record| &record.windows);
-    let has_kept_state = windows.into_iter().flatten().any(|window| window.is_kept);
     html! {
         (document::command(&rerun_command(recorded, story)))
         p.small {
@@ -132,7 +130,7 @@ fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 "The plan names " code { (clip(&needs_consent.join(" "))) }
                 ", which gauntlet runs only with your consent. "
             }
-            @if has_kept_state {
+            @if crate::restarts_kept_state(recorded.report) {
                 "Restarts the member from the kept crash state. "
             } @else {
                 "Takes about " (clock::about(story.took))

@@ -12,8 +12,8 @@ use super::requests::SHORT;
 use super::sentence::{changed, leading};
 use super::violation::Violation;
 use super::{Bug, Proof, event, is_word_at};
+use crate::focus;
 use crate::recorded::Recorded;
-use crate::suite::comparison::focus;
 use crate::{LogEntry, Report, capital, clip, clock};
 
 const SENTENCES_MAX: usize = 3;

@@ -17,6 +17,8 @@ mod about;
 mod context;
 mod divergence;
 mod event;
+#[doc(hidden)]
+pub mod focus;
 mod gaps;
 mod proof;
 mod raft;

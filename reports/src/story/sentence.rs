@@ -10,8 +10,8 @@ use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, 
 use super::proof::user_of;
 use super::violation::{Violation, is_different_data};
 use crate::capital;
+use crate::focus;
 use crate::recorded::Recorded;
-use crate::suite::comparison::focus;
 
 /// The guarantees, ordered by how much a violation tells the user.
 const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [

@@ -112,6 +112,8 @@ fn is_about_cluster(guarantee: Guarantee, finding: &Finding) -> bool {
     match finding.finding_kind() {
         Some(FindingKind::LogLine) => true,
         Some(FindingKind::OwnContent) => false,
+        // Early formats have no kinds, and list the faulty members in `members`.
+        None => guarantee == Guarantee::Live,
         _ => matches!(guarantee, Guarantee::Live | Guarantee::Converges),
     }
 }

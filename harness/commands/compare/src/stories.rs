@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use checker::verdict::Finding;
-use reports::Story;
-use reports::suite::comparison::{Status, focus};
+use reports::suite::comparison::Status;
+use reports::{Story, focus};
 use runner::judging::{self, Symptoms};
 
 use crate::harm::Severity;

@@ -352,7 +352,14 @@ impl fmt::Display for Table {
                 row.about
             )?;
             if let Some(request) = &row.request {
-                writeln!(f, "    > {request}")?;
+                // The probe of request limits has thousands of characters. The JSON has all of them.
+                let request = request.to_string();
+                let more = if request.chars().count() > 200 {
+                    "…"
+                } else {
+                    ""
+                };
+                writeln!(f, "    > {request:.200}{more}")?;
             }
             if !row.detail.is_empty() {
                 writeln!(f, "    < {}", row.detail)?;

@@ -70,7 +70,7 @@ pub(super) fn publish(suite: &mut Suite, args: &Args) -> anyhow::Result<Conclusi
         &suite::text(suite, &args.out.display().to_string()),
         args,
     )?;
-    Ok(without_statement(conclusion))
+    Ok(conclusion.already_stated())
 }
 
 /// Writes a comparison's files, and reports to the terminal and to GitHub.
@@ -83,12 +83,7 @@ pub(super) fn publish_comparison(results: &mut Results, args: &Args) -> anyhow::
         &comparison::text(results, &args.out.display().to_string()),
         args,
     )?;
-    Ok(without_statement(conclusion))
-}
-
-/// A job's summary states its coverage, also for a failure, so the conclusion must add nothing to standard output.
-fn without_statement(conclusion: Conclusion) -> Conclusion {
-    conclusion.json(true)
+    Ok(conclusion.already_stated())
 }
 
 fn report_to_github(summary: &str, annotations: &[String], args: &Args) -> anyhow::Result<()> {

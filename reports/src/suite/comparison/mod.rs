@@ -4,8 +4,6 @@
 //! [`github_annotations`] render it.
 
 mod coverage;
-#[doc(hidden)]
-pub mod focus;
 mod outline;
 mod page;
 mod pipelines;

@@ -11,7 +11,7 @@ use checker::known::Failure;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::sequence::Sequence;
-use reports::suite::comparison::focus;
+use reports::focus;
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
 use runner::crash::KEPT_STATE;
