@@ -204,6 +204,7 @@ fn the_databases_decide_headline_proof_and_context_together() {
         .find(|check| check.guarantee == Guarantee::Converges)
         .unwrap();
     converges.findings[0].kind = Some(Kind::new(FindingKind::Revision));
+    converges.findings[0].odd = vec!["m2".into()];
     let run = Run::of(&made.recorded, About::default());
     let (write, key, revision) = run
         .traffic()
