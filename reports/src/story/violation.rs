@@ -50,14 +50,11 @@ impl<'a> Violation<'a> {
         let crash_states = recorded.run.crash_states();
         let crash_window = crash_states.and_then(|record| finding.crash_window(record));
         let proved_at = wrong_response.and_then(|request| request.until);
-        let is_found_at_end = matches!(
-            check.guarantee,
-            Guarantee::Converges | Guarantee::Durable | Guarantee::Live
-        );
+        let is_lasting = matches!(check.guarantee, Guarantee::Converges | Guarantee::Live);
         let since = match crash_window {
             Some(window) => Some(window.crashed_at()),
             // Unless a member is broken, each wrong response is a failure of its own.
-            None if odd.is_empty() && !is_found_at_end => proved_at.or(finding.at),
+            None if odd.is_empty() && !is_lasting => proved_at.or(finding.at),
             None => first_sign(recorded, check, finding, &odd)
                 .into_iter()
                 .chain(proved_at)
