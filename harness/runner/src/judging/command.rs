@@ -24,10 +24,14 @@ pub(crate) fn note_executed(plan: &Plan) {
 
 /// Replaces the command for an untrusted plan, if the plan is trusted. `typed` says that `gauntlet run` generates it.
 pub(super) fn complete(story: &mut Story, report: &Report<'_>, typed: bool) {
+    // The plan of `gauntlet test` lacks the user's command, so only the test's own record can repeat it.
+    if story.test.is_some() {
+        return;
+    }
     let plan = report.plan;
     if typed && !reports::restarts_kept_state(*report) {
         story.command = Some(reports::typed(plan));
-    } else if story.test.is_none() && executed().contains(&reports::reproduce_trusted("", plan)) {
+    } else if executed().contains(&reports::reproduce_trusted("", plan)) {
         let dir = short_path(report.dir.as_ref()).to_string_lossy();
         story.command = Some(reports::reproduce_trusted(&dir, plan));
     }

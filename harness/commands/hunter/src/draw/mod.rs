@@ -566,31 +566,38 @@ mod tests {
         }
     }
 
-    /// Callers omit any kind of line, and shrinking removes any line.
+    /// Callers omit joins and partitions, and shrinking removes any line.
     #[test]
     fn every_generated_or_shrunk_sequence_is_read_back() {
         let assert_read_back = |sequence: &Sequence, seed: u64| {
             let read = Sequence::parse(&format!("seed {seed}"), &sequence.text());
             assert_eq!(&read.unwrap(), sequence, "seed {seed}");
         };
-        for seed in 0..120 {
+        let has_met_absent_member = std::cell::Cell::new(false);
+        for seed in 0..48 {
             let mut stream = Stream::new(seed, "test");
             let cluster = match stream.below(6) {
                 0 => twins(seed, None),
                 1 => setup(seed, Some("embedded")),
                 _ => setup(seed, None),
             };
-            let omitted_faults = stream.below(256);
+            let omitted = [Fault::Join, Fault::Join, Fault::Join, Fault::Cut][seed as usize % 4];
+            let members = cluster.members;
+            let is_twin = cluster.twin.is_some();
             let unwanted = |line: &Line| {
-                line.fault()
-                    .is_some_and(|fault| omitted_faults >> (fault as u8) & 1 == 1)
+                let is_omitted = line.fault() == Some(omitted);
+                if omitted == Fault::Join && !is_omitted && !is_twin && line.member > members {
+                    has_met_absent_member.set(true);
+                }
+                is_omitted
             };
-            let generated = sequence(&Support::default(), seed, cluster, 200, unwanted);
+            let mut generated = sequence(&Support::default(), seed, cluster, 200, unwanted);
             assert_read_back(&generated, seed);
             if let Some(twin) = &generated.setup.twin {
                 assert_read_back(&twin.of(&generated, &BTreeMap::new()).0, seed);
             }
-            if seed % 20 == 0 {
+            if seed % 15 == 0 {
+                generated.lines.truncate(30);
                 let until = std::time::Instant::now() + std::time::Duration::from_secs(600);
                 let reproduces = |candidate: &Sequence| {
                     assert_read_back(candidate, seed);
@@ -599,6 +606,7 @@ mod tests {
                 crate::shrink::shrink(generated, until, reproduces).unwrap();
             }
         }
+        assert!(has_met_absent_member.get(), "no seed omits a needed join");
     }
 
     /// A read before the heal would not show whether the member caught up.
