@@ -286,13 +286,28 @@ pub fn fit_list(items: &[String], width: usize) -> String {
         .unwrap_or_else(|| join_first(1))
 }
 
+/// Splits text at spaces, except between a number and its unit.
+fn split_words(text: &str) -> Vec<String> {
+    let mut words: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        let is_unit = matches!(word.trim_end_matches(['.', ',', ')']), "s" | "ms" | "%");
+        match words.last_mut() {
+            Some(last) if is_unit && last.ends_with(|char: char| char.is_ascii_digit()) => {
+                *last += &format!(" {word}");
+            }
+            _ => words.push(word.to_owned()),
+        }
+    }
+    words
+}
+
 /// Wraps text at spaces. A word that is longer than a line stays whole, since it may be a path or a URL.
 #[doc(hidden)]
 pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
     let mut used = 0;
-    for word in text.split(' ') {
+    for word in split_words(text) {
         let length = word.chars().count();
         if used > 0 && used + 1 + length <= width {
             line.push(' ');
@@ -301,7 +316,7 @@ pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
             lines.push(std::mem::take(&mut line));
             used = 0;
         }
-        line.push_str(word);
+        line.push_str(&word);
         used += length;
     }
     lines.push(line);
@@ -374,6 +389,11 @@ mod tests {
         let words = ["run", "'a  b'", r"'it'\''s c'", r#""d \" e""#, r"'\'", "f"];
         let command = words.join(" ");
         assert_eq!(split_command(&command).collect::<Vec<_>>(), words);
+    }
+
+    #[test]
+    fn a_number_stays_with_its_unit() {
+        assert_eq!(wrap_words("killed at 1.5 s.", 14), ["killed at", "1.5 s."]);
     }
 
     #[test]

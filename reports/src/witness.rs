@@ -70,7 +70,12 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
         text.end();
         text.summary((TextStyle::Plain, "  "), &story.about, &TextStyle::Plain);
     }
-    if let Some(raft) = &story.raft {
+    let raft = if text.is_whole() {
+        story.raft.as_ref()
+    } else {
+        story.telling_raft_states()
+    };
+    if let Some(raft) = raft {
         text.end();
         text.paragraph("  ", &raft.quorum);
         for row in
@@ -87,13 +92,17 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
         write_proof(text, proof);
     }
     if let Some(context) = &story.context {
-        write_context(text, context);
+        write_context(text, story, context);
     }
 }
 
 /// Writes the short form of what was different about the faulty members.
-fn write_context(text: &mut Text<'_>, context: &Context) {
-    let events = context.key_events().into_iter();
+fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
+    let requests = story.proof.iter().flat_map(|proof| &proof.requests);
+    let proved_at = requests.filter_map(|request| request.until).max();
+    let events = context
+        .key_events(proved_at.unwrap_or(u64::MAX))
+        .into_iter();
     let mut rows = Vec::from_iter(events.map(|event| (clock::moment(event.at), event.summary())));
     let blocked = context.stacks.iter().find(|group| group.is_blocked_on_lock);
     let stacks = match (blocked, context.stacks.first()) {

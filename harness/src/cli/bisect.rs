@@ -22,7 +22,7 @@ Examples:
 
 Runs the scenario on the --from and --to releases. If only one of them violates a guarantee, bisect installs \
 releases in between and reports the first that behaves like --to. One violation marks a release as affected. A \
-release that passes is rerun, up to --runs times, until the chance of a missed violation is below 1 %. A \
+release that passes is rerun, up to --runs times, until a missed violation is unlikely. The result states that chance. A \
 release that cannot be installed is skipped and listed in the result.
 
 Releases are ordered by version. Branches get their fixes separately, so bisect each of them.

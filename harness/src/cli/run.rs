@@ -478,7 +478,7 @@ impl Args {
         }
         let again = story.command.as_deref().unwrap_or_default();
         out_painted(&reports::terminal_text(story, &report, again));
-        if outcome.rounds > 1 {
+        if outcome.rounds > 1 && story.verdict == Verdict::Holds {
             outln!("  The steps ran in {} rounds.", outcome.rounds);
         }
         if let (Some((verdict, guarantee)), Some(false)) = (self.expect, outcome.as_expected) {

@@ -115,6 +115,8 @@ pub(crate) fn span(window: &CrashWindow) -> String {
         format!("right after {first}")
     } else if event(end) == first {
         format!("between {first} and a later one")
+    } else if let Some(action) = event(end).strip_prefix("a ") {
+        format!("between {first} and a later {action}")
     } else {
         format!("between {first} and {}", event(end))
     }

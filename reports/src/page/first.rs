@@ -56,7 +56,7 @@ fn evidence(recorded: &Recorded<'_>, story: &Story) -> Markup {
             Some(proof) => (proof::picture(proof, story)),
             None => (context::last_events(story)),
         }
-        @if let Some(raft) = &story.raft {
+        @if let Some(raft) = story.telling_raft_states() {
             div.scroll.raft {
                 p { (describe(story, &raft.quorum)) }
                 table {

@@ -193,7 +193,8 @@ fn describe_permission_change(recorded: &Recorded<'_>, finding: &Finding) -> Opt
 
 /// Quotes the message of a crash, which other log lines can follow.
 fn fatal_message(finding: &Finding) -> Option<String> {
-    (!finding.says.is_empty()).then(|| format!("It logged: \"{}\".", clip(&finding.says)))
+    let message = clip(&super::context::shorten_paths(&finding.says));
+    (!message.is_empty()).then(|| format!("It logged: \"{message}\"."))
 }
 
 /// Names the first unplanned exit of each member that the headline is not about.

@@ -293,7 +293,8 @@ impl<'a> KeyHistory<'a> {
             } => {
                 let (_, key, value) = puts_at(*revision).find(|(_, other, _)| *other == key)?;
                 let write = (*self.writers.get(&(key, value))?)?;
-                let text = format!("its final database has it at revisions {revision} and {again}");
+                let text =
+                    format!("its database has it at revision {revision}, and again at {again}");
                 (repetition_lead(member), numbered_write(write, key), text)
             }
             WrongWrite::Missing { revision } => {

@@ -2,9 +2,10 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use redb::backends::InMemoryBackend;
 use redb::{
     Builder, Database, ReadTransaction, ReadableDatabase as _, ReadableTable as _,
-    ReadableTableMetadata as _, TableError,
+    ReadableTableMetadata as _, StorageBackend as _, TableError,
 };
 
 use super::commit::begin;
@@ -26,6 +27,23 @@ pub(super) fn open_database(path: &Path) -> Result<Database, BackendError> {
     create_buckets(&database).map_err(failed)?;
     sync_directory(path)?;
     Ok(database)
+}
+
+/// Reads a bucket's values from the content of a database file, in the order of their keys. Opening a database repairs
+/// it, so this works on a copy in memory.
+#[doc(hidden)]
+pub fn read_values(file: &[u8], bucket: Bucket) -> Result<Vec<Vec<u8>>, redb::Error> {
+    let memory = InMemoryBackend::new();
+    memory.set_len(file.len() as u64)?;
+    memory.write(0, file)?;
+    let database = Builder::new()
+        .set_check_integrity_on_open(true)
+        .create_with_backend(memory)?;
+    let table = database.begin_read()?.open_table(bucket.table())?;
+    table
+        .iter()?
+        .map(|pair| Ok(pair?.1.value().to_vec()))
+        .collect()
 }
 
 /// Creates a database under another name first, since redb cannot open a file whose creation was interrupted.

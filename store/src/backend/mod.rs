@@ -30,6 +30,8 @@ use std::time::Duration;
 pub use self::batch::Batch;
 use self::batch::Writer;
 pub use self::bucket::Bucket;
+#[doc(hidden)]
+pub use self::copy::read_values;
 use self::view::View;
 use crate::bugs::{Bug, Bugs};
 use committer::Committer;

@@ -31,6 +31,7 @@ mod segment;
 mod story;
 mod symptoms;
 mod test_record;
+mod wrong_writes;
 
 use std::io::ErrorKind;
 use std::path::Path;

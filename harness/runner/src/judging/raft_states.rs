@@ -19,6 +19,10 @@ struct Member {
 impl Member {
     fn read(run: &Run<'_>, name: String, dir: &Path) -> Option<Self> {
         let wal = Wal::open(&dir.join("data/member/wal")).ok()?;
+        // Another store's WAL can have etcd's file names, but then no record is read from it.
+        if wal.member_id == 0 {
+            return None;
+        }
         let database = Database::open(&dir.join("data/member/snap/db"));
         let mut view = database
             .and_then(|database| Membership::read(&database))

@@ -1,15 +1,15 @@
 //! Completes a run's summary with the evidence in its members' files.
 
-use std::collections::HashMap;
 use std::path::Path;
 
 use checker::history::Folder;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use reports::inspection::{self, Answer, Inspection, Wrong};
 use reports::test_result::TestResult;
-use reports::{DatabaseEvidence, MemberFiles, Report, SealedSegments, Story, WrongWrite};
+use reports::{DatabaseEvidence, MemberFiles, Report, SealedSegments, Story};
+use scenarios::plan::StoreKind;
 
-use super::member_files;
+use super::{member_files, wrong_writes};
 use crate::judging::sealed::{kept, read_summaries, run_of};
 
 /// Builds the summary of the run in `dir`, and reads the parts of the members' files that its report shows.
@@ -39,13 +39,21 @@ pub(super) fn read(
             bytes >> 20
         )];
     } else if let Some(found) = inspect_data(dir, report, &story) {
-        databases = database_evidence(dir, report.judgement, &found);
+        // The files of a member that is unavailable may be outdated, so they identify no member.
+        if !violates(report.judgement, &AVAILABILITY) {
+            databases = wrong_writes::of_etcd(dir, &found);
+        }
         story.files = diagnosis(report.judgement, &found);
         files.raft_entries = member_files::raft_entries(dir, report.run, &found);
         stored_state = found.compare_state();
     } else if bytes <= INSPECTED_BYTES_MAX && violates(report.judgement, &OTHER_STATE) {
         let found = inspect_members(dir, report, &story);
         stored_state.extend(found.iter().flat_map(Inspection::compare_state));
+    }
+    if report.plan.store.kind == StoreKind::Embedded
+        && violates(report.judgement, &[Guarantee::Converges])
+    {
+        databases = wrong_writes::of_embedded(dir, &story.odd, INSPECTED_BYTES_MAX);
     }
     if violates(report.judgement, &[Guarantee::Live]) {
         story.raft = super::raft_states::read(run_of(dir).unwrap_or(dir), report.run);
@@ -120,68 +128,6 @@ fn inspect_data(dir: &Path, report: &Report<'_>, story: &Story) -> Option<Inspec
         found.since = None;
     }
     Some(found)
-}
-
-/// The faulty members and their first wrong write, according to a replay of the WAL. The files of a member that is
-/// unavailable may be outdated, so they identify no member.
-fn database_evidence(dir: &Path, judgement: &Judgement, found: &Inspection) -> DatabaseEvidence {
-    if found.verdict != inspection::Verdict::Differ
-        || found.replayed == 0
-        || violates(judgement, &AVAILABILITY)
-    {
-        return DatabaseEvidence::default();
-    }
-    let faulty: Vec<_> = found
-        .members
-        .iter()
-        .filter_map(|member| Some((&member.name, member.wrong.as_ref()?)))
-        .collect();
-    let write = faulty.iter().find_map(|&(name, wrong)| {
-        let write = match (wrong, &found.since) {
-            (Wrong::Again { revision, .. }, _) => {
-                repeated_write(&dir.join("members").join(name).join("data"), *revision)?
-            }
-            (Wrong::Lost { entry }, Some(since)) if since.entry == Some(*entry) => {
-                WrongWrite::Missing {
-                    revision: since.revision,
-                }
-            }
-            _ => return None,
-        };
-        Some((name.clone(), write))
-    });
-    DatabaseEvidence {
-        faulty: faulty.into_iter().map(|(name, _)| name.clone()).collect(),
-        write,
-    }
-}
-
-/// The first put from revision `diverged_at` on that brings back a value which its key had before that revision.
-fn repeated_write(data_dir: &Path, diverged_at: i64) -> Option<WrongWrite> {
-    let database = datadir::Database::find(data_dir).ok()?;
-    let member = datadir::Member::from_database(database).ok()?;
-    let mut first_revisions = HashMap::new();
-    let mut current_values = HashMap::new();
-    for row in member.revisions().ok()? {
-        let row = row.ok()?;
-        let kv = row.key_value()?;
-        let previous = current_values.insert(kv.key.clone(), kv.value.clone());
-        // A put with `ignore_value` rightly stores the current value again.
-        if row.is_delete || previous.as_ref() == Some(&kv.value) {
-            continue;
-        }
-        let revision = *first_revisions
-            .entry((kv.key.clone(), kv.value))
-            .or_insert(row.main);
-        if revision < diverged_at && diverged_at <= row.main {
-            return Some(WrongWrite::Repeated {
-                key: kv.key[..].into(),
-                revision,
-                again: row.main,
-            });
-        }
-    }
-    None
 }
 
 /// Describes what the inspection found, starting with its verdict.

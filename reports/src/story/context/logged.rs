@@ -230,16 +230,22 @@ fn repeats_fatal(entry: &LogEntry, logs: &[LogEntry]) -> bool {
         })
 }
 
-/// Replaces member IDs with names, and shortens the paths of members' files.
-fn name_members(recorded: &Recorded<'_>, text: &str) -> String {
+/// Omits the data directory from the paths of members' files.
+pub(in crate::story) fn shorten_paths(text: &str) -> String {
     let shorten = |word: &str| {
-        let (name, path) = word.split_once("=/")?;
-        Some(format!("{name}=…{}", &path[path.rfind("/member/")?..]))
+        let start = word.find('/')?;
+        let end = word.rfind("/member/").filter(|end| *end > start)?;
+        Some(format!("{}…{}", &word[..start], &word[end..]))
     };
     let words = text
         .split(' ')
         .map(|word| shorten(word).unwrap_or_else(|| word.to_owned()));
-    let text = Vec::from_iter(words).join(" ");
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// Replaces member IDs with names, and shortens the paths of members' files.
+fn name_members(recorded: &Recorded<'_>, text: &str) -> String {
+    let text = shorten_paths(text);
     // A short ID cannot be distinguished from other numbers.
     let members = recorded
         .known

@@ -10,6 +10,7 @@ use checker::history::words::and;
 use checker::verdict::Guarantee;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::logged::shorten_paths;
 use super::violation::Violation;
 use super::{DatabaseEvidence, Story};
 use crate::recorded::Recorded;
@@ -92,10 +93,10 @@ impl Context {
     }
 
     /// The most telling events that the summary omits, in the order of time: severe events, and warnings that only the
-    /// faulty members logged.
-    pub(crate) fn key_events(&self) -> Vec<&ContextEvent> {
+    /// faulty members logged. Events after `until` cannot explain the violation.
+    pub(crate) fn key_events(&self, until: u64) -> Vec<&ContextEvent> {
         let events = self.events.iter().filter(|event| match event.relevance {
-            _ if event.is_in_summary => false,
+            _ if event.at > until || event.is_in_summary => false,
             Relevance::Severe => true,
             Relevance::Distinctive => event.level == Some(LogLevel::Warn),
             Relevance::Ordinary | Relevance::Routine => false,
@@ -121,6 +122,8 @@ impl ContextEvent {
             let path = is_path.then(|| format!(" {}", self.detail));
             let rest = String::from_iter(path.into_iter().chain(caller));
             format!("{members} logged \"{text}\"{rest}")
+        } else if text.starts_with("killed ") || text.starts_with("held ") {
+            format!("{members} was {text}")
         } else {
             format!("{members} {text}").trim_start().to_owned()
         }
@@ -147,6 +150,14 @@ impl Focus<'_> {
 }
 
 impl Story {
+    /// The members' Raft state, unless a crash already explains why the cluster did not recover.
+    pub(crate) fn telling_raft_states(&self) -> Option<&crate::RaftStates> {
+        match (&self.proof, &self.context) {
+            (None, Some(context)) if context.symptom == symptom(Guarantee::ProcessStaysUp) => None,
+            _ => self.raft.as_ref(),
+        }
+    }
+
     /// Fills [`context`](Self::context) and [`log`](Self::log), if the run has a violation.
     pub fn add_context(&mut self, report: &Report<'_>, files: &MemberFiles) {
         let recorded = Recorded::new(report);

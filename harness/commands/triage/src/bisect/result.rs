@@ -112,7 +112,7 @@ impl Boundary {
             last_before: last.clone(),
             shown_by: shown_by.clone(),
             not_shown_by: not_shown_by.clone(),
-            chance_of_error: seen.missed(held),
+            chance_of_error: crate::proof::FailureRate::Measured(seen).miss_chance(held),
             known: known.map(|(.., bug)| bug.id.as_str()).collect(),
             seen,
             held,

@@ -13,7 +13,8 @@ const INCONCLUSIVE_MAX: usize = 3;
 
 pub(super) const NO_VERDICT: &str = "no run reached a verdict";
 
-/// The acceptable probability of classifying an affected release as unaffected.
+/// The acceptable probability of classifying an affected release as unaffected, at the estimated failure rate. The
+/// result states a higher chance, which also allows for the error of that estimate.
 const ERROR_MAX: f64 = 0.01;
 
 #[derive(Clone, Debug, Serialize)]

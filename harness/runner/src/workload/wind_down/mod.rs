@@ -332,6 +332,30 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
             }
         }
     }
+    let has_diverged = statuses
+        .iter()
+        .flatten()
+        .any(|status| Some(status.header.revision) != common)
+        && (0..members.len()).all(|at| applied(at) == latest);
+    if has_diverged && plan.store.kind != StoreKind::Command {
+        commit_backends(admin, plan, &members).await?;
+    }
+    Ok(())
+}
+
+/// Makes members that commit rarely write their pending changes, which Hash does as a side effect. Otherwise the kept
+/// databases may end before the first wrong write, and the report could not show it.
+async fn commit_backends(admin: &Admin, plan: &Plan, members: &[String]) -> anyhow::Result<()> {
+    for member in members {
+        let flags = plan.cluster.flags_of(member);
+        if flags
+            .iter()
+            .any(|flag| flag.starts_with("--backend-batch-interval"))
+        {
+            let hash = Request::Maintenance(MaintenanceRequest::Hash);
+            admin.ask(Purpose::WindDown, 0, member, hash).await?;
+        }
+    }
     Ok(())
 }
 
