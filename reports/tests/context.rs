@@ -193,7 +193,7 @@ fn a_held_system_call_is_shown_with_its_file() {
         detail: "f: hit 1, thread 7, /runs/m2/data/member/wal/0-0.wal".into(),
     });
     let text = terminal(&made, Vec::new());
-    assert!(text.contains("m2 held in write on 0-0.wal"), "{text}");
+    assert!(text.contains("m2 was held in write on 0-0.wal"), "{text}");
 }
 
 #[test]

@@ -72,7 +72,13 @@ fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
     let dir = dir_of(hits[0]);
     let witness = text(&dir.join("witness.txt"));
     assert!(witness.contains("revision"), "{witness}");
-    assert!(witness.contains('m'), "{witness}");
+    let mut witnesses = hits
+        .iter()
+        .map(|hit| text(&dir_of(hit).join("witness.txt")));
+    assert!(
+        witnesses.any(|text| text.contains("applied it twice")),
+        "{witness}"
+    );
     assert!(
         dir.join("members/m1/data").exists(),
         "data is kept on a violation"

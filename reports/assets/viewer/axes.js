@@ -48,7 +48,7 @@ function stackBands(top) {
   });
   const height = top + run.members.length * (ROOM.track + 4) + room + 4;
   // The faulty members come first, so that their lanes are in view without scrolling.
-  const order = [...new Set([...run.odd, ...run.members.keys()])];
+  const order = [...new Set([...run.odd, ...run.wrong, ...run.members.keys()])];
   const stacked = order.map((index) => {
     const name = run.members[index];
     top += 4;

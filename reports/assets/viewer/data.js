@@ -49,6 +49,7 @@
  * @typedef {object} Run
  * @property {string[]} members
  * @property {number[]} odd The indexes of the faulty members.
+ * @property {number[]} wrong The indexes of the members that sent the wrong responses of the proof.
  * @property {number | null} since When they diverged.
  * @property {number | null} moment The time of the violation.
  * @property {number} start When this segment of a long run began, or 0.

@@ -31,6 +31,8 @@ const OUTAGES_MAX: usize = 5_000;
 struct Figure<'a> {
     members: &'a [&'a str],
     odd: Vec<usize>,
+    /// The members that sent the wrong responses of the proof.
+    wrong: Vec<usize>,
     since: Option<u64>,
     /// The time of the violation.
     moment: Option<u64>,
@@ -63,6 +65,13 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
     let mut figure = Figure {
         members: &recorded.members,
         odd: story.odd.iter().filter_map(place).collect(),
+        wrong: story
+            .proof
+            .iter()
+            .flat_map(|proof| &proof.requests)
+            .filter(|request| request.odd)
+            .filter_map(|request| place(&request.member))
+            .collect(),
         since: story.since.map(us),
         moment: explorer.moment.map(us),
         start: us(recorded.start),

@@ -31,18 +31,26 @@ pub(super) fn section(story: &Story) -> Markup {
     }
 }
 
-/// The evidence of a violation that no request shows: the last events before it, and the start of a crash's trace.
-pub(super) fn last_events(story: &Story) -> Markup {
-    const EVENTS_MAX: usize = 3;
+/// The evidence of a violation that no request shows: the main events before it, and the start of a crash's trace.
+pub(super) fn preceding_events(story: &Story) -> Markup {
+    const EVENTS_MAX: usize = 4;
     let Some(context) = &story.context else {
         return html! {};
     };
-    let [mut events, _] = context.split_events();
-    events.retain(|event| event.at <= context.at && event.level.is_none());
+    // The events are ordered by relevance.
+    let mut events: Vec<_> = context
+        .events
+        .iter()
+        .filter(|event| {
+            event.at < context.at && event.level.is_none() && event.relevance < Relevance::Routine
+        })
+        .take(EVENTS_MAX)
+        .collect();
+    events.sort_by_key(|event| event.at);
     html! {
         div.context {
             ol {
-                @for event in &events[events.len().saturating_sub(EVENTS_MAX)..] { (row(story, context, event)) }
+                @for event in events { (row(story, context, event)) }
                 (symptom(context))
             }
             @if let Some(panic) = context.panics.first() { (trace(panic)) }

@@ -54,7 +54,7 @@ fn evidence(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
         @match &story.proof {
             Some(proof) => (proof::picture(proof, story)),
-            None => (context::last_events(story)),
+            None => (context::preceding_events(story)),
         }
         @if let Some(raft) = story.telling_raft_states() {
             div.scroll.raft {

@@ -85,11 +85,11 @@ fn message(request: &Request, resolution: u64) -> Markup {
     html! {
         p.message.odd[request.odd] {
             small { b { (printable(&request.member)) " " } (clock::moment_to(request.from, resolution)) } " "
+            @if request.odd { em { "wrong" } " " }
             @match request.operation {
                 Some(id) => button type="button" data-request=(id) title="Show it in the timeline" { (printable(&request.text)) },
                 None => span { (printable(&request.text)) },
             }
-            @if request.odd { " " em { "wrong" } }
         }
     }
 }

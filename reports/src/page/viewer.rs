@@ -161,6 +161,7 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
             // The member may have diverged long before any response showed it.
             format!("{odd} had diverged by {}", clock::moment(at))
         }
+        (_, Some(_)) if story.proof.is_some() => "What happened around these requests".into(),
         (_, Some(at)) => format!("What happened at {}", clock::moment(at)),
         _ => recorded
             .segment

@@ -118,6 +118,10 @@ pub(super) fn of(
             divergence::prove(recorded, finding, odd, databases)
                 .or_else(|| from_final_status(recorded, finding, odd))
         }
+        // The verdicts of early releases have no kinds.
+        Guarantee::Converges if finding.finding_kind().is_none() => {
+            divergence::prove(recorded, finding, odd, databases)
+        }
         Guarantee::Converges => from_final_status(recorded, finding, odd),
         Guarantee::AuthConsistent => from_auth_probes(recorded, finding),
         _ => None,
