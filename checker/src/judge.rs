@@ -5,6 +5,7 @@
 
 mod decision;
 mod excuses;
+mod majority;
 mod mixed_restore;
 pub(crate) mod parts;
 pub(crate) mod planned;
@@ -78,7 +79,8 @@ pub(crate) struct Left {
 ///
 /// If a stream is truncated, no check holds, because the missing part may contain a violation.
 pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
-    let (reports, needs_dropped_write) = run_every_check(run, options);
+    let (mut reports, needs_dropped_write) = run_every_check(run, options);
+    majority::withdraw_doubtful_blame(run, &mut reports);
     let gap = unfinished(run)
         .or_else(|| mixed_restore::gap(run, &reports))
         .or_else(|| unmet_plan(run));

@@ -4,6 +4,7 @@
 //! for a plan that the user has already run are complete. For other plans, the reader has to name the store.
 
 use checker::history::words::printable;
+use checker::known::Failure;
 use checker::verdict::Guarantee;
 use scenarios::plan::{Plan, StoreKind};
 
@@ -14,7 +15,8 @@ pub(crate) const RERUN_CAVEAT: &str = "The same plan gives the same requests and
     reproduce this result.";
 
 /// The command that repeats the plan in `source`. If the store needs consent, the reader has to name it.
-pub(crate) fn reproduce_from(source: &str, plan: &Plan) -> String {
+#[doc(hidden)]
+pub fn reproduce_from(source: &str, plan: &Plan) -> String {
     let needs_store = plan.needs_consent().contains(&plan.store.spec.as_str())
         && plan.store.kind == StoreKind::Etcd;
     let store = if needs_store { " --store BINARY" } else { "" };
@@ -81,9 +83,20 @@ pub fn allow_flags(texts: &[&str]) -> String {
 #[doc(hidden)]
 pub fn restarts_kept_state(report: Report<'_>) -> bool {
     let windows = report.run.crash_states().map(|record| &record.windows);
-    let mut broken = report.judgement.broken();
-    windows.into_iter().flatten().any(|window| window.is_kept)
-        && broken.any(|guarantee| guarantee == Guarantee::Recovers)
+    let failures: Vec<_> = Failure::each(report.judgement)
+        .map(|(failure, _)| failure)
+        .collect();
+    windows.into_iter().flatten().any(|window| window.is_kept) && are_of_crash_states(&failures)
+}
+
+/// Whether the failures to reproduce are all bad crash states. Known bugs count only if no failure is new.
+#[doc(hidden)]
+pub fn are_of_crash_states(failures: &[Failure]) -> bool {
+    let has_new = failures.iter().any(Failure::is_new);
+    let mut wanted = failures
+        .iter()
+        .filter(|failure| failure.is_new() || !has_new);
+    !failures.is_empty() && wanted.all(|failure| failure.guarantee == Some(Guarantee::Recovers))
 }
 
 /// The command for a stored run. If possible it regenerates the plan from its seed, and so needs no files. `None` if
@@ -151,6 +164,21 @@ mod tests {
         assert_eq!(quoted("runs/a/b-1"), "runs/a/b-1");
         assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
         assert_eq!(quoted(""), "''");
+    }
+
+    #[test]
+    fn a_kept_state_does_not_stand_for_another_failure() {
+        let failure = |guarantee, known: &[&str]| Failure {
+            guarantee: Some(guarantee),
+            known: known.iter().map(ToString::to_string).collect(),
+            ..Failure::default()
+        };
+        let [known_state, new_state] =
+            [&["#1"][..], &[]].map(|known| failure(Guarantee::Recovers, known));
+        let divergence = failure(Guarantee::Converges, &["#1"]);
+        assert!(are_of_crash_states(std::slice::from_ref(&known_state)));
+        assert!(are_of_crash_states(&[new_state, divergence.clone()]));
+        assert!(!are_of_crash_states(&[known_state, divergence]));
     }
 
     #[test]

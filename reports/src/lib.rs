@@ -58,7 +58,8 @@ mod witness;
 pub use carried::{plan_in, shown_in, verdict_in};
 pub use clock::{grouped, moment};
 pub use commands::{
-    allow_flags, consent_flags, quoted, reproduce_trusted, restarts_kept_state, typed,
+    allow_flags, are_of_crash_states, consent_flags, quoted, reproduce_from, reproduce_trusted,
+    restarts_kept_state, typed,
 };
 pub use crash_states::kept_state_commands;
 pub use faults::NO_EFFECT;

@@ -135,8 +135,11 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
             judging::judge_in(&dir, folder)?
         };
         let report = args.path.join("report.html").display().to_string();
-        let path = quoted(&args.path.display().to_string());
-        let again = format!("gauntlet reproduce {path}");
+        let path = args.path.display().to_string();
+        let again = match judging::read_plan(&dir) {
+            Ok(plan) => reports::reproduce_from(&path, &plan),
+            Err(_) => format!("gauntlet reproduce {}", quoted(&path)),
+        };
         let again = story.command.as_ref().unwrap_or(&again);
         out_painted(&reports::terminal_text(&story, &report, again));
         out(format_args!("\n{}", reports::checks_text(&judgement)));

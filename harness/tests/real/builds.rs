@@ -124,7 +124,7 @@ fn a_minor_bug_is_avoided_except_in_its_own_scenario() {
     let (code, printed) = call(&gauntlet, "run steady --store etcd@3.7.4");
     assert_eq!(code, 0, "{printed}");
     assert!(
-        printed.contains("Avoided") && printed.contains("#22209"),
+        printed.contains("Not covered  keys-only reads"),
         "{printed}"
     );
     let (code, printed) = call(&gauntlet, "run keys-only --store etcd@3.7.4");

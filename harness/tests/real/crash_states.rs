@@ -225,9 +225,11 @@ fn element_text(report: &str, marker: &str) -> String {
 #[test]
 #[ignore = "needs etcd releases"]
 fn the_commands_without_gauntlet_print_the_reported_result() {
+    const ALONE: &str = "steady --members=1 --for=1s --set=cluster.brief_holds=true";
     for (scenario, release, label) in [
         ("states-defrag", "3.5.5", "\"Revision\" : "),
-        ("states-alone-busy", "3.5.4", "lastindex: "),
+        // Without a defragmentation, the early acknowledgement is this release's only bad state.
+        (ALONE, "3.5.4", "lastindex: "),
     ] {
         let gauntlet = Gauntlet::new();
         let binary = |release: &str| {
@@ -238,11 +240,8 @@ fn the_commands_without_gauntlet_print_the_reported_result() {
                     .trim_end(),
             )
         };
-        let (runs, _) = gauntlet.run(&[
-            scenario,
-            "--crash-states=10",
-            &format!("--store=etcd@{release}"),
-        ]);
+        let arguments = format!("{scenario} --crash-states=10 --store=etcd@{release}");
+        let (runs, _) = gauntlet.run(&arguments.split(' ').collect::<Vec<_>>());
         let dir = dir_of(&runs[0]);
         let report = text(&dir.join("report.html"));
         let script = element_text(&report, "id=\"kept-state\"");

@@ -28,6 +28,7 @@ enum Cause {
 const CAUSES: &[(&str, Cause)] = &[
     ("3.5.16/auth-member-add-14571", Fault("member_add")),
     ("3.5.16/defrag-crash-14685", Fault("kill")),
+    ("3.5.5/defrag-crash-of-two", Fault("kill")),
     ("3.6.17/skipped-put", Fault("hit")),
     ("embedded/apply-crash-13766", Fault("kill")),
     ("embedded/auth-crash-11651", Fault("kill")),

@@ -28,6 +28,7 @@ export function drawCurves(sheet, paint) {
     paint.text(count(revision), left - 8, y(revision) + 4);
   }
   ctx.textAlign = "left";
+  paint.text("Revision", 0, ROOM.top);
 
   ctx.save();
   ctx.beginPath();

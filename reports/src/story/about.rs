@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use checker::history::words::{and, count, printable, range, verb};
 use checker::history::{self, AuthRequest, ObservationRecord, ProcessEvent};
-use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
+use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::bugs;
 
 use super::proof::user_of;
@@ -109,6 +109,13 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
             sentences.extend(describe_other_exits(recorded, check, finding));
         }
         Guarantee::Limits => {
+            if finding.finding_kind() == Some(FindingKind::LogLine) {
+                let example = finding
+                    .explanation
+                    .iter()
+                    .find(|line| line.contains(" logged: "));
+                sentences.extend(example.map(|line| clip(line)));
+            }
             let others = check.findings[1..]
                 .iter()
                 .filter(|other| other.kind.is_some())
@@ -303,11 +310,11 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     }
     match known.as_slice() {
         [] => {}
-        // The first sentence may be about the violation that is new.
+        // The headline is about a violation that is new.
         some if judgement.new > 0 => {
             let some = list(some, "; ");
             text.push(format!(
-                "Some of these violations are new. Known bugs in this run: {some}."
+                "Not a known bug. Other violations in this run are known: {some}."
             ));
         }
         [only] => text.push(format!("A known bug, {}: {}.", only.fixed(), only.name)),
@@ -336,8 +343,26 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         let releases = printable(&and(&finding.facts.releases));
         text.push(format!("Seen on {releases}."));
     }
+    text.extend(describe_doubt(judgement));
     let named = planted.into_iter().chain(known).chain(possible);
     (text.join(" "), named.collect())
+}
+
+/// Says why a run with only known bugs is inconclusive. The reason that most checks share is the likeliest cause.
+fn describe_doubt(judgement: &Judgement) -> Option<String> {
+    if Exit::of(judgement.exit) != Exit::Inconclusive {
+        return None;
+    }
+    let reasons: Vec<_> = judgement
+        .checks
+        .iter()
+        .filter(|check| check.verdict == Verdict::Inconclusive)
+        .filter_map(|check| Some(&check.findings.first()?.title))
+        .collect();
+    let reason = reasons
+        .iter()
+        .max_by_key(|reason| reasons.iter().filter(|other| other == reason).count())?;
+    Some(format!("The rest is inconclusive: {}.", clip(reason)))
 }
 
 fn list(bugs: &[Bug], between: &str) -> String {

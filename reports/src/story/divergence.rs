@@ -6,7 +6,7 @@
 //! before any client read it. Otherwise the proof is the member's earliest wrong read.
 //!
 //! If no majority of members agrees, the member that acknowledged the write may be the faulty one. The proof then shows a
-//! write on which two members disagree, and marks neither as wrong.
+//! write on which two members disagree, and marks neither as wrong, unless a member contradicts its own response.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeBounds as _;
@@ -54,7 +54,8 @@ pub(super) fn prove(
     let renumbered = || history.first_wrong_read(KeyHistory::has_other_revision);
     if odd.is_empty() {
         return history
-            .first_wrong_read(KeyHistory::has_rejected_write)
+            .first_wrong_read(KeyHistory::repeats_write)
+            .or_else(|| history.first_wrong_read(KeyHistory::has_rejected_write))
             .or_else(lacking)
             .or_else(renumbered)
             .or_else(|| history.compare_final_values(recorded));

@@ -5,8 +5,10 @@
 
 use checker::history::words::printable;
 use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
+use checker::verdict::FindingKind;
 use scenarios::plan::about;
 
+use super::Proof;
 use super::violation::Violation;
 use crate::clock::moment;
 use crate::faults::{FaultSpan, FaultState};
@@ -32,10 +34,17 @@ pub(super) fn before(
     violation: &Violation<'_>,
     logs: &[LogEntry],
 ) -> Option<String> {
+    // Log lines are counted at the end of the run, so its last fault says nothing about them.
+    if violation.finding.finding_kind() == Some(FindingKind::LogLine) {
+        return None;
+    }
     let since = violation.since?;
+    let wrong_response = violation.proof.as_ref().and_then(Proof::wrong_response);
     let is_blamed = !violation.odd.is_empty() || violation.leader.is_some();
-    let is_concerned = |member: &&&str| {
-        violation.members.is_empty() || violation.members.iter().any(|name| name == **member)
+    let is_concerned = |member: &&&str| match wrong_response {
+        // Of several faulty members, the event must be about the one that the proof shows.
+        Some(request) if violation.odd.contains(&request.member) => request.member == **member,
+        _ => violation.members.is_empty() || violation.members.iter().any(|name| name == **member),
     };
     recorded
         .members
@@ -158,6 +167,11 @@ fn describe_exit(exit: &ProcessEvent, spans: &[&FaultSpan<'_>], restart: Option<
         .iter()
         .rfind(|span| effect(span).is_some())
         .filter(|span| span.until >= exit.at && span.kind() != Some(FaultAction::Defragment))
+        // A lasting fault, such as a slow link, does not stop the member.
+        .filter(|span| {
+            span.ended.is_none_or(|ended| ended >= exit.at)
+                || about(span.action).is_some_and(|row| row.until == Some("restart"))
+        })
         .and_then(|span| effect(span))
         .unwrap_or_else(|| ended(exit));
     let mut text = format!("{how} at {}", moment(exit.at));
@@ -225,9 +239,10 @@ fn ended(end: &ProcessEvent) -> &'static str {
         Some(How::Damaged | How::FilesDamaged | How::RolledBack) => {
             "exited after its files were damaged"
         }
-        Some(How::StartedAfterRemoval) => "exited after its removal",
+        Some(How::Removed | How::StartedAfterRemoval) => "exited after its removal",
         Some(How::Unheard) => "could not join",
         Some(How::Panicked) => "panicked at a failpoint",
-        Some(How::Killed | How::Stopped | How::Untraced | How::Removed) | None => "was killed",
+        Some(How::Stopped) => "was stopped",
+        Some(How::Killed | How::Untraced) | None => "was killed",
     }
 }

@@ -1,10 +1,9 @@
 //! Lists what a run did not cover, most important first.
 //!
 //! Each item has the form `what (why)`. The report shows all of it. The terminal has one line, and omits the reasons
-//! if they do not fit.
+//! if they do not fit. A suite lists equal items of its runs once, so items have no counts that vary.
 
 use checker::history::CrashStates;
-use checker::history::words::count;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use scenarios::plan::Plan;
 
@@ -34,19 +33,15 @@ pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
 pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
     let run = report.run;
     let mut gaps = Vec::new();
-    for (kind, rejected) in run.unimplemented() {
+    for kind in run.unimplemented().keys() {
         gaps.push(format!(
-            "{kind} ({} rejected as not implemented; gauntlet doctor finds what to declare)",
-            count(rejected, "request")
+            "{kind} (rejected as not implemented; `gauntlet doctor` finds what to declare)"
         ));
     }
     // The request may have succeeded in an earlier segment.
     if run.carryover().is_none() {
-        for (kind, failed) in run.never_succeeded() {
-            gaps.push(format!(
-                "{kind} (never succeeded in {})",
-                count(failed, "request")
-            ));
+        for (kind, _) in run.never_succeeded() {
+            gaps.push(format!("{kind} (never succeeded)"));
         }
     }
     gaps.extend(run.crash_states().into_iter().flat_map(of_crash_states));
@@ -61,12 +56,8 @@ fn of_crash_states(record: &CrashStates) -> Vec<String> {
             record.ended_early
         ));
     }
-    let only_started: u64 = record.not_compared.values().sum();
-    if only_started > 0 {
-        gaps.push(format!(
-            "the data of {} (only the start could be checked)",
-            count(only_started as usize, "crash state")
-        ));
+    if record.not_compared.values().any(|states| *states > 0) {
+        gaps.push("the data of some crash states (only the start could be checked)".into());
     }
     gaps
 }

@@ -255,6 +255,7 @@ fn cited(
                     | FindingKind::StaleList
                     | FindingKind::LostWrite
                     | FindingKind::NotWritten
+                    | FindingKind::NobodyWrote
             )
         );
     // Focus on the key that all the requests share; their other keys are incidental.

@@ -54,6 +54,13 @@ pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
         (_, Some(response)) => (verb(op.request, focus), describe_response(response, focus)),
         (_, None) => (verb(op.request, focus), describe_failure(op)),
     };
+    // A diverged member loses such a write because its condition fails there.
+    let asked = match op.request {
+        history::Request::Txn(txn) if !txn.compare.is_empty() && asked.starts_with("sets ") => {
+            format!("conditionally {asked}")
+        }
+        _ => asked,
+    };
     let at = op.revision().filter(|_| focus.revision);
     let at = at.map_or_else(String::new, |at| {
         // "Replaced x at revision 5" and "x at revision 5" would seem to date the value.

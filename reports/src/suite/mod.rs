@@ -149,7 +149,7 @@ pub struct Run {
     /// Whether the run passed without checking some of its scenario's limits or expectations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchecked_limits: bool,
-    /// What the run's verdict does not cover: see [`crate::not_checked()`].
+    /// What the run did not cover: see [`Story::not_covered`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<String>,
     pub time_to_verdict_ms: u64,

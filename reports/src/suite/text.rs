@@ -1,7 +1,7 @@
 //! Renders a suite for a terminal or log: the first failure in full, and a line for each of the next.
 
 use super::log::{self, Log};
-use super::{Bug, Cell, Outcome, Suite, rows};
+use super::{Bug, Cell, Outcome, Run, Suite, rows};
 
 /// Renders the final summary. `place` is the directory of `results.json`.
 pub fn text(suite: &Suite, place: &str) -> String {
@@ -42,7 +42,7 @@ fn add_failures(log: &mut Log, suite: &Suite, place: &str) {
     }
     log.text.end();
     let brief = |cell: &Cell| {
-        let sentence = cell.deciding().map_or("", |run| rows::describe(run).0);
+        let sentence = cell.deciding().map_or("", without_label);
         let store = match suite.stores.len() {
             1 => String::new(),
             _ => format!(" on {}", suite.stores[cell.store].short),
@@ -55,6 +55,11 @@ fn add_failures(log: &mut Log, suite: &Suite, place: &str) {
         .chain(inconclusive.map(brief))
         .collect();
     log.list(&others);
+}
+
+/// A run's headline, without a word that its row's label already has.
+fn without_label(run: &Run) -> &str {
+    rows::describe(run).0.trim_start_matches("Inconclusive: ")
 }
 
 fn label(cell: &Cell) -> &'static str {
@@ -70,7 +75,7 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
         return;
     };
     log.text.end();
-    log.headline_row(label(cell), rows::describe(run).0);
+    log.headline_row(label(cell), without_label(run));
     if let Some(story) = run.violation() {
         log.row("", &story.fix);
         log.row("Details", &story.about);

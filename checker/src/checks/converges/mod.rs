@@ -276,7 +276,9 @@ fn diverged_revision(applied: u64, groups: &DivergedGroup<'_, i64, &SettledMembe
     let (direction, why) = if revision < other {
         (
             "behind",
-            format!("{diverged} skipped the effect of entries that {usual} applied."),
+            format!(
+                "{diverged} skipped the effect of entries that {usual} applied, or {usual} applied some twice."
+            ),
         )
     } else {
         (

@@ -37,6 +37,10 @@ const READY_LIMIT: Duration = Duration::from_secs(10);
 const READY_TRY: Duration = Duration::from_millis(250);
 /// How long to watch a crashed member for a second crash after restarting it.
 const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
+/// etcd sends past events to a new watch only every 100 ms. A session waits this long if one of its last `RECENT_LINES`
+/// is a watch. Otherwise a shrunk sequence, which often ends with its watch, would reproduce only by chance.
+const CATCH_UP: Duration = Duration::from_millis(400);
+const RECENT_LINES: usize = 5;
 const STATE_TRIES: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -203,7 +207,9 @@ impl<'a> LiveSession<'a> {
             for client in &mut self.clients {
                 client.ask_for_progress()?;
             }
-            tokio::time::sleep(QUIET).await;
+            let mut recent = sequence.lines.iter().rev().take(RECENT_LINES);
+            let has_new_watch = recent.any(|line| line.is_call(Call::Watch));
+            tokio::time::sleep(if has_new_watch { CATCH_UP } else { QUIET }).await;
         }
         if whole && !self.is_over() {
             compared = self.compare().await?;

@@ -45,6 +45,15 @@ pub struct Repetition {
 }
 
 impl Repetition {
+    /// For measuring a rate. A kept state fails every time, which says nothing about a new run.
+    #[doc(hidden)]
+    pub fn without_kept_state(self) -> Self {
+        Self {
+            kept_state: Mutex::default(),
+            ..self
+        }
+    }
+
     /// Prints why and returns `None` if the store or the machine lacks something that the plan needs.
     pub fn if_runnable(self) -> Option<Self> {
         if self.ready.missing.is_empty() {
@@ -126,11 +135,7 @@ impl Rerun<'_> {
             .repetition(original)
             .ok()
             .filter(|repetition| repetition.ready.missing.is_empty())?;
-        // A kept state fails every time, which says nothing about a new run.
-        Some(Repetition {
-            kept_state: Mutex::default(),
-            ..repetition
-        })
+        Some(repetition.without_kept_state())
     }
 
     /// Checks what the run would execute, and resolves its stores.

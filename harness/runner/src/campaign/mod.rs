@@ -436,6 +436,9 @@ impl Outcome {
             if !story.not_covered.is_empty() {
                 sentence += &format!(" Not checked: {}.", story.not_covered.join("; "));
             }
+        } else if Exit::of(story.exit) == Exit::Inconclusive && !story.fix.is_empty() {
+            // The violation is a known bug, and so is not the reason for the exit code.
+            sentence += &format!(" {}", story.fix);
         }
         Self {
             as_expected,

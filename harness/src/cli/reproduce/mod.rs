@@ -124,9 +124,12 @@ fn reproduce(args: &Args, report: &mut Report) -> anyhow::Result<Exit> {
         errln!("gauntlet: this build cannot be judged: {}", causes(&error));
         return Ok(Exit::NothingRan);
     }
-    let Some(repetition) = rerun.repetition(&original)?.if_runnable() else {
+    let Some(mut repetition) = rerun.repetition(&original)?.if_runnable() else {
         return Ok(Exit::NothingRan);
     };
+    if let Goal::Measure(_) = goal {
+        repetition = repetition.without_kept_state();
+    }
     let needs_rate = args.expect.is_some() && args.rate.is_none() && args.attempts.is_none();
     let mut is_measured = args.rate.is_some();
     if needs_rate && let Some(faulty) = rerun.on_original_build(&original, &repetition) {

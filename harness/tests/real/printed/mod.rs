@@ -117,7 +117,7 @@ fn a_hunt_with_a_planted_bug() {
     let hunt = stopped_hunt(&reader, COMPACTED_WATCH, &["embedded"], "--bug 18089");
     let failure = Failure {
         exit: 5,
-        symptom: "#18089",
+        symptom: "without the delete of a",
     };
     assert_eq!(
         reader.follow(&hunt, &failure),

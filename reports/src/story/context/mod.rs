@@ -260,6 +260,7 @@ fn symptom(guarantee: Guarantee) -> &'static str {
         Guarantee::Live => "the outage was first observed",
         Guarantee::ProcessStaysUp => "the process failed",
         Guarantee::Recovers => "a crash would have left a bad state",
+        Guarantee::Limits => "the limit or expectation was judged",
         _ => "the first sign of the violation",
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use checker::history::limits;
 use checker::history::words::printable;
 use checker::known::Failure;
-use checker::verdict::{Guarantee, Judgement, Verdict};
+use checker::verdict::{Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::sequence::Sequence;
 use reports::focus;
@@ -168,12 +168,9 @@ impl Original {
         Ok(Some(original))
     }
 
-    /// A kept state comes with the old records, in which a new violation of another guarantee would only seem to reproduce.
+    /// A kept state comes with the old records, in which a violation of another guarantee would only seem to reproduce.
     fn wants_kept_state(&self) -> bool {
-        let is_of_state = |failure: &Failure| failure.guarantee == Some(Guarantee::Recovers);
-        wanted_failures(&self.outcome).any(is_of_state)
-            && wanted_failures(&self.outcome)
-                .all(|failure| is_of_state(failure) || !failure.is_new())
+        reports::are_of_crash_states(&self.outcome.shown)
     }
 
     fn copy_kept_state(&mut self, dir: &Path) -> anyhow::Result<()> {

@@ -418,7 +418,7 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
             .as_ref()
             .is_some_and(|story| story.unchecked_limits),
         not_checked: (outcome.story.iter())
-            .flat_map(|story| story.not_checked.clone())
+            .flat_map(|story| story.not_covered.clone())
             .collect(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,

@@ -1,0 +1,66 @@
+//! Withdraws blame that rests on a majority which may itself be wrong.
+//!
+//! If members disagree, checks blame the minority. But members that crash together can suffer the same damage, and then
+//! outvote a member to which nothing happened. Such a violation stands, but names no faulty member, as after a tie.
+
+use crate::history::{FaultRecord, ProcessEventKind};
+use crate::run::Run;
+use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee};
+
+/// Steps that only wait for their target, or send it client requests.
+const HARMLESS: [&str; 3] = ["wait_caught_up", "puts", "request"];
+
+pub(super) fn withdraw_doubtful_blame(run: &Run<'_>, reports: &mut [CheckReport]) {
+    use Guarantee::{Converges, Durable, Linearizable};
+    let findings = reports
+        .iter_mut()
+        .filter(|report| matches!(report.guarantee, Converges | Durable | Linearizable))
+        .flat_map(|report| &mut report.findings)
+        // A member whose own reads differ is blamed without a vote.
+        .filter(|finding| finding.finding_kind() != Some(FindingKind::OwnContent));
+    for finding in findings.filter(|finding| is_outvoted_by_restarted(run, finding)) {
+        finding.odd.clear();
+        finding
+            .explanation
+            .push("Only the other members were restarted, so they may be the faulty ones.".into());
+        if let Some(kind) = &mut finding.kind
+            && kind.finding_kind() == Some(FindingKind::Revision)
+        {
+            kind.field = "apart".into();
+        }
+    }
+}
+
+/// Whether all other members had exited before the finding, while the blamed ones had met no fault of their own.
+fn is_outvoted_by_restarted(run: &Run<'_>, finding: &Finding) -> bool {
+    let (false, Some(seen)) = (finding.odd.is_empty(), finding.at) else {
+        return false;
+    };
+    let roster = run.roster();
+    let members = roster.members();
+    let is_blamed = |member: &str| finding.odd.iter().any(|odd| odd == member);
+    let has_exited = |member: &str| {
+        run.processes().any(|event| {
+            event.member == member && event.at < seen && event.event != ProcessEventKind::Started
+        })
+    };
+    let is_own_fault = |record: &FaultRecord| match record {
+        FaultRecord::Fault {
+            at,
+            action,
+            targets,
+            ..
+        } => {
+            *at < seen
+                && !HARMLESS.contains(&action.as_str())
+                && targets.len() < members.len()
+                && targets.iter().any(|target| is_blamed(target))
+        }
+        _ => false,
+    };
+    members.len() > finding.odd.len()
+        && members
+            .iter()
+            .all(|member| has_exited(member) != is_blamed(member))
+        && !run.all_faults().any(is_own_fault)
+}
