@@ -93,12 +93,12 @@ impl Context {
     }
 
     /// The most telling events that the summary omits, in the order of time: severe events, and warnings that only the
-    /// faulty members logged. Events after `until` cannot explain the violation.
+    /// faulty members logged. Warnings after `until` cannot explain the violation.
     pub(crate) fn key_events(&self, until: u64) -> Vec<&ContextEvent> {
         let events = self.events.iter().filter(|event| match event.relevance {
-            _ if event.at > until || event.is_in_summary => false,
+            _ if event.is_in_summary => false,
             Relevance::Severe => true,
-            Relevance::Distinctive => event.level == Some(LogLevel::Warn),
+            Relevance::Distinctive => event.level == Some(LogLevel::Warn) && event.at <= until,
             Relevance::Ordinary | Relevance::Routine => false,
         });
         by_time(events.take(KEY_EVENTS_MAX))
