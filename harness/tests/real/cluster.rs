@@ -149,6 +149,34 @@ fn a_member_that_joins_with_a_small_quota_stops_all_writes() {
     assert!(text(&dir.join("faults.jsonl")).contains("database space exceeded"));
 }
 
+/// etcd #11123. The traffic ends before any lease is overdue.
+#[test]
+#[ignore = "needs etcd"]
+fn a_leader_that_expires_no_leases_while_auth_is_on_is_caught() {
+    let scenario = "name = 'leak'
+        title = 'A member that joined by snapshot leads'
+        cluster.snapshot_count = 50
+        cluster.heartbeat = '100 ms'
+        cluster.election = '3 s'
+        cluster.flags = ['--strict-reconfig-check=false']
+        auth.users.alice = ['k/']
+        traffic = { users = ['root'], time = '1 s', clients = 1, rate = 20, lease_ttl = '5 s', weights.lease_grant = 100 }
+        step = [
+            { do = 'puts', count = 70, prefix = 'fill/' },
+            { do = 'member_add' },
+            { do = 'wait_caught_up', target = 'm4' },
+            { do = 'move_leader', target = 'm4' },
+        ]";
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("leak.toml"), scenario).unwrap();
+    let (lines, code) = gauntlet.run(&["./leak.toml", "--store", "etcd@3.5.1", "--seed", "1"]);
+    let witness = text(&dir_of(&lines[0]).join("witness.txt"));
+    assert!(
+        witness.contains("after it should have expired"),
+        "{code}: {witness}"
+    );
+}
+
 fn read_history(dir: &std::path::Path) -> String {
     let file = std::fs::File::open(dir.join("history.jsonl.gz")).unwrap();
     std::io::read_to_string(flate2::read::MultiGzDecoder::new(file)).unwrap()

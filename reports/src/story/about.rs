@@ -343,7 +343,10 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         let releases = printable(&and(&finding.facts.releases));
         text.push(format!("Seen on {releases}."));
     }
-    text.extend(describe_doubt(judgement));
+    // Hunts and comparisons do not take their result from the run's exit code.
+    if !report.plan.is_hunt() && focus::chosen(judgement).is_none() {
+        text.extend(describe_doubt(judgement));
+    }
     let named = planted.into_iter().chain(known).chain(possible);
     (text.join(" "), named.collect())
 }

@@ -24,19 +24,19 @@ const OVERDUE: u64 = 8;
 const POLL: Duration = Duration::from_millis(200);
 
 /// Waits until the clients' leases have expired, or until the remaining ones are provably late. Writes meanwhile,
-/// because the check counts only seconds in which a write was acknowledged.
+/// because the check counts only seconds in which a write was acknowledged. Returns `false` if a failed write ended the wait.
 pub(super) async fn wait_for_expiry(
     admin: &Admin,
     plan: &Plan,
     leases: &[i64],
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let ttl = plan.traffic.profile.lease_ttl_s.unsigned_abs();
     let is_tested = plan.tests.contains(&Guarantee::Lease);
     if leases.is_empty() || ttl > if is_tested { TESTED_TTL_MAX } else { TTL_MAX } {
-        return Ok(());
+        return Ok(true);
     }
     let Some(member) = admin.cluster().serving().await.into_iter().next() else {
-        return Ok(());
+        return Ok(true);
     };
     // etcd raises a TTL to 1.5 election timeouts. A new leader adds another, and lets 750 leases expire per second.
     let election = plan.cluster.election_ms.div_ceil(1000);
@@ -54,7 +54,7 @@ pub(super) async fn wait_for_expiry(
         let written = admin.ask(Purpose::WindDown, round, &member, put).await?;
         // Whether the cluster serves is judged as liveness.
         let Some(header) = written.response().and_then(Response::header) else {
-            break;
+            return Ok(false);
         };
         if std::mem::replace(&mut term, header.raft_term) != header.raft_term {
             served_seconds.clear();
@@ -91,5 +91,5 @@ pub(super) async fn wait_for_expiry(
         }
         tokio::time::sleep(POLL).await;
     }
-    Ok(())
+    Ok(true)
 }

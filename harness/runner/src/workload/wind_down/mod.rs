@@ -241,7 +241,7 @@ async fn permitted_prefixes(admin: &Admin, user: &UserPlan) -> Vec<String> {
     prefixes
 }
 
-/// Lets the store settle and reads every member's state. Disables auth, lets leases expire or revokes them, makes a
+/// Lets the store settle and reads every member's state. Lets short leases expire, disables auth, revokes the rest, makes a
 /// final put, waits for two equal rounds of Status, and then reads hashes and contents. A step that fails is recorded
 /// as a note, and the checks that need it are inconclusive. Fails if the recorder has stopped.
 pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> anyhow::Result<()> {
@@ -251,6 +251,8 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     } else {
         Duration::ZERO
     };
+    // A leader revokes expired leases as root, so disabling auth first would hide a leader that cannot authenticate.
+    let has_waited = admin.auth_is_on() && leases::wait_for_expiry(admin, plan, leases).await?;
     if admin.auth_is_on() {
         let off = admin
             .change_auth(Purpose::WindDown, AuthRequest::Disable, limit)
@@ -262,7 +264,9 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
                 .await?;
         }
     }
-    leases::wait_for_expiry(admin, plan, leases).await?;
+    if !has_waited {
+        leases::wait_for_expiry(admin, plan, leases).await?;
+    }
     if !lacks(plan, Feature::AtomicExpiry) {
         revoke(admin, leases).await?;
     }
