@@ -1,5 +1,6 @@
 //! Decompresses streams, and rejects decompression bombs.
 
+use std::cell::Cell;
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::rc::Rc;
 
@@ -26,10 +27,16 @@ impl Codec {
     /// Decompresses a stream. Reads fail once the output exceeds both `free_bytes` and 400 times the input.
     pub fn decode<'a>(self, input: impl Read + 'a, free_bytes: u64) -> Box<dyn Read + 'a> {
         // A trait object, so that the decoders are compiled once, in this optimised crate.
-        self.decode_boxed(Box::new(input), free_bytes)
+        self.decode_adjustable(Box::new(input), Rc::new(Cell::new(free_bytes)))
     }
 
-    fn decode_boxed<'a>(self, input: Box<dyn Read + 'a>, free_bytes: u64) -> Box<dyn Read + 'a> {
+    /// As [`decode`](Self::decode), for a caller that raises `free_bytes` while it reads.
+    #[doc(hidden)]
+    pub fn decode_adjustable<'a>(
+        self,
+        input: Box<dyn Read + 'a>,
+        free_bytes: Rc<Cell<u64>>,
+    ) -> Box<dyn Read + 'a> {
         let (packed, input) = Meter::attach(input);
         let input = BufReader::new(input);
         let content: Box<dyn Read + 'a> = match self {
@@ -51,7 +58,7 @@ struct Decoder<'a> {
     content: Box<dyn Read + 'a>,
     packed: Rc<Meter>,
     bytes: u64,
-    free_bytes: u64,
+    free_bytes: Rc<Cell<u64>>,
     /// The first error. It is repeated, since another read from a failed decoder may hang.
     failure: Option<(ErrorKind, String)>,
 }
@@ -69,7 +76,7 @@ impl Decoder<'_> {
                 _ => damaged(error),
             })?;
         self.bytes += read as u64;
-        check_ratio(self.bytes, self.packed.bytes.get(), self.free_bytes)?;
+        check_ratio(self.bytes, self.packed.bytes.get(), self.free_bytes.get())?;
         Ok(read)
     }
 }

@@ -1,13 +1,15 @@
 //! Reads chosen files from an archive: those of one run into memory, or those of many into a temporary directory.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
+use std::rc::Rc;
 
 use checker::history::archive::{
-    Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
+    Codec, Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
 };
 use checker::history::limits::{self, RUNS_MAX, UNPACKED_MAX};
 use checker::history::words::printable;
@@ -20,6 +22,10 @@ use crate::system::usage::usage;
 
 /// The disk space that a file or directory takes besides its content. Counting it limits their number.
 const BLOCK_BYTES: u64 = 4096;
+/// The size to which etcd preallocates each WAL file.
+const WAL_FILE_BYTES: u64 = 64_000_000;
+/// The size up to which an archive's WAL files are accepted at any compression ratio.
+const WAL_BYTES_MAX: u64 = 16 << 30;
 
 /// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
@@ -213,7 +219,7 @@ fn visit_entries(
         Some(Packing::Zip) => read_zip(&file, visit),
         Some(Packing::Tar) => read_tar(&mut input, visit),
         _ if !contains_tar()? => return Ok(false),
-        Some(Packing::Compressed(codec)) => read_tar(&mut codec.decode(input, FREE_BYTES), visit),
+        Some(Packing::Compressed(codec)) => read_compressed_tar(codec, input, visit),
         _ => return Ok(false),
     };
     match result {
@@ -221,6 +227,24 @@ fn visit_entries(
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(TruncatedArchive.into()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// A failed run keeps its members' WAL files. They are mostly zeros, so each raises the size to which the archive may
+/// expand.
+fn read_compressed_tar(
+    codec: Codec,
+    input: impl Read,
+    visit: &mut dyn FnMut(Entry<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let free_bytes = Rc::new(Cell::new(FREE_BYTES));
+    let mut content = codec.decode_adjustable(Box::new(input), Rc::clone(&free_bytes));
+    read_tar(&mut content, &mut |entry| {
+        if entry.name.parent().is_some_and(|dir| dir.ends_with("wal")) {
+            let raised = free_bytes.get() + entry.size.min(WAL_FILE_BYTES);
+            free_bytes.set(raised.min(FREE_BYTES + WAL_BYTES_MAX));
+        }
+        visit(entry)
+    })
 }
 
 #[cfg(test)]
@@ -248,6 +272,48 @@ mod tests {
             tar.finish().unwrap();
             let found = Archive::read(file.path(), &["plan.toml"]).unwrap().unwrap();
             assert_eq!(found.files["plan.toml"], dirs.last().unwrap().as_bytes());
+        }
+    }
+
+    #[test]
+    fn only_wal_files_may_exceed_the_compression_ratio() {
+        const CHUNK_BYTES: usize = 512_000;
+        // Concatenated gzip streams form one stream, so the zeros need to be compressed only once.
+        let gzip = |bytes: &[u8]| {
+            let mut encoder =
+                flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+            encoder.write_all(bytes).unwrap();
+            encoder.finish().unwrap()
+        };
+        let zeros = gzip(&vec![0; CHUNK_BYTES]);
+        let read = |name: &str, size: u64| {
+            let mut header = tar::Header::new_gnu();
+            header.set_path(name).unwrap();
+            header.set_size(size);
+            header.set_cksum();
+            let entry = [
+                gzip(header.as_bytes()),
+                zeros.repeat(size as usize / CHUNK_BYTES),
+            ]
+            .concat();
+            let mut end = tar::Builder::new(Vec::new());
+            header.set_size(TEXT.len() as u64);
+            end.append_data(&mut header, "run/plan.toml", TEXT).unwrap();
+            let mut file = tempfile::NamedTempFile::new().unwrap();
+            file.write_all(&entry.repeat(6)).unwrap();
+            file.write_all(&gzip(&end.into_inner().unwrap())).unwrap();
+            Archive::read(file.path(), &["plan.toml"])
+        };
+        let found = read("run/member/wal/0.tmp", WAL_FILE_BYTES)
+            .unwrap()
+            .unwrap();
+        assert_eq!(found.files["plan.toml"], TEXT);
+        for (name, size) in [
+            ("run/zeros", WAL_FILE_BYTES),
+            ("run/member/wal/0.tmp", 10 * WAL_FILE_BYTES),
+        ] {
+            let error = read(name, size).unwrap_err().to_string();
+            assert!(error.contains("400 times its size"), "{name}: {error}");
         }
     }
 
