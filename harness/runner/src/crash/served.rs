@@ -434,7 +434,77 @@ fn lease_rows(data: &Path) -> Vec<Lease> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
+    use failpoints::fixture::{MemberConfig, MemberProcess};
+
     use super::*;
+
+    /// Adds one thing of each kind. The last put exceeds the quota, which raises an alarm.
+    const FILL: &str = r#"set -e
+        ctl put a old; ctl put a a-value-of-over-sixteen-bytes; ctl put empty ''; ctl compact --physical 3
+        ctl put b leased --lease "$(ctl lease grant 600 | cut -d ' ' -f 2)"
+        for name in x y; do
+            ctl user add $name:secret; ctl role add $name
+            ctl user grant-role x $name; ctl role grant-permission x read $name
+        done
+        ! head -c 1000000 /dev/zero | ctl put large"#;
+
+    #[tokio::test]
+    #[ignore = "needs etcd 3.5.16"]
+    async fn every_query_prints_what_it_predicts() {
+        let options = install::Options::from_env().unwrap();
+        let release = install::install(&"3.5.16".parse().unwrap(), &options, &mut |_| {}).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        let config = MemberConfig::new("m1");
+        let mut etcd = Command::new(&release.binary);
+        etcd.args(config.flags(&data))
+            .arg("--quota-backend-bytes=500000");
+        let _member = MemberProcess::spawn(&mut etcd, dir.path().join("log"));
+        let shell = |script: &str| {
+            Command::new("sh")
+                .arg("-c")
+                .arg(format!(r#"ctl() {{ "$CTL" "$@"; }}; {script}"#))
+                .env("CTL", release.etcdctl.as_ref().unwrap())
+                .env("ETCDCTL_ENDPOINTS", config.client.url())
+                .env("ETCDCTL_COMMAND_TIMEOUT", "60s")
+                .output()
+                .unwrap()
+        };
+        let filled = shell(FILL);
+        assert!(filled.status.success(), "{filled:?}");
+
+        let endpoint = client::rpc::Endpoint {
+            address: format!("127.0.0.1:{}", config.client.port()),
+            tls: None,
+        };
+        let session = Session::new(&endpoint).unwrap();
+        let served = Served::read(&session, &data, (0, false), true)
+            .await
+            .unwrap();
+        let mut verbs = std::collections::BTreeSet::new();
+        for query in served.queries.unwrap().into_values().flatten() {
+            let Some(query) = queries::first_difference(&[query], &[]) else {
+                continue;
+            };
+            let arguments = shlex::try_join(query.etcdctl.iter().map(String::as_str)).unwrap();
+            let output = shell(&format!(
+                "ctl {arguments} | grep -oe {}",
+                reports::quoted(&query.pattern)
+            ));
+            assert_eq!(
+                String::from_utf8_lossy(&output.stdout).trim_end(),
+                query.wrong,
+                "{arguments}: {output:?}"
+            );
+            verbs.insert(query.etcdctl[0].clone());
+        }
+        assert_eq!(
+            Vec::from_iter(verbs),
+            ["alarm", "auth", "endpoint", "get", "lease", "role", "user"]
+        );
+    }
 
     #[test]
     fn the_revision_is_compared_first_and_a_missing_item_is_a_difference() {
