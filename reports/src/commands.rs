@@ -20,7 +20,17 @@ pub fn reproduce_from(source: &str, plan: &Plan) -> String {
     let needs_store = plan.needs_consent().contains(&plan.store.spec.as_str())
         && plan.store.kind == StoreKind::Etcd;
     let store = if needs_store { " --store BINARY" } else { "" };
-    format!("gauntlet reproduce {}{store}", quoted(source))
+    format!(
+        "gauntlet reproduce {}{store}{}",
+        quoted(source),
+        known_flag()
+    )
+}
+
+/// This process's `--known` flag after a space, or nothing. Without it, a rerun takes the user's known bugs for new ones.
+pub(crate) fn known_flag() -> String {
+    let flag = |file| format!(" --known={}", quoted(file));
+    scenarios::bugs::users_file().map(flag).unwrap_or_default()
 }
 
 pub(crate) fn reproduce(report: &Report<'_>) -> String {
@@ -45,14 +55,14 @@ fn replay(dir: &str, plan: &Plan, store: &str) -> String {
     if let Some(planted) = &plan.planted {
         command += &format!(" --bug {}", quoted(&planted.issue));
     }
-    command
+    command + &known_flag()
 }
 
 /// The complete command that repeats the run in `dir`. Use it only for a plan that the user has already run.
 #[doc(hidden)]
 pub fn reproduce_trusted(dir: &str, plan: &Plan) -> String {
     if !plan.is_hunt() {
-        return format!("gauntlet reproduce {}{}", quoted(dir), consent_flags(plan));
+        return format!("gauntlet reproduce {}{}", quoted(dir), rerun_flags(plan));
     }
     let mut words = vec![replay(dir, plan, &plan.store.spec)];
     // These flags name the second store, if the requests need one.
@@ -60,9 +70,14 @@ pub fn reproduce_trusted(dir: &str, plan: &Plan) -> String {
     words.join(" ")
 }
 
-/// The flags with which `reproduce` and `shrink` execute all of a plan. Each begins with a space.
+/// The flags with which `reproduce` and `shrink` execute all of a plan, and judge it as this process does. Each begins
+/// with a space.
 #[doc(hidden)]
-pub fn consent_flags(plan: &Plan) -> String {
+pub fn rerun_flags(plan: &Plan) -> String {
+    consent_flags(plan) + &known_flag()
+}
+
+fn consent_flags(plan: &Plan) -> String {
     let store = plan.tested_store();
     let mut texts = plan.needs_consent();
     if store.kind != StoreKind::Etcd || !texts.contains(&store.spec.as_str()) {
@@ -142,7 +157,13 @@ pub fn typed(plan: &Plan) -> String {
     words.extend(flags.filter(|flag| lacks.is_empty() || !flag.starts_with("--without")));
     words.extend((lacks.len() > "--without=".len()).then_some(lacks.as_str()));
     words.extend(["--seed", &plan.seed]);
-    words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
+    let has_known = words.iter().any(|word| word.starts_with("--known="));
+    let command = words.into_iter().map(quoted).collect::<Vec<_>>().join(" ");
+    if has_known {
+        command
+    } else {
+        command + &known_flag()
+    }
 }
 
 /// Quotes a word for the shell, if necessary.

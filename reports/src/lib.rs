@@ -58,7 +58,7 @@ mod witness;
 pub use carried::{plan_in, shown_in, verdict_in};
 pub use clock::{grouped, moment};
 pub use commands::{
-    allow_flags, are_of_crash_states, consent_flags, quoted, reproduce_from, reproduce_trusted,
+    allow_flags, are_of_crash_states, quoted, reproduce_from, reproduce_trusted, rerun_flags,
     restarts_kept_state, typed,
 };
 pub use crash_states::kept_state_commands;

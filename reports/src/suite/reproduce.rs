@@ -1,7 +1,7 @@
 //! Builds the `gauntlet reproduce` commands of a job's summaries.
 
 use super::{Cell, Outcome, Store, Suite};
-use crate::quoted;
+use crate::commands::{known_flag, quoted};
 
 impl Suite {
     /// The command that reproduces a scenario's new failure from the job's artifact.
@@ -41,6 +41,6 @@ impl Suite {
         if has_others || scope.is_some_and(|scope| scope.shard.is_some()) {
             words.extend(["--run", dir]);
         }
-        Vec::from_iter(words.into_iter().map(quoted)).join(" ")
+        Vec::from_iter(words.into_iter().map(quoted)).join(" ") + &known_flag()
     }
 }

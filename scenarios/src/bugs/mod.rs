@@ -259,6 +259,13 @@ fn etcd() -> String {
 static EMBEDDED: Version = Version::new(3, 5, 16);
 
 static KNOWN_BUGS: OnceLock<Vec<Bug>> = OnceLock::new();
+static USERS_FILE: OnceLock<String> = OnceLock::new();
+
+/// The path of the file whose bugs were added to the known-bug list.
+#[doc(hidden)]
+pub fn users_file() -> Option<&'static str> {
+    USERS_FILE.get().map(String::as_str)
+}
 
 /// Every known bug, most severe first.
 pub fn record() -> &'static [Bug] {
@@ -335,6 +342,9 @@ pub fn load(
         }
     }
     bugs.retain(|bug| !forgotten.iter().any(|id| bug.has_id(id)));
+    if let Some(file) = file {
+        USERS_FILE.get_or_init(|| file.into());
+    }
     let changed = KNOWN_BUGS.set(worst_first(bugs));
     assert!(
         changed.is_ok(),

@@ -9,7 +9,7 @@ use checker::known::Failure;
 use checker::verdict::Verdict;
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
-use reports::{allow_flags, consent_flags, quoted};
+use reports::{allow_flags, quoted, rerun_flags};
 use runner::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps, resolve};
 use runner::crash::{Focus, KEPT_STATE, with_focus};
 use runner::run::progress::Progress;
@@ -252,7 +252,7 @@ impl Rerun<'_> {
 /// plan that the user has already allowed.
 pub fn reproduce_command(dir: &Path, plan: &Plan) -> String {
     let dir = dir.display().to_string();
-    format!("gauntlet reproduce {}{}", quoted(&dir), consent_flags(plan))
+    format!("gauntlet reproduce {}{}", quoted(&dir), rerun_flags(plan))
 }
 
 /// Describes an outcome, as in `violated (linearizable, durable)`.

@@ -369,6 +369,6 @@ fn shrink_command(outcome: &Outcome) -> Option<String> {
     let dir = reports::quoted(&short_path(dir).to_string_lossy());
     Some(format!(
         "gauntlet shrink {dir}{}",
-        reports::consent_flags(&plan)
+        reports::rerun_flags(&plan)
     ))
 }

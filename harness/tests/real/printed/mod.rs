@@ -36,12 +36,13 @@ fn with_builds(flags: &str) -> Reader {
     write_build(&reader.path("new build/etcd"), flags);
     write_build(&reader.path("base build/etcd"), "");
     reader.write("my scenario.toml", CONTENDED);
+    reader.write("my bugs.toml", "");
     reader
 }
 
 fn comparison(input: &str) -> String {
     format!(
-        "gauntlet ci '{input}' --store 'new build/etcd' --against 'base build/etcd' --seed 1 --out 'my runs'"
+        "gauntlet ci '{input}' --store 'new build/etcd' --against 'base build/etcd' --known 'my bugs.toml' --seed 1 --out 'my runs'"
     )
 }
 
@@ -72,15 +73,14 @@ fn stopped_hunt(reader: &Reader, requests: &str, stores: &[&str], flags: &str) -
 #[test]
 #[ignore = "slow"]
 fn a_run() {
-    let run =
-        "gauntlet run 'my scenario.toml' --bug prev-kv --set 'traffic.time=150 ms' --out 'my runs'";
+    let run = "gauntlet run 'my scenario.toml' --bug prev-kv --set 'traffic.time=150 ms' --known 'my bugs.toml' --out 'my runs'";
     assert_eq!(with_builds("").follow(run, &WRONG_PREVIOUS_VALUE), ["run"]);
 }
 
 #[test]
 #[ignore = "needs processor time: shrinking has a time limit"]
 fn a_suite_and_the_next_steps_of_its_reproduction() {
-    let suite = "gauntlet ci 'my scenario.toml' --store 'new build/etcd' --seed 1 --out 'my runs'";
+    let suite = "gauntlet ci 'my scenario.toml' --store 'new build/etcd' --known 'my bugs.toml' --seed 1 --out 'my runs'";
     assert_eq!(
         with_builds(BUGS).follow(suite, &WRONG_PREVIOUS_VALUE),
         ["reproduce", "run", "shrink"]

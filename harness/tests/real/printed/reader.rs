@@ -73,6 +73,11 @@ impl Reader {
         while let Some(offer) = pending.pop_front() {
             let context = format!("{} offers\n{}", offer.source.display(), offer.command);
             let words = shlex::split(&offer.command.replace("\\\n", "")).expect(&context);
+            assert_eq!(
+                offer.command.matches("--known").count(),
+                first.matches("--known").count(),
+                "{context}"
+            );
             if !tried.insert((without_later_runs(&words), offer.is_of_pass)) {
                 continue;
             }
