@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 
 use crate::sequence::{Fault, Line, LineAction, OPERATIONS, Sequence, Setup};
 
-/// Fields that are never removed: without them a lease would expire, or a user could not log in.
-const NEEDED: [&str; 2] = ["TTL", "password"];
+/// Fields that are never removed: without them a lease would expire, a user could not log in, or a compaction would
+/// race with the requests after it.
+const NEEDED: [&str; 3] = ["TTL", "password", "physical"];
 
 /// Shrinks a sequence as long as `shows` reports that the finding reproduces, or until the deadline.
 pub(crate) fn shrink(
@@ -243,6 +244,14 @@ mod tests {
         let until = Instant::now() + Duration::from_secs(60);
         let shrunk = shrink(sequence, until, |s| Ok(s.text().contains("lease"))).unwrap();
         assert_eq!((shrunk.setup, shrunk.lines), (Setup::of(1, 1), vec![put]));
+    }
+
+    #[test]
+    fn a_compaction_stays_physical() {
+        let line = Line::new(Call::Compact, json!({"physical": true, "revision": 3}));
+        let smaller = without_part(&line, 0).unwrap();
+        assert_eq!(smaller.request, json!({"physical": true}));
+        assert_eq!(without_part(&smaller, 0), None);
     }
 
     #[test]
