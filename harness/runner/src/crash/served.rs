@@ -465,10 +465,11 @@ mod tests {
         let shell = |script: &str| {
             Command::new("sh")
                 .arg("-c")
-                .arg(format!(r#"ctl() {{ "$CTL" "$@"; }}; {script}"#))
+                .arg(format!(
+                    r#"ctl() {{ "$CTL" --command-timeout=60s "$@"; }}; {script}"#
+                ))
                 .env("CTL", release.etcdctl.as_ref().unwrap())
                 .env("ETCDCTL_ENDPOINTS", config.client.url())
-                .env("ETCDCTL_COMMAND_TIMEOUT", "60s")
                 .output()
                 .unwrap()
         };
