@@ -92,6 +92,9 @@ pub const UNPACKED_MAX: u64 = GIB;
 pub const FREE_BYTES: u64 = 256 * MIB;
 /// The maximum compression ratio of larger data. Real records have a ratio of about 50.
 const RATIO_MAX: u64 = 400;
+/// The size up to which the WAL files in an archive of runs are accepted at any compression ratio.
+#[doc(hidden)]
+pub const WAL_BYTES_MAX: u64 = 16 * GIB;
 /// The maximum size of all headers of one tar entry.
 pub(crate) const TAR_HEADERS_MAX: u64 = 4 * MIB;
 pub(crate) const ZIP_INDEX_MAX: u64 = 32 * MIB;

@@ -43,6 +43,10 @@ fn the_manual_states_every_limit() {
                 size(FREE_BYTES)
             ),
         ),
+        (
+            "WAL files, which are mostly zeros",
+            format!("a further {} at any compression ratio", size(WAL_BYTES_MAX)),
+        ),
     ];
     let others = others.map(|(part, limit)| (part.to_owned(), limit));
     let rows = files.iter().chain(&others);

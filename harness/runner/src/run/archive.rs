@@ -11,7 +11,7 @@ use std::rc::Rc;
 use checker::history::archive::{
     Codec, Entry, EntryKind, FREE_BYTES, HEAD_BYTES, Packing, peek, read_tar, read_zip,
 };
-use checker::history::limits::{self, RUNS_MAX, UNPACKED_MAX};
+use checker::history::limits::{self, RUNS_MAX, UNPACKED_MAX, WAL_BYTES_MAX};
 use checker::history::words::printable;
 use checker::history::{is_tar, open, open_lines};
 use failpoints::process::Temporary;
@@ -24,8 +24,6 @@ use crate::system::usage::usage;
 const BLOCK_BYTES: u64 = 4096;
 /// The size to which etcd preallocates each WAL file.
 const WAL_FILE_BYTES: u64 = 64_000_000;
-/// The size up to which an archive's WAL files are accepted at any compression ratio.
-const WAL_BYTES_MAX: u64 = 16 << 30;
 
 /// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
