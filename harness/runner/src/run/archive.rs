@@ -14,6 +14,7 @@ use checker::history::archive::{
 use checker::history::limits::{self, RUNS_MAX, UNPACKED_MAX, WAL_BYTES_MAX};
 use checker::history::words::printable;
 use checker::history::{is_tar, open, open_lines};
+use datadir::WAL_FILE_BYTES;
 use failpoints::process::Temporary;
 use tempfile::TempDir;
 
@@ -22,8 +23,6 @@ use crate::system::usage::usage;
 
 /// The disk space that a file or directory takes besides its content. Counting it limits their number.
 const BLOCK_BYTES: u64 = 4096;
-/// The size to which etcd preallocates each WAL file.
-const WAL_FILE_BYTES: u64 = 64_000_000;
 
 /// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
