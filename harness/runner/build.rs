@@ -1,5 +1,5 @@
 //! Says which commit is built, in `GAUNTLET_COMMIT`: ` (d33d18f12 2026-12-23)`, or nothing where nobody knows.
-//! It runs again when the commit changes, which rebuilds this crate and those that use it.
+//! A debug build of a clone omits it, because each commit would rebuild this crate and those that use it.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,9 +10,12 @@ const ARCHIVED: &str = include_str!("commit.txt");
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=commit.txt");
-    let reported = match ARCHIVED.starts_with('$') {
-        true => checked_out(),
-        false => Some(ARCHIVED.to_owned()),
+    let reported = if !ARCHIVED.starts_with('$') {
+        Some(ARCHIVED.to_owned())
+    } else if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+        checked_out()
+    } else {
+        None
     };
     let reported = reported
         .as_deref()
