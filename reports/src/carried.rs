@@ -77,7 +77,7 @@ pub fn plan_in(html: &str) -> Option<String> {
     Some(unescape(escaped))
 }
 
-fn unescape(escaped: &str) -> String {
+pub(crate) fn unescape(escaped: &str) -> String {
     let text = escaped.to_owned();
     ESCAPES
         .iter()

@@ -30,6 +30,8 @@
 //! store cannot inject markup. It also embeds the plan: [`plan_in`] extracts it, and `gauntlet reproduce` runs it.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod artifact;
 pub mod browse;
 mod carried;
 mod clock;

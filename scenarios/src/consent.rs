@@ -63,7 +63,7 @@ impl Plan {
 }
 
 /// Whether this names the embedded store, or a release that is installed by its version.
-fn is_release(store: &str) -> bool {
+pub fn is_release(store: &str) -> bool {
     let version = store.strip_prefix("etcd@");
     let version = version.map(|version| version.strip_prefix('v').unwrap_or(version));
     ["embedded", UNDER_TEST, PREVIOUS].contains(&store)

@@ -97,6 +97,8 @@ pub mod format {}
 pub use avoid::Trigger;
 pub use clients::{client_scenarios, parse_action};
 pub use compose::{compose, with_function_kill};
+#[doc(hidden)]
+pub use consent::is_release;
 pub use error::{Error, Problem};
 pub use expect::{Comparison, Subject, expectation};
 pub use library::{SLOW, find, large_scenarios, library};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use checker::verdict::Exit;
-use clap::Args as ClapArgs;
+use clap::{Args as ClapArgs, FromArgMatches as _};
 use humantime::format_duration;
 use reports::test_result::{CommandEnd, TestResult};
 use runner::campaign::random_seed;
@@ -37,10 +37,10 @@ const DEFAULT_OUT: &str = "runs";
 pub(super) struct Args {
     /// The scenario that defines the cluster and the faults, such as `clients`. Its own traffic is not sent [default:
     /// random-kills, unless your command requests faults].
-    scenario: Option<String>,
+    pub(super) scenario: Option<String>,
     /// The store, as for `gauntlet run`.
     #[arg(long, default_value = EMBEDDED)]
-    store: String,
+    pub(super) store: String,
     /// Seed for the faults [default: random, and printed].
     #[arg(long)]
     seed: Option<u64>,
@@ -63,10 +63,10 @@ pub(super) struct Args {
     strict: bool,
     /// Print the result as one JSON object. Your command's output goes to standard error.
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
     /// Parent directory for run directories.
     #[arg(long, default_value = DEFAULT_OUT)]
-    out: PathBuf,
+    pub(super) out: PathBuf,
     /// For tests that start etcd themselves: replace `etcd` in PATH and TEST_ASSET_ETCD. Without a command, print the
     /// path of the replacement.
     #[arg(long)]
@@ -76,7 +76,7 @@ pub(super) struct Args {
     as_etcd: bool,
     /// Your command.
     #[arg(last = true, required_unless_present_any = ["envtest", "as_etcd"], value_name = "COMMAND")]
-    command: Vec<String>,
+    pub(super) command: Vec<String>,
 }
 
 fn timeout(text: &str) -> Result<Duration, String> {
@@ -103,45 +103,63 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         );
         return Ok(Conclusion::DONE);
     }
-    let progress = |line: String| {
-        if args.json {
-            errln!("{line}")
-        } else {
-            outln!("{line}")
+    let judged = match args.run()? {
+        WrappedCommand::Judged(judged) => judged,
+        WrappedCommand::NoCluster(end) => {
+            return Ok(conclude_without_cluster(&end).json(args.json));
         }
     };
-    progress(format!("{}, seed {}", args.store, options.seed));
-    let judged = if args.envtest {
-        match envtest::wrap_command(&options)? {
-            WrappedCommand::Judged(judged) => *judged,
-            WrappedCommand::NoCluster(end) => {
-                return Ok(conclude_without_cluster(&end).json(args.json));
-            }
-        }
+    if args.json {
+        outln!("{}", serde_json::to_string(&judged.result)?);
     } else {
-        tester::run_command(&options, |run, has_faults| {
+        print_result(&judged);
+    }
+    Ok(conclude(&judged.result).json(args.json))
+}
+
+pub(super) fn print_result(judged: &JudgedRun) {
+    outln!();
+    out_painted(&reports::terminal_text(
+        &judged.story,
+        &report_path(judged),
+        &judged.result.again,
+    ));
+}
+
+impl Args {
+    /// Parses the command line that a run stores. `None` unless it is a test with a command.
+    pub(super) fn parse_stored(line: &str) -> Option<Self> {
+        let words = shlex::split(line.strip_prefix("gauntlet test ")?)?;
+        let parser = Self::augment_args(clap::Command::new("test").no_binary_name(true));
+        let args = Self::from_arg_matches(&parser.try_get_matches_from(words).ok()?).ok()?;
+        (!args.as_etcd && !args.command.is_empty()).then_some(args)
+    }
+
+    /// Tests the user's command, and prints a line for each run.
+    pub(super) fn run(&self) -> anyhow::Result<WrappedCommand> {
+        let options = self.options();
+        let progress = |line: String| {
+            if self.json {
+                errln!("{line}")
+            } else {
+                outln!("{line}")
+            }
+        };
+        progress(format!("{}, seed {}", self.store, options.seed));
+        if self.envtest {
+            return envtest::wrap_command(&options);
+        }
+        let judged = tester::run_command(&options, |run, has_faults| {
             let label = if has_faults {
                 "with faults"
             } else {
                 "first run"
             };
             progress(format!("  {label:<12} {run}"));
-        })?
-    };
-    if args.json {
-        outln!("{}", serde_json::to_string(&judged.result)?);
-    } else {
-        outln!();
-        out_painted(&reports::terminal_text(
-            &judged.story,
-            &report_path(&judged),
-            &judged.result.again,
-        ));
+        })?;
+        Ok(WrappedCommand::Judged(Box::new(judged)))
     }
-    Ok(conclude(&judged.result).json(args.json))
-}
 
-impl Args {
     fn options(&self) -> TestOptions {
         TestOptions {
             scenario: self.scenario.clone(),

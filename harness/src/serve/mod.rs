@@ -3,6 +3,7 @@
 //! To prevent DNS rebinding attacks, the `Host` header must name loopback. Reports may be untrusted, so they are
 //! served with a content security policy that forbids all network access.
 
+mod commands;
 mod segments;
 mod shelf;
 
@@ -24,6 +25,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
+use reports::PAGE_BYTES_MAX;
 use reports::browse::{self, Search};
 use runner::run::segments::{SUMMARIES, run_of};
 use tokio::net::{TcpListener, TcpStream};
@@ -176,6 +178,13 @@ fn file(shelf: &RunIndex, path: &str) -> HttpResponse {
     let Some((kind, file)) = opened else {
         return segment_report(shelf, path);
     };
+    let is_small = |about: std::fs::Metadata| about.len() <= PAGE_BYTES_MAX as u64;
+    if kind.starts_with("text/html") && file.metadata().is_ok_and(is_small) {
+        return match io::read_to_string(file.take(PAGE_BYTES_MAX as u64)) {
+            Ok(page) => stored_page(shelf, path, &page),
+            Err(_) => not_found("This page cannot be read."),
+        };
+    }
     let chunks = stream::try_unfold(file, |file| async {
         let read = move || {
             let mut chunk = Vec::new();
@@ -197,11 +206,16 @@ fn segment_report(shelf: &RunIndex, path: &str) -> HttpResponse {
         return not_found("There is no such page.");
     };
     match shelf.segment_report(dir) {
-        Some(report) => html(StatusCode::OK, report, FILE_POLICY),
+        Some(report) => stored_page(shelf, path, &report),
         None => not_found(
             "This segment is not checked yet, or its records are missing. If it is in an archive, unpack that first.",
         ),
     }
+}
+
+fn stored_page(shelf: &RunIndex, path: &str, page: &str) -> HttpResponse {
+    let page = commands::relocate(page, &shelf.place, path.trim_start_matches('/'));
+    html(StatusCode::OK, page, FILE_POLICY)
 }
 
 fn page(code: StatusCode, page: String) -> HttpResponse {

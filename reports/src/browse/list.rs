@@ -49,10 +49,11 @@ pub fn list_with_jobs(
     let count = |wanted: Outcome| {
         found
             .iter()
-            .filter(|run| run.outcome == Some(wanted))
+            .filter(|run| run.outcome == Some(wanted) && !run.is_failed_test())
             .count()
     };
     let new = count(Outcome::New);
+    let failed_tests = found.iter().filter(|run| run.is_failed_test()).count();
     let others = OTHERS
         .iter()
         .filter_map(|(outcome, words)| match count(*outcome) {
@@ -70,6 +71,7 @@ pub fn list_with_jobs(
         h1 #counts data-live {
             (title)
             @if new > 0 { ", " span.odd { (grouped(new as u64)) " with new violations" } }
+            @if failed_tests > 0 { ", " span.odd { (words::count(failed_tests, "failed test")) } }
             @if failed_jobs > 0 { ", " span.odd { (words::count(failed_jobs, "failed job")) } }
             @if !others.is_empty() { small { (others.join(", ")) "." } }
         }

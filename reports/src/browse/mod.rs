@@ -20,6 +20,7 @@ pub use pair::{Side, pair};
 
 use crate::document::{Document, report, url_encode};
 use crate::suite::Outcome;
+use crate::test_result::TestResult;
 use crate::{Story, clock};
 
 const STYLE: &str = concat!(
@@ -61,6 +62,11 @@ impl Entry {
         })
     }
 
+    /// Whether this is a run of `gauntlet test` that failed, although the store did not.
+    fn is_failed_test(&self) -> bool {
+        self.outcome == Some(Outcome::Failed) && self.scenario == "test"
+    }
+
     /// The outcome as searchable keywords.
     fn verdict(&self) -> &'static str {
         match self.outcome {
@@ -70,6 +76,7 @@ impl Entry {
             Some(Outcome::Passed | Outcome::Absent) => "holds",
             Some(Outcome::Undecided) => "inconclusive",
             Some(Outcome::NotRun) => "not run",
+            Some(Outcome::Failed) if self.is_failed_test() => "test failed",
             Some(Outcome::Failed) => "harness failed",
         }
     }
@@ -95,6 +102,11 @@ impl Entry {
 
 impl Story {
     pub fn outcome(&self) -> Outcome {
+        let is_failed_test =
+            |test: &TestResult| test.outcome.is_failure() && !test.is_store_at_fault();
+        if self.test.as_ref().is_some_and(is_failed_test) {
+            return Outcome::Failed;
+        }
         match (self.verdict, Exit::of(self.exit)) {
             (Verdict::Holds, _) => Outcome::Passed,
             (_, Exit::HarnessFault) => Outcome::Failed,

@@ -11,7 +11,7 @@ use scenarios::plan::{Plan, StoreKind};
 
 use crate::quoted;
 
-const WITH_QUERY: &str = "It needs curl, and etcd and etcdctl in PATH or as absolute paths in ETCD and ETCDCTL. \
+const WITH_QUERY: &str = "It needs curl, and etcd and etcdctl in PATH or as paths in ETCD and ETCDCTL. \
     The Raft message stands in for the other members: it commits the cluster's entries, and lets this member serve alone.";
 
 const WITHOUT_QUERY: &str = "It only unpacks the data directory: no query is known that shows this result on a single \
@@ -44,7 +44,8 @@ fn script(window: &CrashWindow, query: &CrashQuery) -> String {
     format!(
         r#"(
   dir=$(mktemp -d) && tar -xzf crash-state.tar.gz -C "$dir" && cd "$dir" || exit
-  env -i PATH="$PATH" "${{ETCD:-etcd}}" --name={name} --data-dir=data \
+  program() {{ case $1 in /*) ;; */*) printf %s/ "$OLDPWD" ;; esac; printf %s "$1"; }}
+  env -i PATH="$PATH" "$(program "${{ETCD:-etcd}}")" --name={name} --data-dir=data \
     --listen-client-urls=unix://client:0 --listen-peer-urls=unix://peer:0 \
     --advertise-client-urls=unix://client:0 --election-timeout=3000 \
     --initial-election-tick-advance=false >etcd.log 2>&1 &
@@ -75,7 +76,7 @@ fn search(window: &CrashWindow, query: &CrashQuery) -> String {
         .map(|argument| word(argument))
         .collect();
     format!(
-        r#"env -i PATH="$PATH" "${{ETCDCTL:-etcdctl}}" --endpoints=unix://client:0 \
+        r#"env -i PATH="$PATH" "$(program "${{ETCDCTL:-etcdctl}}")" --endpoints=unix://client:0 \
     --dial-timeout=30s --command-timeout=30s \
     {} | grep -oe {pattern}"#,
         arguments.join(" ")

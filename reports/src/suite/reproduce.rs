@@ -1,6 +1,7 @@
 //! Builds the `gauntlet reproduce` commands of a job's summaries.
 
 use super::{Cell, Outcome, Store, Suite};
+use crate::artifact::consent_flags;
 use crate::commands::{known_flag, quoted};
 
 impl Suite {
@@ -41,6 +42,7 @@ impl Suite {
         if has_others || scope.is_some_and(|scope| scope.shard.is_some()) {
             words.extend(["--run", dir]);
         }
-        Vec::from_iter(words.into_iter().map(quoted)).join(" ") + &known_flag()
+        let consent = consent_flags(dir, store.map(|store| store.spec.as_str()));
+        Vec::from_iter(words.into_iter().map(quoted)).join(" ") + &consent + &known_flag()
     }
 }

@@ -99,10 +99,12 @@ pub fn by_cause<'a>(entries: impl Iterator<Item = &'a StoredFinding>) -> Vec<Hun
     causes.into_iter().map(|entry| entry.finding).collect()
 }
 
-/// The command that repeats the run of the finding in `dir`, from the hunt's working directory.
+/// The command that repeats the run of the finding in `dir`, from the job's artifact or else the hunt's working directory.
 #[doc(hidden)]
 pub fn reproduce_command(dir: &Path, plan: &Plan) -> String {
-    reports::reproduce_trusted(&short_path(&dir.join("run")).to_string_lossy(), plan)
+    let run = dir.join("run");
+    reports::artifact::reproduce_command(&run, plan)
+        .unwrap_or_else(|| reports::reproduce_trusted(&short_path(&run).to_string_lossy(), plan))
 }
 
 pub struct FindingStore {

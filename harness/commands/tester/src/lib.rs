@@ -27,6 +27,8 @@ use runner::system::signals;
 use crate::execution::Execution;
 pub use crate::execution::JudgedRun;
 pub use crate::options::{DEFAULT_SCENARIO, TestOptions};
+#[doc(hidden)]
+pub use crate::passwords::MASK as PASSWORD_MASK;
 use crate::schedule::Schedule;
 pub use crate::supervisor::supervisor_main;
 

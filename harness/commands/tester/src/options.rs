@@ -6,7 +6,7 @@ use std::time::Duration;
 use reports::quoted;
 use reports::test_result::TestRecord;
 use runner::campaign::{Cell, PreparedRun, create_output_dir, resolve};
-use runner::run::judging::TEST_SCENARIO;
+use runner::judging::{TEST_SCENARIO, TEST_TITLE};
 use runner::system::usage::usage;
 use scenarios::plan::{Network, StoreKind};
 
@@ -71,7 +71,7 @@ impl TestOptions {
         }
         TEST_SCENARIO.clone_into(&mut plan.scenario);
         // The plan is written before the test command has revealed its passwords, so it omits the command line.
-        plan.title = format!("External clients, with the faults of {}", scenario.name);
+        plan.title = format!("{TEST_TITLE} {}", scenario.name);
         // One client stands for the test command, so that a run without any response is inconclusive.
         plan.traffic.clients.truncate(1);
         plan.traffic.watchers.clear();

@@ -1,6 +1,6 @@
 //! Masks passwords in a command line before it is stored or printed.
 
-const MASK: &str = "***";
+pub const MASK: &str = "***";
 
 /// What the next argument is, judging by the previous ones.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,3 +9,5 @@ pub mod proof;
 pub mod replay;
 pub mod rerun;
 pub mod shrink;
+#[doc(hidden)]
+pub mod stored_test;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use checker::history::words::printable;
 use checker::known::Failure;
-use checker::verdict::Verdict;
+use checker::verdict::{Exit, Verdict};
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
 use reports::{allow_flags, quoted, rerun_flags};
@@ -140,6 +140,7 @@ impl Rerun<'_> {
 
     /// Checks what the run would execute, and resolves its stores.
     pub fn repetition(&self, original: &Original) -> anyhow::Result<Repetition> {
+        crate::stored_test::reject(original)?;
         let requests = original.requests.as_ref();
         if original.plan.is_hunt() && requests.is_none() {
             return Err(needs_replay(original, "lacks the run's generated requests"));
@@ -356,9 +357,12 @@ fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
     )))
 }
 
-/// Whether a run violated a guarantee. That includes liveness, although the run's verdict is then inconclusive.
+/// Whether a run violated a guarantee. That includes liveness, although the run's verdict is then inconclusive. A
+/// failed command of `gauntlet test` counts too.
 pub fn is_failure(outcome: &Outcome) -> bool {
-    outcome.verdict == Some(Verdict::Violated) || !outcome.broken.is_empty()
+    outcome.verdict == Some(Verdict::Violated)
+        || !outcome.broken.is_empty()
+        || outcome.exit() == Exit::CommandFailed
 }
 
 /// The failures that a rerun looks for: the new ones or, if there are none, the known ones.

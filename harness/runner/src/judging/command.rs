@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use reports::{Report, Story};
+use reports::{Report, Story, artifact};
 use scenarios::plan::Plan;
 
 use crate::system::console::short_path;
@@ -23,16 +23,27 @@ pub(crate) fn note_executed(plan: &Plan) {
 }
 
 /// Replaces the command for an untrusted plan, if the plan is trusted. `typed` says that `gauntlet run` generates it.
-pub(super) fn complete(story: &mut Story, report: &Report<'_>, typed: bool) {
-    // The plan of `gauntlet test` lacks the user's command, so only the test's own record can repeat it.
-    if story.test.is_some() {
-        return;
-    }
+///
+/// Returns the summary for the run's own pages. In a job's artifact, they are read without the scenario's file, whereas
+/// `story` may outlive the run directory.
+pub(super) fn complete(story: &mut Story, report: &Report<'_>, typed: bool) -> Story {
     let plan = report.plan;
-    if typed && !reports::restarts_kept_state(*report) {
-        story.command = Some(reports::typed(plan));
-    } else if executed().contains(&reports::reproduce_trusted("", plan)) {
-        let dir = short_path(report.dir.as_ref()).to_string_lossy();
-        story.command = Some(reports::reproduce_trusted(&dir, plan));
+    let is_trusted = typed || executed().contains(&reports::reproduce_trusted("", plan));
+    // The plan of `gauntlet test` lacks the user's command, so only the test's own record can repeat it.
+    if story.test.is_some() || !is_trusted {
+        return story.clone();
+    }
+    let dir = report.dir.as_ref();
+    artifact::add_run(dir, plan);
+    let from_artifact = artifact::reproduce_command(dir, plan);
+    story.command = Some(if typed && !reports::restarts_kept_state(*report) {
+        reports::typed(plan)
+    } else {
+        let from_dir = || reports::reproduce_trusted(&short_path(dir).to_string_lossy(), plan);
+        from_artifact.clone().unwrap_or_else(from_dir)
+    });
+    Story {
+        command: from_artifact.or_else(|| story.command.clone()),
+        ..story.clone()
     }
 }

@@ -52,7 +52,9 @@ pub use self::segment::Sealed;
 use self::segment::Segment;
 pub(crate) use self::segment::judge_sealed;
 pub use self::symptoms::{Symptoms, has_served};
-pub use self::test_record::{TEST_RECORD, TEST_SCENARIO, read_test_record, write_test_record};
+pub use self::test_record::{
+    TEST_RECORD, TEST_SCENARIO, TEST_TITLE, read_test_record, write_test_record,
+};
 use crate::BUILD;
 
 /// The records of a run directory or archive. Of a long run, these are the records of the segment that decides its

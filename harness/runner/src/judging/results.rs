@@ -87,15 +87,15 @@ impl<'a> Judged<'a> {
         let dir = self.stored.dir;
         output::check_in(dir, &PAGES)?;
         self.with_story(true, |report, mut story, files, sealed| {
-            command::complete(&mut story, report, typed);
+            let stored = command::complete(&mut story, report, typed);
             if let Some(test) = &story.test {
                 let junit = test_result::junit(test);
                 output::write_own(&dir.join(test_result::JUNIT_FILE), junit.as_bytes())?;
             }
             let contents = [
-                serde_json::to_string_pretty(&story)?,
-                reports::witness_text(report, &story),
-                reports::html_with_segments(report, &story, files, measured, sealed),
+                serde_json::to_string_pretty(&stored)?,
+                reports::witness_text(report, &stored),
+                reports::html_with_segments(report, &stored, files, measured, sealed),
             ];
             for ((name, kind), content) in PAGES.into_iter().zip(contents) {
                 output::write(&dir.join(name), kind, content.as_bytes())?;

@@ -18,6 +18,10 @@ pub const TEST_RECORD: &str = "test.json";
 /// The scenario name in the plans of `gauntlet test`.
 pub const TEST_SCENARIO: &str = "test";
 
+/// The start of the title in those plans.
+#[doc(hidden)]
+pub const TEST_TITLE: &str = "External clients, with the faults of";
+
 pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> {
     output::write_own(&dir.join(TEST_RECORD), &serde_json::to_vec_pretty(record)?)
 }

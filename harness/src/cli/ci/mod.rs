@@ -87,7 +87,7 @@ pub(super) struct Args {
     #[arg(long, default_value = "runs")]
     out: PathBuf,
     /// The name under which the pipeline offers --out for download, for the `gauntlet reproduce` command in summaries
-    /// [default: --out].
+    /// and reports [default: --out].
     #[arg(long, value_name = "NAME")]
     artifact: Option<PathBuf>,
     /// Print results.json instead of the summary.
@@ -102,6 +102,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
     args.known.read()?;
     let out_dir = create_output_dir(&args.out)?;
+    reports::artifact::offer(&out_dir, args.artifact.as_deref());
     output::check_in(&args.out, &publish::REPORT_FILES)?;
     let suite = empty_suite(args, began);
     if let Some(base) = &args.against {

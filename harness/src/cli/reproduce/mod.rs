@@ -2,6 +2,7 @@
 
 pub(super) mod git_bisect;
 mod tally;
+mod test;
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
@@ -115,6 +116,9 @@ fn reproduce(args: &Args, report: &mut Report) -> anyhow::Result<Exit> {
         return Ok(Exit::NothingRan);
     };
     report.run = Some(original.name.clone());
+    if let Some(record) = &original.test {
+        return test::reproduce(args, &original, record, report);
+    }
     let job_rate = FailureRate::of_job(original.hits);
     let (mut goal, rerun) = (args.goal(&original, job_rate)?, args.again.rerun());
     // In a bisection, a missing or broken binary is the commit's fault, and not a usage error.

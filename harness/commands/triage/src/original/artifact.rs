@@ -81,6 +81,9 @@ impl Candidate {
             if_readable(judging::read_plan(&path))?.zip(if_readable(judging::read_verdict(&path))?);
         let outcome = stored.map(|(plan, judgement)| Outcome::of_judgement(&plan, &judgement));
         let priority = match &outcome {
+            // A test is not part of a job, but may share its directory.
+            Some(test) if test.exit() == Exit::CommandFailed && is_in_job => Priority::Known,
+            Some(test) if test.exit() == Exit::CommandFailed => Priority::New,
             Some(outcome) if outcome.verdict == Some(Verdict::Holds) => Priority::Never,
             Some(outcome) if is_failure(outcome) && !is_in_job => match outcome.exit() {
                 Exit::Violated | Exit::Liveness => Priority::New,
@@ -257,6 +260,7 @@ impl<'a> Artifact<'a> {
             None => run.priority < Priority::OnRequest,
         });
         let run = position.map(|position| others.remove(position));
+        let run = run.or_else(|| self.run_at(selector.run?));
         let mut notes = Vec::new();
         if selector.run.is_none() {
             if run.is_none() && self.is_extracted && self.runs.len() == 1 && !self.has_comparison {
@@ -282,6 +286,13 @@ impl<'a> Artifact<'a> {
             None => notes.extend(list_alternatives(&others)),
         }
         Ok(Choice { run, notes })
+    }
+
+    /// The run with this path, whatever its verdict or build. Every report's command names its own run like that.
+    fn run_at(&self, path: &str) -> Option<&Candidate> {
+        let is_at =
+            |dir: &Path| dir == Path::new(path) || path.contains('/') && dir.ends_with(path);
+        self.runs.values().find(|run| is_at(&run.dir))
     }
 
     fn no_failed_run(&self, selector: Selector<'_>, others: &[&Candidate]) -> anyhow::Error {

@@ -5,8 +5,8 @@ mod artifact;
 use std::path::Path;
 use std::sync::Arc;
 
-use checker::history::limits;
 use checker::history::words::printable;
+use checker::history::{Folder, limits};
 use checker::known::Failure;
 use checker::verdict::{Judgement, Verdict};
 use failpoints::process::Temporary;
@@ -42,6 +42,9 @@ pub struct Original {
     pub outcome: Outcome,
     /// How often the job saw the failure, including this run.
     pub hits: HitCount,
+    /// The tested command and how it ended, if this is a run of `gauntlet test`.
+    #[doc(hidden)]
+    pub test: Option<reports::test_result::TestRecord>,
     /// The requests, if they were generated and so are not part of the plan.
     pub(crate) requests: Option<Sequence>,
     /// A copy of the run's bad crash state and its records, if that state is among the failures to reproduce.
@@ -73,7 +76,10 @@ impl Original {
             return Self::from_artifact(&Artifact::scan(path, &name, false)?, selector);
         }
         if !path.is_dir()
-            && let Some(dir) = archive::extract(path, &[PLAN, VERDICT, REQUESTS, RESULTS])?
+            && let Some(dir) = archive::extract(
+                path,
+                &[PLAN, VERDICT, REQUESTS, RESULTS, judging::TEST_RECORD],
+            )?
         {
             let temporary = dir.path().display().to_string();
             return Artifact::scan(dir.path(), &name, true)
@@ -115,6 +121,7 @@ impl Original {
             },
             plan,
             hits: HitCount { shown: 1, runs: 1 },
+            test: None,
             requests: None,
             kept_state: None,
             shares_failures: false,
@@ -187,6 +194,7 @@ impl Original {
         if let Some(judgement) = judgement {
             original.outcome = Outcome::of_judgement(&original.plan, &judgement);
         }
+        original.test = judging::read_test_record(Folder::Dir(dir))?;
         if original.plan.is_hunt() {
             original.requests = Some(replay::read(&dir.join(REQUESTS))?);
         }
