@@ -264,11 +264,13 @@ fn the_commands_without_gauntlet_print_the_reported_result() {
         let scratch = tempfile::tempdir().unwrap();
         let etcd = scratch.path().join("etcd");
         std::os::unix::fs::symlink(binary(release), &etcd).unwrap();
+        std::os::unix::fs::symlink(binary("3.5.16").with_file_name("etcdctl"), dir.join("ctl"))
+            .unwrap();
         let output = Command::new("sh")
             .args(["-c", &script])
             .current_dir(&dir)
             .env("ETCD", &etcd)
-            .env("ETCDCTL", binary("3.5.16").with_file_name("etcdctl"))
+            .env("ETCDCTL", "./ctl")
             .env("TMPDIR", scratch.path())
             .env("ETCD_WAL_DIR", scratch.path().join("the user's own"))
             .output()

@@ -3,6 +3,8 @@
 //! Tests on the embedded store run by default. Tests that need etcd releases or root are ignored with that reason, and
 //! `.ci/run` runs them. They install the releases that they need.
 
+#[path = "../server.rs"]
+mod server;
 mod support;
 mod survey;
 
@@ -25,6 +27,7 @@ mod exits;
 mod expectations;
 mod hunt;
 mod inspect;
+mod journey;
 mod killed;
 mod limits;
 mod links;

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::support::{BUGS, COMPACTED_WATCH, CONTENDED, Gauntlet, shell_in, text, write_build};
 
 /// Runs a script with gauntlet on the `PATH`, checks its exit code, and returns its output.
-fn shell(dir: &Path, script: &str, code: i32) -> String {
+pub(crate) fn shell(dir: &Path, script: &str, code: i32) -> String {
     let output = shell_in(dir, &format!("set -e\n{script}"))
         .env("GITHUB_STEP_SUMMARY", dir.join("summary.md"))
         .output()

@@ -18,6 +18,8 @@ use tokio_stream::StreamExt as _;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::reproduce::shell;
+use crate::server::Server;
 use crate::support::{Gauntlet, processes_naming, text};
 
 const GAUNTLET: &str = env!("CARGO_BIN_EXE_gauntlet");
@@ -418,4 +420,26 @@ fn each_envtest_call_has_its_own_program_with_all_flags() {
     );
     assert!(text(&strict).contains("--for 9s --after 1m30s --values --strict --seed 3 --as-etcd"));
     assert!(text(&plain).contains("--for 9s --as-etcd"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failure_on_a_sound_store_is_served_reproduced_and_fixed() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    std::fs::write(dir.join("single.toml"), CLUSTER).unwrap();
+    let client = format!(
+        "gauntlet fault slow_link m1 clients=only delay=1ms && {PROGRAM}=put '{}' --exact test::client --ignored && test -e fixed",
+        std::env::current_exe().unwrap().display()
+    );
+    std::fs::write(dir.join("client.sh"), client).unwrap();
+    let printed = shell(dir, "gauntlet test single.toml -- sh client.sh", 6);
+    assert!(printed.contains("kept its guarantees"), "{printed}");
+    let list = Server::over(&dir.join("runs")).get("/");
+    assert!(list.contains("1 failed test"), "{list}");
+
+    let prove = "gauntlet reproduce runs --out again --expect holds --runs 2 \
+        --allow-command 'sh client.sh' --allow-command single.toml";
+    shell(dir, prove, 1);
+    shell(dir, &format!("touch fixed; {prove}"), 0);
 }

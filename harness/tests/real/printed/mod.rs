@@ -6,7 +6,8 @@
 //!
 //! `crash_states` runs the commands that start etcd on a crash state, and `shrink` runs the scripts of shrunk plans.
 
-mod extract;
+pub(crate) mod elsewhere;
+pub(crate) mod extract;
 mod reader;
 
 use runner::judging::{Symptoms, read_verdict};
