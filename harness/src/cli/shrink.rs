@@ -6,7 +6,7 @@ use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use runner::campaign::Jobs;
 use runner::system::console::{errln, outln};
-use triage::shrink::shrink_with;
+use triage::shrink::{ReferenceStores, shrink_against};
 
 use super::KnownBugs;
 use super::rerun::RerunArgs;
@@ -18,9 +18,10 @@ Examples:
   gauntlet shrink runs/latest-violated
   gauntlet shrink report.html --for 30m --jobs 4
 
-Searches for the smallest plan that still violates the same guarantee: first fewer steps and clients, then \
-fewer members, then less time. Runs are not deterministic, so each candidate is repeated until the result is \
-statistically clear. Finally, each remaining fault is removed in turn to measure its effect.
+Searches for the smallest plan that has the same failure about as often: first fewer steps, then fewer clients \
+and members, then less time. The plan must pass on a build that passes the original. Without such a build, it keeps \
+all that its expectations and limits may depend on. Finally, each remaining kind of fault is removed in turn to \
+measure its effect.
 
 Writes README.md, a page to paste into an issue, and reproduce.sh, which needs only etcd, bash and curl. The \
 page states how often that script reproduced the failure.
@@ -32,6 +33,10 @@ by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed), or no time 
 pub(super) struct Args {
     #[command(flatten)]
     again: RerunArgs,
+    /// A build without the bug, on which the smaller plan must pass [default: the comparison's base, or an installed
+    /// release with the fix].
+    #[arg(long, value_name = "STORE")]
+    against: Option<String>,
     /// Time limit for the search, the runs of the script and the control runs together.
     #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = duration)]
     time: Duration,
@@ -57,7 +62,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             outln!("{line}")
         }
     };
-    let shrunk = shrink_with(ready, &before, args.time, args.jobs, &print)?;
+    let stores = ReferenceStores {
+        against: args.against.as_deref(),
+        base: None,
+        allowed: args.again.rerun().allowed,
+    };
+    let shrunk = shrink_against(ready, &before, stores, args.time, args.jobs, &print)?;
     if args.json {
         outln!("{}", serde_json::to_string(&shrunk)?);
     }

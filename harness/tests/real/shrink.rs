@@ -7,7 +7,7 @@ use checker::verdict::Guarantee;
 use scenarios::Overrides;
 use scenarios::plan::Plan;
 
-use crate::support::{Gauntlet, consecutive_ports, processes_naming, text};
+use crate::support::{Gauntlet, consecutive_ports, processes_naming, text, write_build};
 
 fn plan_of(scenario: &str) -> Plan {
     let mut plan = scenarios::plan(
@@ -64,6 +64,72 @@ fn scripts_fail_on_the_faulty_release_and_pass_on_the_fixed_one() {
             assert!(last_query.contains(result), "{printed}");
             assert!(processes_naming(&format!("m1=http://127.0.0.1:{}", port + 1)).is_empty());
         }
+    }
+}
+
+/// The request must be rejected only because of the step before it.
+const REVOKED_PERMISSION: &str = r#"
+name = "revoked"
+title = "A nested transaction needs permission"
+auth.users.alice = ["k/", "p/"]
+cluster = { members = 1, heartbeat = "10 ms", election = "100 ms" }
+traffic = { profile = "writes", clients = 1, rate = 50, time = "100 ms", users = ["root"] }
+step = [
+  { do = "puts", count = 1, prefix = "k/" },
+  { do = "revoke_permission", user = "alice", prefix = "p/" },
+  { do = "request", target = "m1", user = "alice", call = "KV/Txn", rejected = "permission denied", request.success = [{ requestTxn.success = [{ requestPut = { key = "cC9h", value = "MQ==" } }] }] },
+  { do = "sleep", after = "10 ms" },
+]
+"#;
+
+#[test]
+#[ignore = "slow"]
+fn a_shrunk_plan_keeps_the_premise_of_its_expectation() {
+    let gauntlet = Gauntlet::new();
+    let root = gauntlet.out.path();
+    std::fs::write(root.join("revoked.toml"), REVOKED_PERMISSION).unwrap();
+    write_build(&root.join("faulty/etcd"), "--bug=CVE-2026-33343");
+    write_build(&root.join("sound/etcd"), "");
+    let (runs, _) = gauntlet.run(&["revoked.toml", "--store=faulty/etcd"]);
+    let dir = runs[0]["dir"].as_str().unwrap();
+    for (against, passes_on, steps) in [
+        (
+            "sound/etcd",
+            Some("sound/etcd"),
+            "revoke_permission, request;",
+        ),
+        ("faulty/etcd", None, "puts, revoke_permission, request;"),
+    ] {
+        let output = gauntlet.call(&[
+            "shrink",
+            dir,
+            "--store=faulty/etcd",
+            "--against",
+            against,
+            "--jobs=1",
+            "--json",
+        ]);
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        let result: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(
+            result["smallest"]["plan"]
+                .as_str()
+                .unwrap()
+                .starts_with(steps),
+            "{result}"
+        );
+        assert_eq!(result["passes_on"].as_str(), passes_on);
+        assert_eq!(result["controls"][0]["plan"], "with all steps");
+        let shrunk = result["dir"].as_str().unwrap();
+        let output = gauntlet.call(&[
+            "reproduce",
+            shrunk,
+            "--store=sound/etcd",
+            "--runs=1",
+            "--json",
+        ]);
+        let rerun: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(rerun["passed"], 1, "{rerun}");
     }
 }
 

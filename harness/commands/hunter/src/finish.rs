@@ -18,7 +18,7 @@ use crate::find::{Reproducer, ReproductionRate};
 use crate::finds::StoredFinding;
 use crate::sequence::Sequence;
 use crate::session::HuntRunner;
-use crate::shrink::shrink;
+use crate::shrink::shrink_reliably;
 use crate::worker::{SessionResult, run_session};
 
 /// Time limits for shrinking one finding. A known bug gets less time: shrinking only has to identify the request that
@@ -120,7 +120,7 @@ fn smallest(
     for quickly in [true, false, false] {
         let shows = |sequence: &Sequence| runner.shows(sequence, sign, quickly);
         if Instant::now() < until && shows(sequence)? {
-            return shrink(sequence.clone(), until, shows);
+            return shrink_reliably(sequence, until, shows);
         }
     }
     Ok(sequence.clone())

@@ -13,6 +13,31 @@ use crate::sequence::{Fault, Line, LineAction, OPERATIONS, Sequence, Setup};
 /// race with the requests after it.
 const NEEDED: [&str; 3] = ["TTL", "password", "physical"];
 
+/// A sequence is reliable if it reproduces its finding this many times in a row.
+const RELIABLE_RUNS: usize = 4;
+
+/// Shrinks a sequence with one run for each reduction. If that turns a reliable finding into a race, starts again, and
+/// keeps only reliable reductions.
+pub(crate) fn shrink_reliably(
+    sequence: &Sequence,
+    until: Instant,
+    mut shows: impl FnMut(&Sequence) -> anyhow::Result<bool>,
+) -> anyhow::Result<Sequence> {
+    let smallest = shrink(sequence.clone(), until, &mut shows)?;
+    let mut is_reliable = |sequence: &Sequence| {
+        for _ in 0..RELIABLE_RUNS {
+            if Instant::now() >= until || !shows(sequence)? {
+                return Ok(false);
+            }
+        }
+        anyhow::Ok(true)
+    };
+    if is_reliable(&smallest)? || !is_reliable(sequence)? {
+        return Ok(smallest);
+    }
+    shrink(sequence.clone(), until, is_reliable)
+}
+
 /// Shrinks a sequence as long as `shows` reports that the finding reproduces, or until the deadline.
 pub(crate) fn shrink(
     mut sequence: Sequence,
@@ -244,6 +269,25 @@ mod tests {
         let until = Instant::now() + Duration::from_secs(60);
         let shrunk = shrink(sequence, until, |s| Ok(s.text().contains("lease"))).unwrap();
         assert_eq!((shrunk.setup, shrunk.lines), (Setup::of(1, 1), vec![put]));
+    }
+
+    #[test]
+    fn shrinking_does_not_introduce_a_race() {
+        let wait = Line::of_fault(Fault::Wait, 1);
+        let put = Line::new(Call::Put, json!({"lease": 7}));
+        let sequence = Sequence {
+            setup: Setup::of(1, 1),
+            lines: vec![Line::new(Call::Txn, json!({})), wait.clone(), put.clone()],
+        };
+        // Without the wait, only a sequence's first run reproduces the finding.
+        let mut tried = HashSet::new();
+        let shows = |sequence: &Sequence| {
+            let is_in_time = sequence.lines.contains(&wait) || tried.insert(sequence.text());
+            Ok(is_in_time && sequence.lines.contains(&put))
+        };
+        let until = Instant::now() + Duration::from_secs(60);
+        let shrunk = shrink_reliably(&sequence, until, shows).unwrap();
+        assert_eq!(shrunk.lines, [wait, put]);
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(super) fn without_lines(plan: &Plan, gone: &BTreeSet<usize>) -> Option<Plan>
 
 #[cfg(test)]
 mod tests {
-    use super::super::search::smallest;
+    use super::super::search::tests::smallest_where;
     use super::*;
 
     #[test]
@@ -64,7 +64,7 @@ mod tests {
                     step = [{ do = 'delay_threads', target = 'm1', functions = 'f', lines = ['a:1', 'a:2', 'a:3', 'a:4'] }]";
         let scenario = scenarios::Scenario::parse("a.toml", text).unwrap();
         let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
-        let (least, _) = smallest(plan, |plan, _| Ok::<_, ()>(plan.to_toml().contains("a:2")));
+        let least = smallest_where(&plan, |plan| plan.to_toml().contains("a:2"));
         assert_eq!(count_lines(&least), 1);
     }
 }

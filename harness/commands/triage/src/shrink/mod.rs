@@ -1,6 +1,14 @@
-//! Finds the smallest plan that still violates the same guarantee, and writes its issue page.
+//! Finds the smallest plan that still has a run's failure, and writes its issue page.
+//!
+//! `search` proposes smaller plans, and `judge` tests them. A smaller plan must not accuse a sound store: it passes on
+//! a `reference` build or, if there is none, keeps the `premises` of its expectations.
 
+mod controls;
+mod cuts;
 mod delays;
+mod judge;
+mod premises;
+mod reference;
 mod search;
 mod tester;
 mod text;
@@ -12,11 +20,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::history::words::count;
+use checker::known::Failure;
 use checker::verdict::{Exit, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
 use reports::rows;
-use runner::campaign::odds::{HitCount, Rate};
+use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, PreparedRun};
 use runner::run::progress::Progress;
 use runner::run::run_dir::point;
@@ -27,24 +36,25 @@ use runner::system::usage::usage;
 use scenarios::plan::Plan;
 use serde::Serialize;
 
-use self::search::smallest;
-use self::tester::{PlanTester, Trial};
+use self::cuts::Onset;
+use self::judge::{REPRODUCTIONS, RunJudge};
+use self::reference::Reference;
+pub use self::reference::ReferenceStores;
+use self::search::Stop;
+use self::tester::{Build, PlanTester, Trial};
 use crate::rerun::{is_failure, reproduce_command, verdict_with_guarantees};
 
 /// The maximum number of runs of the original plan. A failure that needs more is too rare to shrink.
 const ORIGINAL_MAX: u64 = 30;
 
-/// The original plan is not run again after this many reproductions.
-const ORIGINAL_SHOWN: u64 = 10;
-
-/// The maximum number of control runs with and without each fault, and of faults that get them.
+/// The maximum number of control runs with and without each fault.
 const CONTROL_RUNS_MAX: u64 = 20;
-const CONTROL_FAULTS_MAX: usize = 20;
 
 /// The percentage of the time limit by which each phase ends. The original plan runs on until it has reproduced.
-const ORIGINAL_END: u32 = 15;
-const SEARCH_END: u32 = 65;
-const SCRIPT_END: u32 = 85;
+const ORIGINAL_END: u32 = 10;
+const SCREENING_END: u32 = 60;
+const SEARCH_END: u32 = 78;
+const SCRIPT_END: u32 = 88;
 const CONTROL_END: u32 = 98;
 
 /// The result of shrinking, as `--json` prints it.
@@ -58,6 +68,14 @@ pub struct Shrunk {
     /// Whether any candidate replaced the original plan.
     #[serde(skip)]
     is_smaller: bool,
+    /// The reference build, which passed both the original and the smallest plan.
+    passes_on: Option<String>,
+    /// The builds that did not pass the original plan.
+    #[serde(skip)]
+    unfit_references: Vec<String>,
+    /// Whether candidates were skipped because there is no reference.
+    #[serde(skip)]
+    lacked_reference: bool,
     controls: Vec<PlanRate>,
     dir: Option<PathBuf>,
     page: Option<PathBuf>,
@@ -117,12 +135,26 @@ pub fn shrink_with(
     jobs: Jobs,
     print: &dyn Fn(&str),
 ) -> anyhow::Result<Shrunk> {
+    shrink_against(ready, before, ReferenceStores::default(), time, jobs, print)
+}
+
+/// Like [`shrink_with`], with further builds that may pass the original plan.
+#[doc(hidden)]
+pub fn shrink_against(
+    ready: PreparedRun,
+    before: &Outcome,
+    stores: ReferenceStores<'_>,
+    time: Duration,
+    jobs: Jobs,
+    print: &dyn Fn(&str),
+) -> anyhow::Result<Shrunk> {
     if !is_failure(before) {
         let verdict = before.verdict_name();
         return Err(usage(format!(
             "the run's verdict is {verdict}: there is no violation to shrink"
         )));
     }
+    let references = stores.resolve(&ready.plan, before)?;
     let _held = signals::held();
     let PreparedRun {
         mut plan, options, ..
@@ -155,7 +187,7 @@ pub fn shrink_with(
         interruption: None,
         result: Shrunk::default(),
     };
-    shrinker.result.exit = shrinker.run(plan, &options)?.code();
+    shrinker.result.exit = shrinker.run(plan, &references, &options)?.code();
     Ok(shrinker.result)
 }
 
@@ -171,7 +203,12 @@ struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    fn run(&mut self, plan: Plan, options: &RunOptions) -> anyhow::Result<Exit> {
+    fn run(
+        &mut self,
+        plan: Plan,
+        references: &[Reference],
+        options: &RunOptions,
+    ) -> anyhow::Result<Exit> {
         let mut best = self.run_original(plan)?;
         if best.run.is_none() && best.seen.runs == ORIGINAL_MAX {
             self.print_result(&[format!("✕ The violation did not reproduce in {ORIGINAL_MAX} runs, so there is nothing to shrink.")]);
@@ -184,8 +221,15 @@ impl Shrinker<'_> {
             self.print_result(&[headline, rows::note(&self.stop_reason())]);
             return Ok(Exit::Inconclusive);
         }
-        let has_time = Instant::now() < self.deadline(SEARCH_END);
-        self.search(&mut best)?;
+        let has_time = Instant::now() < self.deadline(SCREENING_END);
+        let original = best.plan.clone();
+        match self.search(&mut best, references) {
+            Ok(()) => self.result.complete = true,
+            Err(Stop::OutOfTime) => {}
+            Err(Stop::Error(error)) => self.note_interruption(Err(error))?,
+        }
+        self.result.is_smaller = best.plan != original;
+        self.result.smallest = Some(PlanRate::new(size(&best.plan), best.seen));
         self.write_issue(&best, &keep(&best, options)?)?;
         Ok(if has_time && self.interruption.is_none() {
             Exit::Holds
@@ -229,11 +273,12 @@ impl Shrinker<'_> {
     fn run_original(&mut self, plan: Plan) -> anyhow::Result<Trial> {
         let mut trial = Trial::of(plan);
         let (soon, deadline) = (self.deadline(ORIGINAL_END), self.deadline(CONTROL_END));
-        let enough = |seen: HitCount| {
-            seen.shown >= ORIGINAL_SHOWN || (seen.shown > 0 && Instant::now() >= soon)
+        let enough = |Trial { seen, .. }: &Trial| {
+            seen.shown >= REPRODUCTIONS || (seen.shown > 0 && Instant::now() >= soon)
         };
         let end = self.tester.run(
             "original plan",
+            Build::Tested,
             slice::from_mut(&mut trial),
             ORIGINAL_MAX,
             deadline,
@@ -244,50 +289,52 @@ impl Shrinker<'_> {
         Ok(trial)
     }
 
-    /// Replaces `best` with each smaller plan that reproduces the failure about as often. A candidate is repeated until
-    /// that is decided with 95 % confidence.
-    fn search(&mut self, best: &mut Trial) -> anyhow::Result<()> {
-        let (rate, deadline) = (Rate::of(best.seen), self.deadline(SEARCH_END));
-        let is_decided = |seen| rate.is_sustained(seen).is_some();
+    /// The first of these builds that passes the original plan.
+    fn choose_reference<'r>(
+        &mut self,
+        plan: &Plan,
+        references: &'r [Reference],
+    ) -> Result<Option<&'r Reference>, Stop> {
+        for reference in references {
+            let passes = self
+                .tester
+                .passes_on(reference, plan, 1, self.deadline(SCREENING_END))?;
+            if passes.ok_or(Stop::OutOfTime)? {
+                self.result.passes_on = Some(reference.name.clone());
+                return Ok(Some(reference));
+            }
+            self.result.unfit_references.push(reference.name.clone());
+        }
+        Ok(None)
+    }
+
+    /// Replaces `best`, which is the original plan, with each smaller plan that is confirmed.
+    fn search(&mut self, best: &mut Trial, references: &[Reference]) -> Result<(), Stop> {
         let mut plan = best.plan.clone();
-        if let Some(run) = &best.run
-            && plan.has_delays()
-        {
+        let reference = self.choose_reference(&plan, references)?;
+        let run = best
+            .run
+            .as_ref()
+            .context("no run of the original plan was kept")?;
+        let judgement = judging::read_verdict(run)?;
+        let onset = Onset::read(run, &judgement)?;
+        premises::drop_unrelated_claims(&mut plan, &Failure::of(&judgement));
+        if plan.has_delays() {
             delays::list_held_lines(&mut plan, run)?;
         }
-        // The error `None` stands for the deadline.
-        let (_, end) = smallest(
-            plan,
-            |smaller, change| -> Result<bool, Option<anyhow::Error>> {
-                let mut trial = Trial::of(smaller.clone());
-                self.tester.run(
-                    change,
-                    slice::from_mut(&mut trial),
-                    rate.runs_max(),
-                    deadline,
-                    is_decided,
-                )?;
-                let seen = trial.seen;
-                if !is_decided(seen) && Instant::now() >= deadline {
-                    return Err(None);
-                }
-                let is_kept = rate.is_sustained(seen) == Some(true);
-                if is_kept {
-                    std::mem::swap(best, &mut trial);
-                    self.result.is_smaller = true;
-                }
-                if let Some(run) = trial.run {
-                    std::fs::remove_dir_all(run).map_err(anyhow::Error::from)?;
-                }
-                Ok(is_kept)
-            },
-        );
-        self.result.complete = end.is_ok();
-        self.result.smallest = Some(PlanRate::new(size(&best.plan), best.seen));
-        if let Err(error) = end {
-            self.note_interruption(error.map_or(Ok(()), Err))?;
-        }
-        Ok(())
+        let mut judge = RunJudge {
+            tester: &self.tester,
+            reference,
+            original: &plan,
+            original_hits: best.seen,
+            screening_end: self.deadline(SCREENING_END),
+            confirmation_end: self.deadline(SEARCH_END),
+            best,
+            lacked_reference: false,
+        };
+        let end = search::search(&plan, onset, &mut judge);
+        self.result.lacked_reference = judge.lacked_reference;
+        end
     }
 
     /// Tests the script, makes the control runs, and writes the page into the directory of the kept run.
@@ -298,6 +345,9 @@ impl Shrinker<'_> {
         self.try_script(&mut issue)?;
         self.run_controls(plan)?;
         let mut summary = format!("The smallest plan found: {}.", size(plan));
+        if let Some(name) = &self.result.passes_on {
+            let _ = write!(summary, " It passes on {name}.");
+        }
         let controls = self
             .result
             .controls
@@ -344,26 +394,23 @@ impl Shrinker<'_> {
 
     /// Measures the plan's reproduction rate without each of its faults, and with all of them.
     fn run_controls(&mut self, plan: &Plan) -> anyhow::Result<()> {
-        let faults = plan
-            .steps
-            .iter()
-            .enumerate()
-            .filter(|(_, step)| !step.action.about().quiet);
-        let without = faults.take(CONTROL_FAULTS_MAX).filter_map(|(index, step)| {
-            let label = format!("without the {} (step {})", step.action.name(), index + 1);
-            Some((label, Trial::of(plan.without_steps(&[index].into())?)))
-        });
+        let without = controls::control_plans(plan)
+            .into_iter()
+            .map(|(label, control)| (label, Trial::of(control)));
         let whole = ("with all steps".to_owned(), Trial::of(plan.clone()));
         let (labels, mut trials): (Vec<_>, Vec<_>) = without.chain([whole]).unzip();
         let end = self.tester.run(
             "control runs",
+            Build::Tested,
             &mut trials,
             CONTROL_RUNS_MAX,
             self.deadline(CONTROL_END),
             |_| false,
         );
         for (label, trial) in labels.into_iter().zip(trials) {
-            let control = PlanRate::new(label, trial.seen);
+            // An inconclusive run does not show that the failure is gone.
+            let runs = trial.seen.runs - trial.inconclusive;
+            let control = PlanRate::new(label, HitCount { runs, ..trial.seen });
             self.result.controls.push(control);
         }
         self.note_interruption(end)

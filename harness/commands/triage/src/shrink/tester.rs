@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::path::PathBuf;
+use std::slice;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -14,7 +15,15 @@ use runner::system::console::{causes, errln};
 use runner::workload::admin::Admin;
 use scenarios::plan::Plan;
 
-use crate::rerun::is_reproduced;
+use super::reference::Reference;
+use crate::proof::Evidence;
+
+/// The build on which a plan runs.
+#[derive(Clone, Copy)]
+pub(super) enum Build<'a> {
+    Tested,
+    Reference(&'a RunOptions),
+}
 
 pub(super) struct PlanTester<'a> {
     pub(super) options: RunOptions,
@@ -27,6 +36,9 @@ pub(super) struct PlanTester<'a> {
 pub(super) struct Trial {
     pub(super) plan: Plan,
     pub(super) seen: HitCount,
+    passed: u64,
+    /// The runs in `seen` that say nothing about the failure.
+    pub(super) inconclusive: u64,
     /// The directory of the first run that reproduced the failure.
     pub(super) run: Option<PathBuf>,
 }
@@ -36,30 +48,94 @@ impl Trial {
         Self {
             plan,
             seen: HitCount::default(),
+            passed: 0,
+            inconclusive: 0,
             run: None,
         }
+    }
+
+    pub(super) fn discard(self) -> anyhow::Result<()> {
+        Ok(self.run.map_or(Ok(()), std::fs::remove_dir_all)?)
     }
 }
 
 impl PlanTester<'_> {
+    /// What a run says about the original failure. Shrinking classifies runs nowhere else.
+    fn classify(&self, build: Build<'_>, now: &Outcome) -> Evidence {
+        match build {
+            Build::Tested => Evidence::by_finding(self.before, now),
+            Build::Reference(_) => Evidence::by_guarantee(self.before, now),
+        }
+    }
+
+    /// Like [`run`](Self::run), for one plan on the build under test.
+    pub(super) fn run_plan(
+        &self,
+        label: &str,
+        plan: &Plan,
+        most: u64,
+        deadline: Instant,
+        enough: impl Fn(HitCount) -> bool,
+    ) -> anyhow::Result<Trial> {
+        let mut trial = Trial::of(plan.clone());
+        self.run(
+            label,
+            Build::Tested,
+            slice::from_mut(&mut trial),
+            most,
+            deadline,
+            |trial| enough(trial.seen),
+        )?;
+        Ok(trial)
+    }
+
+    /// Whether the reference passes each of `runs` runs of a plan. `None` if the deadline came first.
+    pub(super) fn passes_on(
+        &self,
+        reference: &Reference,
+        plan: &Plan,
+        runs: u64,
+        deadline: Instant,
+    ) -> anyhow::Result<Option<bool>> {
+        let ready = reference.prepare(plan, &self.options.out)?;
+        if !ready.missing.is_empty() {
+            return Ok(Some(false));
+        }
+        let mut trial = Trial::of(ready.plan);
+        let has_missed = |trial: &Trial| trial.passed < trial.seen.runs;
+        let build = Build::Reference(&ready.options);
+        self.run(
+            &reference.name,
+            build,
+            slice::from_mut(&mut trial),
+            runs,
+            deadline,
+            has_missed,
+        )?;
+        let has_passed = trial.passed == runs;
+        let is_decided = has_passed || has_missed(&trial);
+        trial.discard()?;
+        Ok(is_decided.then_some(has_passed))
+    }
+
     /// Runs the trials' plans in turn, each at most `most` times, until all have `enough` runs or the deadline passes.
     /// A run that the deadline cuts short is not counted. The trials keep their results even if an error follows.
     pub(super) fn run(
         &self,
         label: &str,
+        build: Build<'_>,
         trials: &mut [Trial],
         most: u64,
         deadline: Instant,
-        enough: impl Fn(HitCount) -> bool,
+        enough: impl Fn(&Trial) -> bool,
     ) -> anyhow::Result<()> {
         let progress = &self.progress;
         progress.now(label);
         let (count, trials) = (trials.len(), RefCell::new(trials));
-        let is_open =
-            || Instant::now() < deadline && !trials.borrow().iter().all(|trial| enough(trial.seen));
+        let is_open = || Instant::now() < deadline && !trials.borrow().iter().all(&enough);
         let runs = (0..most).flat_map(|_| 0..count).take_while(|_| is_open());
         let runs = runs.map(|index| (index, trials.borrow()[index].plan.clone()));
-        let execute = |(_, plan): &mut (usize, Plan)| self.run_once(plan, deadline);
+        let execute = |(_, plan): &mut (usize, Plan)| self.run_once(build, plan, deadline);
         let mut finished = 0;
         let note = |(index, _): (usize, Plan), outcome: Option<Outcome>| {
             let Some(mut outcome) = outcome else {
@@ -67,9 +143,14 @@ impl PlanTester<'_> {
             };
             let trial = &mut trials.borrow_mut()[index];
             trial.seen.runs += 1;
-            if is_reproduced(self.before, &outcome) {
-                trial.seen.shown += 1;
-                trial.run = trial.run.take().or_else(|| outcome.dir.take());
+            match self.classify(build, &outcome) {
+                Evidence::Reproduced => {
+                    trial.seen.shown += 1;
+                    trial.run = trial.run.take().or_else(|| outcome.dir.take());
+                }
+                Evidence::Passed => trial.passed += 1,
+                Evidence::Inconclusive => trial.inconclusive += 1,
+                Evidence::OtherFailure => {}
             }
             finished += 1;
             progress.now(&format!("{label}, run {}", finished + 1));
@@ -84,14 +165,28 @@ impl PlanTester<'_> {
     }
 
     /// Runs a plan. `None` if the deadline came first. A harness failure is an outcome without a verdict.
-    fn run_once(&self, plan: &Plan, deadline: Instant) -> anyhow::Result<Option<Outcome>> {
+    fn run_once(
+        &self,
+        build: Build<'_>,
+        plan: &Plan,
+        deadline: Instant,
+    ) -> anyhow::Result<Option<Outcome>> {
+        let options = match build {
+            Build::Tested => &self.options,
+            Build::Reference(options) => options,
+        };
         let quiet = Progress::new("", true);
         let in_time = async |admin: &Admin| {
             tokio::time::timeout_at(deadline.into(), phases(plan, admin, &quiet)).await?
         };
-        let recorded = runtime()?.block_on(record(plan, &self.options, &quiet, in_time));
+        let recorded = runtime()?.block_on(record(plan, options, &quiet, in_time));
         let judged = recorded.and_then(|recorded| {
             let judgement = judging::judgement(&recorded.dir)?;
+            // Classifying a run reads what its checks covered.
+            std::fs::write(
+                recorded.dir.join("verdict.json"),
+                serde_json::to_vec_pretty(&judgement)?,
+            )?;
             Ok(Outcome {
                 ops: recorded.operations,
                 dir: Some(recorded.dir),

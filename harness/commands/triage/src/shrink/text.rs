@@ -8,6 +8,9 @@ use super::{PlanRate, Shrunk};
 /// The most control runs that are printed. The issue page has all of them.
 const CONTROLS_MAX: usize = 4;
 
+const PREMISES_KEPT: &str = "All that an expectation or limit may depend on was kept. To remove more, pass --against \
+                             with a build that passes the original plan.";
+
 impl PlanRate {
     fn brief(&self) -> String {
         format!(
@@ -29,14 +32,30 @@ impl Shrunk {
         };
         let mut lines = vec![match smaller {
             Some(_) => rows::headline('✓', "A smaller plan fails in the same way."),
+            None if self.complete && self.lacked_reference => {
+                rows::headline('✓', "Nothing can safely be removed from the plan.")
+            }
             None if self.complete => rows::headline('✓', "No smaller plan fails as often."),
             None => rows::headline('?', "No smaller plan was found so far."),
         }];
         if !self.complete {
             lines.push(rows::note(stop));
         }
+        for name in &self.unfit_references {
+            lines.push(rows::note(&format!(
+                "{name} did not pass the original plan, so it was not used."
+            )));
+        }
+        if self.lacked_reference {
+            lines.push(rows::note(PREMISES_KEPT));
+        }
         lines.push(rows::labelled("Original", &self.original.brief()));
         lines.extend(smaller.map(|smallest| rows::labelled("Smallest", &smallest.brief())));
+        lines.extend(
+            self.passes_on
+                .iter()
+                .map(|name| rows::labelled("Passes on", name)),
+        );
         let controls = self.controls.iter().filter(|control| control.runs > 0);
         for (index, control) in controls.take(CONTROLS_MAX).enumerate() {
             let label = if index == 0 { "Control runs" } else { "" };

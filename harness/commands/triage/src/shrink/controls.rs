@@ -1,0 +1,75 @@
+//! Derives the control plans, which show whether the failure needs each kind of fault.
+
+use std::collections::BTreeSet;
+
+use scenarios::plan::Plan;
+
+use super::premises::{is_expectation, keeps_premises};
+
+/// Each control plan with its label. It lacks all steps of one action, since a second one could cause the failure too.
+pub(super) fn control_plans(plan: &Plan) -> Vec<(String, Plan)> {
+    let mut seen = BTreeSet::new();
+    let mut controls = Vec::new();
+    for (index, step) in plan.steps.iter().enumerate() {
+        let about = step.action.about();
+        // Without a step that undoes a fault, such as a restart, the end of the run does the same.
+        let is_fault = !about.quiet && about.after.is_none() && !is_expectation(step);
+        if !is_fault || !seen.insert(about.name) {
+            continue;
+        }
+        let gone = steps_named(plan, about.name);
+        let Some(control) = plan.without_steps(&gone) else {
+            continue;
+        };
+        // Such a plan may fail on any store, which would suggest that the fault is not needed.
+        if !keeps_premises(plan, &control) {
+            continue;
+        }
+        let mut label = if gone.len() == 1 {
+            format!("without the {} (step {})", about.name, index + 1)
+        } else {
+            format!("without any {}", about.name)
+        };
+        if control.steps.len() + gone.len() < plan.steps.len() {
+            label += " and what depends on it";
+        }
+        controls.push((label, control));
+    }
+    controls
+}
+
+fn steps_named(plan: &Plan, name: &str) -> BTreeSet<usize> {
+    (0..plan.steps.len())
+        .filter(|&index| plan.steps[index].action.name() == name)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::search::tests::built_in;
+    use super::*;
+
+    #[test]
+    fn a_control_lacks_every_step_of_its_fault() {
+        let controls = control_plans(&built_in("defrag-crash"));
+        let labels: Vec<_> = controls.iter().map(|(label, _)| label).collect();
+        assert_eq!(
+            labels,
+            [
+                "without any defragment",
+                "without any kill and what depends on it"
+            ]
+        );
+        assert!(steps_named(&controls[0].1, "defragment").is_empty());
+    }
+
+    #[test]
+    fn no_control_removes_the_premise_of_an_expectation() {
+        let controls = control_plans(&built_in("corrupt-compacted"));
+        assert!(
+            controls
+                .iter()
+                .all(|(label, _)| !label.contains("compact") && !label.contains("corrupt"))
+        );
+    }
+}

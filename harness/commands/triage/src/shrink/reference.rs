@@ -1,0 +1,139 @@
+//! Finds a reference: a build that passes the original plan, and so must pass a smaller one.
+
+use std::cmp::Reverse;
+use std::path::Path;
+
+use runner::campaign::{Outcome, PreparedRun, pin_swaps, resolve};
+use runner::subject::{Subject, fit_flags};
+use runner::system::usage::usage;
+use scenarios::bugs::{self, NEWEST};
+use scenarios::plan::Plan;
+use semver::Version;
+
+/// The builds that the caller proposes as the reference, in the syntax of `--store`.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReferenceStores<'a> {
+    /// The user's choice. Naming it is consent to run it.
+    pub against: Option<&'a str>,
+    /// The base of the comparison that the run came from. It is untrusted.
+    pub base: Option<&'a str>,
+    /// The commands and paths that the user allows.
+    pub allowed: &'a [String],
+}
+
+pub(super) struct Reference {
+    pub(super) name: String,
+    subject: Subject,
+}
+
+impl ReferenceStores<'_> {
+    /// The builds to try, best first. Only the user's choice is installed if it is missing.
+    pub(super) fn resolve(self, plan: &Plan, before: &Outcome) -> anyhow::Result<Vec<Reference>> {
+        let open = |spec: &str| {
+            let suffix = if plan.planted.is_some() {
+                " without the planted bug"
+            } else {
+                ""
+            };
+            anyhow::Ok(Reference {
+                name: format!("{spec}{suffix}"),
+                subject: resolve(spec, &[])?,
+            })
+        };
+        if let Some(spec) = self.against {
+            let reference =
+                open(spec).map_err(|error| match error.to_string().strip_prefix("--store:") {
+                    Some(why) => usage(format!("--against:{why}")),
+                    None => error,
+                })?;
+            return Ok(vec![reference]);
+        }
+        let mut specs = Vec::new();
+        specs.extend(
+            self.base
+                .filter(|spec| self.may_run(spec))
+                .map(str::to_owned),
+        );
+        if plan.planted.is_some() {
+            specs.push(plan.tested_store().spec.clone());
+        }
+        specs.extend(fixed_release(plan, before).map(|version| format!("etcd@{version}")));
+        // A build that is not on this machine is skipped.
+        Ok(specs.iter().filter_map(|spec| open(spec).ok()).collect())
+    }
+
+    fn may_run(self, spec: &str) -> bool {
+        match spec.strip_prefix("etcd@") {
+            Some(version) => version.parse().is_ok_and(|version| is_installed(&version)),
+            None => spec == "embedded" || self.allowed.iter().any(|allowed| allowed == spec),
+        }
+    }
+}
+
+impl Reference {
+    /// Prepares a plan with this build in place of the store under test.
+    pub(super) fn prepare(&self, plan: &Plan, out: &Path) -> anyhow::Result<PreparedRun> {
+        let mut plan = plan.clone();
+        plan.planted = None;
+        plan.replace_tested_store(&self.subject.pin.spec);
+        let start = if plan.under_test.is_some() {
+            resolve(&plan.store.spec, &plan.store.without)?
+        } else {
+            self.subject.clone()
+        };
+        plan.store = start.pin;
+        let (swaps, _) = pin_swaps(&mut plan, Some(&self.subject))?;
+        let programs = std::iter::once(&start.program).chain(swaps.values());
+        let missing_flags = fit_flags(&mut plan, programs, |_| true).into_iter();
+        let mut ready = PreparedRun::new(plan, start.program, swaps, out)?;
+        ready.missing.extend(missing_flags.map(|flag| flag.message));
+        Ok(ready)
+    }
+}
+
+/// The newest installed release without the run's known bugs, on the nearest branch. `None` if the failure is new.
+fn fixed_release(plan: &Plan, before: &Outcome) -> Option<Version> {
+    let tested = plan.tested_store().release()?;
+    if before.shown.is_empty() || before.shown.iter().any(|failure| failure.is_new()) {
+        return None;
+    }
+    let is_affected = |version: &Version| {
+        let mut names = bugs::of_release(version)
+            .into_iter()
+            .map(|(bug, _)| bug.name());
+        names.any(|name| {
+            before
+                .shown
+                .iter()
+                .any(|failure| failure.known.contains(&name))
+        })
+    };
+    NEWEST
+        .iter()
+        .flat_map(|newest| {
+            (0..=newest.patch).map(|patch| Version::new(newest.major, newest.minor, patch))
+        })
+        .filter(|version| *version > tested && !is_affected(version) && is_installed(version))
+        .min_by_key(|version| (version.minor, Reverse(version.patch)))
+}
+
+fn is_installed(version: &Version) -> bool {
+    install::Options::from_env().is_ok_and(|options| install::path(version, &options).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_base_needs_consent_and_is_never_installed() {
+        let stores = ReferenceStores {
+            allowed: &["base/etcd".to_owned()],
+            ..ReferenceStores::default()
+        };
+        assert!(stores.may_run("base/etcd"));
+        assert!(!stores.may_run("other/etcd"));
+        assert!(!stores.may_run("etcd@3.5.999"));
+    }
+}
