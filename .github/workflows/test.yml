@@ -37,7 +37,7 @@ jobs:
       - run: >-
           sudo env "PATH=$PATH" "HOME=$HOME" GAUNTLET_THOROUGH=1
           cargo test --workspace --locked --bins --test real --
-          --ignored --nocapture --test-threads=1 pairs:: tables:: _not_in_3_5_16
+          --ignored --nocapture --test-threads=1 pairs:: journey:: tables:: _not_in_3_5_16
 
   tier-2:
     runs-on: ubuntu-latest

@@ -45,6 +45,10 @@ pub(crate) fn write_build(path: &Path, flags: &str) {
         path.display(),
         env!("CARGO_BIN_EXE_gauntlet")
     );
+    write_script(path, &script);
+}
+
+pub(crate) fn write_script(path: &Path, script: &str) {
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(path, script).unwrap();
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();

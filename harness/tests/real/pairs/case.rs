@@ -89,16 +89,16 @@ pub(super) const SMALL_SEGMENTS: &str = "8KiB";
 
 /// A scenario file under construction. Steps are passed as inline tables without braces, one per line.
 #[derive(Clone, Default)]
-pub(super) struct ScenarioFile(Table);
+pub(crate) struct ScenarioFile(Table);
 
 impl ScenarioFile {
     /// Merges TOML text into the file. Arrays are extended, and other values replaced.
-    pub(super) fn set(mut self, settings: &str) -> Self {
+    pub(crate) fn set(mut self, settings: &str) -> Self {
         merge(&mut self.0, settings.parse().expect(settings));
         self
     }
 
-    pub(super) fn append(mut self, steps: &str) -> Self {
+    pub(crate) fn append(mut self, steps: &str) -> Self {
         self.steps().extend(parse_steps(steps).map(Value::Table));
         self
     }
@@ -115,7 +115,7 @@ impl ScenarioFile {
     }
 
     /// The file's text, with one line for each table and step.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let line = |(key, value): (&String, &Value)| match value {
             Value::Array(elements) => {
                 let elements: Vec<_> = elements.iter().map(Value::to_string).collect();

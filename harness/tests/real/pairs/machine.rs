@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use super::BINARY_VARIABLE;
+
 const NOBODY: u32 = 65534;
 
 const BUSY_THREADS: usize = 2;
@@ -35,10 +37,12 @@ fn stdout_of(command: &mut Command) -> String {
 }
 
 /// Copies of gauntlet and of etcd's releases. The originals may be in a home directory that only root can enter.
-pub(super) struct Installation(TempDir);
+pub(crate) struct Installation(TempDir);
 
 impl Installation {
-    pub(super) fn new(gauntlet: &Path, releases: &BTreeSet<&str>) -> Self {
+    pub(crate) fn new(releases: &BTreeSet<&str>) -> Self {
+        let gauntlet =
+            &std::env::var(BINARY_VARIABLE).unwrap_or(env!("CARGO_BIN_EXE_gauntlet").into());
         let installation = Self(public_dir("programs"));
         std::fs::copy(gauntlet, installation.gauntlet()).unwrap();
         std::fs::create_dir_all(installation.releases()).unwrap();
@@ -67,7 +71,7 @@ impl Installation {
         installation
     }
 
-    pub(super) fn gauntlet(&self) -> PathBuf {
+    pub(crate) fn gauntlet(&self) -> PathBuf {
         self.0.path().join("gauntlet")
     }
 
@@ -75,11 +79,11 @@ impl Installation {
         self.0.path().join("sync.so")
     }
 
-    pub(super) fn etcd(&self, release: &str) -> PathBuf {
+    pub(crate) fn etcd(&self, release: &str) -> PathBuf {
         self.releases().join(release).join("etcd")
     }
 
-    fn cache(&self) -> PathBuf {
+    pub(crate) fn cache(&self) -> PathBuf {
         self.0.path().join("cache")
     }
 

@@ -22,8 +22,10 @@ mod stores;
 use std::sync::Mutex;
 use std::time::Instant;
 
+pub(crate) use case::ScenarioFile;
 use case::{Case, Truth};
-use machine::{Installation, Machine};
+pub(crate) use machine::Installation;
+use machine::Machine;
 use oracle::Outcome;
 
 const SEED_VARIABLE: &str = "GAUNTLET_PAIRS_SEED";
@@ -134,12 +136,11 @@ fn test_cases(installation: &Installation, cases: Vec<Case>, seed: u64) -> Vec<(
 #[ignore = "needs etcd releases, root and an idle machine"]
 fn verdicts_are_right_in_generated_combinations() {
     let seed = std::env::var(SEED_VARIABLE).map_or(1, |seed| seed.parse().expect(SEED_VARIABLE));
-    let binary = std::env::var(BINARY_VARIABLE).unwrap_or(env!("CARGO_BIN_EXE_gauntlet").into());
     let selection = Selection::from_environment();
     let cases = selection.cases(seed);
     assert!(!cases.is_empty(), "{CASE_VARIABLE} matches no case");
     let releases = cases.iter().filter_map(|case| case.store.release());
-    let installation = Installation::new(binary.as_ref(), &releases.collect());
+    let installation = Installation::new(&releases.collect());
 
     // No machine is healthy while another case keeps the processors busy.
     let (busy, others) = cases

@@ -1,7 +1,7 @@
 //! Finds the commands in a log, a page or a JUnit file, whatever its layout and labels are.
 
 /// The text that a reader sees in HTML or XML. Every element but `span` starts a line.
-pub(super) fn without_markup(markup: &str) -> String {
+pub(crate) fn without_markup(markup: &str) -> String {
     let mut text = String::new();
     let mut rest = markup;
     while let Some((before, tag_and_rest)) = rest.split_once('<') {
@@ -25,7 +25,7 @@ pub(super) fn without_markup(markup: &str) -> String {
 
 /// Each `gauntlet` that is followed by a subcommand and an argument, up to the end of its line or inline code. A command
 /// keeps its continuation lines, as if it was pasted.
-pub(super) fn commands(text: &str, is_subcommand: impl Fn(&str) -> bool) -> Vec<String> {
+pub(crate) fn commands(text: &str, is_subcommand: impl Fn(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for (start, _) in text.match_indices("gauntlet ") {
         let rest = &text[start..];
