@@ -195,7 +195,12 @@ fn judge_reports(
             .iter()
             .filter(|(guarantee, _)| *guarantee == report.guarantee);
         let all = report.violations().chain(seen.map(|(_, finding)| finding));
-        findings.extend(all.map(|finding| (report.guarantee, known::with_context(run, finding))));
+        findings.extend(all.map(|finding| {
+            (
+                report.guarantee,
+                known::with_context(run, report.guarantee, finding),
+            )
+        }));
     }
     let violations: Vec<_> = findings
         .iter()

@@ -1,6 +1,7 @@
 //! Verdicts and findings of single checks, and the judgement of a whole run.
 
 mod assumption;
+mod circumstances;
 mod coverage;
 mod finding_kind;
 mod gap;
@@ -11,6 +12,8 @@ use std::collections::HashSet;
 use serde::{Deserialize, Serialize};
 
 pub use self::assumption::Assumption;
+pub use self::circumstances::{Circumstances, FailurePhase, WindowIdentity, constant_words};
+pub(crate) use self::circumstances::{FileChange, Lost};
 pub use self::coverage::{Cases, Coverage, RuleOff};
 pub use self::finding_kind::FindingKind;
 pub use self::gap::Gap;
@@ -217,6 +220,8 @@ pub struct Facts {
     /// The index of the finding's window of crash states, if an earlier window has the same kind, member and time.
     #[serde(skip_serializing_if = "is_default")]
     pub window: Option<usize>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub circumstances: Circumstances,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.

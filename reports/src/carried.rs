@@ -1,9 +1,10 @@
 //! Embeds the run's plan and verdict in `report.html`, so that the run can be reproduced from its report alone.
 
-use checker::known::Failure;
+use checker::known::{Failure, Target};
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use maud::{Markup, html};
 use scenarios::plan::Plan;
+use serde::de::DeserializeOwned;
 
 /// The tag that precedes the plan in `report.html`. Data from a run cannot imitate it, because every `<` in text and
 /// attributes is escaped.
@@ -28,13 +29,15 @@ const VERDICT: &str = r#"<data id="verdict" value=""#;
 
 const SHOWN: &str = r#"<data id="shown" value=""#;
 
+const TARGET: &str = r#"<data id="target" value=""#;
+
 /// Embeds the verdict and violated guarantees for [`verdict_in`], and the failures for [`shown_in`].
 pub(crate) fn verdict(judgement: &Judgement) -> Markup {
     let names = judgement.broken().map(Guarantee::name);
     let words: Vec<_> = std::iter::once(judgement.verdict.name())
         .chain(names)
         .collect();
-    let shown = serde_json::to_string(&Failure::of(judgement)).unwrap_or_default();
+    let shown = serde_json::to_string(&Failure::with_failed_step(judgement)).unwrap_or_default();
     html! {
         data #verdict value=(words.join(",")) {}
         data #shown value=(shown) {}
@@ -43,11 +46,30 @@ pub(crate) fn verdict(judgement: &Judgement) -> Markup {
 
 /// Extracts the failures from a `report.html`. Empty for older reports, which do not embed them.
 pub fn shown_in(html: &str) -> Vec<Failure> {
-    let value = html
-        .split_once(SHOWN)
-        .and_then(|(_, rest)| rest.split_once('"'));
-    let shown = value.and_then(|(escaped, _)| serde_json::from_str(&unescape(escaped)).ok());
-    shown.unwrap_or_default()
+    json_after(SHOWN, html).unwrap_or_default()
+}
+
+/// Embeds a run's target in its `report.html`, for [`target_in`].
+#[doc(hidden)]
+pub fn embed_target(page: &mut String, target: &Target) {
+    if let Some(position) = page.find(SHOWN) {
+        let json = serde_json::to_string(target).unwrap_or_default();
+        page.insert_str(
+            position,
+            &html! { data #target value=(json) {} }.into_string(),
+        );
+    }
+}
+
+#[doc(hidden)]
+pub fn target_in(html: &str) -> Option<Target> {
+    json_after(TARGET, html)
+}
+
+fn json_after<T: DeserializeOwned>(tag: &str, html: &str) -> Option<T> {
+    let (_, rest) = html.split_once(tag)?;
+    let (escaped, _) = rest.split_once('"')?;
+    serde_json::from_str(&unescape(escaped)).ok()
 }
 
 /// Extracts the verdict and the violated guarantees from a `report.html`.

@@ -4,7 +4,7 @@
 //! for a plan that the user has already run are complete. For other plans, the reader has to name the store.
 
 use checker::history::words::printable;
-use checker::known::Failure;
+use checker::known::{Failure, Target};
 use checker::verdict::Guarantee;
 use scenarios::plan::{Plan, StoreKind};
 
@@ -107,11 +107,11 @@ pub fn restarts_kept_state(report: Report<'_>) -> bool {
 /// Whether the failures to reproduce are all bad crash states. Known bugs count only if no failure is new.
 #[doc(hidden)]
 pub fn are_of_crash_states(failures: &[Failure]) -> bool {
-    let has_new = failures.iter().any(Failure::is_new);
-    let mut wanted = failures
-        .iter()
-        .filter(|failure| failure.is_new() || !has_new);
-    !failures.is_empty() && wanted.all(|failure| failure.guarantee == Some(Guarantee::Recovers))
+    let wanted = Target::new(failures, Vec::new()).wanted;
+    !wanted.is_empty()
+        && wanted
+            .iter()
+            .all(|failure| failure.guarantee == Some(Guarantee::Recovers))
 }
 
 /// The command for a stored run. If possible it regenerates the plan from its seed, and so needs no files. `None` if

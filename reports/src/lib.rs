@@ -57,7 +57,7 @@ pub mod test_result;
 mod text;
 mod witness;
 
-pub use carried::{plan_in, shown_in, verdict_in};
+pub use carried::{embed_target, plan_in, shown_in, target_in, verdict_in};
 pub use clock::{grouped, moment};
 pub use commands::{
     allow_flags, are_of_crash_states, quoted, reproduce_from, reproduce_trusted, rerun_flags,

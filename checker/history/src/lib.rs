@@ -82,7 +82,7 @@ use serde::{Deserialize, Serialize};
 /// ignores unknown fields.
 pub const SCHEMA_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const SCHEMA_MINOR: u32 = 11;
+pub const SCHEMA_MINOR: u32 = 12;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

@@ -12,7 +12,7 @@ use crate::history::{
     is_fatal_line, is_panic_line,
 };
 use crate::run::{Run, released};
-use crate::verdict::{Finding, FindingKind, Gap, Kind};
+use crate::verdict::{Finding, FindingKind, Gap, Kind, WindowIdentity};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let Some(record) = run.crash_states() else {
@@ -254,5 +254,6 @@ fn describe(window: &CrashWindow) -> Finding {
         _ => None,
     };
     finding.facts.site = site(problem.lines.iter().map(String::as_str));
+    finding.facts.circumstances.window = Some(Box::new(WindowIdentity::of(window)));
     Finding { says, ..finding }
 }

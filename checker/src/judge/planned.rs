@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{FaultAction, FaultPhase, FaultRecord, How, ProcessEventKind, Request};
 use crate::run::{Class, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Circumstances, Finding, constant_words};
 
 /// The number of failed steps whose messages are carried into later segments.
 const CARRIED_FAILURES_MAX: usize = 20;
@@ -33,6 +33,7 @@ pub(crate) struct PlanProgress {
 struct StepResults {
     noted: BTreeSet<usize>,
     failed: BTreeMap<usize, String>,
+    first_failure: Circumstances,
     skipped: Vec<Finding>,
     /// The step indexes of each round (repetition of the scenario's steps) that started and is over.
     rounds: Vec<Range<usize>>,
@@ -64,6 +65,12 @@ impl StepResults {
                 }
                 FaultPhase::End | FaultPhase::Skipped => {}
                 FaultPhase::Failed => {
+                    if results.failed.is_empty() {
+                        // Further lines quote the member's log.
+                        let reason = detail.lines().next().unwrap_or_default();
+                        results.first_failure.step.clone_from(action);
+                        results.first_failure.observed = constant_words(reason);
+                    }
                     let why = format!("step {} ({action}): {detail}", step.saturating_add(1));
                     results.failed.entry(*step).or_insert(why);
                 }
@@ -176,7 +183,10 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     progress.failures.extend(unplanned.into_values());
 
     let mut missing = results.skipped;
-    missing.extend(progress.failure_finding());
+    if let Some(mut finding) = progress.failure_finding() {
+        finding.facts.circumstances = results.first_failure;
+        missing.push(finding);
+    }
     missing.extend(progress.silence_finding());
     if run.recorded.observations.is_whole()
         && !is_within_round(run)

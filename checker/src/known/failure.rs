@@ -1,18 +1,20 @@
-//! Compares the failures of two runs.
+//! What went wrong in a run, in a form that can be compared between runs.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::Symptom;
-use super::releases::{self, Scope};
-use crate::run::Run;
-use crate::verdict::{Finding, Guarantee, Judgement, Verdict};
+use super::{Likeness, Symptom};
+use crate::history::is_default;
+use crate::verdict::{Circumstances, FailurePhase, Finding, Guarantee, Judgement, Verdict};
+
+const FAILED_STEP: &str = "failed-step";
 
 /// A violation in a form that can be compared between runs: without keys, revisions, members and times, but with the
 /// known bugs to which it is attributed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Failure {
+    /// `None` for a step that failed.
     pub guarantee: Option<Guarantee>,
     /// The kind of finding, the request, and the wrong field of its response.
     pub kind: [String; 3],
@@ -25,12 +27,30 @@ pub struct Failure {
     /// The functions in which the process crashed, innermost first; empty if unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub site: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub circumstances: Circumstances,
 }
 
 impl Failure {
     pub fn of(judgement: &Judgement) -> Vec<Self> {
         let failure = Self::each(judgement).map(|(failure, _)| failure);
         BTreeSet::from_iter(failure).into_iter().collect()
+    }
+
+    /// The violations, and the first step that failed if that kept a guarantee from being tested.
+    #[doc(hidden)]
+    pub fn with_failed_step(judgement: &Judgement) -> Vec<Self> {
+        let findings = judgement.checks.iter().flat_map(|check| &check.findings);
+        let step = findings
+            .map(|finding| &finding.facts.circumstances)
+            .find(|circumstances| !circumstances.step.is_empty());
+        let mut failures = Self::of(judgement);
+        failures.extend(step.map(|circumstances| Self {
+            kind: [FAILED_STEP, &circumstances.step, ""].map(str::to_owned),
+            circumstances: circumstances.clone(),
+            ..Self::default()
+        }));
+        failures
     }
 
     /// Converts each violation of a run to a [`Failure`].
@@ -59,6 +79,7 @@ impl Failure {
                 role: finding.role.clone(),
                 says: without_numbers(&finding.says),
                 site: finding.facts.site.clone(),
+                circumstances: finding.facts.circumstances.clone(),
             };
             (failure, finding)
         })
@@ -68,43 +89,99 @@ impl Failure {
         self.known.is_empty()
     }
 
+    #[doc(hidden)]
+    pub fn is_failed_step(&self) -> bool {
+        self.kind[0] == FAILED_STEP
+    }
+
+    pub(super) fn is_crash(&self) -> bool {
+        self.guarantee == Some(Guarantee::ProcessStaysUp)
+    }
+
+    pub(super) fn has_bug_of(&self, other: &Self) -> bool {
+        self.known.iter().any(|bug| other.known.contains(bug))
+    }
+
+    pub(super) fn kind_with_field(&self) -> String {
+        let [what, _, field] = &self.kind;
+        format!("{what} {field}").trim_end().to_owned()
+    }
+
     pub fn symptom(&self) -> Symptom {
-        let [what, request, field] = &self.kind;
         Symptom {
             by: self.guarantee.map_or("", Guarantee::name).to_owned(),
-            call: request.clone(),
-            what: format!("{what} {field}").trim_end().to_owned(),
+            call: self.kind[1].clone(),
+            what: self.kind_with_field(),
             says: self.says.clone(),
             site: self.site.clone(),
         }
+    }
+
+    /// The symptom as IDs and a hunt's findings name it: with the phase and, for a crash without a stack trace, the exit.
+    #[doc(hidden)]
+    pub fn detailed_symptom(&self) -> Symptom {
+        let Circumstances {
+            phase,
+            exit,
+            is_silent,
+            ..
+        } = &self.circumstances;
+        let mut details = Vec::new();
+        if *phase == Some(FailurePhase::Startup) {
+            details.push("at startup".to_owned());
+        }
+        if self.is_crash() && self.site.is_empty() && phase.is_some() {
+            if *phase == Some(FailurePhase::Shutdown) {
+                details.push("at shutdown".to_owned());
+            }
+            details.push(exit.clone());
+            if !is_silent {
+                details.push(format!("{:.100}", self.says));
+            }
+        }
+        details.retain(|detail| !detail.is_empty());
+        let mut symptom = self.symptom();
+        if !details.is_empty() {
+            symptom.what += &format!(" ({})", details.join(", "));
+        }
+        symptom
     }
 
     /// Whether two failures have the same symptom, known bugs and member role. A detail that either run did not record
     /// is ignored.
     pub fn is(&self, other: &Self) -> bool {
         // One known bug can crash in several functions.
-        self.matches(other, self.is_new())
+        if self.is_new() {
+            self.matches(other)
+        } else {
+            self.is_across_releases(other)
+        }
     }
 
     /// As [`is`](Self::is), for runs of different releases, whose functions may have different names.
     pub fn is_across_releases(&self, other: &Self) -> bool {
-        self.matches(other, false)
+        self.matches(&Self {
+            site: String::new(),
+            ..other.clone()
+        })
     }
 
-    fn matches(&self, other: &Self, compare_sites: bool) -> bool {
-        let (mut ours, mut theirs) = (self.symptom(), other.symptom());
-        if ours.says.is_empty() || theirs.says.is_empty() {
-            ours.says.clear();
-            theirs.says.clear();
-        }
-        if !compare_sites || ours.site.is_empty() || theirs.site.is_empty() {
-            ours.site.clear();
-            theirs.site.clear();
-        }
-        let same_bug = self.is_new() && other.is_new()
-            || self.known.iter().any(|bug| other.known.contains(bug));
+    fn matches(&self, other: &Self) -> bool {
+        let same_bug = self.is_new() && other.is_new() || self.has_bug_of(other);
         let same_role = self.role == other.role || self.role.is_empty() || other.role.is_empty();
-        ours.is_same(&theirs) && same_bug && same_role
+        self.likeness(other) == Likeness::Same && same_bug && same_role
+    }
+}
+
+impl From<&Symptom> for Failure {
+    fn from(symptom: &Symptom) -> Self {
+        Self {
+            guarantee: symptom.by.parse().ok(),
+            kind: [symptom.what.clone(), symptom.call.clone(), String::new()],
+            says: symptom.says.clone(),
+            site: symptom.site.clone(),
+            ..Self::default()
+        }
     }
 }
 
@@ -114,43 +191,6 @@ fn without_numbers(text: &str) -> String {
         .split_whitespace()
         .filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
     words.collect::<Vec<_>>().join(" ")
-}
-
-/// A violation with its time, the role of its faulty members, and the releases that produced it.
-pub(crate) fn with_context(run: &Run<'_>, finding: &Finding) -> Finding {
-    let last_response = || finding.cited().filter_map(|id| run.op(id)?.ret).max();
-    let mut finding = Finding {
-        at: finding.at.or_else(last_response),
-        issue: None,
-        ..finding.clone()
-    };
-    finding.role = role(run, &finding).unwrap_or_default().to_owned();
-    let producers = releases::processes(run, &finding, Scope::Producers).unwrap_or_default();
-    let releases: BTreeSet<_> = producers
-        .iter()
-        .map(|process| process.release.clone())
-        .collect();
-    finding.facts.releases = releases.into_iter().collect();
-    finding
-}
-
-fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {
-    let until = finding.at.unwrap_or(u64::MAX);
-    let lists = || run.rosters().filter(|(at, _)| *at <= until);
-    let ((_, first), (_, last)) = (lists().next()?, lists().last()?);
-    let role = |name: &String| {
-        let member = last.iter().find(|member| member.name == *name)?;
-        Some(if member.learner {
-            "learner"
-        } else if first.iter().any(|member| member.name == *name) {
-            "voter"
-        } else {
-            "newcomer"
-        })
-    };
-    let mut roles = finding.odd.iter().map(role);
-    let first = roles.next()??;
-    roles.all(|role| role == Some(first)).then_some(first)
 }
 
 #[cfg(test)]

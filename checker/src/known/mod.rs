@@ -9,27 +9,35 @@
 //! | excuse | a cause, with the members, the time and the part of the state whose violations it explains |
 //! | [`MemberRelease`] | the release that a member ran, which limits the bugs that its findings can be |
 //! | [`Symptom`] | a finding without its keys, revisions, members and times |
-//! | [`Failure`] | a symptom with its attribution, for comparing runs |
+//! | [`Failure`] | a symptom with its circumstances and attribution, for comparing runs |
+//! | likeness | how closely one failure repeats another |
+//! | target | the failures that reruns look for, and those that they ignore |
 //! | [`DiskSymptom`] | a symptom in a member's files |
 
 mod attribution;
+mod context;
 mod excuse;
 mod failure;
+mod likeness;
 mod loss;
 mod members;
 mod preconditions;
 mod releases;
 mod signature;
 mod symptom;
+mod target;
 
 pub use crate::run::MemberRelease;
 pub(crate) use attribution::{Attribution, BugExcuse, Unmatched, attribute, attribute_by_scenario};
 pub use attribution::{Frequency, KnownBug};
+pub use context::has_served;
+pub(crate) use context::with_context;
 pub(crate) use excuse::{Excuse, Part, Violation};
 pub use failure::Failure;
-pub(crate) use failure::with_context;
+pub use likeness::Likeness;
 pub(crate) use members::{Members, Names, involved};
 pub(crate) use preconditions::select_preconditions;
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};
 pub use symptom::{DiskSymptom, Symptom};
+pub use target::{Relation, Target};

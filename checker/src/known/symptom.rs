@@ -1,11 +1,11 @@
-//! Decides whether two findings have the same symptom.
+//! The symptom of a failure, as hunts store it.
 
 use serde::{Deserialize, Serialize};
 
-use crate::verdict::Guarantee;
-
-/// Crash messages that begin with one of these have many unrelated causes.
-const GENERIC_REASONS: [&str; 3] = ["runtime error", "fatal error", "execute job failed"];
+use super::{Failure, Likeness};
+use crate::checks::crash_message;
+use crate::history::CrashProblem;
+use crate::verdict::{FindingKind, Guarantee, constant_words};
 
 /// A finding without its keys, revisions, members and times. `gauntlet hunt` stores it in `find.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -23,6 +23,21 @@ pub struct Symptom {
 }
 
 impl Symptom {
+    /// The symptom of one bad crash state. It is equal for all states of a window.
+    #[doc(hidden)]
+    pub fn of_crash_state(problem: &CrashProblem) -> Self {
+        let mut failure = Failure {
+            guarantee: Some(Guarantee::Recovers),
+            kind: [problem.kind.clone(), String::new(), problem.field.clone()],
+            ..Failure::default()
+        };
+        // The last log line of a member that hangs is arbitrary.
+        if problem.kind != FindingKind::RecoveryHang.name() {
+            failure.says = constant_words(&crash_message(problem));
+        }
+        failure.symptom()
+    }
+
     pub fn is_crash(&self) -> bool {
         self.by == Guarantee::ProcessStaysUp.name()
     }
@@ -33,30 +48,13 @@ impl Symptom {
 
     /// Whether two symptoms are equal, or are crashes in the same function or for the same stated reason.
     pub fn is_same(&self, other: &Self) -> bool {
-        let same_function = !self.site.is_empty() && self.function() == other.function();
-        let same_reason = self.reason().is_some() && self.reason() == other.reason();
-        self == other || self.is_crash() && other.is_crash() && (same_function || same_reason)
+        self.by == other.by && Failure::from(self).likeness(&other.into()) == Likeness::Same
     }
 
     /// A looser [`is_same`](Self::is_same), for comparing runs on different releases. Any two crashes count as alike,
     /// because releases rename functions and reword messages.
     pub fn is_like(&self, other: &Self) -> bool {
         self.is_same(other) || self.is_crash() && other.is_crash()
-    }
-
-    fn function(&self) -> &str {
-        innermost_function(&self.site)
-    }
-
-    /// The start of the crash message, up to the first colon or bracket. `None` if it is generic, such as "runtime
-    /// error".
-    fn reason(&self) -> Option<&str> {
-        let message = self.says.strip_prefix("panic: ").unwrap_or(&self.says);
-        let end = [": ", " ["]
-            .into_iter()
-            .filter_map(|end| message.find(end))
-            .min()?;
-        Some(&message[..end]).filter(|reason| !GENERIC_REASONS.contains(reason))
     }
 }
 

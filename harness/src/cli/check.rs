@@ -162,6 +162,7 @@ fn in_archives() -> Vec<&'static str> {
         "plan.toml",
         "verdict.json",
         judging::EVIDENCE,
+        judging::TARGET,
         judging::TEST_RECORD,
         segments::START,
         segments::SUMMARIES,

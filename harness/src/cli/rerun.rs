@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use runner::campaign::{Outcome, PreparedRun};
 use triage::original::Original;
 use triage::rerun::Rerun;
 
@@ -41,10 +40,6 @@ pub(super) struct StoredRunArgs {
 impl RerunArgs {
     pub(super) fn load(&self) -> anyhow::Result<Option<Original>> {
         self.rerun().load(self.stored.run.as_deref())
-    }
-
-    pub(super) fn prepare(&self) -> anyhow::Result<Option<(PreparedRun, Outcome)>> {
-        self.rerun().prepare_run(self.stored.run.as_deref())
     }
 
     pub(super) fn rerun(&self) -> Rerun<'_> {

@@ -52,7 +52,10 @@ pub(super) struct Args {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
-    let Some((ready, before)) = args.again.prepare()? else {
+    let Some(original) = args.again.load()? else {
+        return Ok(Conclusion::failure(Exit::NothingRan));
+    };
+    let Some(ready) = args.again.rerun().prepare_plan(&original)? else {
         return Ok(Conclusion::failure(Exit::NothingRan));
     };
     let print = |line: &str| {
@@ -64,10 +67,18 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     };
     let stores = ReferenceStores {
         against: args.against.as_deref(),
-        base: None,
+        base: original.base_store.as_deref(),
         allowed: args.again.rerun().allowed,
     };
-    let shrunk = shrink_against(ready, &before, stores, args.time, args.jobs, &print)?;
+    let shrunk = shrink_against(
+        ready,
+        &original.outcome,
+        &original.target,
+        stores,
+        args.time,
+        args.jobs,
+        &print,
+    )?;
     if args.json {
         outln!("{}", serde_json::to_string(&shrunk)?);
     }

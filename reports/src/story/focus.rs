@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use checker::known::Failure;
+use checker::known::{Failure, Target};
 use checker::verdict::{CheckReport, Finding, Judgement};
 
 const OPTION: &str = "headline";
@@ -24,6 +24,15 @@ pub fn on(judgement: &Judgement, finding: &Finding) -> Judgement {
         }
     }
     focused
+}
+
+/// Like [`on`], for the finding of a target. Unchanged if the verdict has none.
+#[doc(hidden)]
+pub fn on_target<'a>(judgement: &'a Judgement, target: &Target) -> Cow<'a, Judgement> {
+    match target.finding(judgement) {
+        Some(finding) => Cow::Owned(on(judgement, finding)),
+        None => Cow::Borrowed(judgement),
+    }
 }
 
 /// The violation that was passed to [`on`].

@@ -24,7 +24,7 @@ pub use text::text;
 
 /// The format version of `results.json`. Readers reject a newer `major` and ignore unknown fields.
 pub const MAJOR: u32 = 1;
-pub const MINOR: u32 = 4;
+pub const MINOR: u32 = 5;
 
 /// A suite of runs: `results.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -61,7 +61,13 @@ const FILES: [(&[&str], Limit); 11] = [
     (&["start.json"], document(GIB)),
     (&["segments.jsonl"], lines(128 * MIB, MIB)),
     (
-        &["verdict.json", "story.json", "evidence.json", "test.json"],
+        &[
+            "verdict.json",
+            "story.json",
+            "evidence.json",
+            "test.json",
+            "target.json",
+        ],
         document(16 * MIB),
     ),
     (&["measurements.json", "survey.jsonl"], document(64 * MIB)),

@@ -11,6 +11,7 @@ use checker::history::{
 use checker::run::{Run, released};
 use checker::verdict::{
     CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Gap, Guarantee, Kind, Verdict,
+    constant_words,
 };
 use semver::Version;
 
@@ -227,7 +228,7 @@ impl LimitChecker {
         if expectation.met {
             return;
         }
-        let finding = Finding {
+        let mut finding = Finding {
             members: vec![member.clone()],
             at: Some(expectation.at),
             ..Finding::new(
@@ -238,6 +239,8 @@ impl LimitChecker {
                 )],
             )
         };
+        finding.facts.circumstances.observed =
+            constant_words(&format!("{observed}, not {expected}"));
         let says = finding.title.clone();
         let kind = Kind {
             field: identity(expectation),

@@ -43,7 +43,7 @@ pub(crate) fn has_comparable_surveys(pair: &[Observation; 2]) -> bool {
 pub(crate) fn can_show_improvement(id: &DifferenceId, [new, base]: &[Observation; 2]) -> bool {
     new.status == RunStatus::Decided
         && !new.has_kind(DifferenceKind::Failure)
-        && new.violations().all(|id| base.signals.contains_key(id))
+        && new.violations().all(|id| base.value(id) == Some(1.0))
         && !new
             .undecided
             .iter()

@@ -98,7 +98,8 @@ pub(crate) fn effect_of_number(
             Some(Worse::Higher) => worse_if(new > base, Effect::Better),
             Some(Worse::Different) | None => Effect::Worse,
         },
-        DifferenceId::Violation { .. }
+        DifferenceId::Violation(_)
+        | DifferenceId::Hang
         | DifferenceId::RunFailure
         | DifferenceId::StepFailure(_) => worse_if(new > base, Effect::Better),
         DifferenceId::Response { .. } | DifferenceId::FileMode(_) | DifferenceId::ProcessExit => {

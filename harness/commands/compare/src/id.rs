@@ -2,23 +2,17 @@
 
 use std::fmt;
 
-use checker::known::Symptom;
+use checker::known::{Failure, Likeness};
 use checker::verdict::Guarantee;
 use measure::Measurement;
 use reports::suite::comparison::DifferenceKind;
-
-use crate::window::WindowId;
+use reports::suite::comparison::record::RecordedFailure;
 
 /// A value on which two builds can differ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DifferenceId {
-    /// An empty `detail` stands for any violation of the guarantee.
-    Violation {
-        guarantee: String,
-        detail: String,
-        /// Tells windows of crash states apart. It is not part of the text.
-        window: Option<WindowId>,
-    },
+    /// The text has only a part of the failure.
+    Violation(Box<Failure>),
     Response {
         call: String,
         field: String,
@@ -36,6 +30,8 @@ pub(crate) enum DifferenceId {
     FileMode(String),
     ProcessExit,
     RunFailure,
+    /// A run was stopped at its deadline, long after it should have finished.
+    Hang,
     StepFailure(String),
     CheckFailure(Guarantee),
     /// A measurement of the whole run, or of the steps with an action.
@@ -49,49 +45,51 @@ pub(crate) enum DifferenceId {
 }
 
 impl DifferenceId {
-    pub(crate) fn of_symptom(symptom: &Symptom) -> Self {
-        let function = symptom.site.split(" < ").next().unwrap_or_default();
-        let parts = [&symptom.call, &symptom.what, function].into_iter();
-        Self::Violation {
-            guarantee: symptom.by.clone(),
-            detail: Vec::from_iter(parts.filter(|part| !part.is_empty())).join(":"),
-            window: None,
-        }
+    pub(crate) fn of_violation(failure: &Failure) -> Self {
+        Self::Violation(Box::new(Failure {
+            known: Vec::new(),
+            role: String::new(),
+            ..failure.clone()
+        }))
     }
 
-    pub(crate) fn with_window(mut self, id: Option<WindowId>) -> Self {
-        if let Self::Violation { window, .. } = &mut self {
-            *window = id;
+    pub(crate) fn violation(&self) -> Option<&Failure> {
+        match self {
+            Self::Violation(failure) => Some(failure),
+            _ => None,
         }
-        self
     }
 
     pub(crate) fn is_window(&self) -> bool {
-        matches!(
-            self,
-            Self::Violation {
-                window: Some(_),
-                ..
-            }
-        )
+        self.violation()
+            .is_some_and(|failure| failure.circumstances.window.is_some())
     }
 
     /// Whether a run that has the `other` difference has this one.
     pub(crate) fn is_repeated_by(&self, other: &Self) -> bool {
         match (self, other) {
-            (
-                Self::Violation {
-                    detail,
-                    window: Some(window),
-                    ..
-                },
-                Self::Violation {
-                    detail: other_detail,
-                    window: Some(other_window),
-                    ..
-                },
-            ) => window.is_repeated_by(other_window, detail.is_empty() || detail == other_detail),
-            _ => self == other || *self == other.family(),
+            (Self::Violation(own), Self::Violation(other)) => own.is_shared_with(other),
+            _ => self == other,
+        }
+    }
+
+    /// Whether one bug may cause both differences. Windows must also have the same loss.
+    pub(crate) fn is_related_to(&self, other: &Self) -> bool {
+        let required = if self.is_window() {
+            Likeness::Variant
+        } else {
+            Likeness::Related
+        };
+        match (self, other) {
+            (Self::Violation(own), Self::Violation(other)) => own.likeness(other) >= required,
+            _ => self == other,
+        }
+    }
+
+    pub(crate) fn is_id_of(&self, failure: &RecordedFailure) -> bool {
+        match &failure.violation {
+            Some(violation) => *self == Self::of_violation(violation),
+            None => self.kind() == DifferenceKind::Failure && self.to_string() == failure.id,
         }
     }
 
@@ -139,47 +137,17 @@ impl DifferenceId {
 
     pub(crate) fn kind(&self) -> DifferenceKind {
         match self {
-            Self::Violation { .. } => DifferenceKind::Violation,
+            Self::Violation(_) => DifferenceKind::Violation,
             Self::Response { .. } => DifferenceKind::Response,
             Self::Endpoint { .. } | Self::Metric { .. } | Self::FileMode(_) | Self::ProcessExit => {
                 DifferenceKind::Endpoint
             }
-            Self::RunFailure | Self::StepFailure(_) | Self::CheckFailure(_) => {
+            Self::RunFailure | Self::Hang | Self::StepFailure(_) | Self::CheckFailure(_) => {
                 DifferenceKind::Failure
             }
             Self::Measurement { .. } | Self::MetricValue(_) => DifferenceKind::Measurement,
             Self::Log(_) => DifferenceKind::Log,
         }
-    }
-
-    /// The ID that covers this one and its siblings: any violation of the guarantee, any window with the same loss, or the
-    /// metric without labels.
-    pub(crate) fn family(&self) -> Self {
-        let mut family = self.clone();
-        match &mut family {
-            Self::Violation {
-                detail,
-                window: Some(window),
-                ..
-            } => {
-                window.keep_only_loss();
-                if window.has_known_loss() {
-                    detail.clear();
-                }
-            }
-            Self::Violation { detail: rest, .. } | Self::Metric { labels: rest, .. } => {
-                rest.clear()
-            }
-            _ => {}
-        }
-        // Which of these checks notices a diverged member depends on what clients happened to ask it.
-        if let Self::Violation { guarantee, .. } = &mut family
-            && (self.is_violation_of(Guarantee::Durable)
-                || self.is_violation_of(Guarantee::Converges))
-        {
-            *guarantee = Guarantee::Linearizable.name().into();
-        }
-        family
     }
 
     /// The texts by which an `[[accept]]` entry can name this ID. That of a crash also matches without its details.
@@ -193,12 +161,15 @@ impl DifferenceId {
     }
 
     pub(crate) fn is_violation_of(&self, wanted: Guarantee) -> bool {
-        matches!(self, Self::Violation { guarantee, .. } if guarantee == wanted.name())
+        self.violation()
+            .is_some_and(|failure| failure.guarantee == Some(wanted))
     }
 
-    /// Whether this is a violation that depends on a time limit, so that a single one may be due to load.
+    /// Whether this is a failure that can depend on a time limit, so that a single one may be due to load.
     pub(crate) fn is_timed(&self) -> bool {
-        self.is_violation_of(Guarantee::Live) || self.is_violation_of(Guarantee::Limits)
+        self.kind() == DifferenceKind::Failure
+            || self.is_violation_of(Guarantee::Live)
+            || self.is_violation_of(Guarantee::Limits)
     }
 
     /// For the growth of a resource in the whole run, the ID of that resource.
@@ -231,11 +202,18 @@ impl fmt::Display for DifferenceId {
         let optional =
             |part: Option<&String>| part.map_or(String::new(), |part| format!(":{part}"));
         match self {
-            Self::Violation {
-                guarantee, detail, ..
-            } => {
-                let detail = optional(Some(detail).filter(|detail| !detail.is_empty()));
-                write!(f, "violation:{guarantee}{detail}")
+            Self::Violation(failure) => {
+                let symptom = failure.detailed_symptom();
+                let function = symptom.site.split(" < ").next().unwrap_or_default();
+                let mut parts = vec![
+                    "violation",
+                    &symptom.by,
+                    &symptom.call,
+                    &symptom.what,
+                    function,
+                ];
+                parts.retain(|part| !part.is_empty());
+                f.write_str(&parts.join(":"))
             }
             Self::Response { call, field } => write!(f, "response:{call}:{field}"),
             Self::Endpoint { path, header } => {
@@ -245,6 +223,7 @@ impl fmt::Display for DifferenceId {
             Self::FileMode(path) => write!(f, "file:{path}:mode"),
             Self::ProcessExit => f.write_str("process:exit"),
             Self::RunFailure => f.write_str("failure:run"),
+            Self::Hang => f.write_str("failure:hang"),
             Self::StepFailure(action) => write!(f, "failure:step:{action}"),
             Self::CheckFailure(guarantee) => write!(f, "failure:check:{guarantee}"),
             Self::Measurement { name, action } => {
@@ -258,15 +237,17 @@ impl fmt::Display for DifferenceId {
 
 #[cfg(test)]
 mod tests {
+    use checker::known::Symptom;
+
     use super::*;
 
     #[test]
     fn a_crash_can_be_accepted_without_its_details() {
-        let crash = DifferenceId::of_symptom(&Symptom {
+        let crash = DifferenceId::of_violation(&Failure::from(&Symptom {
             by: "process-stays-up".into(),
             what: "exit (signal 6)".into(),
             ..Symptom::default()
-        });
+        }));
         let short = "violation:process-stays-up:exit";
         assert_eq!(
             Vec::from_iter(crash.accepted_names()),
@@ -288,14 +269,13 @@ mod tests {
         ] {
             assert_eq!(DifferenceId::of_surveyed(text).unwrap().to_string(), text);
         }
-        let crash = DifferenceId::of_symptom(&Symptom {
+        let crash = DifferenceId::of_violation(&Failure::from(&Symptom {
             by: "live".into(),
             what: "hang".into(),
             site: "inner < outer".into(),
             ..Symptom::default()
-        });
+        }));
         for (id, text) in [
-            (crash.family(), "violation:live"),
             (crash, "violation:live:hang:inner"),
             (
                 DifferenceId::StepFailure("kill".into()),

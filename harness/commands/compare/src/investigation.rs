@@ -11,7 +11,9 @@ use runner::run::{judging, run_dir};
 
 use crate::changes::Changes;
 use crate::evidence::ErrorBudget;
+use crate::harm::is_fault_in_any_release;
 use crate::id::DifferenceId;
+use crate::ledger::Ledger;
 use crate::observation::Observation;
 use crate::pursuit::Pursuit;
 use crate::stories::Stories;
@@ -25,6 +27,17 @@ const REQUESTS_FILE: &str = "requests.jsonl";
 /// One window of crash states, or `None` for all other violations of a run, which probably have one cause.
 type PursuitKey = Option<DifferenceId>;
 
+/// How a suspect is retested, given the ledger's open entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It is open, and probably a regression. It gets all remaining time.
+    Pursued,
+    /// It is open, but may be due to load or to a bug of both builds. Its plan is repeated while the search goes on.
+    Rechecked,
+    /// It does not rule out a pass.
+    Optional,
+}
+
 /// A run, or a pair of runs, of one variant of a pursuit.
 #[derive(Debug)]
 pub(crate) struct Attempt {
@@ -34,6 +47,10 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
+    pub(crate) fn window(&self) -> Option<&DifferenceId> {
+        self.window.as_ref()
+    }
+
     fn is_for(&self, suspect: &Suspect) -> bool {
         suspect.kind() == DifferenceKind::Violation && window_of(suspect) == self.window
     }
@@ -46,7 +63,7 @@ fn window_of(suspect: &Suspect) -> PursuitKey {
 #[derive(Debug)]
 pub(crate) struct Retest {
     number: u32,
-    attempt: Option<Attempt>,
+    pub(crate) attempt: Option<Attempt>,
 }
 
 pub(crate) struct Investigation {
@@ -105,13 +122,25 @@ impl Investigation {
         self.started - self.recorded < limit
     }
 
-    /// Chooses how to make a violation repeat next.
-    pub(crate) fn attempt(&mut self, suspect: &Suspect, changes: &Changes) -> Attempt {
+    /// Chooses how to make a violation repeat next. If `is_plain`, the trial is repeated as it was.
+    pub(crate) fn attempt(
+        &mut self,
+        suspect: &Suspect,
+        changes: &Changes,
+        is_plain: bool,
+    ) -> Attempt {
         let dir = self.first_pair[NEW].dir.as_deref();
         let pursuit = self
             .pursuits
             .entry(window_of(suspect))
             .or_insert_with(|| Pursuit::new(&self.trial, suspect, dir, changes));
+        if is_plain {
+            return Attempt {
+                window: window_of(suspect),
+                variant: pursuit.plain,
+                is_rehearsal: false,
+            };
+        }
         let rehearsed = pursuit.start_rehearsal();
         Attempt {
             window: window_of(suspect),
@@ -122,7 +151,17 @@ impl Investigation {
 
     pub(crate) fn variant(&self, attempt: Option<&Attempt>) -> (Arc<Trial>, Aim) {
         let Some(attempt) = attempt else {
-            return (self.trial.clone(), Aim::Window(Box::default()));
+            // Any of the crash states may have made the run hang, or their check inconclusive.
+            let has_failure = self
+                .suspects
+                .iter()
+                .any(|suspect| suspect.kind() == DifferenceKind::Failure);
+            let aim = if has_failure && !self.trial.is_strict {
+                Aim::Everything
+            } else {
+                Aim::Window(Box::default())
+            };
+            return (self.trial.clone(), aim);
         };
         let variant = &self.pursuits[&attempt.window].variants[attempt.variant];
         (variant.trial.clone(), variant.aim.clone())
@@ -190,16 +229,15 @@ impl Investigation {
         retest: Retest,
         pair: [Observation; 2],
         budget: &mut ErrorBudget,
-        must_stay: impl Fn(&Suspect) -> bool,
+        standings: &BTreeMap<DifferenceId, Standing>,
     ) -> Vec<Suspect> {
         self.finished.insert(retest.number, (retest.attempt, pair));
         let mut decided = Vec::new();
         while let Some((attempt, pair)) = self.finished.remove(&self.recorded) {
             self.recorded += 1;
-            let is_plain = !self.variant(attempt.as_ref()).0.is_derived
-                && attempt
-                    .as_ref()
-                    .is_none_or(|attempt| attempt.window.is_none());
+            let is_plain = attempt.as_ref().is_none_or(|attempt| {
+                attempt.window.is_none() && !self.variant(Some(attempt)).0.is_derived
+            });
             let mut has_repeated = false;
             for suspect in &mut self.suspects {
                 let is_aimed_at = attempt
@@ -207,7 +245,7 @@ impl Investigation {
                     .is_some_and(|attempt| attempt.is_for(suspect));
                 let matches = suspect.matches;
                 if is_aimed_at || is_plain && !suspect.id.is_window() {
-                    suspect.retest(&pair, budget, must_stay(suspect));
+                    suspect.retest(&pair, budget, standings[&suspect.id] == Standing::Pursued);
                 }
                 has_repeated |= is_aimed_at && suspect.matches > matches;
             }
@@ -215,7 +253,8 @@ impl Investigation {
                 self.record_attempt(attempt, has_repeated);
             }
             let is_decided = |suspect: &mut Suspect| {
-                suspect.is_confirmed() || suspect.is_dismissed() && !must_stay(suspect)
+                suspect.is_confirmed()
+                    || suspect.is_dismissed() && standings[&suspect.id] == Standing::Optional
             };
             decided.extend(self.suspects.extract_if(.., is_decided));
         }
@@ -229,6 +268,7 @@ impl Investigation {
         status: Status,
         builds: &Builds<'_>,
         shown_out: &Path,
+        ledger: &Ledger,
     ) -> anyhow::Result<Difference> {
         if !std::mem::replace(&mut self.is_reported, true) {
             self.complete_run_dirs()?;
@@ -238,10 +278,12 @@ impl Investigation {
             judging::judge_and_write(&example, false)?;
             dirs[NEW] = Some(example);
         }
-        let is_violation =
-            (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Worse);
+        let is_failure = suspect.effect == Effect::Worse && is_fault_in_any_release(&suspect.id);
         let story = match &dirs[NEW] {
-            Some(dir) if is_violation => self.stories.describe(dir, suspect, status)?,
+            Some(dir) if is_failure => {
+                let background = ledger.background(self.trial.plan);
+                self.stories.describe(dir, suspect, status, background)?
+            }
             _ => None,
         };
         let dirs = dirs.map(|dir| Some(dir?.strip_prefix(builds.out).ok()?.to_owned()));

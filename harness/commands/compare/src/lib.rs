@@ -8,17 +8,20 @@
 //! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides. For a violation,
 //!   a `pursuit` first makes it repeat, aimed at its `origin`, and `stories` describes it.
 //! - `scheduler` divides the time between new trials and retests.
+//! - The `ledger` has every run, and decides which failures of the new build are open. The `conclusion` follows from it.
 #![forbid(unsafe_code)]
 
 mod accept;
 mod agenda;
 mod changes;
 mod comparable;
+mod conclusion;
 mod evidence;
 mod function_fault;
 mod harm;
 mod id;
 mod investigation;
+mod ledger;
 mod logs;
 mod noise;
 mod observation;
@@ -30,17 +33,15 @@ mod stories;
 mod suspect;
 mod trial;
 mod violations;
-mod window;
 
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checker::history::words::{and, count};
 use checker::verdict::Exit;
 use hunter::sequence::Sequence;
 use reports::suite::Problem;
-use reports::suite::comparison::{Comparison, Difference, Effect, Status};
+use reports::suite::comparison::{Comparison, Difference};
 use runner::campaign::shard::Shard;
 use runner::campaign::{self, Jobs};
 use runner::cluster::ReachProbe;
@@ -53,7 +54,7 @@ pub use crate::accept::AcceptedDifferences;
 use crate::changes::Changes;
 use crate::observation::{Observation, RunStatus};
 pub use crate::reach::reach_key;
-use crate::scheduler::{Job, Scheduler, Unresolved};
+use crate::scheduler::{Job, Scheduler};
 use crate::trial::Builds;
 
 /// The settings of a comparison.
@@ -133,12 +134,8 @@ pub fn compare(
     }
     let (comparison, unresolved) = scheduler.into_inner().finish()?;
     tidy(options.out);
-    if problems.is_empty() && !comparison.differences.iter().any(Difference::is_regression) {
-        problems.extend(unresolved_problem(&unresolved));
-        problems.extend(change_problem(&comparison).filter(|_| options.strict));
-        problems.extend(coverage_problem(&comparison, options));
-        problems.extend(reach_problem(&comparison, options));
-        problems.extend(expectation_problem(&comparison, options));
+    if problems.is_empty() {
+        problems = conclusion::problems(&comparison, &unresolved, options);
     }
     Ok((comparison, problems))
 }
@@ -177,47 +174,6 @@ fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     })
 }
 
-fn unresolved_problem(
-    Unresolved {
-        violations,
-        tests,
-        trials,
-    }: &Unresolved,
-) -> Option<Problem> {
-    if violations.is_empty() && tests.is_empty() && !trials.is_empty() {
-        let message = format!(
-            "The time was up before {} finished, because a member hung or retests took their time. Pass a longer --for",
-            and(trials)
-        );
-        return Some(Problem::new(
-            Exit::Inconclusive,
-            "unfinished suite",
-            &message,
-        ));
-    }
-    if !violations.is_empty() {
-        let message = "There were too few runs to prove that base lacks this. Pass a longer --for";
-        return Some(Problem::new(Exit::Inconclusive, "rare violation", message));
-    }
-    let message = format!(
-        "The time was up while differences were retested. Pass a longer --for. Still open: {}",
-        and(tests)
-    );
-    (!tests.is_empty()).then(|| Problem::new(Exit::Inconclusive, "unfinished test", &message))
-}
-
-/// Returns a problem if a harmless change is confirmed and not accepted.
-fn change_problem(comparison: &Comparison) -> Option<Problem> {
-    let mut differences = comparison.differences.iter();
-    let change = differences
-        .find(|found| (found.status, found.effect) == (Status::Confirmed, Effect::Changed))?;
-    let message = format!(
-        "With --strict, a harmless change also fails the comparison. Accept {} in the --known file if it is intended",
-        change.id
-    );
-    Some(Problem::new(Exit::Violated, "changed", &message))
-}
-
 /// Removes the dangling links and the empty directories that deleted runs leave behind.
 fn tidy(out: &Path) {
     campaign::tidy(out, &[]);
@@ -232,81 +188,4 @@ fn tidy(out: &Path) {
             let _ = std::fs::remove_dir(out.join(format!("{name}{suffix}")));
         }
     }
-}
-
-/// Returns a problem if too few scenarios were compared. A pass needs more than half of the required scenarios, and
-/// with `--strict` all of them.
-fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
-    let coverage = &comparison.coverage;
-    let required = options.required.iter().map(|scenario| &scenario.name);
-    let tested = [&coverage.scenarios[..], &coverage.searched].concat();
-    let missing = Vec::from_iter(required.filter(|name| !tested.contains(name)));
-    let (exit, title) = if tested.is_empty() && coverage.sequences == 0 {
-        (Exit::NothingRan, "nothing ran")
-    } else if missing.is_empty() {
-        return None;
-    } else if options.strict {
-        (Exit::NothingRan, "skipped scenarios")
-    } else if 2 * missing.len() >= options.required.len() {
-        (Exit::Inconclusive, "too little coverage")
-    } else {
-        return None;
-    };
-    let mut skipped = coverage.skipped.iter();
-    let first = skipped.find(|(name, _)| missing.is_empty() || missing.contains(&name));
-    let example = first.map(|(name, why)| format!(". {name}: {why}"));
-    let message = format!(
-        "{} of {} could not be compared{}",
-        missing.len(),
-        count(options.required.len(), "scenario"),
-        example.unwrap_or_default()
-    );
-    Some(Problem::new(exit, title, &message))
-}
-
-/// A pass needs the expectations of the required scenarios to have been checked.
-fn expectation_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
-    let is_required = |name: &String| {
-        options
-            .required
-            .iter()
-            .any(|scenario| scenario.name == *name)
-    };
-    let mut incomplete = comparison.coverage.incomplete.iter();
-    let (name, failure) = incomplete.find(|(name, _)| is_required(name))?;
-    let message = format!(
-        "Both builds fail an expectation of {name}, so its later expectations were not checked. Correct or remove it: {failure}"
-    );
-    Some(Problem::new(
-        Exit::Inconclusive,
-        "expectations not checked",
-        &message,
-    ))
-}
-
-/// Returns a problem if a whole suite ran without executing any of the changed code, which prevents a pass.
-fn reach_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
-    let functions = &comparison.functions;
-    let is_accepted = |name: &String| {
-        let id = format!("unreached:{name}");
-        options.accepted.reason(&id, "").is_some()
-    };
-    let is_partial = !options.generates_requests || options.shard.is_some();
-    if is_partial || !functions.reached.is_empty() || functions.not_reached.iter().all(is_accepted)
-    {
-        return None;
-    }
-    let message = format!(
-        "No run reached a changed function, so the change was not tested. Pass a longer --for, add a scenario, or accept \
-         \"unreached:{}\" in the --known file",
-        functions
-            .not_reached
-            .iter()
-            .find(|name| !is_accepted(name))?
-    );
-    Some(Problem::new(
-        Exit::Inconclusive,
-        "change not reached",
-        &message,
-    ))
 }

@@ -24,7 +24,10 @@ struct Record {
 /// The labels of a metric are likely to be equally noisy, so they share a record.
 fn key(id: &DifferenceId) -> DifferenceId {
     match id {
-        DifferenceId::Metric { .. } => id.family(),
+        DifferenceId::Metric { name, .. } => DifferenceId::Metric {
+            name: name.clone(),
+            labels: String::new(),
+        },
         _ => id.clone(),
     }
 }

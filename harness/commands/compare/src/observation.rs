@@ -22,7 +22,6 @@ use crate::id::DifferenceId;
 use crate::logs;
 use crate::origin::Origin;
 use crate::trial::{Builds, Trial};
-use crate::window::WindowId;
 
 /// The prefix of etcd's counters of health checks, which count only gauntlet's own probes.
 const HEALTH_COUNTERS: &str = "etcd_server_health";
@@ -45,6 +44,8 @@ pub(crate) struct Signal {
     pub(crate) measurement: Option<Measurement>,
     /// For a violation, the known bug that explains it, if any.
     pub(crate) known_bug: Option<String>,
+    /// Whether the run has the signature of that bug. Otherwise the bug is merely likely in its scenario.
+    pub(crate) matches_signature: bool,
     /// Empty unless this is a violation.
     pub(crate) origin: Origin,
 }
@@ -56,6 +57,7 @@ impl Signal {
             text: format!("{text:.600}"),
             measurement: None,
             known_bug: None,
+            matches_signature: false,
             origin: Origin::default(),
         }
     }
@@ -187,14 +189,12 @@ impl Observation {
             }
         };
         observation.dir = Some(dir.clone());
-        if trial.is_search() && !violations_only && judgement.verdict == Verdict::Inconclusive {
+        let is_incomplete = judgement.verdict == Verdict::Inconclusive || outcome.faults_failed > 0;
+        if is_incomplete && !violations_only && observation.has_verdict() {
             observation.add_failures(dir, &judgement)?;
         }
         // A search slows members down, so its measurements and logs say little.
         if !trial.is_search() && observation.has_verdict() {
-            if judgement.verdict == Verdict::Inconclusive || outcome.faults_failed > 0 {
-                observation.add_failures(dir, &judgement)?;
-            }
             observation.add_logs(dir);
             observation.add_surveys(Surveyed::read(dir)?)?;
             let measurements = measurements::read(dir)?;
@@ -264,33 +264,35 @@ impl Observation {
             })
             .filter_map(|(.., finding)| finding.since.or(finding.at))
             .min();
-        for (symptom, failure, finding) in symptoms.violations {
+        for (_, mut failure, finding) in symptoms.violations {
             if failure.guarantee == Some(Guarantee::Limits) && trial.has_added_delays() {
                 continue;
             }
             let origin = Origin::of(finding, first, &run, &recorded.faults.list);
-            let window = origin.window.as_ref().map(|window| {
-                WindowId::new(window, trial.is_strict, builds.changed_functions.as_ref())
-            });
+            if let Some(window) = &mut failure.circumstances.window {
+                let changed = builds.changed_functions.as_ref();
+                window.keep_common_caller(|name| {
+                    changed.is_some_and(|changed| !changed.contains(name))
+                });
+            }
             let signal = Signal {
                 known_bug: failure.known.first().cloned(),
+                matches_signature: finding.issue.is_some(),
                 origin,
                 ..Signal::event(&finding.title)
             };
-            self.insert_violation(
-                DifferenceId::of_symptom(&symptom).with_window(window),
-                signal,
-            );
+            self.insert_violation(DifferenceId::of_violation(&failure), signal);
         }
         Ok(())
     }
 
     pub(crate) fn add_violation(&mut self, symptom: &Symptom, title: &str, known: Option<String>) {
         let signal = Signal {
+            matches_signature: known.is_some(),
             known_bug: known,
             ..Signal::event(title)
         };
-        self.insert_violation(DifferenceId::of_symptom(symptom), signal);
+        self.insert_violation(DifferenceId::of_violation(&symptom.into()), signal);
     }
 
     /// A known bug must not hide an unexplained violation of the same kind.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use checker::history::{CrashWindow, Loss};
-use checker::verdict::Guarantee;
+use checker::known::Failure;
 use runner::crash::KEPT_STATE;
 use scenarios::plan::{Action, Plan};
 
@@ -67,6 +67,8 @@ impl Variant {
 pub(crate) struct Pursuit {
     /// Of equally good variants, the first is used.
     pub(crate) variants: Vec<Variant>,
+    /// The index of the variant that repeats the trial itself.
+    pub(crate) plain: usize,
 }
 
 impl Pursuit {
@@ -86,7 +88,7 @@ impl Pursuit {
             variants.push(Variant::new(trial.clone(), aim));
         }
         let mut short = trial.until(origin).unwrap_or_else(|| trial.clone());
-        if suspect.id.family().is_violation_of(Guarantee::Linearizable) {
+        if suspect.id.violation().is_some_and(Failure::is_wrong_data) {
             short = short.derive(without_watchers).unwrap_or(short);
         }
         let looped = short
@@ -105,6 +107,7 @@ impl Pursuit {
                 .into_iter()
                 .map(|trial| Variant::new(trial, Aim::at(origin))),
         );
+        let plain = variants.len() - 1;
         // Recordings and delays would themselves break a time limit.
         if changes.can_trace() && !suspect.id.is_timed() {
             let crashed = short.derive(with_crash_states);
@@ -128,7 +131,7 @@ impl Pursuit {
                 variants.extend(delayed.map(|trial| Variant::new(trial, Aim::at(origin))));
             }
         }
-        Self { variants }
+        Self { variants, plain }
     }
 
     fn useful(&self) -> impl DoubleEndedIterator<Item = (usize, &Variant)> {
@@ -226,7 +229,7 @@ mod tests {
             let variants = (0..3)
                 .map(|_| Variant::new(trial.clone(), Aim::Everything))
                 .collect();
-            let mut pursuit = Pursuit { variants };
+            let mut pursuit = Pursuit { variants, plain: 0 };
             let mut rehearsed = Vec::new();
             while let Some(variant) = pursuit.start_rehearsal() {
                 pursuit.record(variant, Some(variant) == repeating);

@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use checker::verdict::Finding;
+use checker::known::{Failure, Target};
+use checker::verdict::Judgement;
 use reports::suite::comparison::Status;
 use reports::{Story, focus};
-use runner::judging::{self, Symptoms};
+use runner::judging;
 
 use crate::harm::Severity;
 use crate::id::DifferenceId;
-use crate::observation::Signal;
 use crate::suspect::Suspect;
 
 /// Orders violations as summaries do, the most prominent first.
@@ -31,18 +31,19 @@ pub(crate) struct Stories {
 }
 
 impl Stories {
-    /// Summarizes a violation of the judged run in `dir`. `None` if the verdict has no such finding.
+    /// Summarizes a failure of the judged run in `dir`, and stores it as the run's target if it is the most prominent.
+    /// `None` if the verdict has no such failure.
     pub(crate) fn describe(
         &mut self,
         dir: &Path,
         suspect: &Suspect,
         status: Status,
+        background: Vec<Failure>,
     ) -> anyhow::Result<Option<Story>> {
         let judgement = judging::read_verdict(dir)?;
-        let Some(finding) = find_violation(&Symptoms::read(dir, &judgement)?, suspect) else {
+        let Some(target) = target_of(suspect, &judgement, background) else {
             return Ok(None);
         };
-        let focused = focus::on(&judgement, finding);
         let rank = Rank {
             is_accepted: status == Status::Accepted,
             status,
@@ -54,26 +55,42 @@ impl Stories {
             .get(dir)
             .is_some_and(|headline| *headline <= rank)
         {
-            return judging::summarize(dir, &focused).map(Some);
+            return judging::summarize(dir, &focus::on_target(&judgement, &target)).map(Some);
         }
         self.headlines.insert(dir.to_owned(), rank);
-        judging::write_report(dir, &focused).map(Some)
+        judging::write_target(dir, &target)?;
+        judging::write_report(dir, &judgement).map(Some)
     }
 }
 
-/// The finding from which a suspect was derived. Unrelated windows of crash states can have one symptom, so only the
-/// title identifies a window.
-fn find_violation<'a>(symptoms: &Symptoms<'a>, suspect: &Suspect) -> Option<&'a Finding> {
-    let candidates = symptoms
-        .violations
-        .iter()
-        .filter_map(|(symptom, failure, finding)| {
-            let has_id = DifferenceId::of_symptom(symptom) == suspect.id;
-            let has_title = Signal::event(&finding.title).text == suspect.signal.text;
-            let has_bug = failure.known.first() == suspect.signal.known_bug.as_ref();
-            (has_id || has_title).then_some(([has_id, has_title, has_bug], *finding))
-        });
-    candidates
-        .min_by_key(|(matches, _)| Reverse(*matches))
-        .map(|(_, finding)| finding)
+/// The failure from which a suspect was derived, followed by the others in the verdict that repeat it.
+fn target_of(
+    suspect: &Suspect,
+    judgement: &Judgement,
+    mut background: Vec<Failure>,
+) -> Option<Target> {
+    let mut wanted = Failure::with_failed_step(judgement);
+    match &suspect.id {
+        DifferenceId::StepFailure(_) => wanted.retain(Failure::is_failed_step),
+        DifferenceId::Violation(violation) => {
+            wanted.retain(|failure| suspect.is_retested_by(&DifferenceId::of_violation(failure)));
+            wanted.sort_by_key(|failure| {
+                let has_bug = failure.known.first() == suspect.signal.known_bug.as_ref();
+                Reverse((violation.likeness(failure), has_bug))
+            });
+        }
+        _ => return None,
+    }
+    let first = wanted.first()?.clone();
+    // The base build may have the same failure, but less often.
+    background.retain(|other| !first.is_shared_with(other));
+    wanted.retain(|failure| {
+        failure.known == first.known
+            && !background.iter().any(|other| failure.is_shared_with(other))
+    });
+    Some(Target {
+        wanted,
+        background,
+        window: suspect.signal.origin.window.clone(),
+    })
 }

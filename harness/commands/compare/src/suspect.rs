@@ -7,6 +7,7 @@ use checker::verdict::Guarantee;
 use hunter::sequence::Sequence;
 use hunter::transcript::ResponseDifference;
 use measure::Unit;
+use reports::suite::comparison::record::RecordedFailure;
 use reports::suite::comparison::{DifferenceKind, Effect};
 use serde_json::Value;
 
@@ -40,9 +41,9 @@ pub(crate) struct Suspect {
     pub(crate) effect: Effect,
     /// The value that differs, from the build that has the event or the higher value.
     pub(crate) signal: Signal,
-    /// The ID of the difference to look for in retests. If the other build did not violate the guarantee at all, any
-    /// violation of it counts, since a timing-dependent bug looks different in each run.
-    retested_id: DifferenceId,
+    /// Whether a related violation counts as a repetition, since a timing-dependent bug looks different in each run. False
+    /// if the other build had one too.
+    counts_related: bool,
     /// The request that differs, and each build's first response.
     response: Option<Box<(ResponseDifference, [Value; 2])>>,
     /// For a surveyed value, the contexts in which it differs. The statistical test uses the first.
@@ -144,7 +145,7 @@ pub(crate) fn find(
 impl Suspect {
     fn new(id: DifferenceId, effect: Effect, signal: Signal, values: [f64; 2]) -> Self {
         Self {
-            retested_id: id.clone(),
+            counts_related: false,
             id,
             effect,
             signal,
@@ -164,17 +165,19 @@ impl Suspect {
         let signal = pair.iter().find_map(|run| run.signals.get(id))?;
         let is_violation = id.kind() == DifferenceKind::Violation;
         let new = pair[NEW].value(id)?;
-        // A violation counts even if the base build's run has no verdict.
-        let base = pair[BASE].value(id).or(is_violation.then_some(0.0))?;
+        // A failure counts even if the base build's run has no verdict.
+        let base = pair[BASE]
+            .value(id)
+            .or(harm::is_fault_in_any_release(id).then_some(0.0))?;
         if !signal.tolerance().is_exceeded(new, base) {
             return None;
         }
         let effect = harm::effect_of_number(id, signal.measurement.as_ref(), [new, base]);
         let mut suspect = Self::new(id.clone(), effect, signal.clone(), [new, base]);
         if is_violation {
-            suspect.retested_id = id.family();
+            suspect.counts_related = true;
             if pair.iter().all(|run| suspect.value_in(run) != Some(0.0)) {
-                suspect.retested_id = id.clone();
+                suspect.counts_related = false;
             }
         }
         Some(suspect)
@@ -223,7 +226,20 @@ impl Suspect {
 
     /// Whether a difference with this ID counts as a repetition of the suspect.
     pub(crate) fn is_retested_by(&self, id: &DifferenceId) -> bool {
-        self.retested_id.is_repeated_by(id)
+        if self.counts_related {
+            self.id.is_related_to(id)
+        } else {
+            self.id.is_repeated_by(id)
+        }
+    }
+
+    /// Whether retests of the suspect also retest a failure of the new build.
+    pub(crate) fn covers(&self, failure: &RecordedFailure) -> bool {
+        self.effect == Effect::Worse
+            && match &failure.violation {
+                Some(violation) => self.is_retested_by(&DifferenceId::of_violation(violation)),
+                None => self.id.is_id_of(failure),
+            }
     }
 
     /// The violations of a run that count as its repetition. A crash elsewhere does not if a known bug explains it.
@@ -231,7 +247,7 @@ impl Suspect {
         run.violations()
             .filter(|id| self.is_retested_by(id))
             .filter(|id| {
-                **id == self.id
+                self.id.is_repeated_by(id)
                     || !id.is_violation_of(Guarantee::ProcessStaysUp)
                     || run.signals[*id].known_bug.is_none()
             })
@@ -248,7 +264,8 @@ impl Suspect {
     /// Whether two suspected differences are the same, so that retesting one also retests the other.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.effect == other.effect
-            && (self.id == other.id || self.retested_id == other.retested_id)
+            && self.is_retested_by(&other.id)
+            && other.is_retested_by(&self.id)
     }
 
     /// A score for how unlikely the difference in the first pair of runs is to be noise. It is used to prioritise
@@ -281,7 +298,7 @@ impl Suspect {
             return run.has_verdict().then_some(has_it.into());
         }
         let Some((difference, responses)) = self.response.as_deref() else {
-            return run.value(&self.retested_id);
+            return run.value(&self.id);
         };
         let response = run.transcript.as_ref()?.response(difference.line);
         let build = responses.iter().position(|first| *first == response)?;
@@ -347,14 +364,14 @@ impl Suspect {
         PairResult::Match
     }
 
-    /// Records a fresh pair of runs. The test of a suspect that `rules_out_pass` counts its first repetition too.
+    /// Records a fresh pair of runs. The test of a suspect that `is_pursued` counts its first repetition too.
     pub(crate) fn retest(
         &mut self,
         pair: &[Observation; 2],
         budget: &mut ErrorBudget,
-        rules_out_pass: bool,
+        is_pursued: bool,
     ) {
-        if rules_out_pass && self.test.is_none() {
+        if is_pursued && self.test.is_none() {
             self.test = Some(budget.start_safety_test());
         }
         let result = if !self.can_be_shown_by(pair) {
@@ -435,15 +452,11 @@ impl Suspect {
             None => String::new(),
         });
         match (&self.id, self.kind()) {
-            (
-                DifferenceId::Violation {
-                    guarantee, detail, ..
-                },
-                _,
-            ) => {
+            (DifferenceId::Violation(failure), _) => {
+                let guarantee = failure.guarantee.map_or("", Guarantee::name);
                 let fault = if !self.id.is_violation_of(Guarantee::Limits) {
                     format!("violates {guarantee}")
-                } else if detail.starts_with("expectation") {
+                } else if failure.kind[0].starts_with("expectation") {
                     "fails an expectation".into()
                 } else {
                     "breaks a limit".into()

@@ -96,6 +96,10 @@ pub(crate) struct Trial {
     pub(crate) is_strict: bool,
     /// Whether a pursuit has changed the plans.
     pub(crate) is_derived: bool,
+    /// Whether it has changed more than the steps that follow a window.
+    pub(crate) is_variant: bool,
+    /// The number under which the ledger has the runs of this trial, and of those derived from it. Set when it starts.
+    pub(crate) plan: u64,
     /// The plan of the workload's scenario, before it is adapted to a build.
     outline: OnceLock<Option<Plan>>,
     prepared: OnceLock<Result<[PreparedRun; 2], String>>,
@@ -195,6 +199,8 @@ impl Trial {
             is_probe: false,
             is_strict: false,
             is_derived: false,
+            is_variant: false,
+            plan: 0,
             outline: OnceLock::new(),
             prepared: OnceLock::new(),
         }
@@ -213,6 +219,7 @@ impl Trial {
         }
         trial.outline = Some(runs[NEW].plan.clone()).into();
         trial.is_derived = true;
+        trial.is_variant = true;
         Some(Arc::new(trial))
     }
 
@@ -231,7 +238,11 @@ impl Trial {
     /// Later steps can reveal other violations, but they cannot affect a window of crash states.
     pub(crate) fn until_window(self: &Arc<Self>, origin: &Origin) -> Arc<Self> {
         let shortened = origin.window.as_ref().and_then(|_| self.until(origin));
-        shortened.unwrap_or_else(|| self.clone())
+        let Some(mut shortened) = shortened else {
+            return self.clone();
+        };
+        Arc::make_mut(&mut shortened).is_variant = self.is_variant;
+        shortened
     }
 
     fn has_added_step(&self) -> bool {

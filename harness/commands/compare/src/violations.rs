@@ -1,11 +1,10 @@
-//! Decides which violations of the new build rule out a pass, however rare they are.
+//! Collects what the base build gets wrong on any plan. That orders the retests, but excuses nothing: see `ledger`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::checks::crash_message;
 use checker::history::MissingSync;
 use checker::history::words::count;
-use reports::suite::comparison::DifferenceKind;
 use scenarios::bugs::Bug;
 use scenarios::plan::StorePin;
 
@@ -17,10 +16,7 @@ use crate::observation::{Observation, Signal};
 pub(crate) struct BaseViolations {
     /// The names of the known bugs of its release.
     bugs: BTreeSet<String>,
-    /// The IDs of its violations that no known bug explains.
-    unexplained: BTreeSet<DifferenceId>,
-    /// Each scenario with the IDs of its violations.
-    by_scenario: BTreeSet<(String, DifferenceId)>,
+    seen: BTreeSet<DifferenceId>,
     windows: BTreeMap<DifferenceId, Signal>,
     pub(crate) missing_syncs: BTreeSet<MissingSync>,
     /// For a prerelease, the bugs of the previous minor release. A commit of the main branch may predate their fixes.
@@ -53,7 +49,7 @@ impl BaseViolations {
         }
     }
 
-    pub(crate) fn record(&mut self, scenario: &str, run: &Observation) {
+    pub(crate) fn record(&mut self, run: &Observation) {
         self.missing_syncs.extend(run.missing_syncs.iter().cloned());
         for id in run.violations() {
             if id.is_window() {
@@ -61,17 +57,13 @@ impl BaseViolations {
                     .entry(id.clone())
                     .or_insert_with(|| run.signals[id].clone());
             }
-            self.by_scenario.insert((scenario.to_owned(), id.clone()));
-            if let Some(bug) = &run.signals[id].known_bug {
-                self.bugs.insert(bug.clone());
-            } else {
-                self.unexplained.insert(id.clone());
-            }
+            self.seen.insert(id.clone());
+            self.bugs.extend(run.signals[id].known_bug.clone());
         }
     }
 
     /// The recent bug with the message of a window that, like that bug, loses a directory operation in a power loss.
-    pub(crate) fn recent_bug_of(&self, signal: &Signal) -> Option<&'static Bug> {
+    fn recent_bug_of(&self, signal: &Signal) -> Option<&'static Bug> {
         let window = signal.origin.window.as_ref()?;
         if window.needs_strict_model || window.lost_change()?.changes_data() {
             return None;
@@ -93,38 +85,11 @@ impl BaseViolations {
             .is_some_and(|bug| self.bugs.contains(bug))
     }
 
-    /// Whether this is a violation that the base build never had, and that none of its known bugs explains. A window is
-    /// new until the base has it, because a signature also matches unrelated windows with the same symptom.
-    pub(crate) fn is_new(&self, scenario: &str, id: &DifferenceId, signal: &Signal) -> bool {
-        if id.is_window() {
-            return !self.windows.keys().any(|own| id.is_repeated_by(own));
-        }
-        id.kind() == DifferenceKind::Violation
-            && !self
-                .by_scenario
-                .contains(&(scenario.to_owned(), id.clone()))
-            && !self.unexplained.contains(id)
-            && !self.has_bug_of(signal)
-    }
-
-    pub(crate) fn new_in<'r>(
-        &self,
-        scenario: &str,
-        run: &'r Observation,
-    ) -> impl Iterator<Item = &'r Signal> {
-        run.signals
-            .iter()
-            .filter_map(move |(id, signal)| self.is_new(scenario, id, signal).then_some(signal))
-    }
-
-    /// Whether this is a new violation of a safety guarantee.
-    pub(crate) fn rules_out_pass(
-        &self,
-        scenario: &str,
-        id: &DifferenceId,
-        signal: &Signal,
-    ) -> bool {
-        self.is_new(scenario, id, signal) && !id.is_timed() && !self.has_bug_of(signal)
+    /// Whether the base build probably has this violation too.
+    pub(crate) fn is_likely(&self, id: &DifferenceId, signal: &Signal) -> bool {
+        self.has_bug_of(signal)
+            || self.recent_bug_of(signal).is_some()
+            || self.seen.iter().any(|own| id.is_repeated_by(own))
     }
 
     /// A sentence for each cause of the base build's bad windows, and one for all that need the strict model.

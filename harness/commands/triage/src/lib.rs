@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bisect;
+mod evidence;
 pub mod ledger;
 pub mod original;
 pub mod proof;

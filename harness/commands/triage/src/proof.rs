@@ -1,99 +1,11 @@
-//! Decides whether reruns show that a failure is gone: what each rerun counts as, and how many must pass.
+//! Decides how many reruns must pass to show that a failure is gone.
 
 use std::fmt;
 use std::str::FromStr;
 
-use checker::known::Failure;
-use checker::verdict::{Cases, Exit, Guarantee, Judgement, Verdict};
-use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
-use runner::run::judging;
-use serde::Serialize;
 
-use crate::rerun::{is_failure, is_reproduced, wanted_failures};
-
-/// What a rerun says about the original failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Evidence {
-    Reproduced,
-    /// The run passed, or had only unrelated known bugs.
-    Passed,
-    /// The run had a new failure that is not the original's.
-    OtherFailure,
-    Inconclusive,
-}
-
-impl Evidence {
-    /// Classifies a rerun that must have one of the original's findings to reproduce it.
-    pub fn by_finding(before: &Outcome, now: &Outcome) -> Self {
-        match now.exit() {
-            _ if is_reproduced(before, now) => Self::Reproduced,
-            Exit::Holds | Exit::Known => Self::Passed,
-            _ if is_failure(now) && now.exit() != Exit::Inconclusive => Self::OtherFailure,
-            _ => Self::Inconclusive,
-        }
-    }
-
-    /// Classifies a rerun on another build. One bug has different findings from run to run, and is known only for some
-    /// versions, so any new violation of the same guarantee reproduces it.
-    pub fn by_guarantee(before: &Outcome, now: &Outcome) -> Self {
-        let any_pair = |test: fn(&Failure, &Failure) -> bool| {
-            wanted_failures(before).any(|old| now.shown.iter().any(|new| test(old, new)))
-        };
-        if any_pair(|old, new| new.is_new() && new.guarantee == old.guarantee)
-            || any_pair(|old, new| new.known.iter().any(|bug| old.known.contains(bug)))
-        {
-            return Self::Reproduced;
-        }
-        match Self::by_finding(before, now) {
-            // A known bug with the same symptom cannot be told from the original failure.
-            Self::Passed
-                if any_pair(|old, new| {
-                    (old.guarantee, &old.kind) == (new.guarantee, &new.kind)
-                }) =>
-            {
-                Self::Inconclusive
-            }
-            Self::Passed if has_skipped_check(before, now) => Self::Inconclusive,
-            evidence => evidence,
-        }
-    }
-}
-
-/// Whether a rerun left a guarantee that the original violated inconclusive, checked none of them, or skipped a limit
-/// that the original checked. A known bug that stops the cluster can cause that, and so can an older release.
-fn has_skipped_check(before: &Outcome, now: &Outcome) -> bool {
-    let Some(Ok(judgement)) = now.dir.as_deref().map(judging::read_verdict) else {
-        return false;
-    };
-    if before.broken.contains(&Guarantee::Limits) {
-        let original = before
-            .dir
-            .as_deref()
-            .and_then(|dir| judging::read_verdict(dir).ok());
-        let skipped_before = original.as_ref().map_or(&[][..], skipped_limits);
-        if skipped_limits(&judgement)
-            .iter()
-            .any(|cases| !skipped_before.contains(cases))
-        {
-            return true;
-        }
-    }
-    let checks = judgement
-        .checks
-        .iter()
-        .filter(|check| before.broken.contains(&check.guarantee));
-    let verdicts = Vec::from_iter(checks.map(|check| check.verdict));
-    verdicts.contains(&Verdict::Inconclusive)
-        || !verdicts.is_empty() && verdicts.iter().all(|verdict| *verdict == Verdict::NotRun)
-}
-
-fn skipped_limits(judgement: &Judgement) -> &[Cases] {
-    let mut checks = judgement.checks.iter();
-    let limits = checks.find(|check| check.guarantee == Guarantee::Limits);
-    limits.map_or(&[], |check| &check.coverage.not_judged)
-}
+pub use crate::evidence::Evidence;
 
 /// How often a build with the bug fails.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -191,8 +103,6 @@ pub fn percentage(probability: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use checker::verdict::Guarantee::{Durable, Linearizable, Live};
-
     use super::*;
 
     #[test]
@@ -212,61 +122,6 @@ mod tests {
         assert_eq!(percentage(single.miss_chance(3)), "25 %");
         for invalid in ["0/5", "6/5", "0%", "101%", "NaN%", "0.3"] {
             assert!(invalid.parse::<FailureRate>().is_err(), "{invalid}");
-        }
-    }
-
-    fn failed(guarantee: Guarantee, kind: &str, known: Option<&str>) -> Outcome {
-        let (verdict, exit) = match guarantee {
-            Live => (Verdict::Inconclusive, Exit::Liveness),
-            _ => (Verdict::Violated, Exit::Violated),
-        };
-        Outcome {
-            verdict: Some(verdict),
-            exit: known.map_or(exit, |_| Exit::Known).code(),
-            broken: vec![guarantee],
-            shown: vec![Failure {
-                guarantee: Some(guarantee),
-                kind: [kind, "", ""].map(str::to_owned),
-                known: Vec::from_iter(known.map(str::to_owned)),
-                ..Failure::default()
-            }],
-            ..Outcome::default()
-        }
-    }
-
-    #[test]
-    fn only_a_conclusive_run_without_the_failure_is_a_pass() {
-        let new = failed(Durable, "lost", None);
-        let known = failed(Durable, "lost", Some("#1"));
-        let hang = failed(Live, "hang", None);
-        let inconclusive = Outcome {
-            verdict: Some(Verdict::Inconclusive),
-            exit: Exit::Inconclusive.code(),
-            ..Outcome::default()
-        };
-        for (before, now, evidence) in [
-            (&new, &failed(Durable, "other", None), Evidence::Reproduced),
-            (&known, &new, Evidence::Reproduced),
-            (
-                &known,
-                &failed(Linearizable, "stale", Some("#1")),
-                Evidence::Reproduced,
-            ),
-            (&hang, &hang, Evidence::Reproduced),
-            (
-                &new,
-                &failed(Durable, "other", Some("#2")),
-                Evidence::Passed,
-            ),
-            (&new, &hang, Evidence::OtherFailure),
-            (&new, &known, Evidence::Inconclusive),
-            (&hang, &inconclusive, Evidence::Inconclusive),
-        ] {
-            assert_eq!(
-                Evidence::by_guarantee(before, now),
-                evidence,
-                "{before:?} {now:?}"
-            );
         }
     }
 }

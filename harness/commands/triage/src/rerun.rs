@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use checker::history::words::printable;
-use checker::known::Failure;
 use checker::verdict::{Exit, Verdict};
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
@@ -18,6 +17,7 @@ use runner::system::console::errln;
 use runner::system::usage::usage;
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
+use crate::evidence::Evidence;
 use crate::original::{KeptState, Original, Selector};
 use crate::replay;
 
@@ -42,6 +42,8 @@ pub struct Repetition {
     replay: Option<(HuntRunner, Sequence)>,
     /// The crash state that the next attempt restarts. Later attempts derive their own.
     kept_state: Mutex<Option<KeptState>>,
+    /// The crash states at which the other attempts aim.
+    focus: Option<Focus>,
 }
 
 impl Repetition {
@@ -80,7 +82,9 @@ impl Repetition {
                 let focus = kept
                     .as_ref()
                     .map(|dir| Focus::Kept(dir.path().join(KEPT_STATE)));
-                with_focus(focus, || self.ready.run(progress))
+                with_focus(focus.or_else(|| self.focus.clone()), || {
+                    self.ready.run(progress)
+                })
             }
         }
     }
@@ -98,14 +102,22 @@ impl Rerun<'_> {
         let Some(original) = self.load(run)? else {
             return Ok(None);
         };
+        Ok(self
+            .prepare_plan(&original)?
+            .map(|ready| (ready, original.outcome)))
+    }
+
+    /// Like [`prepare`](Self::prepare), for a run that is already loaded.
+    #[doc(hidden)]
+    pub fn prepare_plan(&self, original: &Original) -> anyhow::Result<Option<PreparedRun>> {
         if original.plan.is_hunt() {
             return Err(needs_replay(
-                &original,
+                original,
                 "has generated requests, which are not in its plan.toml",
             ));
         }
-        let repetition = self.repetition(&original)?.if_runnable();
-        Ok(repetition.map(|repetition| (repetition.ready, original.outcome)))
+        let repetition = self.repetition(original)?.if_runnable();
+        Ok(repetition.map(|repetition| repetition.ready))
     }
 
     /// Loads the run, as [`Original::load`] does.
@@ -166,6 +178,7 @@ impl Rerun<'_> {
             ready,
             replay,
             kept_state,
+            focus: original.target.window.clone().map(Focus::Near),
         })
     }
 
@@ -283,7 +296,7 @@ pub fn run_directory(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(std::fs::canonicalize(dir)?)
 }
 
-fn is_installed(version: &str) -> bool {
+pub(crate) fn is_installed(version: &str) -> bool {
     let known = version.parse().ok().zip(install::Options::from_env().ok());
     known.is_some_and(|(version, options)| install::path(&version, &options).is_ok())
 }
@@ -365,25 +378,15 @@ pub fn is_failure(outcome: &Outcome) -> bool {
         || outcome.exit() == Exit::CommandFailed
 }
 
-/// The failures that a rerun looks for: the new ones or, if there are none, the known ones.
-pub(crate) fn wanted_failures(before: &Outcome) -> impl Iterator<Item = &Failure> {
-    let has_new = before.shown.iter().any(Failure::is_new);
-    before
-        .shown
-        .iter()
-        .filter(move |failure| failure.is_new() || !has_new)
+/// Whether a run has something to reproduce: a violation or a failed step.
+#[doc(hidden)]
+pub fn has_failed(outcome: &Outcome) -> bool {
+    is_failure(outcome) || !outcome.shown.is_empty()
 }
 
 /// Whether a rerun has one of the original's failures, or its verdict if it had none.
 /// If the original had failures that no known
 /// bug explains, only those count. If only the original's violated guarantees are known, violating any of them counts.
 pub fn is_reproduced(before: &Outcome, now: &Outcome) -> bool {
-    let found = |failure: &Failure| now.shown.iter().any(|other| failure.is(other));
-    (now.verdict == before.verdict || is_failure(before) && is_failure(now))
-        && if before.shown.is_empty() {
-            let mut broken = before.broken.iter();
-            before.broken.is_empty() || broken.any(|guarantee| now.broken.contains(guarantee))
-        } else {
-            wanted_failures(before).any(found)
-        }
+    Evidence::by_finding(before, now) == Evidence::Reproduced
 }

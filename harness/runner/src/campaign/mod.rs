@@ -411,7 +411,7 @@ impl Outcome {
             exit: judgement.exit,
             known: known.map(|known| known.issue.clone()).collect(),
             new: judgement.new,
-            shown: Shown::of(judgement),
+            shown: Shown::with_failed_step(judgement),
             is_explained: is_explained(judgement),
             ..Self::of(plan)
         }

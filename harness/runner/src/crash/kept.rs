@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use api::pb::storagepb::Entry;
 use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
 use checker::history::{CrashStates, CrashWindow, limits};
+use checker::known::Symptom;
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
@@ -23,7 +24,6 @@ use super::log::{ClusterLog, Ids};
 use super::promises::Promised;
 use super::raft::Message;
 use super::restart::{Restarter, StateResult};
-use super::windows::symptom;
 use super::{FULL_DISK_ADVICE, is_disk_full};
 use crate::cluster::Cluster;
 use crate::system::usage::usage;
@@ -177,7 +177,9 @@ pub(crate) async fn restart_kept(cluster: &Cluster, archive: &Path) -> anyhow::R
         .pop()
     {
         // The original run had its control. Another symptom may be due to this machine, or to an edited archive.
-        Some(StateResult::Bad(problem)) if symptom(&problem) == symptom(&window.problem) => {
+        Some(StateResult::Bad(problem))
+            if Symptom::of_crash_state(&problem) == Symptom::of_crash_state(&window.problem) =>
+        {
             window.problem = problem
         }
         Some(StateResult::Good) => return Ok(KeptResult::Recovers),

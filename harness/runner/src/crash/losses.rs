@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{CrashProblem, Loss, MissingSync};
+use checker::known::Symptom;
 use checker::verdict::FindingKind;
 use failpoints::disk::{Crash, Metadata};
 use scenarios::stream::Stream;
@@ -17,7 +18,7 @@ use super::Results;
 use super::restart::{Restarter, StateResult};
 use super::sample::{shuffle, take_turns};
 use super::timeline::{State, Timeline};
-use super::windows::{Described, symptom};
+use super::windows::Described;
 
 /// The number of states that are tried for one missing sync.
 const ATTEMPTS: usize = 3;
@@ -98,7 +99,7 @@ fn explanations(timeline: &Timeline, state: State) -> Vec<State> {
 }
 
 fn has_symptom(result: &StateResult, problem: &CrashProblem) -> bool {
-    matches!(result, StateResult::Bad(found) if symptom(found) == symptom(problem))
+    matches!(result, StateResult::Bad(found) if Symptom::of_crash_state(found) == Symptom::of_crash_state(problem))
 }
 
 /// Finds what the crash of each window must lose, and whether the default model allows that.

@@ -9,9 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::checks::crash_message;
 use checker::history::{CrashProblem, CrashStates, CrashStrip, CrashWindow};
-use checker::verdict::FindingKind;
+use checker::known::Symptom;
 use failpoints::disk::Crash;
 use failpoints::fnv1a;
 
@@ -67,20 +66,6 @@ fn likeness(timeline: &Timeline, state: State) -> (&'static str, u64) {
     )
 }
 
-pub(super) fn symptom(problem: &CrashProblem) -> (&str, &str, String) {
-    // The last log line of a member that hangs is arbitrary.
-    let is_hang = problem.kind == FindingKind::RecoveryHang.name();
-    let message = if is_hang {
-        String::new()
-    } else {
-        crash_message(problem)
-    };
-    // Indexes, addresses and IDs differ between the states of one window.
-    let words = message.split_inclusive(|letter: char| !letter.is_alphanumeric());
-    let constant = words.filter(|word| !word.contains(|letter: char| letter.is_ascii_digit()));
-    (&problem.kind, &problem.field, constant.collect())
-}
-
 fn find<'a>(timeline: &Timeline, results: &'a Results) -> Vec<Window<'a>> {
     let mut windows: Vec<Window<'_>> = Vec::new();
     let mut open: Vec<(usize, BTreeSet<_>)> = Vec::new();
@@ -95,7 +80,7 @@ fn find<'a>(timeline: &Timeline, results: &'a Results) -> Vec<Window<'a>> {
         };
         let same = open.iter().position(|(index, _)| {
             let window = &windows[*index];
-            symptom(window.problem) == symptom(problem)
+            Symptom::of_crash_state(window.problem) == Symptom::of_crash_state(problem)
                 && lost_kind(timeline, window.bad[0]) == lost_kind(timeline, *state)
         });
         let position = same.unwrap_or_else(|| {
@@ -160,7 +145,7 @@ pub(super) fn states_at_edges(timeline: &Timeline, results: &Results) -> Vec<Sta
     let firsts = find(timeline, results)
         .into_iter()
         .filter(|window| lost_kind(timeline, window.bad[0]).is_none())
-        .filter(|window| symptoms.insert(symptom(window.problem)));
+        .filter(|window| symptoms.insert(Symptom::of_crash_state(window.problem)));
     let gaps = firsts
         .take(NARROWED_MAX)
         .flat_map(|window| window.gaps(timeline, results))
@@ -240,7 +225,8 @@ pub(super) fn describe(
     windows.retain(|window| {
         !broken.iter().any(|broken| {
             broken.state.process == window.bad[0].process
-                && symptom(&broken.problem) == symptom(window.problem)
+                && Symptom::of_crash_state(&broken.problem)
+                    == Symptom::of_crash_state(window.problem)
         })
     });
     let of_restarts = windows.into_iter().map(|window| (window, None));
@@ -255,7 +241,10 @@ pub(super) fn describe(
     });
     let mut symptoms = BTreeSet::new();
     let mut all = Vec::from_iter(of_promises.chain(of_restarts).map(|(window, broken)| {
-        let cause = (symptom(window.problem), lost_kind(timeline, window.bad[0]));
+        let cause = (
+            Symptom::of_crash_state(window.problem),
+            lost_kind(timeline, window.bad[0]),
+        );
         (!symptoms.insert(cause), window, broken)
     }));
     all.retain(|(is_repeated, window, _)| {

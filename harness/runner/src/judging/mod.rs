@@ -30,6 +30,7 @@ pub(crate) mod sealed;
 mod segment;
 mod story;
 mod symptoms;
+mod target;
 mod test_record;
 mod wrong_writes;
 
@@ -52,6 +53,8 @@ pub use self::segment::Sealed;
 use self::segment::Segment;
 pub(crate) use self::segment::judge_sealed;
 pub use self::symptoms::{Symptoms, has_served};
+#[doc(hidden)]
+pub use self::target::{TARGET, read_target, write_target};
 pub use self::test_record::{
     TEST_RECORD, TEST_SCENARIO, TEST_TITLE, read_test_record, write_test_record,
 };

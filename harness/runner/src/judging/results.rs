@@ -1,12 +1,15 @@
 //! Derives a run's summary, measurements and result files from its verdict.
 
+use std::borrow::Cow;
+
+use checker::known::Target;
 use checker::run::Run;
 use checker::verdict::{Judgement, Verdict};
 use measure::Measurements;
 use reports::test_result::{self, TestResult};
-use reports::{MemberFiles, Report, SealedSegments, Story};
+use reports::{MemberFiles, Report, SealedSegments, Story, focus};
 
-use super::{StoredRun, command, measurements, story, test_record};
+use super::{StoredRun, command, measurements, read_target, story, test_record};
 use crate::system::output::{self, OutputKind};
 
 const VERDICT: &str = "verdict.json";
@@ -25,6 +28,7 @@ pub struct Judged<'a> {
     run: Run<'a>,
     /// The result of `gauntlet test`, if that command recorded the run.
     test: Option<TestResult>,
+    target: Option<Target>,
 }
 
 impl<'a> Judged<'a> {
@@ -40,6 +44,7 @@ impl<'a> Judged<'a> {
             stored,
             run,
             test,
+            target: read_target(stored.folder)?,
         })
     }
 
@@ -95,7 +100,9 @@ impl<'a> Judged<'a> {
             let contents = [
                 serde_json::to_string_pretty(&stored)?,
                 reports::witness_text(report, &stored),
-                reports::html_with_segments(report, &stored, files, measured, sealed),
+                self.with_target(reports::html_with_segments(
+                    report, &stored, files, measured, sealed,
+                )),
             ];
             for ((name, kind), content) in PAGES.into_iter().zip(contents) {
                 output::write(&dir.join(name), kind, content.as_bytes())?;
@@ -107,10 +114,17 @@ impl<'a> Judged<'a> {
     pub(super) fn html_without_logs(&self) -> anyhow::Result<String> {
         self.with_story(false, |report, story, files, sealed| {
             let measured = self.measurements();
-            Ok(reports::html_with_segments(
+            Ok(self.with_target(reports::html_with_segments(
                 report, &story, files, &measured, sealed,
-            ))
+            )))
         })
+    }
+
+    fn with_target(&self, mut page: String) -> String {
+        if let Some(target) = &self.target {
+            reports::embed_target(&mut page, target);
+        }
+        page
     }
 
     /// Passes the parts of a report to `render`.
@@ -119,10 +133,16 @@ impl<'a> Judged<'a> {
         reads_logs: bool,
         render: impl FnOnce(&Report<'_>, Story, &MemberFiles, &SealedSegments) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        let judgement = match &self.target {
+            Some(target) if focus::chosen(&self.judgement).is_none() => {
+                focus::on_target(&self.judgement, target)
+            }
+            _ => Cow::Borrowed(&self.judgement),
+        };
         let report = Report {
             plan: &self.stored.segment.plan,
             run: &self.run,
-            judgement: &self.judgement,
+            judgement: &judgement,
             dir: &self.stored.dir.display().to_string(),
         };
         let (mut story, files) = if reads_logs {

@@ -27,7 +27,7 @@ pub use crate::system::output::{if_readable, write_own as write_whole};
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 24] = [
+const CONTENTS: [&str; 25] = [
     crate::crash::KEPT_STATE,
     segments::SEGMENTS_DIR,
     segments::START_COMPRESSED,
@@ -36,6 +36,7 @@ const CONTENTS: [&str; 24] = [
     COMMANDS_LOG,
     SERVICES_DIR,
     "evidence.json",
+    "target.json",
     "faults.jsonl",
     "history.jsonl",
     "history.jsonl.gz",

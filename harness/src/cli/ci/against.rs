@@ -7,7 +7,7 @@ use checker::history::words::{count, printable};
 use checker::verdict::Exit;
 use compare::{AcceptedDifferences, Options, Progress};
 use hunter::sequence::Sequence;
-use reports::suite::comparison::Results;
+use reports::suite::comparison::{DifferenceKind, Results};
 use reports::suite::{Problem, Suite};
 use runner::campaign::exit_code::{exit_of, store_error};
 use runner::campaign::suite::{ProgressDisplay, store as store_summary};
@@ -78,7 +78,12 @@ pub(super) fn main(
         bug: args.bug.as_deref(),
         accepted: &accepted,
         out,
-        shown_out: &args.out,
+        // A command can name a file in a downloaded directory, but not in an archive.
+        shown_out: args
+            .artifact
+            .as_ref()
+            .filter(|name| name.extension().is_none())
+            .unwrap_or(&args.out),
     };
     let _held = signals::held();
     let (comparison, problems) = compare::compare(builds, &options, progress_printer(&args.out))?;
@@ -155,6 +160,7 @@ fn progress_printer(out: &Path) -> impl FnMut(Progress<'_>) {
             && let Some((found, dir)) = progress
                 .differences
                 .iter()
+                .filter(|found| found.kind == DifferenceKind::Violation)
                 .find_map(|found| Some((found, found.failed_run()?)))
         {
             announced = Some(found.id.clone());

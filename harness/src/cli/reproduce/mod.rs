@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 
 use checker::history::words::{count, printable};
+use checker::known::Likeness;
 use checker::verdict::{Exit, Guarantee};
 use clap::Args as ClapArgs;
 use reports::rows;
@@ -20,7 +21,7 @@ use runner::system::usage::usage;
 use serde::Serialize;
 use triage::original::Original;
 use triage::proof::{Evidence, FailureRate, parse_percentage};
-use triage::rerun::{Repetition, is_failure};
+use triage::rerun::{Repetition, has_failed};
 
 use self::tally::{Expected, Goal, Tally};
 use super::KnownBugs;
@@ -177,10 +178,8 @@ fn measure_rate(args: &Args, faulty: &Repetition, original: &Original) -> anyhow
     let progress = Progress::new("original build", args.json);
     let execute = |_: &mut u64| faulty.run(&Progress::new("", true));
     run(args.jobs(), out, numbers, execute, |number, mut outcome| {
-        let (evidence, HitCount { shown, runs }) = (
-            Evidence::by_guarantee(&original.outcome, &outcome),
-            hits.get(),
-        );
+        let (evidence, HitCount { shown, runs }) =
+            (original.classify(&outcome, Likeness::Variant), hits.get());
         if evidence != Evidence::Inconclusive {
             hits.set(HitCount {
                 shown: shown + u64::from(evidence == Evidence::Reproduced),
@@ -230,15 +229,15 @@ fn run_attempts(
     let mut examples: Vec<Attempt> = Vec::new();
     let end = run(args.jobs(), out, numbers, execute, |number, mut outcome| {
         let result = match args.expect {
-            Some(_) => Evidence::by_guarantee(before, &outcome),
-            None => Evidence::by_finding(before, &outcome),
+            Some(_) => original.classify(&outcome, Likeness::Variant),
+            None => original.classify(&outcome, Likeness::Same),
         };
         if args.expect.is_some() && result == Evidence::Passed {
             outcome.remove()?;
             tidy(out, &[]);
         }
         if result == Evidence::Reproduced {
-            original.focus_on_regression(&mut outcome)?;
+            original.mark(&mut outcome)?;
         }
         tally.borrow_mut().add(result, &outcome);
         let status = match tally.borrow().passes_left(goal) {
@@ -284,7 +283,7 @@ impl Args {
                 Goal::Reproduce(attempts)
             });
         };
-        if !is_failure(&original.outcome) {
+        if !has_failed(&original.outcome) {
             return Err(usage(format!(
                 "--expect: {} did not fail; pass a failed run",
                 original.name
@@ -367,7 +366,7 @@ fn print_examples(examples: &[Attempt]) {
 fn shrink_command(outcome: &Outcome) -> Option<String> {
     let dir = outcome.dir.as_ref()?;
     let plan = judging::read_plan(dir).ok()?;
-    if !is_failure(outcome) || plan.is_hunt() || outcome.broken.contains(&Guarantee::Recovers) {
+    if !has_failed(outcome) || plan.is_hunt() || outcome.broken.contains(&Guarantee::Recovers) {
         return None;
     }
     let dir = reports::quoted(&short_path(dir).to_string_lossy());

@@ -6,7 +6,7 @@ use runner::campaign::Outcome;
 use runner::campaign::odds::{HitCount, SURE};
 use serde::Serialize;
 use triage::proof::{Evidence, FailureRate, percentage};
-use triage::rerun::{is_failure, verdict_with_guarantees};
+use triage::rerun::{has_failed, verdict_with_guarantees};
 
 /// A build cannot be judged if its inconclusive runs outnumber both its passes and this.
 const INCONCLUSIVE_MAX: u64 = 2;
@@ -116,7 +116,7 @@ impl Tally {
 
     pub(super) fn summary(&self, goal: Goal, before: &Outcome) -> String {
         let (shown, attempts) = (self.reproduced, count(self.runs() as usize, "attempt"));
-        if !is_failure(before) {
+        if !has_failed(before) {
             let verdict = verdict_with_guarantees(before);
             return format!(
                 "The original run did not fail. {shown} of {attempts} had its verdict, \"{verdict}\"."

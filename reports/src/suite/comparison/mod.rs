@@ -8,6 +8,8 @@ mod outline;
 mod page;
 mod pipelines;
 mod reach;
+#[doc(hidden)]
+pub mod record;
 mod text;
 
 use checker::history::words::{count, printable};
@@ -49,6 +51,11 @@ pub struct Comparison {
     /// The source lines whose code differs. Empty if they are unknown, or the builds differ by more than a patch.
     pub lines: Vec<ChangedLines>,
     pub coverage: Coverage,
+    /// Every run, and every failure of the new build that follows from them. From results 1.5 on.
+    #[doc(hidden)]
+    pub runs: Vec<record::RunRecord>,
+    #[doc(hidden)]
+    pub failures: Vec<record::LedgerEntry>,
 }
 
 /// A behaviour that one of the two compared builds showed and the other did not.
@@ -84,7 +91,7 @@ pub struct Difference {
     /// Whether the difference is accepted because minor releases may differ by design.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_design: bool,
-    /// For a violation, its summary in the new build's run.
+    /// For a violation or a failed step, its summary in the new build's run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<crate::Story>,
     /// The ID of the more serious difference that the same runs showed. Reports fold this one below it.
@@ -206,9 +213,15 @@ impl Difference {
         (self.status, self.effect) == (Status::Confirmed, Effect::Worse)
     }
 
-    /// The directory of the new build's run, if that run alone shows the difference: a violation that is not accepted.
+    /// The directory of the new build's run, if that run alone shows the difference: a violation that is not accepted,
+    /// or a step that is confirmed to fail.
     pub fn failed_run(&self) -> Option<&str> {
-        self.new_dir.as_deref().filter(|_| self.is_new_violation())
+        let is_failed_step = self.is_regression() && self.story.is_some();
+        if self.is_new_violation() || is_failed_step {
+            self.new_dir.as_deref()
+        } else {
+            None
+        }
     }
 
     /// Whether reports lead with this difference. A violation needs no confirmation for that.
@@ -223,9 +236,10 @@ impl Difference {
 
     /// The headline of the run's own report, or else the summary.
     fn title(&self) -> &str {
-        self.story
-            .as_ref()
-            .map_or(&self.summary, |story| &story.sentence)
+        match &self.story {
+            Some(story) if self.kind == DifferenceKind::Violation => &story.sentence,
+            _ => &self.summary,
+        }
     }
 
     /// The ID and both values, for a list.

@@ -10,6 +10,8 @@ use runner::system::deadline::Deadline;
 const RETESTS_END: f64 = 1.1;
 /// A suite that ends by this multiple of the time limit still fits.
 const SUITE_END: f64 = 1.15;
+/// A failure that is probably not a regression may be retested until `SUITE_END`, and for at least this long after the limit.
+const OVERTIME_MIN: Duration = Duration::from_secs(15);
 /// How long differences are still retested after a suite that overran.
 const GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// The required trials should have started by this fraction of the time limit, and at the latest by `REQUIRED_BY`.
@@ -31,6 +33,8 @@ pub(super) struct Clock {
     is_suite_limited: bool,
     /// The end of the optional searches that are running.
     pub(super) searches_end: Deadline,
+    /// The end of the retests that may close a late failure.
+    pub(super) overtime_end: Deadline,
     limit: Option<Duration>,
     pub(super) elapsed: Duration,
     /// The part of `elapsed` that went to violations.
@@ -51,6 +55,19 @@ impl Clock {
         clock.end.set(start.checked_add(clock.retests_end()));
         clock.searches_end.set(clock.end.get());
         clock
+            .overtime_end
+            .set(start.checked_add(clock.limit_with_overtime()));
+        clock
+    }
+
+    fn limit_with_overtime(&self) -> Duration {
+        self.limit.map_or(Duration::MAX, |limit| {
+            limit.saturating_add(limit.mul_f64(SUITE_END - 1.0).max(OVERTIME_MIN))
+        })
+    }
+
+    pub(super) fn fits_in_overtime(&self, takes: Duration) -> bool {
+        !self.has_overrun() && self.elapsed + takes < self.limit_with_overtime()
     }
 
     fn retests_end(&self) -> Duration {
@@ -102,6 +119,7 @@ impl Clock {
 
     pub(super) fn stop_runs(&mut self) {
         self.end.set(Some(Instant::now()));
+        self.overtime_end.set(self.end.get());
         self.set_suite_limited(true);
         self.stop_searches();
     }

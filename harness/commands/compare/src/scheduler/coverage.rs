@@ -136,23 +136,6 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Records a run that was stopped at its deadline.
-    pub(super) fn count_unfinished(&mut self, job: &Job, run: &Observation, is_required: bool) {
-        let name = job.trial.name();
-        if is_required {
-            self.unfinished.insert(name.to_owned());
-        } else if job.build == NEW
-            && !self.has_violation()
-            && run.took >= self.clock.hang_time(job.trial.planned_time())
-        {
-            let warning = format!(
-                "A run of {name} on the new build was stopped after {} s, and not judged.",
-                run.took.as_secs()
-            );
-            self.coverage.warnings.push(warning);
-        }
-    }
-
     /// Records what a run reached and, if it executed changed code of the new build, its faults.
     pub(super) fn count_run(&mut self, job: &Job, run: &Observation) {
         self.coverage.runs += u64::from(!matches!(run.status, RunStatus::Skipped(_)));

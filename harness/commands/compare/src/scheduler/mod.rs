@@ -3,6 +3,7 @@
 mod clock;
 mod coverage;
 mod pairs;
+mod record;
 mod retests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use reports::quoted;
+use reports::suite::comparison::record::Resolution;
 use reports::suite::comparison::{Comparison, Coverage, Difference, Effect, Status};
 use scenarios::stream::Stream;
 
@@ -21,10 +23,12 @@ use crate::Options;
 use crate::agenda::Agenda;
 use crate::changes::Changes;
 use crate::comparable::is_comparable;
+use crate::conclusion::{Unresolved, describe_cleared};
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
 use crate::harm::{self, Severity};
 use crate::id::DifferenceId;
 use crate::investigation::{Investigation, Retest};
+use crate::ledger::Ledger;
 use crate::noise::Noise;
 use crate::observation::Observation;
 use crate::suspect::{self, BASE, NEW, Suspect};
@@ -42,17 +46,6 @@ const SUITE_LAG_MIN: f64 = 0.001;
 /// The comparison is inconclusive if it ends while an unconfirmed regression has at least this e-value.
 const OPEN_EVIDENCE_MIN: f64 = 8.0;
 
-/// The IDs of the differences that rule out a pass, although they are not confirmed.
-#[derive(Debug, Default)]
-pub(crate) struct Unresolved {
-    /// Violations of safety guarantees that only the new build had.
-    pub(crate) violations: BTreeSet<String>,
-    /// Probable regressions whose tests did not finish.
-    pub(crate) tests: BTreeSet<String>,
-    /// The names of the required trials that did not finish in time.
-    pub(crate) trials: BTreeSet<String>,
-}
-
 pub(crate) struct Scheduler<'a> {
     options: &'a Options<'a>,
     builds: &'a Builds<'a>,
@@ -67,6 +60,7 @@ pub(crate) struct Scheduler<'a> {
     running_searches: BTreeMap<(u64, usize), (Duration, f64)>,
     /// The differences that are being retested, by the ID of the pair of runs that first showed them.
     investigations: BTreeMap<u64, Investigation>,
+    ledger: Ledger,
     budget: ErrorBudget,
     clock: Clock,
     noise: Noise,
@@ -99,6 +93,7 @@ impl<'a> Scheduler<'a> {
             next_pair: 0,
             running_searches: BTreeMap::new(),
             investigations: BTreeMap::new(),
+            ledger: Ledger::default(),
             budget: ErrorBudget::default(),
             clock: Clock::new(options.start, options.time),
             noise: Noise::default(),
@@ -120,12 +115,13 @@ impl<'a> Scheduler<'a> {
 
     /// The differences so far, and the violations that are being pursued.
     pub(crate) fn progress(&self) -> Vec<Difference> {
-        let pursued = self.unresolved().violations;
+        let open =
+            self.suspect_ids(|investigation, suspect| self.rules_out_pass(investigation, suspect));
         let sightings = self
             .sightings
             .iter()
             .map(|(_, found)| found)
-            .filter(|found| pursued.contains(&found.id));
+            .filter(|found| open.contains(&found.id));
         self.reported().chain(sightings).cloned().collect()
     }
 
@@ -149,10 +145,11 @@ impl<'a> Scheduler<'a> {
             self.has_violation() || self.awaits_base(),
         );
         let is_over = self.clock.is_past_end() && self.is_suite_limited();
-        if self.jobs.is_empty() && !is_over {
-            if let Some(id) = self.next_retest() {
+        if self.jobs.is_empty() {
+            let may_start = |id: &u64| !is_over || self.gets_overtime(&self.investigations[id]);
+            if let Some(id) = self.next_retest().filter(may_start) {
                 self.start_retest(id)?;
-            } else if self.is_about_to_end() || self.awaits_base() {
+            } else if is_over || self.is_about_to_end() || self.awaits_base() {
                 return None;
             } else if let Some(trial) = self.next_trial() {
                 self.start_trial(trial);
@@ -230,35 +227,42 @@ impl<'a> Scheduler<'a> {
         self.minor_releases.is_some() && !harm::is_fault_in_any_release(&suspect.id)
     }
 
-    /// The violations in a run of the new build that rule out a pass, and that are not pursued yet.
-    fn uncovered_violations(&self, trial: &Trial, run: &Observation) -> Vec<DifferenceId> {
+    fn reason_to_accept(&self, trial: &Trial, id: &DifferenceId) -> Option<&'a str> {
+        id.accepted_names()
+            .find_map(|name| self.options.accepted.reason(&name, trial.name()))
+    }
+
+    /// Whether this failure of the new build on a trial's plan rules out a pass.
+    fn is_open(&self, trial: &Trial, id: &DifferenceId) -> bool {
+        let mut entries = self.ledger.entries_of(trial.plan).iter();
+        entries.any(|entry| entry.resolution == Resolution::Open && id.is_id_of(&entry.failure))
+    }
+
+    /// The open failures in a run of the new build that no investigation of its plan retests.
+    fn uncovered_failures(&self, trial: &Trial, run: &Observation) -> Vec<DifferenceId> {
         let is_covered = |id: &DifferenceId| {
-            self.investigations.values().any(|found| {
-                found
-                    .suspects
-                    .iter()
-                    .any(|suspect| suspect.is_retested_by(id) && self.is_pursued(found, suspect))
-            })
+            self.investigations
+                .values()
+                .filter(|found| found.trial.plan == trial.plan)
+                .flat_map(|found| &found.suspects)
+                .any(|suspect| suspect.effect == Effect::Worse && suspect.is_retested_by(id))
         };
-        run.violations()
-            .filter(|id| {
-                self.base_violations
-                    .rules_out_pass(trial.name(), id, &run.signals[*id])
-                    && !is_covered(id)
-            })
+        run.signals
+            .keys()
+            .filter(|id| self.is_open(trial, id) && !is_covered(id))
             .cloned()
             .collect()
     }
 
-    /// Starts to investigate the violations that first occur in a pair which is not compared as a whole, such as a retest.
-    fn screen_violations(
+    /// Starts to investigate the failures that first occur in a pair which is not compared as a whole, such as a retest.
+    fn screen_failures(
         &mut self,
         id: u64,
         trial: Arc<Trial>,
         pair: &mut [Observation; 2],
     ) -> anyhow::Result<()> {
         let suspects: Vec<_> = self
-            .uncovered_violations(&trial, &pair[NEW])
+            .uncovered_failures(&trial, &pair[NEW])
             .iter()
             .filter(|id| is_comparable(id, pair))
             .filter_map(|id| Suspect::of_signal(id, pair))
@@ -280,15 +284,12 @@ impl<'a> Scheduler<'a> {
         mut suspects: Vec<Suspect>,
     ) -> anyhow::Result<()> {
         let trial = investigation.trial.clone();
-        suspects.retain(|suspect| !is_shared_window(&self.base_violations, suspect));
+        suspects.retain(|suspect| !self.is_closed_window(&trial, suspect));
         suspects.sort_by_key(|suspect| !suspect.signal.has_kept_state());
         let priority = |suspect: &Suspect| self.priority(&investigation, suspect);
         suspects.sort_by(|left, right| priority(right).total_cmp(&priority(left)));
         for suspect in suspects {
-            let reason = suspect
-                .id
-                .accepted_names()
-                .find_map(|name| self.options.accepted.reason(&name, trial.name()));
+            let reason = self.reason_to_accept(&trial, &suspect.id);
             // Retests could not change the result, and only tolerances need them to tell a difference from noise.
             let is_allowed =
                 self.may_differ_by_design(&suspect) && suspect.is_exact() && !self.options.strict;
@@ -300,8 +301,9 @@ impl<'a> Scheduler<'a> {
                 .investigations
                 .values()
                 .flat_map(|other| &other.suspects);
-            let repeating = others
-                .filter(|other| other.matches > 0 && !self.is_pursued(&investigation, &suspect));
+            let repeating = others.filter(|other| {
+                other.matches > 0 && !self.rules_out_pass(&investigation, &suspect)
+            });
             let is_duplicate = repeating
                 .chain(&investigation.suspects)
                 .any(|other| other.is_same(&suspect))
@@ -347,10 +349,12 @@ impl<'a> Scheduler<'a> {
         let Some(suspect) = self.leading(investigation).cloned() else {
             return Ok(());
         };
-        let family = suspect.id.family();
         if self.is_pursued(investigation, &suspect)
             && !self.is_ending()
-            && self.sightings.iter().all(|(id, _)| *id != family)
+            && self
+                .sightings
+                .iter()
+                .all(|(id, _)| !id.is_related_to(&suspect.id))
         {
             self.clock.stop_searches();
             let difference = investigation.report(
@@ -358,17 +362,28 @@ impl<'a> Scheduler<'a> {
                 Status::Unconfirmed,
                 self.builds,
                 self.options.shown_out,
+                &self.ledger,
             )?;
-            self.sightings.push((family, difference));
+            self.sightings.push((suspect.id, difference));
         }
         Ok(())
     }
 
-    fn drop_shared_windows(&mut self) -> anyhow::Result<()> {
+    /// Whether a suspect is a window that the base build has. Those are only mentioned, since each run samples other states.
+    fn is_closed_window(&self, trial: &Trial, suspect: &Suspect) -> bool {
+        let mut entries = self.ledger.entries_of(trial.plan).iter();
+        suspect.id.is_window()
+            && !entries.any(|entry| {
+                matches!(entry.resolution, Resolution::Open | Resolution::Accepted)
+                    && suspect.covers(&entry.failure)
+            })
+    }
+
+    fn drop_closed_windows(&mut self) -> anyhow::Result<()> {
         for (id, mut investigation) in std::mem::take(&mut self.investigations) {
             investigation
                 .suspects
-                .retain(|suspect| !is_shared_window(&self.base_violations, suspect));
+                .retain(|suspect| !self.is_closed_window(&investigation.trial, suspect));
             self.keep_if_open(id, investigation)?;
         }
         Ok(())
@@ -395,14 +410,12 @@ impl<'a> Scheduler<'a> {
         };
         self.noise
             .compare_base_runs(&investigation.first_pair[BASE], &pair[BASE]);
-        let pursued = investigation
+        let standings = investigation
             .suspects
             .iter()
-            .filter(|suspect| self.is_pursued(&investigation, suspect));
-        let pursued = BTreeSet::from_iter(pursued.map(|suspect| suspect.id.clone()));
-        for suspect in investigation.record(retest, pair, &mut self.budget, |suspect| {
-            pursued.contains(&suspect.id)
-        }) {
+            .map(|suspect| (suspect.id.clone(), self.standing(&investigation, suspect)))
+            .collect();
+        for suspect in investigation.record(retest, pair, &mut self.budget, &standings) {
             tracing::debug!(
                 %suspect.id,
                 suspect.retests,
@@ -447,8 +460,13 @@ impl<'a> Scheduler<'a> {
         {
             return Ok(());
         }
-        let mut difference =
-            investigation.report(suspect, status, self.builds, self.options.shown_out)?;
+        let mut difference = investigation.report(
+            suspect,
+            status,
+            self.builds,
+            self.options.shown_out,
+            &self.ledger,
+        )?;
         difference.reason = reason.map(str::to_owned);
         difference.by_design = status == Status::Accepted && reason.is_none();
         if let Some(file) = &self.options.accepted.file {
@@ -468,6 +486,7 @@ impl<'a> Scheduler<'a> {
             let needs_no_repeat = suspect.is_exact() && suspect.severity() > Severity::Telemetry;
             if suspect.matches >= 2
                 || has_always_repeated && needs_no_repeat
+                || self.rules_out_pass(&investigation, &suspect)
                 || self.is_new_violation(&investigation, &suspect)
             {
                 self.report(&mut investigation, &suspect, Status::Unconfirmed, None)?;
@@ -478,28 +497,29 @@ impl<'a> Scheduler<'a> {
         Ok(investigation.close()?)
     }
 
-    fn unresolved(&self) -> Unresolved {
-        let mut unresolved = Unresolved::default();
+    fn suspect_ids(
+        &self,
+        is_wanted: impl Fn(&Investigation, &Suspect) -> bool,
+    ) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
         for investigation in self.investigations.values() {
-            for suspect in &investigation.suspects {
-                if self.is_pursued(investigation, suspect) {
-                    unresolved.violations.insert(suspect.id.to_string());
-                } else if suspect.effect == Effect::Worse && suspect.evidence() >= OPEN_EVIDENCE_MIN
-                    || self.is_new_violation(investigation, suspect)
-                        && suspect.id.is_timed()
-                        && 2 * suspect.matches >= suspect.retests
-                {
-                    unresolved.tests.insert(suspect.id.to_string());
-                }
-            }
+            let wanted = investigation
+                .suspects
+                .iter()
+                .filter(|suspect| is_wanted(investigation, suspect));
+            ids.extend(wanted.map(|suspect| suspect.id.to_string()));
         }
-        unresolved
+        ids
     }
 
     /// Ends the comparison.
     pub(crate) fn finish(mut self) -> anyhow::Result<(Comparison, Unresolved)> {
-        let mut unresolved = self.unresolved();
-        unresolved.trials = std::mem::take(&mut self.unfinished);
+        let mut unresolved = Unresolved {
+            tests: self.suspect_ids(|_, suspect| {
+                suspect.effect == Effect::Worse && suspect.evidence() >= OPEN_EVIDENCE_MIN
+            }),
+            trials: std::mem::take(&mut self.unfinished),
+        };
         while let Some(trial) = self.agenda.next_required() {
             unresolved.trials.insert(trial.name().to_owned());
         }
@@ -541,6 +561,8 @@ impl<'a> Scheduler<'a> {
         coverage
             .warnings
             .extend(self.base_violations.describe_windows());
+        let (runs, failures) = self.ledger.into_parts();
+        coverage.warnings.extend(describe_cleared(&failures));
 
         let comparison = Comparison {
             false_alarm_rate: FALSE_ALARM_RATE,
@@ -553,15 +575,10 @@ impl<'a> Scheduler<'a> {
             differences,
             functions: self.changes.report(),
             lines: self.changes.lines(),
-            coverage,
+            coverage, runs, failures,
         };
         Ok((comparison, unresolved))
     }
-}
-
-/// Whether a suspect is a window that the base build has. Those are only mentioned, since each run samples other states.
-fn is_shared_window(base: &BaseViolations, suspect: &Suspect) -> bool {
-    suspect.id.is_window() && !base.is_new("", &suspect.id, &suspect.signal)
 }
 
 /// Puts the most serious differences first, and relates each to the first one in its scenario. Improvements

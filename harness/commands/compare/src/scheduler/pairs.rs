@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use failpoints::symbol::Symbols;
+use reports::suite::comparison::record::{Resolution, RunPurpose};
 use runner::campaign::Jobs;
 use runner::system::deadline::Deadline;
 
 use super::Scheduler;
-use crate::investigation::{Attempt, Retest};
-use crate::observation::{Observation, RunStatus};
+use crate::id::DifferenceId;
+use crate::investigation::{Attempt, Retest, Standing};
+use crate::observation::{Observation, RunStatus, Signal};
 use crate::suspect::{BASE, NEW};
 use crate::trial::{Aim, Trial};
 
@@ -18,7 +20,9 @@ const BUSY_MAX: Duration = Duration::from_secs(25);
 
 /// One run to execute.
 pub(crate) struct Job {
-    pair: u64,
+    pub(super) pair: u64,
+    /// Since the start of the comparison. Set when the job is taken.
+    pub(super) start: Duration,
     pub(crate) build: usize,
     pub(crate) trial: Arc<Trial>,
     /// The symbol table and the addresses of the changed code on which this run sets breakpoints.
@@ -46,6 +50,26 @@ impl Purpose {
     fn is_search(&self) -> bool {
         matches!(self, Self::Compare | Self::Probe | Self::LearnSyncs)
     }
+
+    fn of_run(&self, job: &Job) -> RunPurpose {
+        match self {
+            _ if job.aim.is_kept_state() => RunPurpose::KeptState,
+            Self::Rehearse(..) | Self::FollowRehearsal => RunPurpose::Rehearsal,
+            Self::Retest(..) => RunPurpose::Retest,
+            Self::Compare | Self::Probe | Self::LearnSyncs if job.trial.is_required => {
+                RunPurpose::Suite
+            }
+            Self::Compare | Self::Probe | Self::LearnSyncs => RunPurpose::Search,
+        }
+    }
+
+    fn window(&self) -> Option<&DifferenceId> {
+        match self {
+            Self::Rehearse(_, attempt) => attempt.window(),
+            Self::Retest(_, retest) => retest.attempt.as_ref()?.window(),
+            _ => None,
+        }
+    }
 }
 
 pub(super) struct PendingPair {
@@ -70,7 +94,8 @@ impl Scheduler<'_> {
             self.running_searches
                 .insert((job.pair, job.build), (now, job.trial.load()));
         }
-        self.jobs.pop_front()
+        let start = self.clock.elapsed;
+        self.jobs.pop_front().map(|job| Job { start, ..job })
     }
 
     /// Whether a search has found a violation that the base build probably lacks, and the base's run has not finished. Stock
@@ -84,8 +109,9 @@ impl Scheduler<'_> {
                     .iter()
                     .flat_map(|run| &run.signals)
                     .any(|(id, signal)| {
-                        self.base_violations
-                            .rules_out_pass(pair.trial.name(), id, signal)
+                        self.is_open(&pair.trial, id)
+                            && !id.is_timed()
+                            && !self.base_violations.is_likely(id, signal)
                             && signal
                                 .origin
                                 .window
@@ -95,7 +121,8 @@ impl Scheduler<'_> {
             })
     }
 
-    pub(super) fn start_trial(&mut self, trial: Trial) {
+    pub(super) fn start_trial(&mut self, mut trial: Trial) {
+        trial.plan = self.next_pair;
         let trial = Arc::new(trial);
         if trial.is_strict {
             let aim = Aim::SyncsOtherThan(self.base_violations.missing_syncs.clone());
@@ -114,9 +141,11 @@ impl Scheduler<'_> {
         let violation = self
             .is_new_violation(investigation, lead)
             .then(|| lead.clone());
+        let is_plain = self.standing(investigation, lead) == Standing::Rechecked;
         let mut builds = self.random_order().to_vec();
         let investigation = self.investigations.get_mut(&id)?;
-        let attempt = violation.map(|suspect| investigation.attempt(&suspect, &self.changes));
+        let attempt =
+            violation.map(|suspect| investigation.attempt(&suspect, &self.changes, is_plain));
         let (trial, aim) = investigation.variant(attempt.as_ref());
         let purpose = match attempt {
             Some(attempt) if attempt.is_rehearsal => {
@@ -162,6 +191,9 @@ impl Scheduler<'_> {
             Purpose::Probe | Purpose::LearnSyncs if !trial.is_required => {
                 self.clock.searches_end.clone()
             }
+            Purpose::Retest(id, _) if self.gets_overtime(&self.investigations[id]) => {
+                self.clock.overtime_end.clone()
+            }
             _ => self.clock.deadline(
                 trial.planned_time(),
                 trial.is_required && purpose.is_search(),
@@ -169,6 +201,7 @@ impl Scheduler<'_> {
         };
         self.jobs.push_back(Job {
             pair,
+            start: Duration::ZERO,
             build,
             trial,
             breakpoints,
@@ -180,15 +213,25 @@ impl Scheduler<'_> {
     /// Records a finished run.
     pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
         self.running_searches.remove(&(job.pair, job.build));
-        let Some(pending) = self.pairs.remove(&job.pair) else {
-            return Ok(run.remove_dir()?);
-        };
+        let pending = self
+            .pairs
+            .remove(&job.pair)
+            .expect("a pair is pending until its last run is recorded");
         let violations: Vec<_> = run.violations().collect();
         tracing::debug!(job.pair, job.build, ?run.took, ?run.status, ?violations, "finished a run");
         let is_required = pending.trial.is_required && pending.purpose.is_search();
         if run.status == RunStatus::OutOfTime {
             self.coverage.retests -= u64::from(!pending.purpose.is_search());
-            self.count_unfinished(&job, &run, is_required);
+            if is_required {
+                self.unfinished.insert(job.trial.name().to_owned());
+            }
+            if run.took >= self.clock.hang_time(job.trial.planned_time()) {
+                let text = format!(
+                    "A run hangs, and was stopped after {} s",
+                    run.took.as_secs()
+                );
+                run.signals.insert(DifferenceId::Hang, Signal::event(&text));
+            }
         } else {
             self.clock
                 .record_run(job.trial.planned_time(), run.took, is_required);
@@ -196,10 +239,13 @@ impl Scheduler<'_> {
         }
         // A state that the new build left says nothing about the states of the base.
         if job.build == BASE && !job.aim.is_kept_state() {
-            self.base_violations.record(job.trial.name(), &run);
+            self.base_violations.record(&run);
         }
+        let purpose = &pending.purpose;
+        self.ledger
+            .record(self.describe_run(&job, purpose.of_run(&job), purpose.window(), &run));
         self.advance(&job, pending, run)?;
-        self.drop_shared_windows()?;
+        self.drop_closed_windows()?;
         self.update_deadlines();
         Ok(())
     }
@@ -222,7 +268,7 @@ impl Scheduler<'_> {
             Purpose::Probe => Some(Purpose::Compare),
             Purpose::Rehearse(id, attempt) => {
                 let has_other =
-                    job.build == NEW && !self.uncovered_violations(&trial, &run).is_empty();
+                    job.build == NEW && !self.uncovered_failures(&trial, &run).is_empty();
                 if let Some(investigation) = self.investigations.get_mut(id) {
                     investigation.record_rehearsal(attempt, job.build, &run);
                 }
@@ -235,8 +281,10 @@ impl Scheduler<'_> {
             _ => None,
         };
         if let Some(purpose) = next_purpose {
-            let new = self.base_violations.new_in(trial.name(), &run);
-            let lead = new.min_by_key(|signal| !signal.has_kept_state());
+            let open = run.violations().filter(|id| self.is_open(&trial, id));
+            let lead = open
+                .map(|id| &run.signals[id])
+                .min_by_key(|signal| !signal.has_kept_state());
             let origin = lead.map(|signal| signal.origin.clone()).unwrap_or_default();
             self.queue(
                 job.pair,
@@ -263,7 +311,7 @@ impl Scheduler<'_> {
         if is_whole && pending.purpose.is_search() {
             return self.screen(job.pair, trial, pair);
         }
-        self.screen_violations(job.pair, trial, &mut pair)?;
+        self.screen_failures(job.pair, trial, &mut pair)?;
         match pending.purpose {
             Purpose::Retest(id, retest) if is_whole => self.record_retest(id, retest, pair),
             _ => Ok(pair.iter_mut().try_for_each(Observation::remove_dir)?),
@@ -272,16 +320,12 @@ impl Scheduler<'_> {
 
     /// Records a probe and returns true, unless the base build must run too.
     fn settle_probe(&mut self, trial: &Trial, run: &Observation) -> bool {
+        let mut entries = self.ledger.entries_of(trial.plan).iter();
+        if entries.any(|entry| entry.resolution != Resolution::Shared) {
+            return false;
+        }
         if run.status == RunStatus::OutOfTime {
             return true;
-        }
-        if self
-            .base_violations
-            .new_in(trial.name(), run)
-            .next()
-            .is_some()
-        {
-            return false;
         }
         if run.status != RunStatus::Decided {
             // An added fault may upset the other steps.

@@ -3,12 +3,13 @@
 //! Suspects are ranked by harm, and by size against the base build's own spread. With a time limit, probable noise gets
 //! a small share of the runs. A doubtful measurement gets none once a search reaches the changed lines.
 
-use reports::suite::comparison::{Effect, Status};
+use reports::suite::comparison::record::Resolution;
+use reports::suite::comparison::{DifferenceKind, Effect, Status};
 
 use super::{SUITE_LAG_MAX, Scheduler};
 use crate::harm::Severity;
-use crate::investigation::Investigation;
-use crate::suspect::Suspect;
+use crate::investigation::{Investigation, Standing};
+use crate::suspect::{BASE, Suspect};
 
 /// At most one run in this many retests a difference that is probably noise.
 const BACKGROUND_SHARE: u64 = 7;
@@ -16,6 +17,8 @@ const BACKGROUND_SHARE: u64 = 7;
 const LARGE_STRENGTH: f64 = 4.0;
 /// Suspects with a lower priority are retested only along with others.
 const PRIORITY_MIN: f64 = 0.5;
+/// The number of passes that clear a single failure. If it repeats as often on the new build alone, it is pursued.
+const RECHECKS: u32 = 2;
 
 impl Scheduler<'_> {
     /// The investigation that should get the next pair of runs, if any comes before the search for new differences.
@@ -42,6 +45,7 @@ impl Scheduler<'_> {
         let has_share = (self.coverage.retests + 2) * BACKGROUND_SHARE <= self.coverage.runs
             && !clock.needs_all_time(self.agenda.required_time());
         pursued
+            .or_else(|| self.next_recheck())
             .or_else(urgent)
             .or_else(|| self.next_background_retest().filter(|_| has_share))
     }
@@ -66,25 +70,72 @@ impl Scheduler<'_> {
         })
     }
 
-    /// Whether the suspect is a violation that rules out a pass, and so gets all remaining time.
-    pub(super) fn is_pursued(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
-        suspect.effect == Effect::Worse
-            && self.base_violations.rules_out_pass(
-                investigation.trial.name(),
-                &suspect.id,
-                &suspect.signal,
-            )
+    /// An investigation whose plan must be repeated before the comparison can pass.
+    fn next_recheck(&self) -> Option<u64> {
+        self.strongest(|investigation, suspect| {
+            self.standing(investigation, suspect) == Standing::Rechecked
+                && suspect.has_retests_left()
+                && (investigation.started < RECHECKS || investigation.has_room())
+                && (self.clock.allows_retest(investigation.run_time())
+                    || self.gets_overtime(investigation))
+                && !self.is_ending()
+        })
     }
 
+    /// Whether a little more time may turn the result into a pass.
+    pub(super) fn gets_overtime(&self, investigation: &Investigation) -> bool {
+        let may_close = |suspect: &Suspect| {
+            self.standing(investigation, suspect) == Standing::Rechecked
+                && suspect.matches < RECHECKS
+        };
+        investigation.suspects.iter().any(may_close)
+            && self.clock.fits_in_overtime(investigation.run_time())
+            && !self.has_violation()
+    }
+
+    fn has_entry(
+        &self,
+        investigation: &Investigation,
+        suspect: &Suspect,
+        resolution: Resolution,
+    ) -> bool {
+        let mut entries = self.ledger.entries_of(investigation.trial.plan).iter();
+        entries.any(|entry| entry.resolution == resolution && suspect.covers(&entry.failure))
+    }
+
+    pub(super) fn rules_out_pass(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
+        self.has_entry(investigation, suspect, Resolution::Open)
+    }
+
+    pub(super) fn standing(&self, investigation: &Investigation, suspect: &Suspect) -> Standing {
+        if !self.rules_out_pass(investigation, suspect) {
+            return Standing::Optional;
+        }
+        let repeats_on_new_alone =
+            suspect.matches >= RECHECKS && suspect.runs_with_event(BASE) == 0;
+        if suspect.id.is_timed()
+            || self.base_violations.is_likely(&suspect.id, &suspect.signal) && !repeats_on_new_alone
+        {
+            Standing::Rechecked
+        } else {
+            Standing::Pursued
+        }
+    }
+
+    pub(super) fn is_pursued(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
+        self.standing(investigation, suspect) == Standing::Pursued
+    }
+
+    /// Whether the suspect is a violation that is reported even if it stays unconfirmed.
     pub(super) fn is_new_violation(
         &self,
         investigation: &Investigation,
         suspect: &Suspect,
     ) -> bool {
-        suspect.effect == Effect::Worse
-            && self
-                .base_violations
-                .is_new(investigation.trial.name(), &suspect.id, &suspect.signal)
+        suspect.kind() == DifferenceKind::Violation
+            && (self.rules_out_pass(investigation, suspect)
+                || self.has_entry(investigation, suspect, Resolution::Cleared)
+                    && !self.base_violations.is_likely(&suspect.id, &suspect.signal))
     }
 
     /// Whether a violation is confirmed, or is being confirmed. The time limit then also applies to the suite.
@@ -93,7 +144,9 @@ impl Scheduler<'_> {
             || self.investigations.values().any(|investigation| {
                 investigation.suspects.iter().any(|suspect| {
                     self.is_pursued(investigation, suspect)
-                        || suspect.matches > 0 && self.is_new_violation(investigation, suspect)
+                        || suspect.matches > 0
+                            && suspect.id.is_timed()
+                            && self.is_new_violation(investigation, suspect)
                 })
             })
     }
@@ -150,12 +203,17 @@ impl Scheduler<'_> {
             .investigations
             .values()
             .filter(|other| other.started > own.started);
-        ahead.any(|other| {
-            other
-                .suspects
-                .iter()
-                .any(|other| other.is_same(suspect) && other.matches == other.retests)
-        }) && !self.is_pursued(own, suspect)
+        let standing = self.standing(own, suspect);
+        // An open failure must not wait for retests that may never come.
+        standing != Standing::Pursued
+            && ahead.any(|investigation| {
+                investigation.suspects.iter().any(|other| {
+                    other.is_same(suspect)
+                        && other.matches == other.retests
+                        && (standing == Standing::Optional
+                            || self.rules_out_pass(investigation, other))
+                })
+            })
     }
 
     /// Whether running retests will probably end the search, so that further trials would only slow them down.
@@ -209,18 +267,22 @@ impl Scheduler<'_> {
     pub(super) fn priority(&self, investigation: &Investigation, suspect: &Suspect) -> f64 {
         let regularity =
             f64::from(1 + 2 * suspect.matches).powi(2) / f64::from(1 + suspect.retests);
-        if self.is_pursued(investigation, suspect) {
-            // Without a time limit, each violation gets its retests in turn.
-            if !self.clock.has_limit() && !suspect.has_retests_left() {
-                return -1.0;
+        match self.standing(investigation, suspect) {
+            Standing::Pursued if self.clock.has_limit() || suspect.has_retests_left() => {
+                return 1e12 / suspect.pairs_needed();
             }
-            // The base build probably has such a window too, so other violations come first.
-            let resembles_known_bug = self
-                .base_violations
-                .recent_bug_of(&suspect.signal)
-                .is_some();
-            let urgency = if resembles_known_bug { 1e10 } else { 1e12 };
-            return urgency / suspect.pairs_needed();
+            // A step often fails because of a violation.
+            Standing::Rechecked if suspect.has_retests_left() => {
+                let urgency = if suspect.kind() == DifferenceKind::Violation {
+                    1e9
+                } else {
+                    1e7
+                };
+                return urgency / suspect.pairs_needed();
+            }
+            // Each open failure gets its retests in turn.
+            Standing::Pursued | Standing::Rechecked => return -1.0,
+            Standing::Optional => {}
         }
         let harm = match (suspect.effect, suspect.severity()) {
             (Effect::Worse, severity) if Some(severity) <= self.worst_regression() => 0.0,

@@ -6,6 +6,7 @@ mod search;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use checker::known::Target;
 use checker::verdict::Exit;
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
@@ -24,7 +25,7 @@ pub use self::search::ReleaseRuns;
 use self::search::{Classification, FailureDiff, NO_VERDICT, Priority, Search, count, next_end};
 use crate::original::Original;
 use crate::replay;
-use crate::rerun::Rerun;
+use crate::rerun::{Rerun, has_failed};
 
 /// The scenario or request sequence that each release is tested with.
 pub enum Test {
@@ -99,11 +100,12 @@ impl Bisection<'_> {
             self.test
                 .run(subject, self.seed.wrapping_add(number), &out, progress)
         };
-        bisect(name, run, self.runs, options, ends, on_release)
+        bisect(name, None, run, self.runs, options, ends, on_release)
     }
 }
 
-/// Like [`Bisection::run`], but repeats a stored run's plan up to `runs` times on each release.
+/// Like [`Bisection::run`], but repeats a stored run's plan up to `runs` times on each release, and looks
+/// only for that run's failure.
 pub fn bisect_stored(
     rerun: &Rerun<'_>,
     original: &Original,
@@ -117,10 +119,18 @@ pub fn bisect_stored(
             store: Some(&subject.pin.spec),
             ..*rerun
         };
-        rerun.repetition(original)?.run(progress)
+        let mut outcome = rerun
+            .repetition(original)?
+            .without_kept_state()
+            .run(progress)?;
+        original.mark(&mut outcome)?;
+        Ok(outcome)
     };
+    // A bare plan is bisected like a scenario.
+    let target = (!original.target.wanted.is_empty()).then_some(&original.target);
     bisect(
         &original.plan.scenario,
+        target,
         run,
         runs,
         options,
@@ -132,6 +142,7 @@ pub fn bisect_stored(
 /// Bisects with `run_once`, which gets a release and the number of its earlier runs.
 fn bisect(
     name: &str,
+    stored: Option<&Target>,
     run_once: impl Fn(&Subject, u64, &Progress) -> anyhow::Result<Outcome>,
     runs: u64,
     options: &Options,
@@ -156,10 +167,25 @@ fn bisect(
     let report = |tested: &ReleaseRuns, diff: Option<&FailureDiff>| on_release(&row(tested, diff));
     let subjects = [store(ends[0])?, store(ends[1])?];
     let mut releases = ends.map(ReleaseRuns::new);
-    while let Some(end) = next_end(&releases, runs) {
+    while let Some(end) = next_end(&releases, stored, runs) {
         run(&mut releases[end], &subjects[end])?;
     }
-    let diff = FailureDiff::between(&releases);
+    let diff = FailureDiff::between(&releases, stored);
+    for end in &mut releases {
+        let has_result = match &diff {
+            Some(diff) => end.shown(diff) + end.held(diff) > 0,
+            None => {
+                end.runs.is_empty()
+                    || end
+                        .runs
+                        .iter()
+                        .any(|run| run.is_decided() || has_failed(run))
+            }
+        };
+        if !has_result {
+            end.passed_over.get_or_insert(NO_VERDICT.into());
+        }
+    }
     for tested in &releases {
         report(tested, diff.as_ref());
     }

@@ -72,12 +72,16 @@ fn behaviour(tested: &ReleaseRuns, diff: Option<&FailureDiff>) -> String {
     };
     let shown = diff.map_or(0, |diff| tested.shown(diff));
     let (what, count) = match (diff, of(Verdict::Violated)) {
+        (Some(diff), _) if shown > 0 && diff.broken(tested).is_empty() => {
+            ("fails the step".to_owned(), shown)
+        }
         (Some(diff), _) if shown > 0 => (
             format!("violates {}", diff.broken(tested).join(", ")),
             shown,
         ),
         (_, 0) => ("holds".to_owned(), of(Verdict::Holds)),
-        (_, violated) => ("has only violations of both releases".to_owned(), violated),
+        (None, violated) => ("has violations".to_owned(), violated),
+        (Some(_), violated) => ("has only other violations".to_owned(), violated),
     };
     format!("{what} in {count} of {}", runs(tested.runs.len() as u64))
 }
@@ -102,7 +106,9 @@ impl Boundary {
         let held = tested(not_shown_by).map_or(0, |tested| tested.held(diff));
         let seen = count(releases, diff);
         let fits = |&(release, fixed, _): &Change| fixed == diff.fixed && first.contains(&release);
-        let known = changes(scenario).filter(fits);
+        let known = changes(scenario)
+            .filter(fits)
+            .filter(|(.., bug)| diff.is_bug(&bug.name(), releases));
         Self {
             change: if diff.fixed {
                 Direction::Fixed

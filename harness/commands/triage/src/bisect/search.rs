@@ -1,12 +1,17 @@
 //! The bisection algorithm: finds the failure that distinguishes two releases, and chooses the next release to run.
 
-use checker::known::Failure;
+use std::collections::BTreeSet;
+
+use checker::known::{Failure, Likeness, Target};
 use checker::verdict::Guarantee;
 use semver::Version;
 use serde::Serialize;
 
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
+
+use crate::evidence::{Evidence, is_absent};
+use crate::rerun::has_failed;
 
 /// A release is skipped after this many runs if none of them reached a verdict.
 const INCONCLUSIVE_MAX: usize = 3;
@@ -25,45 +30,63 @@ pub struct ReleaseRuns {
     pub runs: Vec<Outcome>,
 }
 
-/// The failures that occur on only one of the two releases that bound the bisected range.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A failure that occurs on only one of the two releases that bound the bisected range.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct FailureDiff {
     /// True if the oldest release fails (the bug was fixed), false if the newest does (it was introduced).
     pub fixed: bool,
-    /// Unrelated failures, which also occur on the release without the bug.
-    other: Vec<Failure>,
+    target: Target,
 }
 
 impl FailureDiff {
-    /// Compares the oldest release of the range with the newest. Returns `None` if they have the same failures.
-    pub(super) fn between(ends: &[ReleaseRuns; 2]) -> Option<Self> {
-        let [old, new] = [ends[0].all(), ends[1].all()];
-        let (fixed, other) = match (are_among(&old, &new), are_among(&new, &old)) {
-            (false, _) => (true, new),
-            (true, false) => (false, old),
-            (true, true) => return None,
-        };
-        Some(Self { fixed, other })
+    /// Compares the oldest release of the range with the newest: in a stored run's failure, or else in any violation.
+    /// Returns `None` if they behave alike.
+    pub(super) fn between(ends: &[ReleaseRuns; 2], stored: Option<&Target>) -> Option<Self> {
+        [(true, &ends[0], &ends[1]), (false, &ends[1], &ends[0])]
+            .into_iter()
+            .find_map(|(fixed, with, without)| {
+                let target = match stored {
+                    Some(target) => target.clone(),
+                    None => Target::new(&with.violations(), without.violations()),
+                };
+                let diff = Self { fixed, target };
+                let differs = !diff.target.wanted.is_empty()
+                    && with.shown(&diff) > 0
+                    && without.shown(&diff) == 0;
+                differs.then_some(diff)
+            })
     }
 
     pub(super) fn shown_by(&self, run: &Outcome) -> bool {
-        !are_among(&run.shown, &self.other)
+        Evidence::of(&self.target, &Outcome::default(), run, Likeness::Variant)
+            == Evidence::Reproduced
+    }
+
+    /// Whether the failure is this known bug on any release.
+    pub(super) fn is_bug(&self, name: &String, releases: &[ReleaseRuns]) -> bool {
+        releases
+            .iter()
+            .flat_map(|tested| self.wanted_in(tested))
+            .any(|failure| failure.known.contains(name))
+    }
+
+    fn wanted_in(&self, tested: &ReleaseRuns) -> Vec<Failure> {
+        tested
+            .runs
+            .iter()
+            .flat_map(|run| self.target.select(&run.shown))
+            .collect()
     }
 
     /// The guarantees that the failure being bisected violated in a release's runs.
     pub(super) fn broken(&self, tested: &ReleaseRuns) -> Vec<&'static str> {
-        let shown = tested.all().into_iter();
-        let own = shown.filter(|failure| !are_among(std::slice::from_ref(failure), &self.other));
-        let mut broken: Vec<_> = own.filter_map(|failure| failure.guarantee).collect();
-        broken.sort_unstable();
-        broken.dedup();
+        let broken: BTreeSet<_> = self
+            .wanted_in(tested)
+            .iter()
+            .filter_map(|failure| failure.guarantee)
+            .collect();
         broken.into_iter().map(Guarantee::name).collect()
     }
-}
-
-fn are_among(some: &[Failure], all: &[Failure]) -> bool {
-    some.iter()
-        .all(|failure| all.iter().any(|other| failure.is_across_releases(other)))
 }
 
 impl ReleaseRuns {
@@ -78,8 +101,11 @@ impl ReleaseRuns {
     pub(super) fn add(&mut self, run: Outcome) {
         self.runs.push(run);
         let last = &self.runs[self.runs.len() - 1];
-        let gives_up =
-            self.runs.len() >= INCONCLUSIVE_MAX && !self.runs.iter().any(Outcome::is_decided);
+        let gives_up = self.runs.len() >= INCONCLUSIVE_MAX
+            && !self
+                .runs
+                .iter()
+                .any(|run| run.is_decided() || has_failed(run));
         if last.is_skipped() || gives_up {
             self.passed_over = Some(last.why.clone().unwrap_or(NO_VERDICT.into()));
         }
@@ -96,16 +122,19 @@ impl ReleaseRuns {
         self.runs.iter().filter(|run| diff.shown_by(run)).count() as u64
     }
 
-    /// The number of runs that reached a verdict without reproducing the failure.
+    /// The number of runs that were checked for the failure and do not have it. They may have other bugs.
     pub(super) fn held(&self, diff: &FailureDiff) -> u64 {
         let runs = self.runs.iter();
-        let held = runs.filter(|run| run.is_decided() && !diff.shown_by(run));
+        let held = runs.filter(|run| is_absent(&diff.target, &Outcome::default(), run));
         held.count() as u64
     }
 
-    fn all(&self) -> Vec<Failure> {
+    fn violations(&self) -> Vec<Failure> {
         let shown = self.runs.iter().flat_map(|run| &run.shown);
-        shown.cloned().collect()
+        shown
+            .filter(|failure| !failure.is_failed_step())
+            .cloned()
+            .collect()
     }
 }
 
@@ -125,8 +154,12 @@ pub(super) fn count(releases: &[ReleaseRuns], diff: &FailureDiff) -> HitCount {
 /// Chooses whether to run the oldest or the newest release of the range next. They alternate until one has a failure
 /// that the other lacks; then only the other runs, to confirm that. Returns `None` once the difference is certain, one
 /// of them cannot be tested, or the chosen one has had `most` runs.
-pub(super) fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
-    let next = match FailureDiff::between(ends) {
+pub(super) fn next_end(
+    ends: &[ReleaseRuns; 2],
+    stored: Option<&Target>,
+    most: u64,
+) -> Option<usize> {
+    let next = match FailureDiff::between(ends, stored) {
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
         Some(diff) => {
             let without = usize::from(diff.fixed);
@@ -255,11 +288,11 @@ mod tests {
         newer: &[Outcome],
     ) -> (ReleaseRuns, ReleaseRuns, Option<FailureDiff>) {
         let mut ends = [(); 2].map(|()| ReleaseRuns::new(&Version::new(3, 5, 0)));
-        while let Some(end) = next_end(&ends, 20) {
+        while let Some(end) = next_end(&ends, None, 20) {
             let run = [older, newer][end][ends[end].runs.len()].clone();
             ends[end].add(run);
         }
-        let diff = FailureDiff::between(&ends);
+        let diff = FailureDiff::between(&ends, None);
         let [old, new] = ends;
         (old, new, diff)
     }
@@ -280,6 +313,27 @@ mod tests {
         let (old, new, diff) = ends(&often(&["lease"]), &often(&["lease"]));
         assert_eq!(diff, None);
         assert_eq!((old.runs.len(), new.runs.len()), (20, 20));
+    }
+
+    #[test]
+    fn a_stored_failure_is_followed_although_the_older_release_has_another() {
+        let mut other = run(&["unique"]);
+        other.shown[0].guarantee = Some(Guarantee::Watch);
+        let target = Target::new(&run(&["lost"]).shown, Vec::new());
+        let ends = |runs: [Outcome; 2]| {
+            runs.map(|run| ReleaseRuns {
+                runs: vec![run],
+                ..ReleaseRuns::new(&Version::new(3, 5, 0))
+            })
+        };
+        let introduced = ends([other.clone(), run(&["lost"])]);
+        let diff = FailureDiff::between(&introduced, Some(&target)).unwrap();
+        assert!(!diff.fixed);
+        assert_eq!(introduced[0].held(&diff), 1);
+        assert_eq!(
+            FailureDiff::between(&ends([other, run(&[])]), Some(&target)),
+            None
+        );
     }
 
     #[test]

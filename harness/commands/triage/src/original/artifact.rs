@@ -49,6 +49,7 @@ pub(super) struct Candidate {
     pub(super) hits: Option<HitCount>,
     /// The failures of the base build in the same pair of runs.
     pub(super) base_failures: Vec<Failure>,
+    pub(super) base_store: Option<String>,
     /// `None` if the plan or the verdict cannot be read.
     outcome: Option<Outcome>,
     priority: Priority,
@@ -95,6 +96,7 @@ impl Candidate {
             dir,
             hits: None,
             base_failures: Vec::new(),
+            base_store: None,
             outcome,
             priority,
         })
@@ -167,7 +169,7 @@ impl<'a> Artifact<'a> {
         let suite: Suite = serde_json::from_str(&text)?;
         anyhow::ensure!(suite.major <= suite::MAJOR, "a newer gauntlet wrote it");
         match serde_json::from_str::<Parts<Comparison>>(&text)?.comparison {
-            Some(comparison) => self.add_comparison(job, &comparison),
+            Some(comparison) => self.add_comparison(job, &suite, &comparison),
             None => self.add_suite(job, &suite),
         }
         Ok(())
@@ -206,7 +208,7 @@ impl<'a> Artifact<'a> {
         }
     }
 
-    fn add_comparison(&mut self, job: &Path, comparison: &Comparison) {
+    fn add_comparison(&mut self, job: &Path, suite: &Suite, comparison: &Comparison) {
         self.has_comparison = true;
         for difference in &comparison.differences {
             let base = self.run_mut(job, difference.base_dir.as_deref());
@@ -226,6 +228,7 @@ impl<'a> Artifact<'a> {
                 && priority < run.priority
             {
                 run.priority = priority;
+                run.base_store = suite.stores.get(1).map(|store| store.spec.clone());
                 run.base_failures = base_failures.unwrap_or_default();
                 run.hits = Some(HitCount {
                     shown: difference.pairs_differing.into(),

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use checker::history::words::printable;
 use checker::history::{Folder, limits};
-use checker::known::Failure;
+use checker::known::{Failure, Likeness, Target};
 use checker::verdict::{Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::sequence::Sequence;
-use reports::focus;
 use runner::campaign::Outcome;
 use runner::campaign::odds::HitCount;
 use runner::crash::KEPT_STATE;
@@ -23,8 +22,8 @@ use scenarios::plan::Plan;
 use tempfile::TempDir;
 
 use self::artifact::{Artifact, RESULTS};
+use crate::evidence::{Evidence, own_target};
 use crate::replay;
-use crate::rerun::wanted_failures;
 
 const PLAN: &str = "plan.toml";
 const VERDICT: &str = "verdict.json";
@@ -49,8 +48,12 @@ pub struct Original {
     pub(crate) requests: Option<Sequence>,
     /// A copy of the run's bad crash state and its records, if that state is among the failures to reproduce.
     pub(crate) kept_state: Option<KeptState>,
-    /// Whether the run also had failures of a comparison's base build, which `outcome` omits.
-    shares_failures: bool,
+    /// The failure that the run is about.
+    #[doc(hidden)]
+    pub target: Target,
+    /// The `--against` of the comparison that made the run.
+    #[doc(hidden)]
+    pub base_store: Option<String>,
 }
 
 /// Chooses among the runs of an artifact.
@@ -78,7 +81,14 @@ impl Original {
         if !path.is_dir()
             && let Some(dir) = archive::extract(
                 path,
-                &[PLAN, VERDICT, REQUESTS, RESULTS, judging::TEST_RECORD],
+                &[
+                    PLAN,
+                    VERDICT,
+                    REQUESTS,
+                    RESULTS,
+                    judging::TEST_RECORD,
+                    judging::TARGET,
+                ],
             )?
         {
             let temporary = dir.path().display().to_string();
@@ -97,19 +107,35 @@ impl Original {
         Self::from_file(path, name).map(Some)
     }
 
-    /// Makes a rerun's summary and report open on the regression, and not on a bug that the base build has too.
     #[doc(hidden)]
-    pub fn focus_on_regression(&self, rerun: &mut Outcome) -> anyhow::Result<()> {
-        if let (true, Some(dir)) = (self.shares_failures, &rerun.dir) {
-            let judgement = judging::read_verdict(dir)?;
-            let regression = Failure::each(&judgement).find(|(failure, _)| {
-                wanted_failures(&self.outcome).any(|wanted| wanted.is(failure))
-            });
-            if let Some((_, finding)) = regression {
-                rerun.story = Some(judging::write_report(dir, &focus::on(&judgement, finding))?);
-            }
+    pub fn classify(&self, rerun: &Outcome, required: Likeness) -> Evidence {
+        Evidence::of(&self.target, &self.outcome, rerun, required)
+    }
+
+    /// Makes a rerun that reproduced the failure be about it too, in its report and when it is repeated.
+    #[doc(hidden)]
+    pub fn mark(&self, rerun: &mut Outcome) -> anyhow::Result<()> {
+        if let Some(dir) = &rerun.dir
+            && pass_on(&self.target, dir)?
+        {
+            rerun.story = Some(judging::write_report(dir, &judging::read_verdict(dir)?)?);
         }
         Ok(())
+    }
+
+    fn set_target(&mut self, stored: Option<Target>) {
+        self.target = stored.unwrap_or_else(|| own_target(&self.outcome));
+        // A violation that was new at the time may be a known bug now.
+        for wanted in &mut self.target.wanted {
+            let current = self
+                .outcome
+                .shown
+                .iter()
+                .filter(|failure| wanted.likeness(failure) == Likeness::Same);
+            if let Some(current) = current.min_by_key(|failure| failure.known != wanted.known) {
+                wanted.known.clone_from(&current.known);
+            }
+        }
     }
 
     fn new(name: String, plan: Plan) -> Self {
@@ -124,7 +150,8 @@ impl Original {
             test: None,
             requests: None,
             kept_state: None,
-            shares_failures: false,
+            target: Target::default(),
+            base_store: None,
         }
     }
 
@@ -151,16 +178,11 @@ impl Original {
         let name = Path::new(artifact.name).join(&run.dir);
         let mut original = Self::from_dir(&dir, name.display().to_string(), judgement)?;
         original.hits = run.hits.unwrap_or(original.hits);
-        // A failure that the base build has too is not the regression.
-        let mut own = original.outcome.shown.clone();
-        own.retain(|failure| {
-            !run.base_failures
-                .iter()
-                .any(|base| base.is_across_releases(failure))
-        });
-        if !own.is_empty() {
-            original.shares_failures = own.len() < original.outcome.shown.len();
-            original.outcome.shown = own;
+        original.base_store.clone_from(&run.base_store);
+        // Comparisons before results 1.5 stored no target, but they kept a run of the base build.
+        let target = Target::new(&original.outcome.shown, run.base_failures.clone());
+        if !dir.join(judging::TARGET).exists() && !target.wanted.is_empty() {
+            original.target = target;
         }
         if !artifact.is_extracted {
             original.copy_kept_state(&dir)?;
@@ -177,7 +199,7 @@ impl Original {
 
     /// A kept state comes with the old records, in which a violation of another guarantee would only seem to reproduce.
     fn wants_kept_state(&self) -> bool {
-        reports::are_of_crash_states(&self.outcome.shown)
+        reports::are_of_crash_states(&self.target.wanted)
     }
 
     fn copy_kept_state(&mut self, dir: &Path) -> anyhow::Result<()> {
@@ -194,6 +216,7 @@ impl Original {
         if let Some(judgement) = judgement {
             original.outcome = Outcome::of_judgement(&original.plan, &judgement);
         }
+        original.set_target(judging::read_target(Folder::Dir(dir))?);
         original.test = judging::read_test_record(Folder::Dir(dir))?;
         if original.plan.is_hunt() {
             original.requests = Some(replay::read(&dir.join(REQUESTS))?);
@@ -223,9 +246,24 @@ impl Original {
             original.outcome.verdict = Some(verdict);
             original.outcome.broken = broken;
             original.outcome.shown = reports::shown_in(&text);
+            original.set_target(reports::target_in(&text));
         }
         Ok(original)
     }
+}
+
+/// Stores a target with the judged rerun in `dir`, unless it follows from that run's verdict. Returns whether it did.
+pub(crate) fn pass_on(target: &Target, dir: &Path) -> anyhow::Result<bool> {
+    let failures = Failure::with_failed_step(&judging::read_verdict(dir)?);
+    let target = Target {
+        wanted: target.select(&failures),
+        ..target.clone()
+    };
+    if target.wanted.is_empty() || target == Target::new(&failures, Vec::new()) {
+        return Ok(false);
+    }
+    judging::write_target(dir, &target)?;
+    Ok(true)
 }
 
 fn is_run(dir: &Path) -> bool {

@@ -5,7 +5,7 @@ use std::time::Instant;
 use runner::campaign::odds::{HitCount, Rate};
 use scenarios::plan::Plan;
 
-use super::premises::keeps_premises;
+use super::premises::{keeps_failed_step, keeps_premises};
 use super::reference::Reference;
 use super::search::{Judge, Stop};
 use super::tester::{PlanTester, Trial};
@@ -37,6 +37,12 @@ pub(super) struct RunJudge<'a> {
 }
 
 impl RunJudge<'_> {
+    /// Whether a store that passes the original plan must pass this one.
+    fn is_safe(&self, plan: &Plan) -> bool {
+        keeps_premises(self.original, plan)
+            && keeps_failed_step(self.tester.target, self.original, plan)
+    }
+
     fn passes_on_reference(
         &self,
         plan: &Plan,
@@ -58,7 +64,7 @@ impl Judge for RunJudge<'_> {
         if Instant::now() >= self.screening_end {
             return Err(Stop::OutOfTime);
         }
-        let is_admitted = self.reference.is_some() || keeps_premises(self.original, plan);
+        let is_admitted = self.reference.is_some() || self.is_safe(plan);
         self.lacked_reference |= !is_admitted;
         Ok(is_admitted)
     }
@@ -74,14 +80,14 @@ impl Judge for RunJudge<'_> {
         match seen.shown {
             0 if seen.runs < most => Err(Stop::OutOfTime),
             0 => Ok(false),
-            _ if keeps_premises(self.original, plan) => Ok(true),
+            _ if self.is_safe(plan) => Ok(true),
             _ => self.passes_on_reference(plan, 1, deadline),
         }
     }
 
     fn confirm(&mut self, plan: &Plan) -> Result<bool, Stop> {
         let deadline = self.confirmation_end;
-        let passes = if keeps_premises(self.original, plan) {
+        let passes = if self.is_safe(plan) {
             1
         } else {
             REFERENCE_PASSES

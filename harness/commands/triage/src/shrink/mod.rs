@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::history::words::count;
-use checker::known::Failure;
-use checker::verdict::{Exit, Verdict};
+use checker::known::{Failure, Target};
+use checker::verdict::{Exit, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
 use reports::rows;
@@ -42,7 +42,9 @@ use self::reference::Reference;
 pub use self::reference::ReferenceStores;
 use self::search::Stop;
 use self::tester::{Build, PlanTester, Trial};
-use crate::rerun::{is_failure, reproduce_command, verdict_with_guarantees};
+use crate::evidence::own_target;
+use crate::original::pass_on;
+use crate::rerun::{has_failed, reproduce_command, verdict_with_guarantees};
 
 /// The maximum number of runs of the original plan. A failure that needs more is too rare to shrink.
 const ORIGINAL_MAX: u64 = 30;
@@ -135,7 +137,15 @@ pub fn shrink_with(
     jobs: Jobs,
     print: &dyn Fn(&str),
 ) -> anyhow::Result<Shrunk> {
-    shrink_against(ready, before, ReferenceStores::default(), time, jobs, print)
+    shrink_against(
+        ready,
+        before,
+        &own_target(before),
+        ReferenceStores::default(),
+        time,
+        jobs,
+        print,
+    )
 }
 
 /// Like [`shrink_with`], with further builds that may pass the original plan.
@@ -143,18 +153,19 @@ pub fn shrink_with(
 pub fn shrink_against(
     ready: PreparedRun,
     before: &Outcome,
+    target: &Target,
     stores: ReferenceStores<'_>,
     time: Duration,
     jobs: Jobs,
     print: &dyn Fn(&str),
 ) -> anyhow::Result<Shrunk> {
-    if !is_failure(before) {
+    if !has_failed(before) {
         let verdict = before.verdict_name();
         return Err(usage(format!(
             "the run's verdict is {verdict}: there is no violation to shrink"
         )));
     }
-    let references = stores.resolve(&ready.plan, before)?;
+    let references = stores.resolve(&ready.plan, &target.wanted)?;
     let _held = signals::held();
     let PreparedRun {
         mut plan, options, ..
@@ -178,6 +189,7 @@ pub fn shrink_against(
         tester: PlanTester {
             options: in_scratch,
             before,
+            target,
             jobs,
             progress: Progress::new("", false),
         },
@@ -316,7 +328,7 @@ impl Shrinker<'_> {
             .run
             .as_ref()
             .context("no run of the original plan was kept")?;
-        let judgement = judging::read_verdict(run)?;
+        let judgement = only_wanted(judging::read_verdict(run)?, self.tester.target);
         let onset = Onset::read(run, &judgement)?;
         premises::drop_unrelated_claims(&mut plan, &Failure::of(&judgement));
         if plan.has_delays() {
@@ -340,8 +352,9 @@ impl Shrinker<'_> {
     /// Tests the script, makes the control runs, and writes the page into the directory of the kept run.
     fn write_issue(&mut self, best: &Trial, dir: &Path) -> anyhow::Result<()> {
         let plan = &best.plan;
+        pass_on(self.tester.target, dir)?;
         let (judgement, story) = judging::judge_and_write(dir, false)?;
-        let mut issue = Issue::new(plan, &judgement, &story);
+        let mut issue = Issue::new(plan, &only_wanted(judgement, self.tester.target), &story);
         self.try_script(&mut issue)?;
         self.run_controls(plan)?;
         let mut summary = format!("The smallest plan found: {}.", size(plan));
@@ -396,6 +409,7 @@ impl Shrinker<'_> {
     fn run_controls(&mut self, plan: &Plan) -> anyhow::Result<()> {
         let without = controls::control_plans(plan)
             .into_iter()
+            .filter(|(_, control)| premises::keeps_failed_step(self.tester.target, plan, control))
             .map(|(label, control)| (label, Trial::of(control)));
         let whole = ("with all steps".to_owned(), Trial::of(plan.clone()));
         let (labels, mut trials): (Vec<_>, Vec<_>) = without.chain([whole]).unzip();
@@ -415,6 +429,23 @@ impl Shrinker<'_> {
         }
         self.note_interruption(end)
     }
+}
+
+/// Removes the violations that a verdict has besides the target, unless that is any violation.
+fn only_wanted(mut judgement: Judgement, target: &Target) -> Judgement {
+    if target.wanted.is_empty() {
+        return judgement;
+    }
+    let wanted = target.select(&Failure::of(&judgement));
+    let findings: Vec<_> = Failure::each(&judgement)
+        .filter(|(failure, _)| wanted.contains(failure))
+        .map(|(_, finding)| finding.clone())
+        .collect();
+    judgement.checks.retain_mut(|check| {
+        check.findings.retain(|finding| findings.contains(finding));
+        !check.findings.is_empty()
+    });
+    judgement
 }
 
 /// Moves a trial's run into the output directory, and returns its new path.

@@ -4,7 +4,7 @@
 //! the put, a sound store fails "the read returns the key". Plans do not state these premises, so everything that
 //! happens before an expectation is checked counts as one.
 
-use checker::known::Failure;
+use checker::known::{Failure, Target};
 use checker::verdict::{FindingKind, Guarantee};
 use scenarios::plan::{Action, Plan, Step};
 
@@ -17,8 +17,7 @@ pub(super) fn is_expectation(step: &Step) -> bool {
 
 /// Whether a store that meets the expectations and limits of `plan` must also meet those that are left in `smaller`.
 pub(super) fn keeps_premises(plan: &Plan, smaller: &Plan) -> bool {
-    let has_same_setup =
-        smaller.cluster == plan.cluster && smaller.traffic.clients == plan.traffic.clients;
+    let has_same_setup = has_same_setup(plan, smaller);
     let outlasts_its_step = |step: &Step| step.background && is_expectation(step);
     if !smaller.limits.is_empty() || smaller.steps.iter().any(outlasts_its_step) {
         return has_same_setup && smaller.steps == plan.steps && smaller.traffic == plan.traffic;
@@ -27,6 +26,16 @@ pub(super) fn keeps_premises(plan: &Plan, smaller: &Plan) -> bool {
         Some(last) => has_same_setup && plan.steps.starts_with(&smaller.steps[..=last]),
         None => true,
     }
+}
+
+/// Whether a store that completes the steps of `plan` must also complete those of `smaller`, if the target is a failed step.
+pub(super) fn keeps_failed_step(target: &Target, plan: &Plan, smaller: &Plan) -> bool {
+    !target.wanted.iter().any(Failure::is_failed_step)
+        || has_same_setup(plan, smaller) && plan.steps.starts_with(&smaller.steps)
+}
+
+fn has_same_setup(plan: &Plan, smaller: &Plan) -> bool {
+    smaller.cluster == plan.cluster && smaller.traffic.clients == plan.traffic.clients
 }
 
 /// Removes the limits and targeted guarantees that have no part in these failures. A smaller plan need not meet them.

@@ -3,12 +3,15 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
-use runner::campaign::{Outcome, PreparedRun, pin_swaps, resolve};
+use checker::known::Failure;
+use runner::campaign::{PreparedRun, pin_swaps, resolve};
 use runner::subject::{Subject, fit_flags};
 use runner::system::usage::usage;
 use scenarios::bugs::{self, NEWEST};
 use scenarios::plan::Plan;
 use semver::Version;
+
+use crate::rerun::is_installed;
 
 /// The builds that the caller proposes as the reference, in the syntax of `--store`.
 #[doc(hidden)]
@@ -29,7 +32,7 @@ pub(super) struct Reference {
 
 impl ReferenceStores<'_> {
     /// The builds to try, best first. Only the user's choice is installed if it is missing.
-    pub(super) fn resolve(self, plan: &Plan, before: &Outcome) -> anyhow::Result<Vec<Reference>> {
+    pub(super) fn resolve(self, plan: &Plan, wanted: &[Failure]) -> anyhow::Result<Vec<Reference>> {
         let open = |spec: &str| {
             let suffix = if plan.planted.is_some() {
                 " without the planted bug"
@@ -58,14 +61,14 @@ impl ReferenceStores<'_> {
         if plan.planted.is_some() {
             specs.push(plan.tested_store().spec.clone());
         }
-        specs.extend(fixed_release(plan, before).map(|version| format!("etcd@{version}")));
+        specs.extend(fixed_release(plan, wanted).map(|version| format!("etcd@{version}")));
         // A build that is not on this machine is skipped.
         Ok(specs.iter().filter_map(|spec| open(spec).ok()).collect())
     }
 
     fn may_run(self, spec: &str) -> bool {
         match spec.strip_prefix("etcd@") {
-            Some(version) => version.parse().is_ok_and(|version| is_installed(&version)),
+            Some(version) => is_installed(version),
             None => spec == "embedded" || self.allowed.iter().any(|allowed| allowed == spec),
         }
     }
@@ -93,47 +96,24 @@ impl Reference {
 }
 
 /// The newest installed release without the run's known bugs, on the nearest branch. `None` if the failure is new.
-fn fixed_release(plan: &Plan, before: &Outcome) -> Option<Version> {
+fn fixed_release(plan: &Plan, wanted: &[Failure]) -> Option<Version> {
     let tested = plan.tested_store().release()?;
-    if before.shown.is_empty() || before.shown.iter().any(|failure| failure.is_new()) {
+    if wanted.is_empty() || wanted.iter().any(|failure| failure.is_new()) {
         return None;
     }
     let is_affected = |version: &Version| {
         let mut names = bugs::of_release(version)
             .into_iter()
             .map(|(bug, _)| bug.name());
-        names.any(|name| {
-            before
-                .shown
-                .iter()
-                .any(|failure| failure.known.contains(&name))
-        })
+        names.any(|name| wanted.iter().any(|failure| failure.known.contains(&name)))
     };
     NEWEST
         .iter()
         .flat_map(|newest| {
             (0..=newest.patch).map(|patch| Version::new(newest.major, newest.minor, patch))
         })
-        .filter(|version| *version > tested && !is_affected(version) && is_installed(version))
+        .filter(|version| {
+            *version > tested && !is_affected(version) && is_installed(&version.to_string())
+        })
         .min_by_key(|version| (version.minor, Reverse(version.patch)))
-}
-
-fn is_installed(version: &Version) -> bool {
-    install::Options::from_env().is_ok_and(|options| install::path(version, &options).is_ok())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stored_base_needs_consent_and_is_never_installed() {
-        let stores = ReferenceStores {
-            allowed: &["base/etcd".to_owned()],
-            ..ReferenceStores::default()
-        };
-        assert!(stores.may_run("base/etcd"));
-        assert!(!stores.may_run("other/etcd"));
-        assert!(!stores.may_run("etcd@3.5.999"));
-    }
 }

@@ -6,9 +6,11 @@ use std::slice;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use checker::known::{Likeness, Target};
 use runner::campaign::exit_code::exit_of;
 use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, run, runtime};
+use runner::crash::{Focus, with_focus};
 use runner::run::progress::Progress;
 use runner::run::{Interrupted, RunOptions, judging, phases, record};
 use runner::system::console::{causes, errln};
@@ -28,6 +30,7 @@ pub(super) enum Build<'a> {
 pub(super) struct PlanTester<'a> {
     pub(super) options: RunOptions,
     pub(super) before: &'a Outcome,
+    pub(super) target: &'a Target,
     pub(super) jobs: Jobs,
     pub(super) progress: Progress,
 }
@@ -62,10 +65,11 @@ impl Trial {
 impl PlanTester<'_> {
     /// What a run says about the original failure. Shrinking classifies runs nowhere else.
     fn classify(&self, build: Build<'_>, now: &Outcome) -> Evidence {
-        match build {
-            Build::Tested => Evidence::by_finding(self.before, now),
-            Build::Reference(_) => Evidence::by_guarantee(self.before, now),
-        }
+        let required = match build {
+            Build::Tested => Likeness::Same,
+            Build::Reference(_) => Likeness::Variant,
+        };
+        Evidence::of(self.target, self.before, now, required)
     }
 
     /// Like [`run`](Self::run), for one plan on the build under test.
@@ -179,7 +183,11 @@ impl PlanTester<'_> {
         let in_time = async |admin: &Admin| {
             tokio::time::timeout_at(deadline.into(), phases(plan, admin, &quiet)).await?
         };
-        let recorded = runtime()?.block_on(record(plan, options, &quiet, in_time));
+        let runtime = runtime()?;
+        let focus = self.target.window.clone().map(Focus::Near);
+        let recorded = with_focus(focus, || {
+            runtime.block_on(record(plan, options, &quiet, in_time))
+        });
         let judged = recorded.and_then(|recorded| {
             let judgement = judging::judgement(&recorded.dir)?;
             // Classifying a run reads what its checks covered.

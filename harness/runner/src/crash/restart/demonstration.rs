@@ -14,6 +14,7 @@ use std::sync::Arc;
 use api::pb::storagepb::Entry;
 use checker::checks::crash_message;
 use checker::history::{CrashProblem, CrashQuery, CrashWindow};
+use checker::known::Symptom;
 use checker::verdict::FindingKind;
 use client::rpc::Credentials;
 use datadir::Wal;
@@ -24,7 +25,6 @@ use crate::crash::history::Expectations;
 use crate::crash::log::{ClusterLog, request_of};
 use crate::crash::promises::Promised;
 use crate::crash::raft::{self, Change, Message};
-use crate::crash::windows::symptom;
 
 /// More terms than a member can start before the message arrives.
 const TERM_MARGIN: u64 = 100;
@@ -62,7 +62,7 @@ impl Restarter<'_> {
                     .await?
             }
             (None, Some(StateResult::Bad(problem)))
-                if symptom(problem) == symptom(&window.problem) =>
+                if Symptom::of_crash_state(problem) == Symptom::of_crash_state(&window.problem) =>
             {
                 query_failure(problem, promised, &wal)
             }

@@ -1,10 +1,13 @@
 //! Tests whole comparisons on simulated runs.
 
+mod failures;
+
 use std::path::Path;
 use std::time::Duration;
 
-use checker::known::Symptom;
-use checker::verdict::Guarantee;
+use checker::history::{CrashWindow, Loss};
+use checker::known::{Failure, Symptom};
+use checker::verdict::{Guarantee, WindowIdentity};
 use measure::{Measurement, Tolerance, Unit, Worse};
 use runner::campaign::Jobs;
 use runner::subject::Subject;
@@ -13,8 +16,6 @@ use scenarios::Scenario;
 use super::*;
 use crate::AcceptedDifferences;
 use crate::observation::{RunStatus, Signal};
-use crate::window::WindowId;
-use crate::window::tests::window;
 
 /// Simulates comparisons in which each run takes one second.
 struct Simulation {
@@ -22,7 +23,10 @@ struct Simulation {
     subjects: [Subject; 2],
     strict: bool,
     accepted: AcceptedDifferences,
-    time: Duration,
+    time: Option<Duration>,
+    seed: u64,
+    /// The number of runs at once. They finish in random order.
+    jobs: usize,
 }
 
 impl Simulation {
@@ -56,7 +60,9 @@ impl Simulation {
             subjects: [subject.clone(), subject],
             strict: false,
             accepted: AcceptedDifferences::parse("known.toml", known).unwrap(),
-            time: Duration::from_secs(120),
+            time: Some(Duration::from_secs(120)),
+            seed: 1,
+            jobs: 1,
         }
     }
 
@@ -77,23 +83,37 @@ impl Simulation {
         &self,
         mut run: impl FnMut(&str, usize) -> Observation,
     ) -> (Comparison, Unresolved) {
-        let options = Options {
+        self.simulate(|job| run(job.trial.name(), job.build))
+    }
+
+    /// Whether the exit code is 0.
+    fn passes(&self, comparison: &Comparison, unresolved: &Unresolved) -> bool {
+        !comparison.differences.iter().any(Difference::is_regression)
+            && crate::conclusion::problems(comparison, unresolved, &self.options()).is_empty()
+    }
+
+    fn options(&self) -> Options<'_> {
+        Options {
             required: &self.scenarios,
             runs: 1,
             optional: &[],
             sequences: &[],
             generates_requests: false,
             start: Instant::now(),
-            time: Some(self.time),
-            seed: 1,
-            jobs: Jobs::These(1),
+            time: self.time,
+            seed: self.seed,
+            jobs: Jobs::These(self.jobs),
             shard: None,
             strict: self.strict,
             bug: None,
             accepted: &self.accepted,
             out: Path::new("runs"),
             shown_out: Path::new("runs"),
-        };
+        }
+    }
+
+    fn simulate(&self, mut run: impl FnMut(&Job) -> Observation) -> (Comparison, Unresolved) {
+        let options = self.options();
         let builds = Builds {
             subjects: self.subjects.clone(),
             bug: None,
@@ -102,8 +122,16 @@ impl Simulation {
         };
         let mut scheduler = Scheduler::new(&options, &builds, Changes::default());
         let mut now = options.start;
-        while let Some(job) = scheduler.next(now) {
-            let observation = run(job.trial.name(), job.build);
+        let mut order = Stream::new(self.seed, "finishes");
+        let mut running = Vec::new();
+        loop {
+            let room = self.jobs - running.len();
+            running.extend(std::iter::from_fn(|| scheduler.next(now)).take(room));
+            if running.is_empty() {
+                break;
+            }
+            let job = running.swap_remove(order.below(running.len() as u64) as usize);
+            let observation = run(&job);
             scheduler.record(job, observation).unwrap();
             now += Duration::from_secs(1);
         }
@@ -142,10 +170,50 @@ fn violation_if(is_violated: bool, what: &str) -> Observation {
     observation
 }
 
+fn lost(bug: Option<&str>) -> Observation {
+    let mut run = violation_if(true, "lost");
+    for signal in run.signals.values_mut() {
+        signal.known_bug = bug.map(str::to_owned);
+        signal.matches_signature = bug.is_some();
+    }
+    run
+}
+
+/// A window at one rename with this caller, which is lost or not.
+fn bad_window(caller: &str, is_lost: bool) -> (DifferenceId, Signal) {
+    let mut window = CrashWindow::default();
+    window.first.verb = "rename".into();
+    window.first.functions = vec![caller.into()];
+    window.last = window.first.clone();
+    window.is_exact = true;
+    window.lost = Some(if is_lost {
+        Loss::Change(window.first.clone())
+    } else {
+        Loss::Nothing
+    });
+    let mut failure = Failure {
+        guarantee: Some(Guarantee::Recovers),
+        kind: ["panic", "", ""].map(str::to_owned),
+        ..Failure::default()
+    };
+    failure.circumstances.window = Some(Box::new(WindowIdentity::of(&window)));
+    let mut signal = Signal::event("a member cannot start");
+    signal.origin.window = Some(Box::new(window));
+    (DifferenceId::of_violation(&failure), signal)
+}
+
 fn results(comparison: &Comparison) -> Vec<(&str, Effect, Status)> {
     let differences = comparison.differences.iter();
     differences
         .map(|found| (found.id.as_str(), found.effect, found.status))
+        .collect()
+}
+
+fn open(comparison: &Comparison) -> BTreeSet<&str> {
+    let entries = comparison.failures.iter();
+    entries
+        .filter(|entry| entry.resolution == Resolution::Open)
+        .map(|entry| entry.failure.id.as_str())
         .collect()
 }
 
@@ -178,7 +246,7 @@ fn a_longer_pause_ends_the_comparison_with_both_values() {
 #[test]
 fn a_large_difference_that_the_suite_shows_after_the_time_is_up_is_confirmed() {
     let simulation = Simulation {
-        time: Duration::ZERO,
+        time: Some(Duration::ZERO),
         ..Simulation::new("")
     };
     let comparison = simulation.compare(|_, build| write_pause([3.0, 0.1][build]));
@@ -362,7 +430,7 @@ fn a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass() 
     let simulation = Simulation::new("");
     for failing_run in 1..50 {
         let (mut new_runs, mut stream) = (0, Stream::new(failing_run, "noise"));
-        let (comparison, unresolved) = simulation.conclude(|_, build| {
+        let comparison = simulation.compare(|_, build| {
             new_runs += u64::from(build == NEW);
             // The noise makes some of the failing runs retests of another difference.
             let mut run = write_pause(0.1 * 2_f64.powi(stream.below(8) as i32));
@@ -371,7 +439,7 @@ fn a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass() 
             run
         });
         assert!(
-            unresolved.violations.contains("violation:durable:lost"),
+            open(&comparison).contains("violation:durable:lost"),
             "{failing_run}"
         );
         assert!(comparison.coverage.retests >= 118 - 2 * failing_run);
@@ -380,13 +448,6 @@ fn a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass() 
 
 #[test]
 fn only_a_known_bug_of_the_base_build_excuses_a_violation() {
-    let lost = |bug: Option<&str>| {
-        let mut run = violation_if(true, "lost");
-        run.signals
-            .values_mut()
-            .for_each(|signal| signal.known_bug = bug.map(str::to_owned));
-        run
-    };
     for (bug, is_excused) in [
         (Some("shared"), true),
         (Some("fixed"), false),
@@ -395,28 +456,28 @@ fn only_a_known_bug_of_the_base_build_excuses_a_violation() {
         let mut once = Some(lost(bug));
         // A new violation gets all the time, so the base build must show its bug before that.
         let mut first = None;
-        let (_, unresolved) = Simulation::new("").conclude(|scenario, build| {
+        let comparison = Simulation::new("").compare(|scenario, build| {
             if first.get_or_insert_with(|| scenario.to_owned()) == scenario {
                 lost(Some("shared"))
             } else {
                 once.take_if(|_| build == NEW).unwrap_or_default()
             }
         });
-        assert_eq!(unresolved.violations.is_empty(), is_excused, "{bug:?}");
+        assert_eq!(open(&comparison).is_empty(), is_excused, "{bug:?}");
     }
 }
 
 #[test]
 fn another_violation_of_the_same_guarantee_is_no_excuse() {
     let mut once = Some(violation_if(true, "lost"));
-    let (_, unresolved) = Simulation::new("").conclude(|scenario, build| {
+    let comparison = Simulation::new("").compare(|scenario, build| {
         let mut run = violation_if(scenario == "scenario-1", "undeleted");
         if (scenario, build) == ("scenario-1", NEW) {
             run.signals.extend(once.take().unwrap_or_default().signals);
         }
         run
     });
-    assert!(unresolved.violations.contains("violation:durable:lost"));
+    assert!(open(&comparison).contains("violation:durable:lost"));
 }
 
 fn survey(facts: &[(&str, &str, u64)]) -> Observation {
@@ -628,44 +689,35 @@ fn a_gap_is_not_reported_if_another_pair_of_runs_is_complete() {
 #[test]
 fn a_violation_ends_the_comparison_in_time_even_if_the_suite_does_not_fit() {
     let simulation = Simulation {
-        time: Duration::from_secs(5),
+        time: Some(Duration::from_secs(5)),
         ..Simulation::new("")
     };
     let (comparison, unresolved) =
         simulation.conclude(|_, build| violation_if(build == NEW, "lost"));
     assert_eq!(comparison.coverage.runs, 6);
-    assert_eq!(
-        (unresolved.violations.len(), unresolved.trials.len()),
-        (1, 3)
-    );
+    assert_eq!((open(&comparison).len(), unresolved.trials.len()), (1, 3));
 }
 
 #[test]
 fn a_run_that_is_stopped_is_not_a_pass_and_excuses_nothing() {
-    let (_, unresolved) = Simulation::new("").conclude(|scenario, build| match (scenario, build) {
-        ("scenario-2", NEW) => violation_if(true, "lost"),
-        ("scenario-2", _) => Observation {
-            status: RunStatus::OutOfTime,
-            ..Observation::default()
-        },
-        _ => Observation::default(),
-    });
+    let (comparison, unresolved) =
+        Simulation::new("").conclude(|scenario, build| match (scenario, build) {
+            ("scenario-2", NEW) => violation_if(true, "lost"),
+            ("scenario-2", _) => Observation {
+                status: RunStatus::OutOfTime,
+                ..Observation::default()
+            },
+            _ => Observation::default(),
+        });
     assert!(unresolved.trials.contains("scenario-2"));
-    assert!(unresolved.violations.contains("violation:durable:lost"));
+    assert!(open(&comparison).contains("violation:durable:lost"));
 }
 
 #[test]
 fn a_window_of_the_base_is_mentioned_once_and_hides_no_other_with_its_symptom() {
-    let bad_window = |caller, is_lost| {
-        let window = window(&[caller], is_lost);
-        let (id, mut signal) = violation_if(true, "panic").signals.pop_first().unwrap();
-        let id = id.with_window(Some(WindowId::new(&window, false, Some(&BTreeSet::new()))));
-        signal.origin.window = Some(Box::new(window));
-        (id, signal)
-    };
     for has_regression in [false, true] {
         let mut stream = Stream::new(1, "samples");
-        let (comparison, unresolved) = Simulation::new("").conclude(|scenario, build| {
+        let comparison = Simulation::new("").compare(|scenario, build| {
             let mut run = Observation::default();
             run.signals
                 .extend((stream.below(3) > 0).then(|| bad_window("receive", true)));
@@ -674,10 +726,13 @@ fn a_window_of_the_base_is_mentioned_once_and_hides_no_other_with_its_symptom() 
             }
             run
         });
-        let expected =
-            has_regression.then_some(("violation:durable:panic", Effect::Worse, Status::Confirmed));
+        let expected = has_regression.then_some((
+            "violation:recovers:panic",
+            Effect::Worse,
+            Status::Confirmed,
+        ));
         assert_eq!(results(&comparison), expected.as_slice());
-        assert!(unresolved.violations.is_empty());
+        assert!(open(&comparison).is_empty());
         assert_eq!(comparison.coverage.warnings.len(), 1);
     }
 }

@@ -1,0 +1,248 @@
+//! Decides which failures of the new build rule out a pass.
+//!
+//! Every run is recorded before the scheduler sees it. Whatever went wrong on the new build is an *entry*, which is open
+//! until runs of the same plan close it. [`entries`] is a pure function of those runs, and ignores their order. So the
+//! scheduler can waste time or run out of it, but it cannot lose a failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use checker::known::{Failure, Likeness};
+use checker::verdict::Guarantee;
+use reports::suite::comparison::record::{
+    Build, LedgerEntry, RecordedFailure, Resolution, RunEnd, RunPurpose, RunRecord,
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// By plan.
+    runs: BTreeMap<u64, Vec<RunRecord>>,
+    /// The [`entries`] of each plan.
+    entries: BTreeMap<u64, Vec<LedgerEntry>>,
+}
+
+impl Ledger {
+    pub(crate) fn record(&mut self, run: RunRecord) {
+        let plan = run.plan;
+        let runs = self.runs.entry(plan).or_default();
+        runs.push(run);
+        self.entries.insert(plan, entries(runs));
+    }
+
+    pub(crate) fn entries_of(&self, plan: u64) -> &[LedgerEntry] {
+        self.entries.get(&plan).map_or(&[], Vec::as_slice)
+    }
+
+    /// The violations on a plan that a rerun should ignore: those of the base build, and the accepted ones.
+    pub(crate) fn background(&self, plan: u64) -> Vec<Failure> {
+        let runs = PlanRuns(self.runs.get(&plan).map_or(&[], Vec::as_slice));
+        let accepted = runs
+            .failures(Build::New)
+            .filter(|failure| failure.is_accepted);
+        let ignored = runs.failures(Build::Base).chain(accepted);
+        let violations: BTreeSet<_> = ignored
+            .filter_map(|failure| failure.violation.clone())
+            .collect();
+        violations.into_iter().collect()
+    }
+
+    /// All runs in the order of their starts, and all entries.
+    pub(crate) fn into_parts(self) -> (Vec<RunRecord>, Vec<LedgerEntry>) {
+        let mut runs: Vec<_> = self.runs.into_values().flatten().collect();
+        runs.sort_by_key(|run| run.start_ms);
+        (runs, self.entries.into_values().flatten().collect())
+    }
+}
+
+/// Resolves each failure of the new build in the runs of one plan.
+fn entries(runs: &[RunRecord]) -> Vec<LedgerEntry> {
+    let plan = PlanRuns(runs);
+    let failures: BTreeSet<_> = plan.failures(Build::New).collect();
+    let mut own = failures.clone();
+    own.retain(|failure| !failure.is_accepted && !plan.is_shared(failure));
+    let entries = failures.into_iter().map(|failure| LedgerEntry {
+        plan: runs[0].plan,
+        scenario: runs[0].scenario.clone(),
+        failure: failure.clone(),
+        resolution: if failure.is_accepted {
+            Resolution::Accepted
+        } else if !own.contains(failure) {
+            Resolution::Shared
+        } else if plan.is_cleared(failure, &own) {
+            Resolution::Cleared
+        } else {
+            Resolution::Open
+        },
+    });
+    entries.collect()
+}
+
+#[derive(Clone, Copy)]
+struct PlanRuns<'a>(&'a [RunRecord]);
+
+impl<'a> PlanRuns<'a> {
+    fn of(self, build: Build) -> impl Iterator<Item = &'a RunRecord> {
+        self.0
+            .iter()
+            .filter(move |run| run.build == build && run.purpose != RunPurpose::KeptState)
+    }
+
+    fn failures(self, build: Build) -> impl Iterator<Item = &'a RecordedFailure> {
+        self.of(build).flat_map(|run| &run.failures)
+    }
+
+    /// A build's runs that bear on a failure. Runs of variants say nothing about a failure of the plan itself.
+    fn relevant(
+        self,
+        build: Build,
+        failure: &RecordedFailure,
+    ) -> impl Iterator<Item = &'a RunRecord> {
+        let is_of_plan = self
+            .of(Build::New)
+            .any(|run| !run.is_variant && has(run, failure));
+        self.of(build)
+            .filter(move |run| !(is_of_plan && run.is_variant))
+    }
+
+    fn is_shared(self, failure: &RecordedFailure) -> bool {
+        // Two builds that do not start were not compared, which the coverage says.
+        if self.0.iter().all(|run| run.end == RunEnd::NotStarted) {
+            return self.of(Build::Base).next().is_some();
+        }
+        // A window is identified by its cause, and variants only sample it more often.
+        if as_window(failure).is_some() {
+            return self.of(Build::Base).any(|run| has(run, failure));
+        }
+        self.relevant(Build::Base, failure)
+            .any(|run| has(run, failure))
+    }
+
+    /// `own` are the failures that only the new build had. A run with any of them is not a pass, so that two failures that
+    /// take turns do not clear each other.
+    fn is_cleared(self, failure: &RecordedFailure, own: &BTreeSet<&RecordedFailure>) -> bool {
+        let mut passes = 0;
+        let mut occurrences = 0;
+        for run in self.relevant(Build::New, failure) {
+            if has(run, failure) {
+                occurrences += 1;
+            } else if could_have(run, failure)
+                && !run.failures.iter().any(|other| own.contains(other))
+            {
+                passes += 1;
+            }
+        }
+        let is_bug_of_base =
+            failure.has_listed_cause || self.of(Build::Base).any(|run| has(run, failure));
+        passes > occurrences && (failure.is_timed || is_bug_of_base && occurrences == 1)
+    }
+}
+
+fn as_window(failure: &RecordedFailure) -> Option<&Failure> {
+    let violation = failure.violation.as_ref()?;
+    (violation.guarantee == Some(Guarantee::Recovers)).then_some(violation)
+}
+
+fn has(run: &RunRecord, failure: &RecordedFailure) -> bool {
+    run.failures
+        .iter()
+        .any(|other| match (&failure.violation, &other.violation) {
+            (Some(violation), Some(other)) => violation.is_shared_with(other),
+            _ => failure.id == other.id,
+        })
+}
+
+/// Whether a run was checked for a failure.
+fn could_have(run: &RunRecord, failure: &RecordedFailure) -> bool {
+    let is_in_aim = match (as_window(failure), &run.aimed_at) {
+        (Some(window), Some(aim)) => aim.likeness(window) >= Likeness::Variant,
+        (None, None) => true,
+        (Some(_), None) | (None, Some(_)) => false,
+    };
+    let guarantee = failure
+        .violation
+        .as_ref()
+        .and_then(|violation| violation.guarantee);
+    run.end == RunEnd::Judged
+        && is_in_aim
+        && guarantee.is_none_or(|guarantee| !run.unchecked.contains(&guarantee))
+}
+
+#[cfg(test)]
+mod tests {
+    use Resolution::{Cleared, Open, Shared};
+
+    use super::*;
+
+    /// Parses a run. Its letters are the build (`n`, `b`), its failures (`V` a violation, `L` one with a listed cause, `S`
+    /// and `T` failures of timing), and `v` for a variant, `k` for a kept state, `u` for unchecked and `x` for stopped.
+    fn run(letters: &str) -> RunRecord {
+        let failure = |letter: char| RecordedFailure {
+            id: letter.into(),
+            violation: "VL".contains(letter).then(|| Failure {
+                guarantee: Some(Guarantee::Durable),
+                ..Failure::default()
+            }),
+            is_timed: "ST".contains(letter),
+            has_listed_cause: letter == 'L',
+            is_accepted: false,
+        };
+        RunRecord {
+            build: if letters.contains('n') {
+                Build::New
+            } else {
+                Build::Base
+            },
+            scenario: String::new(),
+            seed: String::new(),
+            plan: 0,
+            is_variant: letters.contains('v'),
+            aimed_at: None,
+            pair: 0,
+            purpose: if letters.contains('k') {
+                RunPurpose::KeptState
+            } else {
+                RunPurpose::Retest
+            },
+            start_ms: 0,
+            duration_ms: 0,
+            end: if letters.contains('x') {
+                RunEnd::Stopped
+            } else {
+                RunEnd::Judged
+            },
+            unchecked: letters.matches('u').map(|_| Guarantee::Durable).collect(),
+            failures: letters
+                .chars()
+                .filter(char::is_ascii_uppercase)
+                .map(failure)
+                .collect(),
+        }
+    }
+
+    #[test]
+    fn only_evidence_on_the_plan_closes_an_entry_in_any_order() {
+        for (runs, expected) in [
+            ("nV b n n n n", Open),
+            ("nV b bV", Shared),
+            ("nV bkV", Open),
+            ("nV bvV", Open),
+            ("nV bvV n n", Cleared),
+            ("nvV bvV", Shared),
+            ("nL", Open),
+            ("nL b n", Open),
+            ("nL b n n", Cleared),
+            ("nL nv nv nu nu nx nx", Open),
+            ("nL nL n n n n", Open),
+            ("nS n n", Cleared),
+            ("nS nS n n", Open),
+            ("nS nS n n n", Cleared),
+            ("nS nT nT", Open),
+            ("nST nT nT bT", Cleared),
+        ] {
+            let mut records: Vec<_> = runs.split(' ').map(run).collect();
+            for _ in 0..records.len() {
+                records.rotate_left(1);
+                assert_eq!(entries(&records)[0].resolution, expected, "{runs}");
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Tests that every kind of failure has the right result, whatever the order of the runs and the time limit.
+
+use super::*;
+
+/// A bug that is listed for the simulated release.
+const LISTED: &str = "14685";
+
+fn failed_runs() -> Vec<(&'static str, Observation)> {
+    let violating = |guarantee: &str| {
+        let mut run = Observation::default();
+        let symptom = Symptom {
+            by: guarantee.into(),
+            ..Symptom::default()
+        };
+        run.add_violation(&symptom, guarantee, None);
+        run
+    };
+    vec![
+        ("violation", lost(None)),
+        ("listed bug", lost(Some(LISTED))),
+        ("bug of another release", lost(Some("fixed"))),
+        ("crash", violating("process-stays-up")),
+        (
+            "no start",
+            Observation {
+                never_served: true,
+                ..violating("process-stays-up")
+            },
+        ),
+        ("no recovery", violating("live")),
+        ("expectation", violating("limits")),
+        (
+            "window",
+            Observation {
+                signals: [bad_window("receive", true)].into(),
+                ..Observation::default()
+            },
+        ),
+        ("step", inconclusive(Observation::default())),
+        ("no verdict", Observation::failed("m1 exited".into())),
+        (
+            "hang",
+            Observation {
+                status: RunStatus::OutOfTime,
+                took: Duration::from_secs(600),
+                ..Observation::default()
+            },
+        ),
+    ]
+}
+
+/// The first scenario is a search, in which the base build runs only if it must.
+fn simulations(limits: &[Option<u64>]) -> impl Iterator<Item = Simulation> {
+    (0..24).zip(limits.iter().cycle()).map(|(seed, limit)| {
+        let mut simulation = Simulation {
+            time: limit.map(Duration::from_secs),
+            seed,
+            jobs: 1 + seed as usize % 3,
+            ..Simulation::of_releases(["3.5.5"; 2])
+        };
+        let search = "name = 'search'\ntitle = 'A'\ncluster = { members = 1, crash_states = 2 }";
+        simulation.scenarios[0] = Scenario::parse("search.toml", search).unwrap();
+        simulation
+    })
+}
+
+#[test]
+fn a_plan_that_only_the_new_build_always_fails_rules_out_a_pass() {
+    for (name, failed) in failed_runs() {
+        let mut failing_comparisons = 0;
+        for simulation in simulations(&[
+            None,
+            Some(0),
+            Some(6),
+            Some(9),
+            Some(14),
+            Some(25),
+            Some(40),
+        ]) {
+            let mut stream = Stream::new(simulation.seed, name);
+            // Both builds may have the same failure on another plan.
+            let [own, shared] = [(); 2].map(|()| stream.below(6));
+            let mut has_failed = false;
+            let mut runs = 0;
+            let (comparison, unresolved) = simulation.simulate(|job| {
+                runs += 1;
+                let plan = job.trial.plan;
+                has_failed |= plan == own;
+                let fails = if plan == own {
+                    job.build == NEW
+                } else {
+                    plan == shared
+                };
+                if fails {
+                    failed.clone()
+                } else {
+                    Observation::default()
+                }
+            });
+            assert_eq!(comparison.runs.len(), runs);
+            if has_failed {
+                failing_comparisons += 1;
+                let seed = simulation.seed;
+                assert!(
+                    !simulation.passes(&comparison, &unresolved),
+                    "{name}, seed {seed}"
+                );
+                assert!(
+                    !comparison.differences.is_empty(),
+                    "{name} is not shown, seed {seed}"
+                );
+            }
+        }
+        assert!(failing_comparisons >= 10, "{name}");
+    }
+}
+
+#[test]
+fn a_failure_that_always_repeats_is_confirmed_if_there_is_time() {
+    // A run that is stopped at the deadline cannot be retested.
+    for (name, failed) in failed_runs()
+        .into_iter()
+        .filter(|(name, _)| *name != "hang")
+    {
+        for simulation in simulations(&[None, Some(60)]).take(6) {
+            let comparison = simulation.compare(|scenario, build| match (scenario, build) {
+                ("search", NEW) | ("scenario-2", _) => failed.clone(),
+                _ => Observation::default(),
+            });
+            assert!(
+                comparison.differences[0].is_regression(),
+                "{name}, seed {}",
+                simulation.seed
+            );
+        }
+    }
+}
+
+#[test]
+fn a_single_failure_is_cleared_only_if_it_is_timed_or_has_a_listed_cause() {
+    for (name, failed) in failed_runs()
+        .into_iter()
+        .filter(|(name, _)| *name != "hang")
+    {
+        let is_cleared = [
+            "listed bug",
+            "no recovery",
+            "expectation",
+            "step",
+            "no verdict",
+        ]
+        .contains(&name);
+        for simulation in simulations(&[Some(30)]).take(12) {
+            let mut new_runs = 0;
+            let (comparison, unresolved) = simulation.conclude(|_, build| {
+                new_runs += u64::from(build == NEW);
+                if build == NEW && new_runs == simulation.seed + 1 {
+                    failed.clone()
+                } else {
+                    Observation::default()
+                }
+            });
+            assert_eq!(
+                simulation.passes(&comparison, &unresolved),
+                is_cleared,
+                "{name}, seed {}",
+                simulation.seed
+            );
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Classifies a rerun. `reproduce`, `shrink` and `bisect` all use [`Evidence::of`], so they mean the same failure.
+
+use checker::known::{Likeness, Relation, Target};
+use checker::verdict::{CheckReport, Exit, FailurePhase, Guarantee, Verdict};
+use runner::campaign::Outcome;
+use runner::run::judging;
+use serde::Serialize;
+
+use crate::rerun::is_failure;
+
+/// What a rerun says about the original failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Evidence {
+    Reproduced,
+    /// The run passed, or had only unrelated known bugs and failures of a comparison's base build.
+    Passed,
+    /// The run had a new failure that is not the original's.
+    OtherFailure,
+    Inconclusive,
+}
+
+impl Evidence {
+    /// Classifies a rerun that must have one of the original's findings to reproduce it.
+    pub fn by_finding(before: &Outcome, now: &Outcome) -> Self {
+        Self::of(&own_target(before), before, now, Likeness::Same)
+    }
+
+    /// Classifies a rerun on another build. One bug has different findings from run to run, and is known only for some
+    /// versions, so a variant of the failure reproduces it, such as other wrong data.
+    pub fn by_guarantee(before: &Outcome, now: &Outcome) -> Self {
+        Self::of(&own_target(before), before, now, Likeness::Variant)
+    }
+
+    /// Classifies the run `now`. To show that a failure is there, require [`Likeness::Same`]. To show that it is gone,
+    /// require [`Likeness::Variant`]. If the target is empty, the run must have the verdict of `before`.
+    #[doc(hidden)]
+    pub fn of(target: &Target, before: &Outcome, now: &Outcome, required: Likeness) -> Self {
+        let relations = target.relate(&now.shown, required);
+        if relations.contains(&Relation::Wanted)
+            || target.wanted.is_empty() && has_verdict_of(before, now)
+        {
+            Self::Reproduced
+        } else if relations.contains(&Relation::Other)
+            || now.shown.is_empty() && has_new_failure(now)
+        {
+            Self::OtherFailure
+        } else if is_absent(target, before, now) {
+            Self::Passed
+        } else {
+            Self::Inconclusive
+        }
+    }
+}
+
+/// The target of a run that stores none.
+pub(crate) fn own_target(outcome: &Outcome) -> Target {
+    Target::new(&outcome.shown, Vec::new())
+}
+
+fn has_new_failure(outcome: &Outcome) -> bool {
+    is_failure(outcome)
+        && !matches!(
+            outcome.exit(),
+            Exit::Holds | Exit::Known | Exit::Inconclusive
+        )
+}
+
+/// For an original that passed, or whose findings are not stored. Violating any of its guarantees counts.
+fn has_verdict_of(before: &Outcome, now: &Outcome) -> bool {
+    let has_guarantee = before
+        .broken
+        .iter()
+        .any(|guarantee| now.broken.contains(guarantee));
+    (now.verdict == before.verdict || is_failure(before) && is_failure(now))
+        && (before.broken.is_empty() || has_guarantee)
+}
+
+/// Whether a run was checked for the target and does not have it, whatever else it has.
+pub(crate) fn is_absent(target: &Target, before: &Outcome, now: &Outcome) -> bool {
+    let relations = target.relate(&now.shown, Likeness::Variant);
+    let may_have_it = relations
+        .iter()
+        .any(|relation| matches!(relation, Relation::Wanted | Relation::Ambiguous));
+    let ended_early = now.shown.iter().any(|failure| {
+        failure.is_failed_step() || failure.circumstances.phase == Some(FailurePhase::Startup)
+    });
+    let has_verdict = now.is_decided() || !now.broken.is_empty();
+    if may_have_it || ended_early || !has_verdict {
+        return false;
+    }
+    let Some(Ok(judgement)) = now.dir.as_deref().map(judging::read_verdict) else {
+        return now.exit() != Exit::Inconclusive;
+    };
+    let mut guarantees: Vec<_> = target
+        .wanted
+        .iter()
+        .filter_map(|failure| failure.guarantee)
+        .collect();
+    if target.wanted.is_empty() {
+        guarantees.clone_from(&before.broken);
+    }
+    if guarantees.is_empty() {
+        // Any step may be the one that failed, so all must have run.
+        return now.faults_failed == 0
+            && judgement
+                .checks
+                .iter()
+                .all(|check| check.verdict != Verdict::Inconclusive);
+    }
+    let checks = || {
+        judgement
+            .checks
+            .iter()
+            .filter(|check| guarantees.contains(&check.guarantee))
+    };
+    checks().all(is_complete) && checks().any(|check| check.verdict != Verdict::NotRun)
+}
+
+/// A bug that stops the cluster can leave a check incomplete, and an older release can skip a limit or an expectation.
+fn is_complete(check: &CheckReport) -> bool {
+    let skips_limit = check.guarantee == Guarantee::Limits && !check.coverage.not_judged.is_empty();
+    check.verdict != Verdict::Inconclusive && !skips_limit
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::known::Failure;
+    use checker::verdict::Guarantee::{Durable, Linearizable, Live, ProcessStaysUp, Watch};
+
+    use super::*;
+
+    fn failed(guarantee: Guarantee, kind: &str, known: Option<&str>) -> Outcome {
+        let (verdict, exit) = match guarantee {
+            Live => (Verdict::Inconclusive, Exit::Liveness),
+            _ => (Verdict::Violated, Exit::Violated),
+        };
+        Outcome {
+            verdict: Some(verdict),
+            exit: known.map_or(exit, |_| Exit::Known).code(),
+            broken: vec![guarantee],
+            shown: vec![Failure {
+                guarantee: Some(guarantee),
+                kind: [kind, "", ""].map(str::to_owned),
+                known: Vec::from_iter(known.map(str::to_owned)),
+                ..Failure::default()
+            }],
+            ..Outcome::default()
+        }
+    }
+
+    #[test]
+    fn only_a_conclusive_run_without_the_failure_is_a_pass() {
+        let new = failed(Durable, "lost", None);
+        let known = failed(Durable, "lost", Some("#1"));
+        let hang = failed(Live, "hang", None);
+        let inconclusive = Outcome {
+            verdict: Some(Verdict::Inconclusive),
+            exit: Exit::Inconclusive.code(),
+            ..Outcome::default()
+        };
+        for (before, now, evidence) in [
+            (&new, &failed(Durable, "other", None), Evidence::Reproduced),
+            (&known, &new, Evidence::Reproduced),
+            (
+                &known,
+                &failed(Linearizable, "stale", Some("#1")),
+                Evidence::Reproduced,
+            ),
+            (&hang, &hang, Evidence::Reproduced),
+            (
+                &new,
+                &failed(Durable, "other", Some("#2")),
+                Evidence::Passed,
+            ),
+            (&new, &hang, Evidence::OtherFailure),
+            (&new, &known, Evidence::Inconclusive),
+            (&hang, &inconclusive, Evidence::Inconclusive),
+        ] {
+            assert_eq!(
+                Evidence::by_guarantee(before, now),
+                evidence,
+                "{before:?} {now:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_failure_of_the_base_neither_reproduces_nor_hides_the_target() {
+        let own = failed(Linearizable, "stale", None);
+        let shared = failed(Linearizable, "previous", None);
+        let both = Outcome {
+            shown: [own.shown.clone(), shared.shown.clone()].concat(),
+            ..own.clone()
+        };
+        let target = Target::new(&both.shown, shared.shown.clone());
+        for (now, evidence) in [
+            (&both, Evidence::Reproduced),
+            (&own, Evidence::Reproduced),
+            (&shared, Evidence::Passed),
+            // It may be a variant of either.
+            (&failed(Linearizable, "count", None), Evidence::Inconclusive),
+            (&failed(Watch, "unique", None), Evidence::OtherFailure),
+        ] {
+            for required in [Likeness::Same, Likeness::Variant] {
+                assert_eq!(
+                    Evidence::of(&target, &both, now, required),
+                    evidence,
+                    "{now:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_hang_after_another_crash_reproduces_nothing() {
+        let hang = failed(Live, "hang", None);
+        let crash = |site: &str| {
+            let mut run = failed(ProcessStaysUp, "exit", None);
+            run.shown[0].site = site.into();
+            run.shown.extend(hang.shown.clone());
+            run
+        };
+        for before in [&crash("wal.Save"), &hang] {
+            assert_eq!(
+                Evidence::by_guarantee(before, &crash("auth.Check")),
+                Evidence::OtherFailure
+            );
+        }
+    }
+}
