@@ -89,15 +89,10 @@ fn a_shrunk_plan_keeps_the_premise_of_its_expectation() {
     let root = gauntlet.out.path();
     std::fs::write(root.join("revoked.toml"), REVOKED_PERMISSION).unwrap();
     write_build(&root.join("faulty/etcd"), "--bug=CVE-2026-33343");
-    write_build(&root.join("sound/etcd"), "");
     let (runs, _) = gauntlet.run(&["revoked.toml", "--store=faulty/etcd"]);
     let dir = runs[0]["dir"].as_str().unwrap();
     for (against, passes_on, steps) in [
-        (
-            "sound/etcd",
-            Some("sound/etcd"),
-            "revoke_permission, request;",
-        ),
+        ("embedded", Some("embedded"), "revoke_permission, request;"),
         ("faulty/etcd", None, "puts, revoke_permission, request;"),
     ] {
         let output = gauntlet.call(&[
@@ -124,7 +119,7 @@ fn a_shrunk_plan_keeps_the_premise_of_its_expectation() {
         let output = gauntlet.call(&[
             "reproduce",
             shrunk,
-            "--store=sound/etcd",
+            "--store=embedded",
             "--runs=1",
             "--json",
         ]);
