@@ -17,7 +17,7 @@ use crate::history::{
     ProcessEventKind, is_fatal_line, is_panic_line,
 };
 use crate::run::{Roster, Run};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{FailurePhase, Finding, FindingKind, constant_words};
 
 /// A fatal log line within this time of a planned termination of the member is attributed to that termination.
 const SHUTDOWN_NS: u64 = 5_000_000_000;
@@ -52,7 +52,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         .iter()
         .find_map(FaultRecord::failed_start)
     {
-        findings.inconclusive(Finding::new(why, vec![]));
+        let mut reason = Finding::new(why, vec![]);
+        let circumstances = &mut reason.facts.circumstances;
+        circumstances.phase = Some(FailurePhase::Startup);
+        circumstances.step = "start".into();
+        circumstances.observed = constant_words(&reason.title);
+        findings.inconclusive(reason);
         return findings.finish(String::new(), &[]);
     }
     let mut ends = 0;

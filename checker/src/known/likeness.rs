@@ -94,9 +94,11 @@ fn of_steps(ours: &Failure, theirs: &Failure) -> Likeness {
 fn of_crashes(ours: &Failure, theirs: &Failure) -> Likeness {
     let stacks = [ours, theirs].map(stack);
     let has_stacks = stacks.iter().all(|stack| !stack.is_empty());
-    let has_same_reason = reason(&ours.says)
-        .is_some_and(|own| Some(own) == reason(&theirs.says) && !GENERIC_REASONS.contains(&own));
-    if has_same_reason || has_stacks && stacks[0][0] == stacks[1][0] {
+    // One log may have been cut off before its stack trace.
+    let is_cut_off = stacks[0].is_empty() != stacks[1].is_empty();
+    if has_stacks && stacks[0][0] == stacks[1][0]
+        || is_cut_off && has_same_reason(&ours.says, &theirs.says)
+    {
         return Likeness::Same;
     }
     let has_same_message = agree(&ours.says, &theirs.says);
@@ -105,8 +107,9 @@ fn of_crashes(ours: &Failure, theirs: &Failure) -> Likeness {
         let [our_name, their_name] =
             stacks.map(|stack| stack[0].split_once('.').map(|(_, name)| name));
         let is_moved = our_name.is_some() && our_name == their_name;
-        let is_specific =
-            !ours.says.is_empty() && ours.says == theirs.says && reason(&ours.says).is_none();
+        let is_specific = !ours.says.is_empty()
+            && ours.says == theirs.says
+            && reason(&ours.says).is_none_or(|own| !GENERIC_REASONS.contains(&own));
         return if is_specific || is_moved && has_same_message {
             Likeness::Variant
         } else {
@@ -126,6 +129,10 @@ fn of_crashes(ours: &Failure, theirs: &Failure) -> Likeness {
 
 fn stack(failure: &Failure) -> Vec<&str> {
     failure.site.split_terminator(" < ").collect()
+}
+
+pub(super) fn has_same_reason(ours: &str, theirs: &str) -> bool {
+    reason(ours).is_some_and(|own| Some(own) == reason(theirs) && !GENERIC_REASONS.contains(&own))
 }
 
 /// The start of a crash message, up to the first colon or bracket.
@@ -243,6 +250,11 @@ mod tests {
         for (ours, theirs, expected) in [
             (nil("wal.Save < a"), nil("wal.Save < b"), Same),
             (nil("wal.Save"), nil(""), Same),
+            (
+                crash(FailurePhase::Serving, "failed: defragment", ""),
+                crash(FailurePhase::Serving, "failed: compact", ""),
+                Related,
+            ),
             (nil("wal.Save"), nil("storage.Save"), Variant),
             (nil("wal.Save"), nil("auth.Check"), Related),
             (nil(""), lease(FailurePhase::Serving), Related),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::likeness::has_same_reason;
 use super::{Failure, Likeness};
 use crate::checks::crash_message;
 use crate::history::CrashProblem;
@@ -48,7 +49,9 @@ impl Symptom {
 
     /// Whether two symptoms are equal, or are crashes in the same function or for the same stated reason.
     pub fn is_same(&self, other: &Self) -> bool {
-        self.by == other.by && Failure::from(self).likeness(&other.into()) == Likeness::Same
+        let is_same = Failure::from(self).likeness(&other.into()) == Likeness::Same;
+        self.by == other.by
+            && (is_same || self.is_crash() && has_same_reason(&self.says, &other.says))
     }
 
     /// A looser [`is_same`](Self::is_same), for comparing runs on different releases. Any two crashes count as alike,

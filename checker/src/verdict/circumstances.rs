@@ -20,7 +20,7 @@ pub struct Circumstances {
     pub is_silent: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub window: Option<Box<WindowIdentity>>,
-    /// The action of a step that failed.
+    /// The action of a step that failed, or `start` if a member exited at its first start without a crash.
     #[serde(skip_serializing_if = "is_default")]
     pub step: String,
     /// What an expectation or a failed step observed, without numbers.

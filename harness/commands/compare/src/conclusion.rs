@@ -138,9 +138,16 @@ fn expectation_problem(comparison: &Comparison, options: &Options<'_>) -> Option
             .any(|scenario| scenario.name == *name)
     };
     let mut incomplete = comparison.coverage.incomplete.iter();
-    let (name, failure) = incomplete.find(|(name, _)| is_required(name))?;
+    let is_waived = |name: &String| {
+        options
+            .accepted
+            .reason("unreached:expectations", name)
+            .is_some()
+    };
+    let (name, failure) = incomplete.find(|(name, _)| is_required(name) && !is_waived(name))?;
     let message = format!(
-        "Both builds fail an expectation of {name}, so its later expectations were not checked. Correct or remove it: {failure}"
+        "An expectation of {name} fails on both builds or is accepted, so its later expectations were not checked. Correct or \
+         remove it, or accept \"unreached:expectations\": {failure}"
     );
     Some(Problem::new(
         Exit::Inconclusive,

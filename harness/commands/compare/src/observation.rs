@@ -46,7 +46,7 @@ pub(crate) struct Signal {
     pub(crate) known_bug: Option<String>,
     /// Whether the run has the signature of that bug. Otherwise the bug is merely likely in its scenario.
     pub(crate) matches_signature: bool,
-    /// Empty unless this is a violation.
+    /// Empty unless this is a violation or a failed step.
     pub(crate) origin: Origin,
 }
 
@@ -268,7 +268,12 @@ impl Observation {
             if failure.guarantee == Some(Guarantee::Limits) && trial.has_added_delays() {
                 continue;
             }
-            let origin = Origin::of(finding, first, &run, &recorded.faults.list);
+            let cause = if failure.guarantee == Some(Guarantee::Limits) {
+                None
+            } else {
+                first
+            };
+            let origin = Origin::of(finding, cause, &run, &recorded.faults.list);
             if let Some(window) = &mut failure.circumstances.window {
                 let changed = builds.changed_functions.as_ref();
                 window.keep_common_caller(|name| {
@@ -311,18 +316,22 @@ impl Observation {
     /// consequences.
     fn add_failures(&mut self, dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
         let faults = Recorded::read(dir)?.faults.list;
-        let failed_step = faults.iter().find_map(|record| match record {
-            FaultRecord::Fault {
+        for record in faults {
+            if let FaultRecord::Fault {
+                step,
                 action,
                 phase: FaultPhase::Failed,
                 detail,
                 ..
-            } => Some((
-                DifferenceId::StepFailure(action.clone()),
-                format!("The step {action} fails: {detail}"),
-            )),
-            _ => None,
-        });
+            } = record
+            {
+                let mut signal = Signal::event(&format!("The step {action} fails: {detail}"));
+                signal.origin.step = Some(step);
+                self.signals
+                    .insert(DifferenceId::StepFailure(action), signal);
+                return Ok(());
+            }
+        }
         let checks = judgement.checks.iter();
         let inconclusive = checks.filter(|check| check.verdict == Verdict::Inconclusive);
         let inconclusive = inconclusive.map(|check| {
@@ -333,7 +342,7 @@ impl Observation {
                 format!("The check of {guarantee} is inconclusive: {why}"),
             )
         });
-        for (id, text) in failed_step.map_or_else(|| inconclusive.collect(), |step| vec![step]) {
+        for (id, text) in inconclusive {
             let signal = Signal::event(&text);
             self.signals.insert(id, signal);
         }
@@ -419,6 +428,17 @@ impl Observation {
                 ids.filter(|id| own.get(*id) != others.get(*id))
                     .map(|id| (id, context.as_str()))
             })
+    }
+
+    /// Whether a failed step or expectation kept the run from reaching the step in which a failure arose.
+    pub(crate) fn stops_before(&self, origin: &Origin) -> bool {
+        self.signals.iter().any(|(id, signal)| {
+            let skips_steps = match id {
+                DifferenceId::StepFailure(_) => self.status == RunStatus::Inconclusive,
+                _ => id.is_violation_of(Guarantee::Limits) && self.skipped_expectations > 0,
+            };
+            skips_steps && signal.origin.step < origin.step
+        })
     }
 
     pub(crate) fn has_verdict(&self) -> bool {

@@ -26,8 +26,8 @@ struct Rank {
 /// A run has one report, but can show several differences. The report opens on the most prominent.
 #[derive(Default)]
 pub(crate) struct Stories {
-    /// For each run directory, the rank of the violation on which its report opens.
-    headlines: BTreeMap<PathBuf, Rank>,
+    /// For each run directory, the failure on which its report opens.
+    headlines: BTreeMap<PathBuf, (DifferenceId, Rank)>,
 }
 
 impl Stories {
@@ -53,11 +53,12 @@ impl Stories {
         if self
             .headlines
             .get(dir)
-            .is_some_and(|headline| *headline <= rank)
+            .is_some_and(|(id, headline)| *id != suspect.id && *headline <= rank)
         {
             return judging::summarize(dir, &focus::on_target(&judgement, &target)).map(Some);
         }
-        self.headlines.insert(dir.to_owned(), rank);
+        self.headlines
+            .insert(dir.to_owned(), (suspect.id.clone(), rank));
         judging::write_target(dir, &target)?;
         judging::write_report(dir, &judgement).map(Some)
     }
@@ -71,7 +72,9 @@ fn target_of(
 ) -> Option<Target> {
     let mut wanted = Failure::with_failed_step(judgement);
     match &suspect.id {
-        DifferenceId::StepFailure(_) => wanted.retain(Failure::is_failed_step),
+        DifferenceId::StepFailure(_) | DifferenceId::CheckFailure(_) => {
+            wanted.retain(Failure::is_failed_step)
+        }
         DifferenceId::Violation(violation) => {
             wanted.retain(|failure| suspect.is_retested_by(&DifferenceId::of_violation(failure)));
             wanted.sort_by_key(|failure| {

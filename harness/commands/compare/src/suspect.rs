@@ -44,6 +44,8 @@ pub(crate) struct Suspect {
     /// Whether a related violation counts as a repetition, since a timing-dependent bug looks different in each run. False
     /// if the other build had one too.
     counts_related: bool,
+    /// Other violations that both builds have, as earlier retests showed. They do not count.
+    background: BTreeSet<DifferenceId>,
     /// The request that differs, and each build's first response.
     response: Option<Box<(ResponseDifference, [Value; 2])>>,
     /// For a surveyed value, the contexts in which it differs. The statistical test uses the first.
@@ -146,6 +148,7 @@ impl Suspect {
     fn new(id: DifferenceId, effect: Effect, signal: Signal, values: [f64; 2]) -> Self {
         Self {
             counts_related: false,
+            background: BTreeSet::new(),
             id,
             effect,
             signal,
@@ -245,7 +248,7 @@ impl Suspect {
     /// The violations of a run that count as its repetition. A crash elsewhere does not if a known bug explains it.
     pub(crate) fn repetitions<'r>(&self, run: &'r Observation) -> impl Iterator<Item = &'r Signal> {
         run.violations()
-            .filter(|id| self.is_retested_by(id))
+            .filter(|id| self.is_retested_by(id) && !self.background.contains(id))
             .filter(|id| {
                 self.id.is_repeated_by(id)
                     || !id.is_violation_of(Guarantee::ProcessStaysUp)
@@ -326,7 +329,10 @@ impl Suspect {
     }
 
     fn compare_values(&mut self, pair: &[Observation; 2]) -> PairResult {
-        let values = [NEW, BASE].map(|build| self.value_in(&pair[build]));
+        let values = pair.each_ref().map(|run| {
+            self.value_in(run)
+                .filter(|value| *value > 0.0 || !run.stops_before(&self.signal.origin))
+        });
         let threshold = self.threshold();
         let is_like_new = |value: f64| (value > threshold) == self.new_is_higher;
         let result = match values {
@@ -381,6 +387,13 @@ impl Suspect {
         } else {
             self.compare_facts(pair)
         };
+        let other = &pair[if self.new_is_higher { BASE } else { NEW }];
+        self.background.extend(
+            other
+                .violations()
+                .filter(|id| !self.id.is_repeated_by(id))
+                .cloned(),
+        );
         self.retests += 1;
         self.matches += u32::from(result == PairResult::Match);
         match &mut self.test {

@@ -114,7 +114,11 @@ pub(crate) fn is_absent(target: &Target, before: &Outcome, now: &Outcome) -> boo
             .iter()
             .filter(|check| guarantees.contains(&check.guarantee))
     };
-    checks().all(is_complete) && checks().any(|check| check.verdict != Verdict::NotRun)
+    // Another violation can keep the rest of a history from being judged.
+    let is_judged = |check: &CheckReport| {
+        check.verdict != Verdict::NotRun && check.rest != Some(Verdict::Inconclusive)
+    };
+    checks().all(is_complete) && checks().any(is_judged)
 }
 
 /// A bug that stops the cluster can leave a check incomplete, and an older release can skip a limit or an expectation.

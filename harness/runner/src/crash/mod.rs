@@ -224,9 +224,11 @@ async fn search(
         _ => None,
     };
     if let Some(mut states) = focused {
-        // A run that restarts no state is inconclusive.
-        if states.is_empty() {
-            states.extend(timeline.intact_state("m1"));
+        // A run that restarts no state with data is inconclusive, and a build with the fix may have none like the window's.
+        if let Some(intact) = timeline.intact_state("m1")
+            && !states.contains(&intact)
+        {
+            states.push(intact);
         }
         return restarter
             .judge(timeline, states, results, 0, on_progress)

@@ -321,6 +321,7 @@ pub(super) fn describe(
 #[cfg(test)]
 mod tests {
     use checker::history::Uncompared;
+    use checker::verdict::FindingKind;
 
     use super::super::restart::problem;
     use super::super::timeline::tests::{state, timeline};

@@ -3,6 +3,8 @@
 //! That line is untrusted. It is parsed, and never passed to a shell. Whatever it executes or loads needs consent, and
 //! its `--out` is replaced.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context as _;
 use checker::history::Folder;
 use checker::history::words::printable;
@@ -14,6 +16,7 @@ use runner::judging;
 use runner::system::console::{causes, errln, outln};
 use runner::system::signals;
 use runner::system::usage::usage;
+use scenarios::plan::Plan;
 use tester::envtest::WrappedCommand;
 use tester::{JudgedRun, PASSWORD_MASK};
 use triage::original::Original;
@@ -54,6 +57,9 @@ pub(super) fn reproduce(
             }
         };
         let attempt = classify(args, before, &judged)?;
+        if attempt.result == Evidence::Passed && !args.again.rerun().anyway {
+            check_same_faults(&original.plan, &judging::read_plan(&judged.dir)?)?;
+        }
         let is_first_of_kind = report
             .attempts
             .iter()
@@ -76,6 +82,22 @@ pub(super) fn reproduce(
         Exit::CommandFailed => Exit::Violated,
         exit => exit,
     })
+}
+
+/// The scenario is read again, and may have been edited. A pass without the original faults shows nothing.
+fn check_same_faults(original: &Plan, now: &Plan) -> anyhow::Result<()> {
+    let actions = |plan: &Plan| {
+        plan.steps
+            .iter()
+            .map(|step| step.action.name())
+            .collect::<BTreeSet<_>>()
+    };
+    match actions(original).difference(&actions(now)).next() {
+        Some(action) => Err(usage(format!(
+            "the test's scenario no longer has the step {action}: restore it, or pass --anyway"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn classify(args: &Args, before: TestEnd<'_>, judged: &JudgedRun) -> anyhow::Result<Attempt> {

@@ -202,7 +202,7 @@ pub struct Coverage {
     /// time to retest.
     pub dismissed: u64,
     pub not_retested: u64,
-    /// Scenarios whose later expectations were skipped because both builds fail an earlier one, each with the failure.
+    /// Scenarios whose later expectations were skipped after a shared or accepted failure, each with that failure.
     pub incomplete: Vec<(String, String)>,
     /// Sentences about probable mistakes in the input, such as a limit that the base build breaks.
     pub warnings: Vec<String>,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use checker::history::words::count;
+use checker::verdict::Guarantee;
 use reports::suite::comparison::DifferenceKind;
 
 use super::{Job, Scheduler};
@@ -105,7 +106,11 @@ fn why_incomplete(pair: &[Observation; 2]) -> Option<String> {
 
 impl Scheduler<'_> {
     /// Records a guarantee, limit or expectation that the base build fails, and the expectations that a failure kept from being checked.
-    pub(super) fn note_failed_limits(&mut self, name: &str, pair: &[Observation; 2]) {
+    pub(super) fn note_failed_limits(&mut self, trial: &Trial, pair: &[Observation; 2]) {
+        let name = trial.name();
+        let is_accepted = pair[NEW].violations().any(|id| {
+            id.is_violation_of(Guarantee::Limits) && self.reason_to_accept(trial, id).is_some()
+        });
         let coverage = &mut self.coverage;
         let [new, base] = pair.each_ref().map(Observation::unexplained_limit);
         let mut warn = |start: String, rest: &str| {
@@ -120,7 +125,9 @@ impl Scheduler<'_> {
         if let Some(failure) = base.or(pair[BASE].unexplained_violation()) {
             warn(format!("The base build fails {name}: "), &failure.text);
         }
-        let skipped = pair[NEW].skipped_expectations as usize;
+        let skipped = pair[NEW]
+            .skipped_expectations
+            .max(pair[BASE].skipped_expectations) as usize;
         let Some(failure) = new.filter(|_| skipped > 0) else {
             return;
         };
@@ -129,7 +136,9 @@ impl Scheduler<'_> {
             format!("Not checked in {name}, after a failed expectation: "),
             &steps,
         );
-        if base.is_some() && coverage.incomplete.iter().all(|(other, _)| other != name) {
+        if (base.is_some() || is_accepted)
+            && coverage.incomplete.iter().all(|(other, _)| other != name)
+        {
             coverage
                 .incomplete
                 .push((name.to_owned(), failure.text.clone()));

@@ -208,7 +208,7 @@ impl<'a> Scheduler<'a> {
     /// Starts to investigate the differences in a pair of runs that are neither accepted nor already being tested.
     fn screen(&mut self, id: u64, trial: Arc<Trial>, pair: [Observation; 2]) -> anyhow::Result<()> {
         self.count_coverage(&trial, &pair);
-        self.note_failed_limits(trial.name(), &pair);
+        self.note_failed_limits(&trial, &pair);
         let mut suspects = suspect::find(&pair, trial.sequence(), &self.noise);
         // A metric with labels appears at its first event, so one run without it does not mean that the build lacks it.
         suspects.retain(|suspect| {

@@ -138,12 +138,15 @@ impl Scheduler<'_> {
                     && !self.base_violations.is_likely(&suspect.id, &suspect.signal))
     }
 
-    /// Whether a violation is confirmed, or is being confirmed. The time limit then also applies to the suite.
+    /// Whether a violation is confirmed, or a failure is being confirmed. The time limit then also applies to the suite.
     pub(super) fn has_violation(&self) -> bool {
         self.worst_regression() == Some(Severity::Violation)
             || self.investigations.values().any(|investigation| {
                 investigation.suspects.iter().any(|suspect| {
                     self.is_pursued(investigation, suspect)
+                        || suspect.matches >= RECHECKS
+                            && suspect.id.is_timed()
+                            && self.rules_out_pass(investigation, suspect)
                         || suspect.matches > 0
                             && suspect.id.is_timed()
                             && self.is_new_violation(investigation, suspect)

@@ -169,3 +169,49 @@ fn a_single_failure_is_cleared_only_if_it_is_timed_or_has_a_listed_cause() {
         }
     }
 }
+
+/// A run that fails the expectation of this step, and skips the later ones of three.
+fn unmet_expectation(step: usize) -> Observation {
+    let mut run = Observation {
+        skipped_expectations: 2 - step as u64,
+        ..Observation::default()
+    };
+    let symptom = Symptom {
+        by: "limits".into(),
+        what: format!("expectation {step}"),
+        ..Symptom::default()
+    };
+    run.add_violation(&symptom, "unmet", None);
+    for signal in run.signals.values_mut() {
+        signal.origin.step = Some(step);
+    }
+    run
+}
+
+#[test]
+fn an_expectation_that_the_base_skipped_is_neither_a_regression_nor_a_pass() {
+    let simulation = Simulation::new("");
+    for (steps, is_regression) in [([1, 0], false), ([0, 1], true)] {
+        let (comparison, unresolved) =
+            simulation.conclude(|_, build| unmet_expectation(steps[build]));
+        assert_eq!(comparison.differences[0].is_regression(), is_regression);
+        assert!(!simulation.passes(&comparison, &unresolved));
+    }
+}
+
+#[test]
+fn accepting_an_expectation_does_not_accept_those_that_it_skips() {
+    let entry = |id| format!("[[accept]]\ndifference = '{id}'\nreason = 'intended'\n");
+    let first = entry("violation:limits:expectation 0");
+    for (known, passes) in [
+        (first.clone(), false),
+        (first + &entry("unreached:expectations"), true),
+    ] {
+        let simulation = Simulation::new(&known);
+        let (comparison, unresolved) = simulation.conclude(|_, build| match build {
+            NEW => unmet_expectation(0),
+            _ => Observation::default(),
+        });
+        assert_eq!(simulation.passes(&comparison, &unresolved), passes);
+    }
+}

@@ -732,7 +732,7 @@ fn a_window_of_the_base_is_mentioned_once_and_hides_no_other_with_its_symptom() 
             Status::Confirmed,
         ));
         assert_eq!(results(&comparison), expected.as_slice());
-        assert!(open(&comparison).is_empty());
+        assert_eq!(open(&comparison).len(), usize::from(has_regression));
         assert_eq!(comparison.coverage.warnings.len(), 1);
     }
 }
