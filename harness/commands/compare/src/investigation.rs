@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use checker::known::Failure;
 use reports::quoted;
 use reports::suite::comparison::{Difference, DifferenceKind, Effect, Status};
 use runner::run::{judging, run_dir};
@@ -281,7 +282,8 @@ impl Investigation {
         let is_failure = suspect.effect == Effect::Worse && is_fault_in_any_release(&suspect.id);
         let story = match &dirs[NEW] {
             Some(dir) if is_failure => {
-                let background = ledger.background(self.trial.plan);
+                let mut background = ledger.background(self.trial.plan);
+                background.extend(self.later_failed_step(suspect)?);
                 self.stories.describe(dir, suspect, status, background)?
             }
             _ => None,
@@ -336,6 +338,18 @@ impl Investigation {
             variations: self.trial.variations.clone(),
             related: None,
         })
+    }
+
+    /// A step that the base build fails, unless that keeps it from reaching the suspect's step.
+    fn later_failed_step(&self, suspect: &Suspect) -> anyhow::Result<Option<Failure>> {
+        let base = &self.first_pair[BASE];
+        match &base.dir {
+            Some(dir) if !base.stops_before(&suspect.signal.origin) => {
+                let failures = Failure::with_failed_step(&judging::read_verdict(dir)?);
+                Ok(failures.into_iter().find(Failure::is_failed_step))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Adds files for the user to the directories of the first pair of runs: the scenario or requests, and a report.

@@ -434,7 +434,10 @@ impl Observation {
     pub(crate) fn stops_before(&self, origin: &Origin) -> bool {
         self.signals.iter().any(|(id, signal)| {
             let skips_steps = match id {
-                DifferenceId::StepFailure(_) => self.status == RunStatus::Inconclusive,
+                DifferenceId::StepFailure(_) => {
+                    self.status == RunStatus::Inconclusive
+                        || self.has_kind(DifferenceKind::Violation)
+                }
                 _ => id.is_violation_of(Guarantee::Limits) && self.skipped_expectations > 0,
             };
             skips_steps && signal.origin.step < origin.step

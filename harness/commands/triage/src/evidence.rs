@@ -82,8 +82,9 @@ pub(crate) fn is_absent(target: &Target, before: &Outcome, now: &Outcome) -> boo
     let may_have_it = relations
         .iter()
         .any(|relation| matches!(relation, Relation::Wanted | Relation::Ambiguous));
-    let ended_early = now.shown.iter().any(|failure| {
-        failure.is_failed_step() || failure.circumstances.phase == Some(FailurePhase::Startup)
+    let ended_early = now.shown.iter().zip(&relations).any(|(failure, relation)| {
+        failure.is_failed_step() && *relation != Relation::Background
+            || failure.circumstances.phase == Some(FailurePhase::Startup)
     });
     let has_verdict = now.is_decided() || !now.broken.is_empty();
     if may_have_it || ended_early || !has_verdict {
@@ -116,7 +117,9 @@ pub(crate) fn is_absent(target: &Target, before: &Outcome, now: &Outcome) -> boo
     };
     // Another violation can keep the rest of a history from being judged.
     let is_judged = |check: &CheckReport| {
-        check.verdict != Verdict::NotRun && check.rest != Some(Verdict::Inconclusive)
+        let is_partial =
+            check.guarantee == Guarantee::Linearizable && check.rest == Some(Verdict::Inconclusive);
+        check.verdict != Verdict::NotRun && !is_partial
     };
     checks().all(is_complete) && checks().any(is_judged)
 }

@@ -2,10 +2,10 @@
 
 use super::*;
 
-/// A bug that is listed for the simulated release.
-const LISTED: &str = "14685";
+const RELEASE: &str = "3.5.5";
 
 fn failed_runs() -> Vec<(&'static str, Observation)> {
+    let (listed, _) = scenarios::bugs::of_release(&RELEASE.parse().unwrap())[0];
     let violating = |guarantee: &str| {
         let mut run = Observation::default();
         let symptom = Symptom {
@@ -17,7 +17,7 @@ fn failed_runs() -> Vec<(&'static str, Observation)> {
     };
     vec![
         ("violation", lost(None)),
-        ("listed bug", lost(Some(LISTED))),
+        ("listed bug", lost(Some(&listed.id))),
         ("bug of another release", lost(Some("fixed"))),
         ("crash", violating("process-stays-up")),
         (
@@ -56,7 +56,7 @@ fn simulations(limits: &[Option<u64>]) -> impl Iterator<Item = Simulation> {
             time: limit.map(Duration::from_secs),
             seed,
             jobs: 1 + seed as usize % 3,
-            ..Simulation::of_releases(["3.5.5"; 2])
+            ..Simulation::of_releases([RELEASE; 2])
         };
         let search = "name = 'search'\ntitle = 'A'\ncluster = { members = 1, crash_states = 2 }";
         simulation.scenarios[0] = Scenario::parse("search.toml", search).unwrap();
