@@ -37,8 +37,6 @@ pub(super) struct Clock {
     pub(super) overtime_end: Deadline,
     limit: Option<Duration>,
     pub(super) elapsed: Duration,
-    /// The part of `elapsed` that went to violations.
-    pursued: Duration,
     /// When the latest required trial finished.
     required_end: Duration,
     /// The total time that the finished runs took, and that their plans suggested.
@@ -168,13 +166,6 @@ impl Clock {
         self.elapsed.div_duration_f64(horizon).powi(3)
     }
 
-    pub(super) fn advance(&mut self, elapsed: Duration, is_pursuing: bool) {
-        if is_pursuing {
-            self.pursued += elapsed.saturating_sub(self.elapsed);
-        }
-        self.elapsed = elapsed;
-    }
-
     /// By how many seconds runs with this total planned time would end too late, at the pace so far.
     fn expected_overrun(&self, planned: Duration) -> f64 {
         let end = self.elapsed.as_secs_f64() * (1.0 + planned.div_duration_f64(self.planned));
@@ -187,11 +178,6 @@ impl Clock {
             .limit
             .is_some_and(|limit| self.elapsed >= limit.mul_f64(PACE_SHARE));
         knows_pace && self.expected_overrun(planned) > 0.0
-    }
-
-    /// Whether violations took time, without which runs with this total planned time would fit.
-    pub(super) fn would_fit_without_pursuits(&self, planned: Duration) -> bool {
-        !self.pursued.is_zero() && self.expected_overrun(planned) < self.pursued.as_secs_f64()
     }
 
     /// Whether a retest that takes this long may start.
@@ -215,12 +201,6 @@ mod tests {
             clock.elapsed = Duration::from_secs(50);
             clock.record_run(Duration::from_secs(finished), clock.elapsed, false);
             assert_eq!(clock.needs_all_time(Duration::from_secs(100)), is_urgent);
-            assert!(!clock.would_fit_without_pursuits(Duration::ZERO));
-            clock.advance(Duration::from_secs(100), true);
-            assert_eq!(
-                clock.would_fit_without_pursuits(Duration::from_secs(100)),
-                !is_urgent
-            );
         }
     }
 

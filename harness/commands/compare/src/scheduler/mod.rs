@@ -140,10 +140,7 @@ impl<'a> Scheduler<'a> {
 
     /// The next run, or `None` if there is none until another finishes.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Job> {
-        self.clock.advance(
-            now.saturating_duration_since(self.options.start),
-            self.has_violation() || self.awaits_base(),
-        );
+        self.clock.elapsed = now.saturating_duration_since(self.options.start);
         let is_over = self.clock.is_past_end() && self.is_suite_limited();
         if self.jobs.is_empty() {
             let may_start = |id: &u64| !is_over || self.gets_overtime(&self.investigations[id]);
@@ -160,13 +157,9 @@ impl<'a> Scheduler<'a> {
         self.take_job()
     }
 
-    /// Whether the suite gets no extra time, because a pass is ruled out already or the suite itself would have fit.
+    /// Whether the suite gets no extra time, because a pass is ruled out already.
     fn is_suite_limited(&self) -> bool {
-        self.has_violation()
-            || !self.unfinished.is_empty()
-            || self
-                .clock
-                .would_fit_without_pursuits(self.agenda.required_time())
+        self.has_violation() || !self.unfinished.is_empty()
     }
 
     fn update_deadlines(&mut self) {

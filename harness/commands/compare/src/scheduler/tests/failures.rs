@@ -215,3 +215,21 @@ fn accepting_an_expectation_does_not_accept_those_that_it_skips() {
         assert_eq!(simulation.passes(&comparison, &unresolved), passes);
     }
 }
+
+#[test]
+fn the_suite_finishes_after_retests_of_a_failure_that_turns_out_to_be_shared() {
+    let simulation = Simulation {
+        time: Some(Duration::from_secs(12)),
+        ..Simulation::new("")
+    };
+    let mut base_runs = 0;
+    let (comparison, unresolved) = simulation.simulate(|job| {
+        base_runs += usize::from(job.build == BASE);
+        violation_if(
+            job.trial.plan == 0 && (job.build == NEW || base_runs >= 5),
+            "lost",
+        )
+    });
+    assert_eq!(comparison.coverage.scenarios.len(), 4);
+    assert!(simulation.passes(&comparison, &unresolved));
+}
