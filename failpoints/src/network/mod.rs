@@ -41,8 +41,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use nix::sys::socket::{Shutdown, shutdown};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
@@ -154,11 +156,16 @@ pub enum NetworkError {
     Duplicate(String),
 }
 
-struct Listener(JoinHandle<()>);
+struct Listener {
+    task: JoinHandle<()>,
+    socket: Arc<TcpListener>,
+}
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
+        // The socket stays open until the task is dropped, and in a forked child until its exec.
+        let _ = shutdown(self.socket.as_raw_fd(), Shutdown::Both);
     }
 }
 
@@ -255,9 +262,10 @@ impl PeerProxies {
 
     fn serve(&self, member: &str, from: Option<&'static str>, port: u16, listener: TcpListener) {
         let proxy = self.config(member, from, port);
-        let serving = tokio::spawn(relay::serve(proxy, listener));
+        let socket = Arc::new(listener);
+        let task = tokio::spawn(relay::serve(proxy, socket.clone()));
         self.listeners()
-            .insert((member.into(), from.is_some()), Listener(serving));
+            .insert((member.into(), from.is_some()), Listener { task, socket });
     }
 
     /// Stops a member's proxies and closes the connections to it. Removes the faults on its links but keeps their

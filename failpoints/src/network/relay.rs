@@ -39,7 +39,7 @@ pub(super) struct ProxyConfig {
 }
 
 /// Accepts connections until the task is aborted, which also closes them.
-pub(super) async fn serve(proxy: ProxyConfig, listener: TcpListener) {
+pub(super) async fn serve(proxy: ProxyConfig, listener: Arc<TcpListener>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
