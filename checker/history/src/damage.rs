@@ -23,6 +23,8 @@ pub enum FileChange {
     PutBack { copied_at: u64 },
     /// The member was restored from a backup with the old cluster ID, and now runs beside a member that was not.
     MixedRestore,
+    /// The restore tool raised the revision of the snapshot. Recorded once, when the restored members are a majority.
+    BumpedRevision { from: i64, to: i64 },
 }
 
 impl FileEvent {

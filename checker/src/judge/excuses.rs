@@ -27,6 +27,13 @@ const EVENTS_AND_LEASES: &[FindingKind] = &[
     FindingKind::ShownWhenGone,
 ];
 
+/// The findings about which leases exist, and with which TTL and keys.
+const LEASE_STATES: &[FindingKind] = &[
+    FindingKind::LeaseMissing,
+    FindingKind::PhantomLease,
+    FindingKind::LeaseResponse,
+];
+
 /// Why an assumption is false.
 #[derive(Clone, Debug)]
 pub(super) enum Cause {
@@ -35,6 +42,7 @@ pub(super) enum Cause {
     FlippedBits(String),
     UnprotectedChange(String),
     MixedRestore(String),
+    Rollback,
     WrongData(Guarantee),
     WrongAccounts(Guarantee),
 }
@@ -55,6 +63,7 @@ impl Cause {
                 )
             }
             Self::MixedRestore(member) => mixed_restore::describe(member),
+            Self::Rollback => "the replaced cluster may lack an acknowledged change".to_owned(),
             Self::WrongData(by) => format!("`{by}` found that a member may have wrong data"),
             Self::WrongAccounts(by) => {
                 format!("`{by}` found that a member may have wrong accounts")
@@ -113,10 +122,31 @@ pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse
             part: Part::Guarantees(Guarantee::ALL.to_vec()),
         });
     }
+    excuses.extend(of_rollbacks(run));
     if needs_dropped_write || has_stray_event(run) {
         excuses.push(of_whole_run(Cause::DroppedWrite, Assumption::KnownWrites));
     }
     excuses
+}
+
+fn of_rollbacks(run: &Run<'_>) -> impl Iterator<Item = Excuse<Cause>> {
+    let rollbacks = run.rollbacks();
+    let parts = [
+        (
+            rollbacks.accounts,
+            Part::Guarantees(vec![Guarantee::Permitted]),
+        ),
+        (rollbacks.leases, Part::Kinds(LEASE_STATES.to_vec())),
+    ];
+    parts.into_iter().filter_map(|(since, part)| {
+        Some(Excuse {
+            cause: Cause::Rollback,
+            members: Members::All,
+            since: since?,
+            until: None,
+            part,
+        })
+    })
 }
 
 /// Whether more than a value may be damaged. Entries that one member loses from its WAL can be lost to all.

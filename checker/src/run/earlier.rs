@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 
-use super::{MemberRelease, Op, OperationId, Run};
+use super::{MemberRelease, Op, OperationId, Rollbacks, Run};
 use crate::history::{
     Asked, Boundary, FaultPhase, FaultRecord, MemberInfo, ObservationRecord, ProcessEvent, Purpose,
     RangeRequest, RangeResponse, Request, Response, StartState,
@@ -39,6 +39,7 @@ pub(crate) struct Earlier<'a> {
     pub(crate) epoch_start: Option<u64>,
     /// The start and, unless it failed, the end of the last step that replaced the cluster.
     pub(crate) replacement: &'a [u64],
+    pub(crate) rollbacks: Rollbacks,
     /// One value of each type that [`Run::carried`] is called with.
     pub(crate) states: Vec<&'a dyn State>,
 }

@@ -21,6 +21,7 @@ mod recorded;
 #[doc(hidden)]
 pub mod released;
 mod restore;
+mod rollbacks;
 mod roster;
 mod selection;
 mod swaps;
@@ -49,6 +50,7 @@ pub(crate) use optional::OptionalRule;
 pub use pairing::Oddities;
 pub(crate) use pairing::Paired;
 pub use recorded::{Recorded, Records};
+pub(crate) use rollbacks::{Rollbacks, concerns_leases};
 pub use roster::Roster;
 pub(crate) use selection::{RECENT, REMEMBERED, Selection, first_and_last, keep_last};
 pub(crate) use until::time as time_of;

@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::Recorded;
-use crate::history::{FaultAction, FaultPhase, FaultRecord, ObservationRecord, Record};
+use crate::history::{
+    FaultAction, FaultPhase, FaultRecord, FileChange, FileEvent, ObservationRecord, Record,
+};
 
 /// The times of a request or a watch.
 #[derive(Clone, Copy)]
@@ -97,7 +99,13 @@ impl Recorded {
     /// the abandoned one.
     pub fn split_at_restore(&mut self) -> Option<Self> {
         let restore = Restore::of(self)?;
-        let abandoned = self.with_requests(|span| restore.is_abandoned(span));
+        let mut abandoned = self.with_requests(|span| restore.is_abandoned(span));
+        let is_later_bump = |event: &FileEvent| {
+            event.at > restore.backup && matches!(event.change, FileChange::BumpedRevision { .. })
+        };
+        abandoned.observations.list.retain(
+            |record| !matches!(record, ObservationRecord::Files(event) if is_later_bump(event)),
+        );
         *self = self.with_requests(|span| restore.is_final(span));
         Some(abandoned)
     }

@@ -13,8 +13,8 @@ use crate::history::{
 };
 use crate::known;
 use crate::run::{
-    Earlier, Judged, KeptOp, LocalWindows, MemberRelease, Op, OperationId, REMEMBERED, Run,
-    Selection, State, first_and_last,
+    Earlier, Judged, KeptOp, LocalWindows, MemberRelease, Op, OperationId, REMEMBERED, Rollbacks,
+    Run, Selection, State, first_and_last,
 };
 use crate::state::accounts::CarriedAccounts;
 use crate::state::alarms::Alarms;
@@ -35,6 +35,8 @@ pub(super) struct Precedents {
     epoch_start: Option<u64>,
     /// The start and, unless it failed, the end of the last step that replaced the cluster.
     replacement: Vec<u64>,
+    /// `None` before run directory 1.12.
+    rollbacks: Option<Rollbacks>,
     accounts: CarriedAccounts,
     members: Option<CarriedMembers>,
 }
@@ -70,9 +72,18 @@ impl Precedents {
             releases: selection.releases(run),
             epoch_start: epoch.as_ref().map(Epoch::start),
             replacement: replacements.chunks(2).last().unwrap_or_default().to_vec(),
+            rollbacks: Some(run.rollbacks()),
             accounts,
             members,
         }
+    }
+
+    fn rollbacks(&self) -> Rollbacks {
+        let replaced = self.replacement.first().copied();
+        self.rollbacks.unwrap_or(Rollbacks {
+            accounts: replaced,
+            leases: replaced,
+        })
     }
 }
 
@@ -155,6 +166,7 @@ impl Carryover {
             open_faults: self.faults.len(),
             epoch_start: precedents.epoch_start,
             replacement: &precedents.replacement,
+            rollbacks: precedents.rollbacks(),
             states: self.states(),
         }
     }

@@ -24,7 +24,7 @@ impl<T> Change<T> {
         Self::possible(value, 0, 0)
     }
 
-    /// A change that may have happened without a request, as when a backup is restored.
+    /// A change that may have happened, and that no request of the history is known to have made.
     pub(crate) fn possible(value: T, earliest: u64, latest: u64) -> Self {
         Self {
             value,

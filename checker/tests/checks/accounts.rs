@@ -1,12 +1,13 @@
 //! Auth errors, logins and lists are compared with the recorded changes of accounts.
 
 use checker::history::{
-    Access, AccountsRequest as Query, AuthRequest as A, Bytes, FaultPhase, FaultRecord,
-    LockRequest, Outcome, Purpose, RangeRequest, Record, Request, Response, ResponseHeader, TxnOp,
-    TxnRequest, TxnResponse, WatchDelivery, WatchRequest, WatchResponse,
+    Access, AccountsRequest as Query, AuthRequest as A, Bytes, LockRequest, Outcome, Purpose,
+    RangeRequest, Record, Request, Response, ResponseHeader, TxnOp, TxnRequest, TxnResponse,
+    WatchDelivery, WatchRequest, WatchResponse,
 };
 use checker::run::{About, Conformance, Run};
 use checker::verdict::Guarantee::Permitted;
+use checker::verdict::Verdict;
 use testkit::cluster::{End, Sim, get, put, put_lease};
 
 const DENIED: End = End::Error((7, "etcdserver: permission denied"));
@@ -310,22 +311,23 @@ fn grant_may_add_a_second_entry_if_ranges_share_their_key() {
 }
 
 #[test]
-fn restore_may_bring_back_a_deleted_user() {
-    for (action, expected) in [("restore", ""), ("sleep", "auth-listing")] {
+fn a_deleted_user_may_return_only_if_the_new_cluster_can_lack_the_deletion() {
+    for (action, is_during_step, expected) in [
+        ("sleep", true, Verdict::Violated),
+        ("restore", false, Verdict::Violated),
+        ("restore", true, Verdict::Inconclusive),
+        ("force_new_cluster", false, Verdict::Inconclusive),
+    ] {
         let mut sim = cluster();
+        let before = sim.tick();
         change(&mut sim, delete_user("alice"));
-        let faults = [FaultPhase::Begin, FaultPhase::End].map(|phase| FaultRecord::Fault {
-            step: 0,
-            at: sim.tick(),
-            action: action.into(),
-            targets: vec![],
-            phase,
-            detail: String::new(),
-        });
+        let began = if is_during_step { before } else { sim.tick() };
+        let step = super::step_records(action, began, sim.tick());
         list(&mut sim, "root", Query::Users, &["alice", "root"], None);
         let mut records = sim.records();
-        records.faults.list.extend(faults);
-        assert_eq!(kinds_in(&records, Conformance::full()), expected);
+        records.faults.list.extend(step);
+        let verdict = super::strict_verdict(&records, Permitted);
+        assert_eq!(verdict, expected, "{action}, {is_during_step}");
     }
 }
 

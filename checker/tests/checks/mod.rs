@@ -30,6 +30,7 @@ mod watch;
 
 use checker::checks;
 use checker::history::ReadError;
+use checker::history::{FaultPhase, FaultRecord};
 use checker::judge::Options;
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Guarantee, Judgement, Verdict};
@@ -77,6 +78,29 @@ fn strict_violations(records: &Recorded, guarantee: Guarantee) -> Vec<String> {
     kinds
         .map(|kind| format!("{} {}", kind.what, kind.field).trim().to_owned())
         .collect()
+}
+
+/// The verdict on a store that conforms to etcd, after excuses.
+fn strict_verdict(records: &Recorded, guarantee: Guarantee) -> Verdict {
+    let mut run = Run::of(records, About::default());
+    run.conformance = checker::run::Conformance::full();
+    let judgement = checker::judge::judge(&mut run, &Default::default());
+    let mut checks = judgement.checks.iter();
+    checks
+        .find(|check| check.guarantee == guarantee)
+        .unwrap()
+        .verdict
+}
+
+fn step_records(action: &str, began: u64, ended: u64) -> [FaultRecord; 2] {
+    [(FaultPhase::Begin, began), (FaultPhase::End, ended)].map(|(phase, at)| FaultRecord::Fault {
+        step: 0,
+        at,
+        action: action.into(),
+        targets: Vec::new(),
+        phase,
+        detail: String::new(),
+    })
 }
 
 /// Asserts that the title of the first finding contains all of `words`.

@@ -1,7 +1,8 @@
-//! Prepares a run's records for the checker, if the store differs from etcd in ways that its plan declares, or has
-//! other writers. Only the checker's input is changed, not the stored records.
+//! Prepares a run's records for the checker, if the store differs from etcd in ways that its plan declares, has other
+//! writers, or was restored at a higher revision. Only the checker's input is changed, not the stored records.
 #![forbid(unsafe_code)]
 
+mod bumps;
 mod details;
 mod numbering;
 mod other_writers;
@@ -86,6 +87,7 @@ fn future_watches(recorded: &Recorded) -> Vec<Invoke> {
 
 fn rewrite(plan: &Plan, recorded: &mut Recorded, numbering: &mut Numbering) {
     wording::normalise(&plan.store.errors, recorded);
+    bumps::follow(recorded, &mut numbering.bumps);
     other_writers::hide(recorded, &mut numbering.own);
     if lacks(plan, Feature::Details) {
         details::normalise(&mut recorded.history.list);

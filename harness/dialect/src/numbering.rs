@@ -3,6 +3,8 @@
 use checker::history::Invoke;
 use serde::{Deserialize, Serialize};
 
+use crate::bumps::Bump;
+
 /// A revision is forgotten once this many later ones were numbered without a record that mentions it. The revisions of
 /// existing keys are mentioned at every boundary.
 const REMEMBERED: u64 = 20_000;
@@ -15,6 +17,7 @@ pub struct Numbering {
     pub(crate) own: Table,
     /// The revisions in use, in a store that skips some.
     pub(crate) used: Table,
+    pub(crate) bumps: Vec<Bump>,
     /// How many keys had a lease at the last boundary.
     pub(crate) leased_keys: i64,
     /// The open watches that start at a future revision, as recorded. That revision has no final number yet.

@@ -1,9 +1,9 @@
 //! Visits every revision in a run's requests and responses.
 
 use checker::history::{
-    Boundary, CompareResult, CompareTarget, KeyValue, LockRequest, LockResponse, ObservationRecord,
-    Outcome, RangeRequest, Record, Request, Response, ResponseHeader, TxnOp, TxnOpResponse,
-    TxnRequest, TxnResponse,
+    Boundary, CompareResult, CompareTarget, KeyValue, LockRequest, LockResponse,
+    MaintenanceRequest, ObservationRecord, Outcome, RangeRequest, Record, Request, Response,
+    ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use checker::run::Recorded;
 
@@ -85,7 +85,10 @@ fn visit_request(request: &mut Request, visitor: Visitor<'_>) {
         Request::Lock(LockRequest::Proclaim { leader, .. } | LockRequest::Resign { leader }) => {
             visitor(&mut leader.rev, Role::Operand)
         }
-        Request::Compact { revision, .. } => visitor(revision, Role::State),
+        Request::Compact { revision, .. }
+        | Request::Maintenance(MaintenanceRequest::HashKv { revision }) => {
+            visitor(revision, Role::State)
+        }
         Request::Watch(watch) => visitor(&mut watch.start_revision, Role::Start),
         _ => {}
     }
@@ -139,7 +142,11 @@ fn visit_response(response: &mut Response, visitor: Visitor<'_>) {
             (&mut txn.header, is_change)
         }
         Response::Status(status) => (&mut status.header, false),
-        Response::HashKv(hash) => (&mut hash.header, false),
+        Response::HashKv(hash) => {
+            visitor(&mut hash.compact_revision, Role::State);
+            visitor(&mut hash.hash_revision, Role::State);
+            (&mut hash.header, false)
+        }
         Response::Compact { header }
         | Response::LeaseGrant { header, .. }
         | Response::LeaseRevoke { header }

@@ -316,6 +316,31 @@ fn a_restore_tool_that_loses_a_lease_or_a_role_is_caught() {
     }
 }
 
+#[test]
+#[ignore = "needs etcd, and etcdutl in PATH"]
+fn a_restore_may_bump_the_revision() {
+    let in_place = "do = 'restore', after = '300 ms', target = 'm1'";
+    let from_backup = "do = 'backup', after = '300 ms', target = 'm1'
+        do = 'kill', after = '300 ms', target = 'all'
+        do = 'restore_backup', target = 'all'
+        do = 'restart', target = 'all'";
+    let gauntlet = Gauntlet::new();
+    let script = "#!/bin/sh\nexec etcdutl \"$@\" --bump-revision 1000000000 --mark-compacted\n";
+    write_tool(gauntlet.out.path(), script);
+    let steps = format!(
+        "do = 'restore_options', tool = './tool'
+        {in_place}
+        {from_backup}
+        do = 'sleep', after = '500 ms'"
+    );
+    let tables = "traffic.watchers = [{ of = 'all', start = 'now' }]";
+    let (code, dir) = run(&gauntlet, "3.7.4", tables, &steps);
+    let dir = dir.unwrap();
+    assert_eq!(code, 0, "{}", text(&dir.join("verdict.json")));
+    let observations = text(&dir.join("observations.jsonl"));
+    assert_eq!(observations.matches("bumped_revision").count(), 2);
+}
+
 fn write_tool(dir: &Path, script: &str) {
     std::fs::write(dir.join("tool"), script).unwrap();
     std::fs::set_permissions(dir.join("tool"), std::fs::Permissions::from_mode(0o755)).unwrap();

@@ -42,7 +42,9 @@ pub(super) fn judge<'a>(
     deadlines: &Deadlines,
     wrong: &mut Vec<WrongResponse<'a>>,
 ) {
-    if !run.flags().checkpoints_leases() || !run.applies(OptionalRule::Checkpoints) {
+    // A snapshot may lack a checkpoint that was only in the Raft log.
+    let is_replaced = !run.replacements().is_empty();
+    if !run.flags().checkpoints_leases() || !run.applies(OptionalRule::Checkpoints) || is_replaced {
         return;
     }
     let quiet_since = earlier.quiet_since.unwrap_or(run.segment_start());

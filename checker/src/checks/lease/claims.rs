@@ -33,9 +33,6 @@ pub(super) fn judge<'a>(
     if let Some(why) = run.why_off(OptionalRule::LeaseStates) {
         return Err(why);
     }
-    if !run.replacements().is_empty() {
-        return Err("leases may have changed without a recorded request".into());
-    }
     let mut claims = Claims::of(run, leases, deadlines);
     let ops = || {
         run.ops

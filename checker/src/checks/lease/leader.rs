@@ -22,6 +22,8 @@ pub(super) struct LeaderWindows<'a> {
     terms: HashMap<&'a str, HashMap<u64, u64>>,
     /// Whether a leader applies all committed entries before a TimeToLive request. Early 3.4 and 3.5 releases do not.
     waits_for_apply: bool,
+    /// When the cluster was replaced. Its terms then start anew, so they no longer identify a leader.
+    replaced_at: u64,
 }
 
 impl<'a> LeaderWindows<'a> {
@@ -54,6 +56,7 @@ impl<'a> LeaderWindows<'a> {
             terms,
             waits_for_apply: run.applies(OptionalRule::CurrentTimeToLive)
                 && largest <= SMALL_VALUE_MAX,
+            replaced_at: run.replacements().first().copied().unwrap_or(u64::MAX),
         }
     }
 
@@ -66,7 +69,9 @@ impl<'a> LeaderWindows<'a> {
             .map(|(term, _)| term)
             .max();
         let joined = current.and_then(|term| self.terms.get(op.member)?.get(term));
-        joined.is_some_and(|at| *at < op.call) && self.deadlines.are_stable(since, until)
+        until < self.replaced_at
+            && joined.is_some_and(|at| *at < op.call)
+            && self.deadlines.are_stable(since, until)
     }
 
     pub(super) fn of_time_to_live(&self, op: &Op<'_>) -> Window {

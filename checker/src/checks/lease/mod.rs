@@ -29,11 +29,10 @@ use self::expiry::{Deadlines, Expiry, POSTPONED};
 use super::findings::{Findings, Rule};
 use crate::history::words::{count, ms, timestamp};
 use crate::history::{Request, Response};
-use crate::run::{Class, Op, OperationId, OptionalRule, Run};
+use crate::run::{Class, Op, OperationId, OptionalRule, Run, concerns_leases};
 use crate::state::Window;
 use crate::state::leases::{
-    Deadline, KeptLeases, Lease, Leases, SECOND, granted_seconds, grants, is_not_found, leases,
-    revokes,
+    Deadline, KeptLeases, Lease, Leases, SECOND, granted_seconds, grants, leases, revokes,
 };
 use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
@@ -212,10 +211,6 @@ fn judge<'a>(
         ("asked_when_gone", asked as u64),
     ];
     findings.finish(holds, &figures)
-}
-
-fn concerns_leases(op: &Op<'_>) -> bool {
-    op.request.kind().starts_with("lease") || op.outcome.is_some_and(is_not_found)
 }
 
 /// A response or error that no state of a lease explains.

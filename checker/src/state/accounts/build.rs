@@ -1,7 +1,7 @@
 //! Derives the registers of [`Accounts`] from the recorded changes. Source: the methods of `authStore` in etcd's
 //! `auth/store.go`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Truth::{self, Maybe, No, Yes};
 use super::{Accounts, AuthError, CarriedAccounts, Fact, Password, Permission, Role, User};
@@ -31,8 +31,6 @@ struct Builder<'a> {
     enabled: Changes,
     users: BTreeMap<&'a str, UserChanges<'a>>,
     roles: BTreeMap<&'a str, RoleChanges<'a>>,
-    /// The time spans in which the cluster may have returned to an earlier state.
-    rollbacks: Vec<(u64, u64)>,
 }
 
 impl<'a> Accounts<'a> {
@@ -42,11 +40,7 @@ impl<'a> Accounts<'a> {
             _ => None,
         }));
         changes.sort_by_key(|(op, _)| op.call);
-        let span = |bounds: &[u64]| (bounds[0], bounds.get(1).copied().unwrap_or(u64::MAX));
-        let mut builder = Builder {
-            rollbacks: run.replacements().chunks(2).map(span).collect(),
-            ..Builder::default()
-        };
+        let mut builder = Builder::default();
         for (op, change) in &changes {
             builder.add(op, change);
         }
@@ -64,7 +58,7 @@ impl<'a> Accounts<'a> {
             if increments.is_possible() || op.class != Class::Ok {
                 accounts.possible_increments.push(op.call);
             }
-            if increments.is_certain() && builder.rollbacks.iter().all(|(_, end)| *end < op.call) {
+            if increments.is_certain() {
                 accounts.certain_increments.push(op.latest());
             }
         }
@@ -149,7 +143,7 @@ impl<'a> Builder<'a> {
         Accounts {
             carried: CarriedAccounts::of(run),
             segment_start: run.segment_start(),
-            enabled: self.register(No, &self.enabled),
+            enabled: register(No, &self.enabled),
             users: self
                 .users
                 .iter()
@@ -158,7 +152,7 @@ impl<'a> Builder<'a> {
             roles: self
                 .roles
                 .iter()
-                .map(|(name, role)| (*name, self.build_role(role)))
+                .map(|(name, role)| (*name, build_role(role)))
                 .collect(),
             possible_increments: Vec::new(),
             certain_increments: Vec::new(),
@@ -168,85 +162,76 @@ impl<'a> Builder<'a> {
     fn build_user(&self, user: &UserChanges<'a>) -> User<'a> {
         let roles = user.roles.iter().map(|(name, grants)| {
             let role_exists = self.roles.get(name).map_or(&[][..], |role| &role.exists);
-            (
-                *name,
-                self.grant(grants.clone(), &[&user.exists, role_exists]),
-            )
+            (*name, grant(grants.clone(), &[&user.exists, role_exists]))
         });
         User {
-            exists: self.register(No, &user.exists),
-            is_passwordless: self.register(No, &user.is_passwordless),
-            password: self.register(Password::Unset, &user.password),
+            exists: register(No, &user.exists),
+            is_passwordless: register(No, &user.is_passwordless),
+            password: register(Password::Unset, &user.password),
             roles: roles.collect(),
         }
     }
+}
 
-    fn build_role(&self, role: &RoleChanges<'a>) -> Role<'a> {
-        let mut permissions = Vec::new();
-        for (key, ranges) in &role.permissions {
-            let may_repeat = ranges.len() > 1;
-            for (range_end, changes) in ranges {
-                let was_granted =
-                    |access: &Access| changes.iter().any(|change| change.value == Some(*access));
-                for access in [Access::Read, Access::Write, Access::ReadWrite]
-                    .into_iter()
-                    .filter(was_granted)
-                {
-                    let changes = changes
-                        .iter()
-                        .map(|change| effect_on(access, change, may_repeat));
-                    permissions.push(Permission {
-                        access,
-                        key,
-                        range_end,
-                        end: exclusive_end(key, range_end),
-                        may_repeat,
-                        is_granted: self.grant(changes.collect(), &[&role.exists]),
-                    });
-                }
-            }
-        }
-        Role {
-            exists: self.register(No, &role.exists),
-            permissions,
-        }
-    }
-
-    /// The register of a grant that is also removed when one of its `owners`, a user or a role, is deleted.
-    fn grant(&self, mut changes: Changes, owners: &[&[Change<Truth>]]) -> Fact {
-        let first = changes.first().map_or(0, |change| change.earliest);
-        let last = changes
-            .iter()
-            .map(|change| change.latest)
-            .max()
-            .unwrap_or(0);
-        for exists in owners {
-            for deletion in exists
-                .iter()
-                .filter(|change| change.value == No && change.latest >= first)
-            {
-                changes.push(deletion.clone());
-                if deletion.is_certain && deletion.earliest > last {
-                    break;
-                }
-            }
-        }
-        self.register(No, &changes)
-    }
-
-    fn register<T: Copy + Ord>(&self, initial: T, changes: &[Change<T>]) -> Register<T> {
-        let restored = self.rollbacks.iter().flat_map(|&(from, until)| {
-            let earlier = changes.iter().filter(|change| change.earliest <= until);
-            let values = BTreeSet::from_iter(earlier.map(|change| change.value).chain([initial]));
-            values
+fn build_role<'a>(role: &RoleChanges<'a>) -> Role<'a> {
+    let mut permissions = Vec::new();
+    for (key, ranges) in &role.permissions {
+        let may_repeat = ranges.len() > 1;
+        for (range_end, changes) in ranges {
+            let was_granted =
+                |access: &Access| changes.iter().any(|change| change.value == Some(*access));
+            for access in [Access::Read, Access::Write, Access::ReadWrite]
                 .into_iter()
-                .map(move |value| Change::possible(value, from, until))
-        });
-        restored
-            .chain([Change::initial(initial)])
-            .chain(changes.iter().cloned())
-            .collect()
+                .filter(was_granted)
+            {
+                let changes = changes
+                    .iter()
+                    .map(|change| effect_on(access, change, may_repeat));
+                permissions.push(Permission {
+                    access,
+                    key,
+                    range_end,
+                    end: exclusive_end(key, range_end),
+                    may_repeat,
+                    is_granted: grant(changes.collect(), &[&role.exists]),
+                });
+            }
+        }
     }
+    Role {
+        exists: register(No, &role.exists),
+        permissions,
+    }
+}
+
+/// The register of a grant that is also removed when one of its `owners`, a user or a role, is deleted.
+fn grant(mut changes: Changes, owners: &[&[Change<Truth>]]) -> Fact {
+    let first = changes.first().map_or(0, |change| change.earliest);
+    let last = changes
+        .iter()
+        .map(|change| change.latest)
+        .max()
+        .unwrap_or(0);
+    for exists in owners {
+        for deletion in exists
+            .iter()
+            .filter(|change| change.value == No && change.latest >= first)
+        {
+            changes.push(deletion.clone());
+            if deletion.is_certain && deletion.earliest > last {
+                break;
+            }
+        }
+    }
+    register(No, &changes)
+}
+
+fn register<T: Copy>(initial: T, changes: &[Change<T>]) -> Register<T> {
+    let changes = changes.iter().cloned();
+    [Change::initial(initial)]
+        .into_iter()
+        .chain(changes)
+        .collect()
 }
 
 impl<'a> RoleChanges<'a> {

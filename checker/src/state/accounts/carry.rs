@@ -25,16 +25,7 @@ pub(crate) struct CarriedAccounts {
 
 impl CarriedAccounts {
     pub(super) fn of(run: &Run<'_>) -> Self {
-        let mut carried = run.carried::<Self>().copied().unwrap_or_default();
-        let replaced = run.replacements().pop();
-        // A backup may hold a forgotten state.
-        if replaced.is_some() && carried.known_from > 0 {
-            carried.known_from = u64::MAX;
-        }
-        if replaced >= Some(run.segment_start()) {
-            carried.certain_increments = 0;
-        }
-        carried
+        run.carried::<Self>().copied().unwrap_or_default()
     }
 
     pub(crate) fn after(

@@ -1,7 +1,8 @@
 //! Responses and errors of a store that conforms to etcd, compared with the states that a lease may have had.
 
 use super::*;
-use crate::checks::strict_violations;
+use crate::checks::{step_records, strict_verdict, strict_violations};
+use checker::verdict::Verdict;
 
 #[track_caller]
 fn finds(mut sim: Sim, expected: &[&str]) {
@@ -56,6 +57,27 @@ fn a_list_has_the_leases_that_the_member_has_applied() {
         };
         list(&mut sim, ids);
         finds(sim, expected);
+    }
+}
+
+#[test]
+fn a_restored_cluster_has_the_leases_of_its_snapshot() {
+    for (action, is_during_step, expected) in [
+        ("restore", false, Verdict::Violated),
+        ("restore", true, Verdict::Inconclusive),
+        ("force_new_cluster", false, Verdict::Inconclusive),
+    ] {
+        let mut sim = after(&[]);
+        let before = sim.tick();
+        sim.client("m1", None, GRANT, ALL, End::Ok);
+        let began = if is_during_step { before } else { sim.tick() };
+        let step = step_records(action, began, sim.tick());
+        sync(&mut sim);
+        list(&mut sim, &[]);
+        let mut records = sim.finish();
+        records.faults.list.extend(step);
+        let verdict = strict_verdict(&records, Lease);
+        assert_eq!(verdict, expected, "{action}, {is_during_step}");
     }
 }
 

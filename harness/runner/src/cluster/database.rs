@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use api::pb::mvccpb::KeyValue;
-use checker::history::How;
-use datadir::Database;
+use checker::history::{FileChange, How};
+use datadir::{Database, Member};
 use prost::Message as _;
 use tempfile::NamedTempFile;
 
@@ -73,6 +73,23 @@ impl Cluster {
             Ok(None)
         })
         .await?
+    }
+
+    /// Records if a restored member, which must be stopped, has a higher revision than its snapshot.
+    pub(crate) async fn note_bumped_revision(
+        &self,
+        name: &str,
+        snapshot: &Path,
+    ) -> anyhow::Result<()> {
+        let restored = database_in(&find(&*self.inner.members.lock().await, name)?.data_dir());
+        let revision = |path: &Path| Member::from_database(Database::open(path)?)?.revision();
+        let from = revision(snapshot)?;
+        let to = revision(&restored)?;
+        if to > from {
+            self.record_files(name, FileChange::BumpedRevision { from, to })
+                .await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn new_snapshot_file(&self, name: &str) -> anyhow::Result<NamedTempFile> {

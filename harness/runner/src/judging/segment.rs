@@ -120,11 +120,16 @@ impl Segment {
             start.measured.prepend_to(&mut recorded);
             numbering = std::mem::take(&mut start.numbering);
         }
+        // The two histories may use the same revision for different writes, so each is renumbered by itself.
+        let mut abandoned = recorded.split_at_restore();
+        if let Some(abandoned) = &mut abandoned {
+            dialect::normalise(&plan, abandoned);
+        }
         let earlier = start.as_ref().map(|start| &start.checker);
         dialect::normalise_segment(&plan, &mut recorded, earlier, &mut numbering);
         Ok(Self {
             plan,
-            abandoned: recorded.split_at_restore(),
+            abandoned,
             recorded,
             start,
             numbering,

@@ -127,7 +127,8 @@ impl Nemesis {
             .await?;
         if !had_majority && cluster.restored().await.1 {
             self.admin.set_auth_state(&backup.auth).await;
-            self.note_restored_alarms(backup.snapshot.path()).await?;
+            self.note_restored_state(members, backup.snapshot.path())
+                .await?;
         }
         Ok(format!("restored revision {}", backup.revision))
     }
@@ -163,8 +164,14 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Notes the alarms that a restored snapshot brings back. They keep the IDs of the old cluster's members.
-    async fn note_restored_alarms(&self, snapshot: &Path) -> anyhow::Result<()> {
+    /// Notes the revision of the restored members, and the alarms that the snapshot brings back. Those keep the IDs of the
+    /// old cluster's members.
+    async fn note_restored_state(&self, members: &[String], snapshot: &Path) -> anyhow::Result<()> {
+        let member = members.first().context("no member was restored")?;
+        self.admin
+            .cluster()
+            .note_bumped_revision(member, snapshot)
+            .await?;
         let mut restored = self.restored_alarms.lock().await;
         for row in datadir::Database::open(snapshot)?.rows("alarm")? {
             let alarm = AlarmMember::decode(row?.key())?;
@@ -226,8 +233,8 @@ impl Nemesis {
         cluster
             .restore_all(snapshot.path(), &format!("step-{step}"), &options)
             .await?;
-        self.note_restored_alarms(snapshot.path()).await?;
         let members = cluster.names().await;
+        self.note_restored_state(&members, snapshot.path()).await?;
         self.verify_tool(step, &members, snapshot.path()).await?;
         for member in &members {
             cluster.restart(member, None).await?;
