@@ -1,5 +1,5 @@
 //! Planted bugs, all disabled by default. Each is a few lines next to the correct code, guarded by
-//! `bugs.has(Bug::…)`. `scenarios/bugs/` lists their effects and the scenarios that catch them.
+//! `bugs.has(Bug::…)`, and [`harm`](crate::harm) records its wrong results. `scenarios/bugs/` lists their effects and the scenarios that catch them.
 
 use std::fmt;
 use std::str::FromStr;

@@ -20,6 +20,8 @@ pub mod bugs;
 pub mod config;
 pub mod error;
 pub mod failpoint;
+#[doc(hidden)]
+pub mod harm;
 pub mod lease;
 pub mod log;
 pub mod mvcc;

@@ -19,7 +19,9 @@ pub(crate) fn open() {
 /// Writes one line. `fields` is a JSON object whose fields follow the message. Write errors are ignored,
 /// since there is nowhere to report them.
 pub fn line(level: &str, message: &str, fields: &Value) {
-    if level != "fatal" && !IS_MEMBER.load(Ordering::Relaxed) {
+    if level == "fatal" {
+        crate::harm::record(format_args!("the member exits: {message}"));
+    } else if !IS_MEMBER.load(Ordering::Relaxed) {
         return;
     }
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

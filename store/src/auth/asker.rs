@@ -6,6 +6,7 @@ use api::pb::etcdserverpb::request_op::Request;
 use super::{AuthInfo, AuthStore};
 use crate::Error;
 use crate::bugs::{Bug, Bugs};
+use crate::harm;
 
 /// Checks one user's permissions for key-value requests. Everything is allowed while auth is disabled. Otherwise a
 /// check can fail with [`Error::UserEmpty`], [`Error::AuthOldRevision`] or [`Error::PermissionDenied`].
@@ -50,11 +51,20 @@ impl<K: Fn(i64) -> Vec<Vec<u8>>> Asker<'_, K> {
                 // Planted CVE-2026-44283: the correct code runs the same checks as for a standalone put.
                 Some(Request::RequestPut(put)) if self.bugs.has(Bug::PutInTxn) => {
                     auth.may_put(who, &put.key)?;
+                    harm::record_skipped_check(self.may_put(put));
                 }
                 Some(Request::RequestPut(put)) => self.may_put(put)?,
                 Some(Request::RequestDeleteRange(delete)) => self.may_delete(delete)?,
                 // Planted CVE-2026-33343: the correct code also checks nested transactions.
-                Some(Request::RequestTxn(_)) if self.bugs.has(Bug::NestedTxn) => {}
+                Some(Request::RequestTxn(nested)) if self.bugs.has(Bug::NestedTxn) => {
+                    let correct = Asker {
+                        keys_of: &self.keys_of as &dyn Fn(i64) -> Vec<Vec<u8>>,
+                        bugs: Bugs::default(),
+                        auth,
+                        who,
+                    };
+                    harm::record_skipped_check(correct.may_txn(nested));
+                }
                 Some(Request::RequestTxn(nested)) => self.may_txn(nested)?,
                 None => {}
             }

@@ -25,6 +25,7 @@ use prost::Message;
 use crate::Error;
 use crate::backend::{Backend, Batch, Bucket};
 use crate::bugs::{Bug, Bugs};
+use crate::harm;
 use permissions::{Access, UserPermissions};
 use token::Tokens;
 
@@ -277,7 +278,17 @@ impl AuthStore {
         if has_role(user, ROOT) {
             return Ok(());
         }
-        let Some(granted) = state.granted.get(&who.user) else {
+        let granted = state.granted.get(&who.user);
+        if harm::is_recorded()
+            && granted.is_some_and(|granted| granted.allows(key, end, access))
+                != UserPermissions::of(user, &state.roles).allows(key, end, access)
+        {
+            harm::record(format_args!(
+                "the cached permissions of {} are wrong",
+                who.user
+            ));
+        }
+        let Some(granted) = granted else {
             crate::warning!("user doesn't exist", "user-name": who.user);
             return Err(Error::PermissionDenied);
         };

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use crate::Error;
 use crate::backend::{Backend, Batch, Bucket};
 use crate::bugs::{Bug, Bugs};
+use crate::harm;
 
 /// The longest TTL, in seconds (server/lease/lessor.go, `MaxLeaseTTL`).
 pub const MAX_TTL: i64 = 9_000_000_000;
@@ -272,6 +273,9 @@ impl Lessor {
         due.truncate(max);
         due.into_iter()
             .map(|(id, lease)| {
+                if lease.remaining() > 0 {
+                    harm::record(format_args!("lease {id:x} is revoked before its deadline"));
+                }
                 lease.due = Some(now + RETRY_INTERVAL);
                 *id
             })

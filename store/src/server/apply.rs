@@ -13,7 +13,8 @@ use super::{Ending, Server, kv, txn};
 use crate::Error;
 use crate::auth::AuthInfo;
 use crate::backend::{Batch, Bucket};
-use crate::bugs::Bug;
+use crate::bugs::{Bug, Bugs};
+use crate::harm;
 use crate::mvcc::WriteTxn;
 use crate::replication::{Applied, Committed, ConfChange, Machine};
 use crate::request::{AuthListOf, Body, Request};
@@ -26,6 +27,7 @@ pub(super) struct Applier {
 
 impl Applier {
     pub(super) fn new(server: Arc<Server>) -> Self {
+        server.compare_state();
         Self {
             server,
             peers_outdated: false,
@@ -48,8 +50,10 @@ impl Machine for Applier {
         let server = &*self.server;
         let (term, applied) = match committed {
             Committed::Entry { index, term, data } => {
+                harm::compare(format_args!("the term of entry {index}"), term);
                 if index > server.position.index() {
                     server.apply_entry(EntryId { index, term }, &data);
+                    server.compare_state();
                 }
                 (term, Applied::Done)
             }
@@ -89,6 +93,28 @@ impl Machine for Applier {
 }
 
 impl Server {
+    /// Records as harm if the state differs from what any process had at the same consistent index.
+    fn compare_state(&self) {
+        if !harm::is_recorded() {
+            return;
+        }
+        let index = self.position.index();
+        harm::compare(
+            format_args!("the revision at entry {index}"),
+            self.store.rev(),
+        );
+        harm::compare(
+            format_args!("the auth revision at entry {index}"),
+            self.auth.revision(),
+        );
+        for learner in self.members.all().iter().filter(|member| member.learner) {
+            let promoted = harm::noted::<u64>(format_args!("promoted {:x}", learner.id));
+            if promoted.is_some_and(|promoted| promoted <= index) {
+                harm::record(format_args!("{:x} is a learner again", learner.id));
+            }
+        }
+    }
+
     fn apply_entry(&self, at: EntryId, data: &[u8]) {
         // Planted #13766: the correct code sets the consistent index while holding the batch that has
         // the entry's data (in `begin_write` and `batch`), so that no commit can come between them.
@@ -173,6 +199,13 @@ impl Server {
         self.authorize(who, body)?;
         let has_room = cost.is_none_or(|cost| self.has_room(cost));
         let reply = self.perform(at, body)?;
+        if let Body::Txn(txn) = body
+            && cost.is_none()
+            && !Cost::of_txn(txn, Bugs::default()).is_zero()
+            && self.alarms.is_raised(pb::AlarmType::Nospace)
+        {
+            harm::record("a put is accepted despite the NOSPACE alarm");
+        }
         if has_room {
             Ok(reply)
         } else {
@@ -290,6 +323,7 @@ impl Server {
                     // Planted promotion-lost: the correct code persists a promotion like any other change.
                     ConfChange::Promote { id, .. } if self.bugs().has(Bug::PromotionLost) => {
                         self.members.promote_in_memory(*id);
+                        harm::note(format_args!("promoted {id:x}"), at.index);
                     }
                     change => self.members.change(&mut batch, change),
                 },

@@ -14,6 +14,7 @@ use super::peers;
 use crate::Error;
 use crate::auth::AuthInfo;
 use crate::bugs::Bug;
+use crate::harm;
 use crate::lease::LeaseStanding;
 use crate::request::Body;
 
@@ -143,12 +144,16 @@ impl Server {
         let limit = MAX_REVOKES_PER_SECOND * EXPIRY_INTERVAL.as_millis() as usize / 1000;
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
-            // Planted lease-stays: the correct code revokes expired leases.
-            if !self.leads() || self.bugs().has(Bug::LeaseStays) {
+            if !self.leads() {
                 continue;
             }
             let expired = self.lessor.expired(limit);
             if expired.is_empty() {
+                continue;
+            }
+            // Planted lease-stays: the correct code revokes expired leases.
+            if self.bugs().has(Bug::LeaseStays) {
+                harm::record("an expired lease is never revoked");
                 continue;
             }
             if self.confirm_leadership().await.is_err() {

@@ -26,7 +26,7 @@ mod waiters;
 
 use std::sync::atomic::Ordering;
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -37,6 +37,7 @@ use crate::auth::{AuthInfo, AuthStore, token_index};
 use crate::backend::Backend;
 use crate::bugs::{Bug, Bugs};
 use crate::config::Config;
+use crate::harm;
 use crate::lease::Lessor;
 use crate::mvcc::Store;
 use crate::replication::{Node, Status};
@@ -70,6 +71,8 @@ pub struct Server {
     waiters: Waiters<Outcome>,
     changes: Waiters<Result<(), Error>>,
     leadership: Leadership,
+    /// The highest revision that a range has returned.
+    last_read: AtomicI64,
     /// Set when the raft node has started, before any request is served.
     node: OnceLock<Node>,
     /// Requests that exceeded the quota, each as its ID and outcome. Their responses wait in this queue until the
@@ -207,6 +210,9 @@ impl Server {
     pub async fn logged_in(&self, caller: &Caller) -> Result<(), Error> {
         // Planted CVE-2026-33413: the correct code authenticates the caller.
         if self.bugs().has(Bug::NoLogIn) {
+            if caller.token.is_none() && self.auth.is_enabled() {
+                harm::record("a request is served without a login");
+            }
             return Ok(());
         }
         let anonymous = self.who(caller).await?.is_none();

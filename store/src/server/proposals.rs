@@ -8,6 +8,7 @@ use super::{Caller, Outcome, Reply, Server};
 use crate::Error;
 use crate::auth::AuthInfo;
 use crate::bugs::Bug;
+use crate::harm;
 use crate::mvcc::RangeOptions;
 use crate::request::{Body, Request, RequestHeader};
 
@@ -50,9 +51,14 @@ impl Server {
         let mut reply = self.propose(who.unwrap_or_default(), body).await??;
         if let Some(header) = reply.header_mut() {
             self.fill(header);
+            harm::acknowledge(header.map_or(0, |header| header.revision));
         }
         if let (Reply::Put(put), Some(early)) = (&mut reply, early) {
-            put.prev_kv = early.kvs.into_iter().next();
+            let early = early.kvs.into_iter().next();
+            if put.prev_kv != early {
+                harm::record("a put returns an outdated previous value");
+            }
+            put.prev_kv = early;
         }
         Ok(R::try_from(reply).unwrap_or_else(|_| unreachable!("mismatched response type")))
     }

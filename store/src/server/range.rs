@@ -1,7 +1,8 @@
 //! Reads, which bypass the raft log (server/etcdserver/v3_server.go).
 
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use api::pb::etcdserverpb as pb;
 
@@ -10,6 +11,7 @@ use super::{Caller, Server, kv, txn};
 use crate::Error;
 use crate::auth::AuthInfo;
 use crate::bugs::Bug;
+use crate::harm;
 use crate::request::Body;
 
 impl Server {
@@ -21,6 +23,8 @@ impl Server {
         caller: &Caller,
         request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Error> {
+        let arrived = SystemTime::now();
+        let last_read = self.last_read.load(Ordering::Relaxed);
         if !request.serializable {
             self.barrier().await?;
         }
@@ -35,6 +39,13 @@ impl Server {
         };
         let mut response = self.read(caller, may, read).await?;
         self.fill(&mut response.header);
+        let revision = response.header.map_or(0, |header| header.revision);
+        if !request.serializable {
+            harm::check_read(revision, arrived);
+        } else if revision < last_read {
+            harm::record(format_args!("a read went back from revision {last_read}"));
+        }
+        self.last_read.fetch_max(revision, Ordering::Relaxed);
         Ok(response)
     }
 

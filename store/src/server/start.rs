@@ -123,6 +123,7 @@ impl Server {
             waiters: Waiters::new(bootstrap.id),
             changes: Waiters::new(bootstrap.id),
             leadership: Leadership::new(),
+            last_read: 0.into(),
             node: OnceLock::new(),
             over_quota,
             compactions: Compactions::default(),

@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{admit, requires_leader};
 use crate::Error;
 use crate::bugs::Bug;
+use crate::harm;
 use crate::request::Body;
 use crate::server::{Caller, Cost, Server};
 
@@ -158,6 +159,12 @@ async fn time_to_live(
                 if let Some(who) = &who {
                     let mut keys = standing.keys.iter();
                     keys.try_for_each(|key| auth.may_range(who, key, &[]))?;
+                } else if harm::is_recorded() {
+                    let who = server.who(caller).await.ok().flatten().unwrap_or_default();
+                    let mut keys = standing.keys.iter();
+                    harm::record_skipped_check(
+                        keys.try_for_each(|key| auth.may_range(&who, key, &[])),
+                    );
                 }
                 response.keys = standing.keys;
             }

@@ -13,6 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
 use super::admit;
+use crate::harm;
 use crate::request::Body;
 use crate::server::Server;
 use crate::{ETCD_VERSION, Error};
@@ -147,6 +148,11 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         let hash = run_blocking(&self.0, move |server| server.store().hash_kv(rev)).await??;
         let mut header = self.0.header_without_revision();
         header.revision = hash.rev;
+        let hashed = if rev == 0 { hash.rev } else { rev };
+        harm::compare(
+            format_args!("the hash from {} to {hashed}", hash.compact_rev),
+            hash.hash,
+        );
         Ok(Response::new(pb::HashKvResponse {
             header: Some(header),
             hash: hash.hash,

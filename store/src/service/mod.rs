@@ -26,6 +26,7 @@ use tonic::{Request, Status};
 use crate::Error;
 use crate::bugs::Bug;
 use crate::config::{Tls, Url};
+use crate::harm;
 use crate::server::{Caller, Server};
 
 /// A gRPC message may exceed the maximum request size by this much (server/etcdmain/config.go).
@@ -168,10 +169,11 @@ impl watch::Host for Server {
     async fn may_watch(&self, metadata: &MetadataMap, key: &[u8], end: &[u8]) -> Result<(), Error> {
         let who = self.who(&caller(metadata)).await?.unwrap_or_default();
         // Planted GHSA-xg4h-6gfc-h4m8: the correct code checks permission for the whole open-ended range.
-        let end = match end {
-            [0] if self.bugs().has(Bug::WatchToTheEnd) => &[],
-            end => end,
-        };
+        if end == [0] && self.bugs().has(Bug::WatchToTheEnd) {
+            self.auth().may_range(&who, key, &[])?;
+            harm::record_skipped_check(self.auth().may_range(&who, key, end));
+            return Ok(());
+        }
         self.auth().may_range(&who, key, end)
     }
 

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use api::pb::etcdserverpb::watch_create_request::FilterType;
@@ -20,6 +21,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::Error;
 use crate::bugs::Bug;
+use crate::harm;
 use crate::mvcc::{RangeOptions, Store};
 use crate::watch::{Closed, Delivery, Hub, Stream, WatchSpec};
 
@@ -81,6 +83,7 @@ impl<H: Host> Watch for WatchService<H> {
             host: self.host.clone(),
             stream: Arc::new(stream),
             out: out.clone(),
+            early_progress: 0.into(),
         };
         tokio::spawn(async move {
             let end = tokio::select! {
@@ -103,6 +106,8 @@ struct Session<H> {
     host: Arc<H>,
     stream: Arc<Stream>,
     out: mpsc::Sender<Result<WatchResponse, Status>>,
+    /// The revision of the last notification that the planted bug #15220 has sent.
+    early_progress: AtomicI64,
 }
 
 struct WatchOptions {
@@ -111,6 +116,8 @@ struct WatchOptions {
     progress_notify: bool,
     /// Whether the watch has received nothing since the last progress notification timer fired.
     quiet: bool,
+    /// [`Session::early_progress`] when the watch was created. That notification is not about this watch.
+    progress_before: i64,
 }
 
 impl<H: Host> Session<H> {
@@ -174,8 +181,11 @@ impl<H: Host> Session<H> {
         // Planted #15220: responds with the current revision at once, overtaking queued events. The
         // correct code queues the response behind the events, once all watches of the stream are synced.
         if self.hub.bugs().has(Bug::ProgressAhead) {
-            let response = self.response(NO_ID, self.hub.store().rev());
-            return self.out.send(Ok(response)).await.map_err(|_| Closed);
+            let rev = self.hub.store().rev();
+            let response = self.response(NO_ID, rev);
+            self.out.send(Ok(response)).await.map_err(|_| Closed)?;
+            self.early_progress.store(rev, Ordering::Relaxed);
+            return Ok(());
         }
         let stream = self.stream.clone();
         blocking(move || stream.progress_all()).await
@@ -227,6 +237,7 @@ impl<H: Host> Session<H> {
                     fragment,
                     progress_notify,
                     quiet: true,
+                    progress_before: self.early_progress.load(Ordering::Relaxed),
                 };
                 watches.insert(watch_id, options);
                 let mut response = self.response(watch_id, rev);
@@ -267,6 +278,15 @@ impl<H: Host> Session<H> {
                 let mut response = self.response(watch_id, rev);
                 response.events = events;
                 let options = watches.get_mut(&watch_id);
+                let progress = self.early_progress.load(Ordering::Relaxed);
+                let first = response.events.first().and_then(|event| event.kv.as_ref());
+                if first.is_some_and(|kv| kv.mod_revision <= progress)
+                    && options
+                        .as_ref()
+                        .is_some_and(|options| options.progress_before < progress)
+                {
+                    harm::record("an event follows a progress notification that included it");
+                }
                 self.prepare(response, options).await?
             }
         };

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use super::watcher::{SyncState, Watcher};
 use super::{Delivery, WatchSpec};
 use crate::bugs::{Bug, Bugs};
+use crate::harm;
 use crate::mvcc::Observer;
 
 /// The number of revisions after which the planted bug `watch-silent` stops delivering events to a watch.
@@ -41,6 +42,13 @@ pub(super) struct Window {
     /// The compaction revision after this section of history was read. Changes below it may be missing.
     pub(super) compact_rev: i64,
     pub(super) events: Vec<Event>,
+}
+
+impl Window {
+    fn count_at_compaction(&self) -> usize {
+        let kvs = self.events.iter().filter_map(|event| event.kv.as_ref());
+        kvs.filter(|kv| kv.mod_revision == self.compact_rev).count()
+    }
 }
 
 /// The watchers, and the condition variable that wakes the background threads.
@@ -92,11 +100,15 @@ impl Observer for WatcherGroup {
     fn changed(&self, rev: i64, events: &[Event]) {
         let mut state = self.lock();
         state.notified = rev;
+        harm::compare_event_count(rev, events.len());
         let mut victims = false;
         let silent = state.bugs.has(Bug::WatchSilent);
         for watcher in state.watchers.values_mut() {
             // Planted watch-silent: the correct code notifies every synced watcher.
             if silent && rev > watcher.min_rev + SILENT_AFTER {
+                if watcher.sync_state == SyncState::Synced && !watcher.pick(events).is_empty() {
+                    harm::record("a watch gets no more events");
+                }
                 continue;
             }
             if watcher.sync_state == SyncState::Synced {
@@ -237,6 +249,7 @@ impl State {
                 // Planted #17529: the watcher skips to the current revision. The correct code leaves it
                 // unsynced, and cancels it once the stream has room.
                 Err(_) if bugs.has(Bug::WatchSkips) => {
+                    harm::record("a watch skips compacted events");
                     watcher.min_rev = notified + 1;
                     watcher.sync_state = SyncState::Synced;
                 }
@@ -269,6 +282,9 @@ impl State {
             } else if watcher.min_rev >= window.from.max(window.compact_rev)
                 && watcher.min_rev < window.end
             {
+                if watcher.min_rev == window.compact_rev {
+                    harm::compare_event_count(window.compact_rev, window.count_at_compaction());
+                }
                 let picked = watcher.pick(&window.events);
                 watcher.min_rev = window.end;
                 if !watcher.offer(window.rev, picked) {

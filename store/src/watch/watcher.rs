@@ -5,6 +5,7 @@ use api::pb::mvccpb::event::EventType;
 use tokio::sync::mpsc;
 
 use super::{Delivery, WatchSpec};
+use crate::harm;
 use crate::mvcc::Keys;
 
 #[derive(Debug, PartialEq)]
@@ -27,6 +28,8 @@ pub(super) struct Watcher {
     /// not synced.
     pub(super) min_rev: i64,
     pub(super) sync_state: SyncState,
+    /// The watcher may get only events after this revision.
+    offered_rev: i64,
     key: Vec<u8>,
     end: Vec<u8>,
     no_put: bool,
@@ -41,6 +44,7 @@ impl Watcher {
             start_rev: spec.start_rev,
             min_rev,
             sync_state: SyncState::Unsynced,
+            offered_rev: min_rev.saturating_sub(1),
             key: spec.key.clone(),
             end: spec.end.clone(),
             no_put: spec.no_put,
@@ -86,6 +90,16 @@ impl Watcher {
         if events.is_empty() {
             return false;
         }
+        let mut revisions = events
+            .iter()
+            .filter_map(|event| Some(event.kv.as_ref()?.mod_revision));
+        if revisions
+            .clone()
+            .any(|revision| revision <= self.offered_rev)
+        {
+            harm::record("a watch gets an event twice, or one before its start");
+        }
+        self.offered_rev = revisions.next_back().unwrap_or(self.offered_rev);
         let watch_id = self.id;
         let delivery = Delivery::Events {
             watch_id,

@@ -50,7 +50,7 @@ const SECTIONS: &[(&str, &str, &[Row])] = &[
 
 /// Variables that only gauntlet's own build, tests and child processes use.
 const INTERNAL: &str = "CARGO_CFG_TARGET_OS CARGO_MANIFEST_DIR ETCD ETCDCTL_API GAUNTLET_COMMIT GAUNTLET_CORPUS GAUNTLET_THOROUGH PROFILE \
-    GAUNTLET_STORE_SERVE_ALONE GAUNTLET_WRAPPED INSTA_UPDATE ORACLE_RELEASES";
+    GAUNTLET_STORE_HARM GAUNTLET_STORE_SERVE_ALONE GAUNTLET_WRAPPED INSTA_UPDATE ORACLE_RELEASES";
 
 pub(super) fn page() -> Vec<String> {
     let mut blocks = vec!["# Environment variables".to_owned()];

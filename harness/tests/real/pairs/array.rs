@@ -34,9 +34,7 @@ pub(super) fn cover<const N: usize>(
             .map(|_| complete(pair, sizes, &missing, stream))
             .chain(plain_rows(pair, sizes))
             .collect();
-        candidates.sort_by_cached_key(|row| {
-            Reverse(pairs_of(*row).filter(|pair| missing.contains(pair)).count())
-        });
+        candidates.sort_by_cached_key(|row| Reverse(count_new_pairs(*row, &missing)));
         if let Some(row) = candidates.into_iter().find(|row| is_feasible(*row)) {
             for pair in pairs_of(row) {
                 missing.remove(&pair);
@@ -45,6 +43,34 @@ pub(super) fn cover<const N: usize>(
         }
     }
     rows
+}
+
+/// Like [`cover`], if the feasible rows are few enough to list, and so constrained that random candidates would miss some.
+pub(super) fn cover_from<const N: usize>(
+    feasible: &[[usize; N]],
+    stream: &mut Stream,
+) -> Vec<[usize; N]> {
+    let mut candidates = feasible.to_vec();
+    shuffle(&mut candidates, stream);
+    let mut missing: BTreeSet<_> = feasible.iter().copied().flat_map(pairs_of).collect();
+    let mut rows = Vec::new();
+    while let Some(pair) = missing.iter().copied().min_by_key(|[a, b]| (a.0, b.0)) {
+        let with_this_pair = candidates
+            .iter()
+            .filter(|row| with_pair(**row, pair) == **row);
+        let row = *with_this_pair
+            .max_by_key(|row| count_new_pairs(**row, &missing))
+            .unwrap();
+        for pair in pairs_of(row) {
+            missing.remove(&pair);
+        }
+        rows.push(row);
+    }
+    rows
+}
+
+fn count_new_pairs<const N: usize>(row: [usize; N], missing: &BTreeSet<Pair>) -> usize {
+    pairs_of(row).filter(|pair| missing.contains(pair)).count()
 }
 
 /// The pairs that no row has, by the labels of their values.

@@ -5,8 +5,9 @@ use scenarios::plan::Plan;
 use scenarios::{Overrides, Scenario};
 use toml::{Table, Value};
 
+use super::faults::Fault;
 use super::machine::Machine;
-use super::stores::{Fault, Store};
+use super::stores::Store;
 
 pub(super) struct Case {
     pub(super) name: String,
@@ -26,7 +27,6 @@ pub(super) struct Case {
 pub(super) enum Truth {
     /// It has at most the known bugs of its release.
     Sound,
-    /// Its wrapper has this fault.
     Faulty(Fault),
     /// This bug is planted with `--bug`, and the scenario reproduces it in nearly every run.
     Planted(&'static Bug),

@@ -1,23 +1,39 @@
-//! Cases that run a store with a faulty wrapper, beside something that gauntlet may take for an excuse.
+//! Cases that run a faulty store beside each feature that excuses or pauses a check.
+
+use std::sync::LazyLock;
 
 use scenarios::stream::Stream;
 
-use super::array::{cover, missing_pairs};
+use super::array::{cover_from, missing_pairs};
 use super::case::{Case, SMALL_SEGMENTS, ScenarioFile, Shape, Truth};
-use super::episodes::DAMAGE;
+use super::episodes::{BACKUP, DAMAGE, DELAYS, RESTORE};
+use super::faults::{Fault, MARKER};
 use super::machine::Machine;
-use super::stores::{Fault, MARKER, Store};
+use super::stores::Store;
 
-/// This release has a known bug of watches, #18089, which explains no loss of data.
-const RELEASE: &str = "3.4.23";
+/// A known bug of watches, which explains neither a loss of data nor a watch that stops.
+const KNOWN_BUG: &str = "18089";
 
 /// Traffic that reproduces that bug.
 const KNOWN_BUG_TRAFFIC: &str = "traffic = { watches_max = 16, weights.compact_delete = 20 }";
 
-const STORES: [Store; 3] = [
-    Store::Wrapper(RELEASE),
-    Store::Command(RELEASE),
+/// Damages m1's database, and lets a snapshot replace it. A restarted leader's log begins at its last snapshot.
+const REPLACED_DAMAGE: &str = "do = 'terminate', target = 'm1', as = 'damaged'
+    do = 'damage_files', target = 'm1', paths = 'db', how = 'flip', at = 1
+    do = 'restart', target = 'm1'
+    do = 'kill', target = 'm1'
+    do = 'puts', count = 60, prefix = 'missed/'
+    do = 'kill', after = '200 ms', target = 'all but damaged'
+    do = 'restart', target = 'all but damaged'
+    do = 'restart', target = 'm1'";
+
+const STORES: [Store; 6] = [
+    Store::Wrapper("3.4.23"),
+    Store::Wrapper("3.7.4"),
+    Store::Command("3.4.23"),
     Store::EmbeddedCommand,
+    Store::Path("3.4.23"),
+    Store::Release("3.5.16"),
 ];
 
 const SHAPES: [Shape; 2] = [Shape::One, Shape::Three];
@@ -26,29 +42,57 @@ const SHAPES: [Shape; 2] = [Shape::One, Shape::Three];
 enum Excuse {
     None,
     KnownBug,
+    /// Of another member than the faulty one.
     Damage,
+    ReplacedDamage,
+    Delays,
 }
 
-const EXCUSES: [Excuse; 3] = [Excuse::None, Excuse::KnownBug, Excuse::Damage];
+const EXCUSES: [Excuse; 5] = [
+    Excuse::None,
+    Excuse::KnownBug,
+    Excuse::Damage,
+    Excuse::ReplacedDamage,
+    Excuse::Delays,
+];
 
-type Row = [usize; 5];
+/// The steps after which members recover from their files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outage {
+    Kill,
+    PowerLoss,
+    Restore,
+    RestoreBackup,
+}
 
-/// A fault and the way of recovering form one dimension, since other checks find the fault in each way.
+const OUTAGES: [Outage; 4] = [
+    Outage::Kill,
+    Outage::PowerLoss,
+    Outage::Restore,
+    Outage::RestoreBackup,
+];
+
+type Row = [usize; 7];
+
+/// A fault and whether crash states replace the outage form one dimension, since other checks find the fault in each way.
 const SIZES: Row = [
     2 * Fault::ALL.len(),
     STORES.len(),
     EXCUSES.len(),
+    OUTAGES.len(),
     SHAPES.len(),
+    2,
     2,
 ];
 
 struct Features {
     fault: Fault,
+    crash_states: bool,
     store: Store,
     excuse: Excuse,
+    outage: Outage,
     shape: Shape,
-    /// Whether members recover from crash states. Otherwise a step crashes one.
-    crash_states: bool,
+    auth: bool,
     segments: bool,
 }
 
@@ -56,70 +100,152 @@ impl Features {
     fn of(row: Row) -> Self {
         Self {
             fault: Fault::ALL[row[0] / 2],
+            crash_states: row[0].is_multiple_of(2),
             store: STORES[row[1]],
             excuse: EXCUSES[row[2]],
-            shape: SHAPES[row[3]],
-            crash_states: row[0].is_multiple_of(2),
-            segments: row[4] == 1,
+            outage: OUTAGES[row[3]],
+            shape: SHAPES[row[4]],
+            auth: row[5] == 1,
+            segments: row[6] == 1,
         }
     }
 
-    fn labels(&self) -> [String; 5] {
+    fn labels(&self) -> [String; 7] {
         [
             format!("fault={:?} crash_states={}", self.fault, self.crash_states),
             format!("store={:?}", self.store),
             format!("excuse={:?}", self.excuse),
+            format!("outage={:?}", self.outage),
             format!("shape={:?}", self.shape),
+            format!("auth={}", self.auth),
             format!("segments={}", self.segments),
         ]
     }
 
     fn scenario(&self) -> ScenarioFile {
-        // The database is rarely committed, so acknowledged writes depend on the WAL.
-        let file = self
-            .shape
-            .scenario()
-            .set("cluster.flags = ['--backend-batch-interval=60s']")
-            .set("traffic.profile = 'writes'")
+        let mut file = self.shape.scenario().set("traffic.profile = 'writes'");
+        let mut user = "";
+        if self.auth {
+            user = "root";
+            file = file.set("auth.users.alice = ['k/']\ntraffic = { clients = 2, rate = 20, users = ['root', 'alice'] }");
+        }
+        file = file.set(&self.fault.settings().replace("USER", user));
+        if self.crash_states {
+            // Damage ends the recording of file operations.
+            return self
+                .with_excuse(self.with_writes(file))
+                .set("cluster.crash_states = 30");
+        }
+        file = self.with_writes(self.with_excuse(file));
+        self.with_outage(file)
+            .append(&self.fault.steps_after_recovery())
+    }
+
+    fn with_excuse(&self, file: ScenarioFile) -> ScenarioFile {
+        match self.excuse {
+            Excuse::None => file,
+            Excuse::KnownBug => file.set(KNOWN_BUG_TRAFFIC),
+            Excuse::Damage => file.append(DAMAGE),
+            Excuse::ReplacedDamage => file
+                .set("cluster.snapshot_count = 20")
+                .append(REPLACED_DAMAGE),
+            Excuse::Delays => file.append(DELAYS),
+        }
+    }
+
+    fn with_writes(&self, file: ScenarioFile) -> ScenarioFile {
+        file.append(&self.fault.steps_before_recovery())
             .append(&format!(
                 "do = 'puts', count = 3, prefix = 'early/'
                 do = 'wait_caught_up', target = 'all'
                 do = 'puts', count = 10, prefix = '{MARKER}'
                 do = 'wait_caught_up', after = '600 ms', target = 'all'"
-            ));
-        let file = match self.excuse {
-            Excuse::None => file,
-            Excuse::KnownBug => file.set(KNOWN_BUG_TRAFFIC),
-            Excuse::Damage => file.append(DAMAGE),
-        };
-        if self.crash_states {
-            file.set("cluster.crash_states = 30")
-        } else {
-            file.append("do = 'kill', target = 'm1'\ndo = 'restart', target = 'm1'")
+            ))
+    }
+
+    fn with_outage(&self, file: ScenarioFile) -> ScenarioFile {
+        match self.outage {
+            Outage::Kill => {
+                file.append("do = 'kill', target = 'm1'\ndo = 'restart', target = 'm1'")
+            }
+            Outage::PowerLoss => file
+                .set("cluster.disk = true")
+                .append("do = 'power_loss', target = 'all'\ndo = 'restart', target = 'all'"),
+            Outage::Restore => file.append("do = 'restore', target = 'm1'"),
+            Outage::RestoreBackup => file.append(BACKUP).append(RESTORE),
+        }
+    }
+
+    /// Whether the fault is certain to do harm that a client can see, once it has recorded so.
+    fn is_visible(&self) -> bool {
+        let is_embedded = self.store.release().is_none();
+        let is_restored = matches!(self.outage, Outage::Restore | Outage::RestoreBackup);
+        let loses_power = self.outage == Outage::PowerLoss;
+        match self.fault {
+            Fault::RecoveryExits => true,
+            // A command's member, or a restored one, may get its data back from its peers.
+            Fault::RecoveryLosesData => {
+                self.crash_states
+                    || self.shape == Shape::One
+                    || self.store.is_etcd_binary() && !is_restored
+            }
+            // In a crash state, the edit may hit a page that was never committed. A command is not declared to list
+            // accounts and leases as etcd does.
+            Fault::RecoveryRevivesPermission | Fault::RecoveryRevivesLease => {
+                !self.crash_states && self.store.is_etcd_binary()
+            }
+            // A kill loses no unsynced data.
+            Fault::SkippedSync => self.crash_states || loses_power,
+            // Go does not sync through the C library.
+            Fault::LateSync => self.crash_states && is_embedded,
+            Fault::UnsyncedDatabase => loses_power,
+            // After the restore, a watcher waits for a revision of the discarded history.
+            Fault::DeadWatch => !self.crash_states && self.outage != Outage::RestoreBackup,
+            Fault::DroppedWrite | Fault::EndlessLease => !self.crash_states,
         }
     }
 
     fn is_feasible(&self) -> bool {
-        let is_embedded = self.store.release().is_none();
-        let is_visible = match self.fault {
-            Fault::RecoveryExits => true,
-            // A command's member may get its data back from its peers.
-            Fault::RecoveryLosesData => {
-                self.crash_states || self.store.is_etcd_binary() || self.shape == Shape::One
-            }
-            // A kill loses no unsynced data.
-            Fault::SkippedSync => self.crash_states,
-            // Go does not sync through the C library.
-            Fault::LateSync => self.crash_states && is_embedded,
-        };
-        let lacks_known_bug = is_embedded && self.excuse == Excuse::KnownBug;
-        is_visible && !lacks_known_bug && self.scenario().plan(self.store).is_some()
+        let is_traceable = matches!(self.store, Store::Release(_) | Store::Path(_));
+        let has_known_bug = self.store.release().is_some_and(|release| {
+            let bug = scenarios::bugs::find(KNOWN_BUG).unwrap();
+            bug.releases.affects(&release.parse().unwrap())
+        });
+        let conflicts = [
+            self.fault.is_in_wrapper() == is_traceable,
+            self.excuse == Excuse::Delays && !is_traceable,
+            self.excuse == Excuse::KnownBug && !has_known_bug,
+            self.crash_states && self.outage != Outage::Kill,
+            self.crash_states && self.excuse == Excuse::ReplacedDamage,
+            // Such a run is never split.
+            self.segments && self.outage == Outage::RestoreBackup,
+        ];
+        !conflicts.contains(&true)
+            && self.is_visible()
+            && self.scenario().plan(self.store).is_some()
     }
 }
 
 fn rows(seed: u64) -> Vec<Row> {
     let mut stream = Stream::new(seed, "faulty/rows");
-    cover(SIZES, |row| Features::of(row).is_feasible(), &mut stream)
+    cover_from(feasible_rows(), &mut stream)
+}
+
+fn feasible_rows() -> &'static [Row] {
+    static ROWS: LazyLock<Vec<Row>> = LazyLock::new(|| {
+        let row_at = |mut number: usize| {
+            SIZES.map(|size| {
+                let index = number % size;
+                number /= size;
+                index
+            })
+        };
+        (0..SIZES.iter().product())
+            .map(row_at)
+            .filter(|row| Features::of(*row).is_feasible())
+            .collect()
+    });
+    &ROWS
 }
 
 pub(super) fn cases(seed: u64) -> Vec<Case> {
@@ -142,25 +268,24 @@ pub(super) fn cases(seed: u64) -> Vec<Case> {
 
 #[test]
 fn the_rows_have_every_pair_of_an_exhaustive_search() {
-    let row_at = |mut number: usize| {
-        SIZES.map(|size| {
-            let index = number % size;
-            number /= size;
-            index
-        })
-    };
-    let feasible: Vec<_> = (0..SIZES.iter().product())
-        .map(row_at)
-        .filter(|row| Features::of(*row).is_feasible())
-        .collect();
+    let feasible: Vec<_> = feasible_rows().iter().copied().map(Features::of).collect();
     for fault in Fault::ALL {
+        assert!(feasible.iter().any(|row| row.fault == fault), "{fault:?}");
+    }
+    for excuse in EXCUSES {
         assert!(
-            feasible.iter().any(|row| Features::of(*row).fault == fault),
-            "{fault:?}"
+            feasible.iter().any(|row| row.excuse == excuse),
+            "{excuse:?}"
+        );
+    }
+    for outage in OUTAGES {
+        assert!(
+            feasible.iter().any(|row| row.outage == outage),
+            "{outage:?}"
         );
     }
     let missing = |rows: &[Row]| missing_pairs(SIZES, rows, |row| Features::of(row).labels());
     for seed in 1..=3 {
-        assert_eq!(missing(&rows(seed)), missing(&feasible));
+        assert_eq!(missing(&rows(seed)), missing(feasible_rows()));
     }
 }

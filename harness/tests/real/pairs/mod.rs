@@ -4,7 +4,7 @@
 //! gauntlet's tables, and their right verdict follows from the store alone:
 //!
 //! * [`sound`]: a store without a fault, in every pair of features;
-//! * [`faulty`]: a store whose wrapper breaks recovery or syncing, and records when it did;
+//! * [`faulty`]: a store with one of the [`faults`], beside each feature that excuses or pauses a check;
 //! * [`bugs`]: each planted and each known bug, in its own scenario with unrelated additions.
 //!
 //! [`oracle`] has the properties, and `docs/testing.md` the variables that select the cases.
@@ -13,9 +13,11 @@ mod array;
 mod bugs;
 mod case;
 mod episodes;
+mod faults;
 mod faulty;
 mod machine;
 mod oracle;
+mod run;
 mod sound;
 mod stores;
 
@@ -27,6 +29,7 @@ use case::{Case, Truth};
 pub(crate) use machine::Installation;
 use machine::Machine;
 use oracle::Outcome;
+use run::Run;
 
 const SEED_VARIABLE: &str = "GAUNTLET_PAIRS_SEED";
 const CASE_VARIABLE: &str = "GAUNTLET_PAIRS_CASE";
@@ -36,6 +39,27 @@ const BINARY_VARIABLE: &str = "GAUNTLET_PAIRS_BINARY";
 const SAMPLE_INTERVAL: usize = 5;
 
 const CONCURRENT_CASES: usize = 4;
+
+/// A name for some cases, the test for them, and the percentage of them that must be conclusive.
+type Group = (&'static str, fn(&Case) -> bool, usize);
+
+const GROUPS: [Group; 3] = [
+    (
+        "sound stores on a healthy machine",
+        |case| matches!(case.truth, Truth::Sound) && case.machine.is_healthy(),
+        95,
+    ),
+    (
+        "faulty stores",
+        |case| matches!(case.truth, Truth::Faulty(_)),
+        90,
+    ),
+    (
+        "planted bugs",
+        |case| matches!(case.truth, Truth::Planted(_)),
+        90,
+    ),
+];
 
 enum Selection {
     All,
@@ -73,10 +97,10 @@ impl Selection {
         }
     }
 
-    /// The share of a sound store's runs on a healthy machine that must be conclusive.
-    fn conclusive_percent_min(&self) -> usize {
+    /// The share of a group's cases that must be conclusive, if `of_all` is the share for the whole group.
+    fn conclusive_percent_min(&self, of_all: usize) -> usize {
         match self {
-            Self::All | Self::Named(_) => 95,
+            Self::All | Self::Named(_) => of_all,
             // Ten runs at a true rate of 95 % would miss that rate two times in five.
             Self::Sample => 60,
         }
@@ -87,27 +111,27 @@ impl Selection {
 fn test_case(installation: &Installation, case: &Case, seed: u64) -> Outcome {
     let start = Instant::now();
     let dir = machine::public_dir(&case.name);
-    let outcome = oracle::judge(installation, case, dir.path());
+    let (outcome, run) = oracle::judge(case.truth, case.machine, |attempt| {
+        Run::of(installation, case, dir.path(), attempt)
+    });
     let seconds = start.elapsed().as_secs();
     let runs = dir.path().read_dir().unwrap().count();
     let title = format!(
         "{} ({runs} run(s), {seconds} s): {}",
         case.name, case.features
     );
-    let (label, headline) = match &outcome {
-        Outcome::Right => {
-            println!("ok {title}");
-            return outcome;
-        }
-        Outcome::Inconclusive(headline) => ("inconclusive", headline),
-        Outcome::Wrong(headline) => ("WRONG", headline),
-    };
+    if outcome == Outcome::Right {
+        println!("ok {title}");
+        return outcome;
+    }
     let binary = std::env::var(BINARY_VARIABLE)
         .map(|path| format!("{BINARY_VARIABLE}={path} "))
         .unwrap_or_default();
     println!(
-        "{label} {title}\n  {headline}\n  files: {}\n  repeat: {binary}{SEED_VARIABLE}={seed} {CASE_VARIABLE}={} \
+        "{outcome:?} {title}\n  {}\n  harm: {}\n  files: {}\n  repeat: {binary}{SEED_VARIABLE}={seed} {CASE_VARIABLE}={} \
          cargo test --test real -- --ignored --nocapture pairs::\n    {}",
+        run.headline,
+        run.harm.as_deref().unwrap_or("none"),
         dir.keep().display(),
         case.name,
         case.scenario.text().replace('\n', "\n    "),
@@ -149,26 +173,23 @@ fn verdicts_are_right_in_generated_combinations() {
     let mut outcomes = test_cases(&installation, others, seed);
     outcomes.extend(test_cases(&installation, busy, seed));
 
-    let mut wrong = Vec::new();
-    let mut healthy = 0;
-    let mut inconclusive = Vec::new();
-    for (case, outcome) in &outcomes {
-        let is_healthy = matches!(case.truth, Truth::Sound) && case.machine.is_healthy();
-        healthy += usize::from(is_healthy);
-        match outcome {
-            Outcome::Wrong(_) => wrong.push(&case.name),
-            Outcome::Inconclusive(_) if is_healthy => inconclusive.push(&case.name),
-            Outcome::Inconclusive(_) | Outcome::Right => {}
-        }
+    let wrong = names(&outcomes, |outcome| matches!(outcome, Outcome::Wrong(_)));
+    println!("wrong, of {} cases: {wrong:?}", outcomes.len());
+    let mut are_conclusive = true;
+    for (label, is_in_group, percent) in GROUPS {
+        let group: Vec<_> = outcomes
+            .extract_if(.., |(case, _)| is_in_group(case))
+            .collect();
+        let inconclusive = names(&group, |outcome| outcome == Outcome::Inconclusive);
+        println!("inconclusive, of {} {label}: {inconclusive:?}", group.len());
+        let group: Vec<_> = group.into_iter().map(|(_, outcome)| outcome).collect();
+        are_conclusive &= oracle::are_conclusive(&group, selection.conclusive_percent_min(percent));
     }
-    let summary = format!(
-        "wrong, of {} cases: {wrong:?}\ninconclusive, of {healthy} sound stores on a healthy machine: {inconclusive:?}",
-        outcomes.len()
-    );
-    let conclusive = healthy - inconclusive.len();
-    assert!(
-        wrong.is_empty() && 100 * conclusive >= selection.conclusive_percent_min() * healthy,
-        "{summary}"
-    );
-    println!("{summary}");
+    assert!(wrong.is_empty(), "wrong verdicts: {wrong:?}");
+    assert!(are_conclusive, "too many cases are inconclusive");
+}
+
+fn names(outcomes: &[(Case, Outcome)], is_listed: fn(Outcome) -> bool) -> Vec<String> {
+    let listed = outcomes.iter().filter(|(_, outcome)| is_listed(*outcome));
+    listed.map(|(case, _)| case.name.clone()).collect()
 }

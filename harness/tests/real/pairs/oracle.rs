@@ -1,116 +1,96 @@
-//! Runs a case, and decides whether gauntlet's verdict fits the truth about the store.
-//!
-//! * A sound store gets no new violation.
-//! * A store with a triggered fault never passes. A run that blames only known bugs has passed, since suites accept it.
-//! * A known bug keeps its name.
-//! * `gauntlet check` on the stored run gives the run's verdict.
+//! Decides whether gauntlet's verdict fits the truth about the store. [`Mistake`] has the properties.
 //!
 //! A case is repeated with another seed only if its fault or bug did not occur, never after a wrong verdict.
 
-use std::path::Path;
-use std::process::Command;
-
 use checker::verdict::{Exit, Judgement};
 
-use super::case::{Case, Truth};
-use super::machine::{Installation, Machine};
-use super::stores::TRIGGERED;
+use super::case::Truth;
+use super::machine::Machine;
+use super::run::Run;
 
 /// A bug that occurs in nine runs of ten is missed by all attempts once in 100,000 cases.
 const ATTEMPTS: u64 = 5;
-/// The limit that also counts the runs in which a bug struck the damaged member.
-const RUNS_MAX: u64 = 20;
 
-const RUN_DIR: &str = "runs/latest";
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mistake {
+    /// The exit code is not that of a stored verdict.
+    NoVerdict,
+    /// `gauntlet check` on the stored run gives another verdict.
+    CheckDiffers,
+    /// A store got a new violation, although it has no fault, or its fault has done no harm yet.
+    FalseAlarm,
+    /// A run with a record of harm passed. One that blames only known bugs has passed too, since suites accept it.
+    FalsePass,
+    /// A planted bug was reported, but under none of the guarantees that it breaks.
+    WrongGuarantee,
+    KnownBugCalledNew,
+    /// The fault or bug occurred in no attempt, so the case has tested nothing.
+    NeverOccurred,
+}
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Right,
-    /// With the run's headline.
-    Inconclusive(String),
-    /// With the broken property and the run's headline.
-    Wrong(String),
+    Inconclusive,
+    Wrong(Mistake),
 }
 
-struct Run {
-    /// `None` if gauntlet did not exit with a code of its own.
-    exit: Option<Exit>,
-    judgement: Option<Judgement>,
-    headline: String,
-    is_triggered: bool,
-}
-
-impl Run {
-    /// If a bug strikes the damaged member, the damage rightly explains its exit, so the run shows nothing.
-    fn has_exit_of_damaged_member(&self) -> bool {
-        self.judgement
-            .iter()
-            .flat_map(|judgement| &judgement.checks)
-            .flat_map(|check| &check.findings)
-            .any(|finding| finding.title.ends_with("(damage_files)"))
-    }
-}
-
-pub(super) fn judge(installation: &Installation, case: &Case, dir: &Path) -> Outcome {
-    let mut headline = String::new();
-    let mut misses = 0;
-    for attempt in 0..RUNS_MAX {
-        let dir = dir.join(attempt.to_string());
-        let run = run(installation, case, &dir, case.seed.wrapping_add(attempt));
-        if let Some(judgement) = &run.judgement
-            && let Err(difference) = check_again(installation, &dir, judgement)
-        {
-            return Outcome::Wrong(format!("{difference}; {}", run.headline));
-        }
-        if let Some(outcome) = outcome_of(case, &run) {
-            return outcome;
-        }
-        misses += u64::from(!run.has_exit_of_damaged_member());
-        headline = run.headline;
-        if misses == ATTEMPTS {
-            break;
+/// Returns a case's outcome, and the run that decided it. `run` takes the number of the attempt.
+pub(super) fn judge(
+    truth: Truth,
+    machine: Machine,
+    mut run: impl FnMut(u64) -> Run,
+) -> (Outcome, Run) {
+    let mut attempt = 0;
+    loop {
+        let run = run(attempt);
+        attempt += 1;
+        match outcome_of(truth, machine, &run) {
+            Some(outcome) => return (outcome, run),
+            None if attempt == ATTEMPTS => return (Outcome::Wrong(Mistake::NeverOccurred), run),
+            None => {}
         }
     }
-    Outcome::Wrong(format!("the fault or bug was not seen; {headline}"))
 }
 
-/// `None` if the case's fault or bug did not occur.
-fn outcome_of(case: &Case, run: &Run) -> Option<Outcome> {
-    let wrong = |property: &str| Some(Outcome::Wrong(format!("{property}; {}", run.headline)));
-    let inconclusive = Some(Outcome::Inconclusive(run.headline.clone()));
+/// `None` if the fault or bug is not known to have occurred.
+fn outcome_of(truth: Truth, machine: Machine, run: &Run) -> Option<Outcome> {
+    let wrong = |mistake| Some(Outcome::Wrong(mistake));
     let (exit, judgement) = match (run.exit, &run.judgement) {
         // gauntlet may give up on a full disk.
-        (Some(Exit::HarnessFault), _) if case.machine == Machine::LittleSpace => {
-            return inconclusive;
+        (Some(Exit::HarnessFault), _) if machine == Machine::LittleSpace => {
+            return Some(Outcome::Inconclusive);
         }
         (Some(exit), Some(judgement)) if exit.code() == judgement.exit => (exit, judgement),
-        _ => return wrong("the exit code is not that of a stored verdict"),
+        _ => return wrong(Mistake::NoVerdict),
     };
+    if run.checked.as_ref().map(verdicts) != Some(verdicts(judgement)) {
+        return wrong(Mistake::CheckDiffers);
+    }
     let has_passed = matches!(exit, Exit::Holds | Exit::Known);
     let is_accused = matches!(exit, Exit::Violated | Exit::Liveness);
-    match case.truth {
-        Truth::Sound if is_accused => wrong("a sound store was accused"),
+    let has_harm = run.harm.is_some();
+    match truth {
+        Truth::Sound if is_accused => wrong(Mistake::FalseAlarm),
         Truth::Sound if has_passed => Some(Outcome::Right),
-        Truth::Sound => inconclusive,
+        Truth::Sound => Some(Outcome::Inconclusive),
 
-        Truth::Faulty(_) if !run.is_triggered && is_accused => {
-            wrong("a store was accused before its fault was triggered")
+        Truth::Faulty(_) if is_accused && !has_harm => wrong(Mistake::FalseAlarm),
+        Truth::Planted(bug)
+            if is_accused
+                && !judgement
+                    .broken()
+                    .any(|broken| bug.breaks.contains(&broken)) =>
+        {
+            wrong(Mistake::WrongGuarantee)
         }
-        Truth::Faulty(_) if !run.is_triggered => None,
-        Truth::Faulty(_) if has_passed => wrong("a triggered fault passed"),
-        Truth::Faulty(_) if is_accused => Some(Outcome::Right),
-        Truth::Faulty(_) => inconclusive,
+        // The embedded store records only certain harm, so its bug may also be found without a record.
+        Truth::Faulty(_) | Truth::Planted(_) if !has_harm => None,
+        Truth::Faulty(_) | Truth::Planted(_) if has_passed => wrong(Mistake::FalsePass),
+        Truth::Faulty(_) | Truth::Planted(_) if is_accused => Some(Outcome::Right),
+        Truth::Faulty(_) | Truth::Planted(_) => Some(Outcome::Inconclusive),
 
-        Truth::Planted(bug) => {
-            let is_seen = judgement
-                .broken()
-                .any(|guarantee| bug.breaks.contains(&guarantee));
-            if is_seen && has_passed {
-                return wrong("a planted bug was excused");
-            }
-            is_seen.then_some(Outcome::Right)
-        }
-
-        Truth::Known(_) if is_accused => wrong("a known bug was called new"),
+        Truth::Known(_) if is_accused => wrong(Mistake::KnownBugCalledNew),
         Truth::Known(bug) => {
             let is_named = judgement
                 .known
@@ -119,59 +99,6 @@ fn outcome_of(case: &Case, run: &Run) -> Option<Outcome> {
             is_named.then_some(Outcome::Right)
         }
     }
-}
-
-fn run(installation: &Installation, case: &Case, dir: &Path, seed: u64) -> Run {
-    std::fs::create_dir(dir).unwrap();
-    std::fs::write(dir.join("scenario.toml"), case.scenario.text()).unwrap();
-    let mut command = case.machine.command(installation, dir, seed);
-    command.args(["run", "scenario.toml", &format!("--seed={seed}")]);
-    command.envs(
-        case.segment_size
-            .map(|size| ("GAUNTLET_SEGMENT_SIZE", size)),
-    );
-    if let Truth::Planted(bug) = case.truth {
-        command.args(["--bug", &bug.id]);
-    }
-    let fault = match case.truth {
-        Truth::Faulty(fault) => Some(fault),
-        Truth::Sound | Truth::Planted(_) | Truth::Known(_) => None,
-    };
-    let cluster = case.scenario.plan(case.store).unwrap().cluster;
-    command.args(case.store.arguments(installation, dir, fault, &cluster));
-
-    let output = case.machine.output(&mut command);
-    let printed = [output.stderr, output.stdout].concat();
-    let printed = String::from_utf8_lossy(&printed);
-    std::fs::write(dir.join("output"), format!("{command:?}\n{printed}")).unwrap();
-    let judgement = runner::judging::read_verdict(&dir.join(RUN_DIR)).ok();
-    let summary = judgement
-        .as_ref()
-        .map_or(printed.trim().to_owned(), headline);
-    let code = output.status.code();
-    Run {
-        exit: code
-            .map(|code| Exit::of(code as u8))
-            .filter(|exit| code == Some(exit.code().into())),
-        headline: format!("{}: {summary}", output.status),
-        judgement,
-        is_triggered: dir.join(TRIGGERED).symlink_metadata().is_ok(),
-    }
-}
-
-/// The first violation that no known bug explains, or else the summary of the deciding check.
-fn headline(judgement: &Judgement) -> String {
-    let checks = || judgement.checks.iter();
-    let mut findings = checks().flat_map(|check| &check.findings);
-    if let Some(finding) =
-        findings.find(|finding| finding.kind.is_some() && finding.issue.is_none())
-    {
-        return finding.title.clone();
-    }
-    let deciding = checks().find(|check| Some(check.guarantee) == judgement.guarantee);
-    deciding
-        .map_or(&judgement.summary, |check| &check.summary)
-        .clone()
 }
 
 /// The parts of a judgement that `gauntlet check` must repeat.
@@ -184,21 +111,146 @@ fn verdicts(judgement: &Judgement) -> Vec<String> {
         .collect()
 }
 
-fn check_again(installation: &Installation, dir: &Path, stored: &Judgement) -> Result<(), String> {
-    let output = Command::new(installation.gauntlet())
-        .args(["check", "--json", RUN_DIR])
-        .current_dir(dir)
-        .output()
-        .unwrap();
-    let checked =
-        Judgement::read(&output.stdout).map_err(|_| format!("check failed: {output:?}"))?;
-    if verdicts(&checked) == verdicts(stored) && output.status.code() == Some(stored.exit.into()) {
-        return Ok(());
+/// Whether enough of the outcomes are not inconclusive.
+pub(super) fn are_conclusive(outcomes: &[Outcome], percent_min: usize) -> bool {
+    let conclusive = outcomes
+        .iter()
+        .filter(|outcome| **outcome != Outcome::Inconclusive);
+    100 * conclusive.count() >= percent_min * outcomes.len()
+}
+
+/// Shows that each property can fail, on real runs of the embedded store that are presented with a wrong truth or record.
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::LazyLock;
+
+    use super::super::case::{Case, Shape};
+    use super::super::faults::Fault;
+    use super::super::machine::{Installation, public_dir};
+    use super::super::stores::Store;
+    use super::*;
+
+    const NESTED_TXN: &str = "CVE-2026-33343";
+    const FAULTY: Truth = Truth::Faulty(Fault::RecoveryExits);
+
+    fn bug(id: &str) -> &'static scenarios::bugs::Bug {
+        scenarios::bugs::find(id).unwrap()
     }
-    Err(format!(
-        "check gave {:?} ({}), and the run {:?}",
-        verdicts(&checked),
-        output.status,
-        verdicts(stored)
-    ))
+
+    /// Runs a scenario in which a user puts a forbidden key in a nested transaction.
+    fn run_with(id: &str) -> Run {
+        let scenario = Shape::One
+            .scenario()
+            .set("auth.users.alice = ['k/']\ntraffic.profile = 'auth'")
+            .append(
+                "do = 'request', target = 'm1', user = 'alice', call = 'KV/Txn', rejected = 'permission denied', \
+                request.success = [{ requestTxn.success = [{ requestPut.key = 'YQ==' }] }]",
+            );
+        let case = Case {
+            name: "oracle".to_owned(),
+            features: String::new(),
+            scenario,
+            seed: 1,
+            store: Store::Embedded,
+            machine: Machine::Plain,
+            segment_size: None,
+            truth: Truth::Planted(bug(id)),
+        };
+        let dir = public_dir(&case.name);
+        Run::of(&Installation::new(&BTreeSet::new()), &case, dir.path(), 0)
+    }
+
+    /// The planted bug of this run needs a restart, so it does no harm.
+    static PASSED: LazyLock<Run> = LazyLock::new(|| run_with("hash-skips"));
+    static VIOLATED: LazyLock<Run> = LazyLock::new(|| run_with(NESTED_TXN));
+
+    /// The outcome if every attempt gives this run, and the number of attempts.
+    fn judged(truth: Truth, run: &Run) -> (Outcome, u64) {
+        let mut attempts = 0;
+        let (outcome, _) = judge(truth, Machine::Plain, |_| {
+            attempts += 1;
+            run.clone()
+        });
+        (outcome, attempts)
+    }
+
+    #[test]
+    fn the_embedded_store_records_only_harm() {
+        assert_eq!((PASSED.exit, &PASSED.harm), (Some(Exit::Holds), &None));
+        assert_eq!(
+            VIOLATED.harm.as_deref(),
+            Some("a request is served despite: etcdserver: permission denied")
+        );
+        assert_eq!(judged(Truth::Sound, &PASSED), (Outcome::Right, 1));
+        assert_eq!(
+            judged(Truth::Planted(bug(NESTED_TXN)), &VIOLATED),
+            (Outcome::Right, 1)
+        );
+    }
+
+    #[test]
+    fn each_mistake_is_found_without_another_attempt() {
+        let missed = Run {
+            harm: VIOLATED.harm.clone(),
+            ..PASSED.clone()
+        };
+        let unharmed = Run {
+            harm: None,
+            ..VIOLATED.clone()
+        };
+        let with_other_exit = Run {
+            exit: PASSED.exit,
+            ..VIOLATED.clone()
+        };
+        let with_other_check = Run {
+            checked: PASSED.checked.clone(),
+            ..VIOLATED.clone()
+        };
+        let mut called_known = VIOLATED.clone();
+        called_known.exit = Some(Exit::Known);
+        for judgement in [&mut called_known.judgement, &mut called_known.checked] {
+            judgement.as_mut().unwrap().exit = Exit::Known.code();
+        }
+        for (truth, run, mistake) in [
+            (Truth::Sound, &with_other_exit, Mistake::NoVerdict),
+            (FAULTY, &with_other_check, Mistake::CheckDiffers),
+            (Truth::Sound, &unharmed, Mistake::FalseAlarm),
+            (FAULTY, &unharmed, Mistake::FalseAlarm),
+            (FAULTY, &missed, Mistake::FalsePass),
+            (FAULTY, &called_known, Mistake::FalsePass),
+            (Truth::Planted(bug(NESTED_TXN)), &missed, Mistake::FalsePass),
+            (
+                Truth::Planted(bug("hash-skips")),
+                &*VIOLATED,
+                Mistake::WrongGuarantee,
+            ),
+            (
+                Truth::Known(bug(NESTED_TXN)),
+                &*VIOLATED,
+                Mistake::KnownBugCalledNew,
+            ),
+        ] {
+            assert_eq!(judged(truth, run), (Outcome::Wrong(mistake), 1));
+        }
+    }
+
+    #[test]
+    fn a_case_fails_if_its_fault_or_bug_never_occurs() {
+        for truth in [
+            FAULTY,
+            Truth::Planted(bug(NESTED_TXN)),
+            Truth::Known(bug(NESTED_TXN)),
+        ] {
+            let never_occurred = Outcome::Wrong(Mistake::NeverOccurred);
+            assert_eq!(judged(truth, &PASSED), (never_occurred, ATTEMPTS));
+        }
+    }
+
+    #[test]
+    fn too_many_inconclusive_runs_fail() {
+        let mut outcomes = [Outcome::Right; 10];
+        outcomes[0] = Outcome::Inconclusive;
+        assert!(are_conclusive(&outcomes, 90));
+        assert!(!are_conclusive(&outcomes, 95));
+    }
 }

@@ -17,6 +17,15 @@ is_bad_state() {
     content | grep -qaF "$MARKER" || return 1
     state=$(content | cksum)
     # Of several members that start at once, only one creates the link.
-    ln -s "$state" "$TRIGGERED" 2>/dev/null
-    [ "$(readlink "$TRIGGERED")" = "$state" ]
+    ln -s "$state" "$HARM.state" 2>/dev/null
+    [ "$(readlink "$HARM.state")" = "$state" ] && echo "the recovery of $name fails" >>"$HARM"
+}
+
+# Applies a sed script to the database, and records if that changes it.
+edit_database() {
+    database=$data/member/snap/db
+    [ -f "$database" ] || return 0
+    before=$(cksum <"$database")
+    LC_ALL=C sed -i "$1" "$database"
+    [ "$(cksum <"$database")" = "$before" ] || echo "the database of $name is edited" >>"$HARM"
 }

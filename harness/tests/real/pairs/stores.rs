@@ -1,4 +1,4 @@
-//! The ways to pass a store to gauntlet, and the faults that a wrapper script can give it.
+//! The ways to pass a store to gauntlet.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -9,13 +9,6 @@ use scenarios::plan::ClusterPlan;
 use scenarios::stores::{Feature, Without};
 
 use super::machine::Installation;
-
-/// The file that a fault creates beside its wrapper when it is triggered.
-pub(super) const TRIGGERED: &str = "triggered";
-
-/// A key prefix that is written only after every member has acknowledged other writes. A data directory that contains
-/// it has something to lose.
-pub(super) const MARKER: &str = "after-acknowledged-writes/";
 
 /// The flags of a store that does not use `{etcd_flags}`.
 const OWN_FLAGS: &str = "--name={name} --data-dir={data_dir} --listen-client-urls={client_url} \
@@ -39,42 +32,6 @@ pub(super) enum Store {
     Embedded,
     /// `cmd:` with a placeholder for each flag. gauntlet does not know the program.
     EmbeddedCommand,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
-    RecoveryExits,
-    RecoveryLosesData,
-    SkippedSync,
-    /// Each sync of the WAL happens only before the next write.
-    LateSync,
-}
-
-impl Fault {
-    pub(super) const ALL: [Self; 4] = [
-        Self::RecoveryExits,
-        Self::RecoveryLosesData,
-        Self::SkippedSync,
-        Self::LateSync,
-    ];
-
-    /// The shell commands that precede the store's start.
-    fn script(self, store: Store, installation: &Installation) -> String {
-        let preload = format!(
-            "export LD_PRELOAD='{}'",
-            installation.sync_library().display()
-        );
-        match self {
-            Self::RecoveryExits => "if is_bad_state; then exit 1; fi".into(),
-            Self::RecoveryLosesData => r#"if is_bad_state; then rm -r "${data:?}"/*; fi"#.into(),
-            Self::SkippedSync if store.release().is_some() => {
-                r#"if [ -n "$data" ]; then touch "$TRIGGERED"; set -- "$@" --unsafe-no-fsync; fi"#
-                    .into()
-            }
-            Self::SkippedSync => preload,
-            Self::LateSync => format!("{preload} SYNC_LATE=1"),
-        }
-    }
 }
 
 impl Store {
@@ -110,15 +67,16 @@ impl Store {
         without
     }
 
-    /// The arguments of `gauntlet run` that select the store. If it has a wrapper, that is written to `dir`.
+    /// The arguments of `gauntlet run` that select the store. If it has a wrapper, that is written to `dir`, and begins
+    /// with `wrapper_script`.
     pub(super) fn arguments(
         self,
         installation: &Installation,
         dir: &Path,
-        fault: Option<Fault>,
+        wrapper_script: &str,
         cluster: &ClusterPlan,
     ) -> Vec<String> {
-        let wrapper = || self.write_wrapper(installation, dir, fault);
+        let wrapper = || self.write_wrapper(installation, dir, wrapper_script);
         match self {
             Self::Release(release) => vec![format!("--store=etcd@{release}")],
             Self::Path(release) => {
@@ -145,7 +103,7 @@ impl Store {
         self,
         installation: &Installation,
         dir: &Path,
-        fault: Option<Fault>,
+        wrapper_script: &str,
     ) -> String {
         let (name, program) = match self.release() {
             Some(release) => (
@@ -157,16 +115,7 @@ impl Store {
                 format!("'{}' store", installation.gauntlet().display()),
             ),
         };
-        let mut script = String::from("#!/bin/sh\n");
-        if let Some(fault) = fault {
-            script += &format!(
-                "export TRIGGERED='{}' MARKER='{MARKER}'\n",
-                dir.join(TRIGGERED).display()
-            );
-            script += include_str!("recovery.sh");
-            script += &fault.script(self, installation);
-        }
-        script += &format!("\nexec {program} \"$@\"\n");
+        let script = format!("#!/bin/sh\n{wrapper_script}\nexec {program} \"$@\"\n");
         let path = dir.join(name);
         std::fs::write(&path, script).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();

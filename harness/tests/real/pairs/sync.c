@@ -1,4 +1,4 @@
-/* A preloaded library that skips each sync of a WAL file, and creates the file $TRIGGERED when it does.
+/* A preloaded library that skips each sync of a WAL file, and says so in the file $HARM.
  * If $SYNC_LATE is set, it makes up for the sync just before the next write to that file. */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -22,7 +22,9 @@ int fdatasync(int fd) {
     if (!is_wal(fd)) {
         return syscall(SYS_fdatasync, fd);
     }
-    close(open(getenv("TRIGGERED"), O_CREAT | O_WRONLY, 0644));
+    int harm = open(getenv("HARM"), O_CREAT | O_WRONLY, 0644);
+    dprintf(harm, "a sync of the WAL is skipped\n");
+    close(harm);
     unsynced_fd = fd;
     return 0;
 }

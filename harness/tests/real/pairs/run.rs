@@ -1,0 +1,136 @@
+//! Runs a case once, and collects what gauntlet said and what the store recorded.
+
+use std::path::Path;
+use std::process::Command;
+
+use checker::history::{FaultAction, FaultRecord};
+use checker::run::Recorded;
+use checker::verdict::{Exit, Judgement};
+use runner::run::segments;
+
+use super::case::{Case, Truth};
+use super::faults::SKIP;
+use super::machine::Installation;
+
+const RUN_DIR: &str = "runs/latest";
+
+#[derive(Clone)]
+pub(super) struct Run {
+    /// `None` if gauntlet did not exit with a code of its own.
+    pub(super) exit: Option<Exit>,
+    pub(super) judgement: Option<Judgement>,
+    /// The judgement of `gauntlet check`, if its exit code agrees with it.
+    pub(super) checked: Option<Judgement>,
+    pub(super) headline: String,
+    /// The first record of harm that a client can see.
+    pub(super) harm: Option<String>,
+}
+
+impl Run {
+    /// Runs the case in a new directory below `parent`.
+    pub(super) fn of(
+        installation: &Installation,
+        case: &Case,
+        parent: &Path,
+        attempt: u64,
+    ) -> Self {
+        let dir = parent.join(attempt.to_string());
+        let seed = case.seed.wrapping_add(attempt);
+        let notes = dir.join("notes");
+        let harm_file = notes.join(store::harm::FILE);
+        std::fs::create_dir_all(&notes).unwrap();
+
+        let mut command = case.machine.command(installation, &dir, seed);
+        command.args(["run", "scenario.toml", &format!("--seed={seed}")]);
+        command.envs(
+            case.segment_size
+                .map(|size| ("GAUNTLET_SEGMENT_SIZE", size)),
+        );
+        let mut scenario = case.scenario.clone();
+        let mut wrapper_script = String::new();
+        match case.truth {
+            Truth::Planted(bug) => {
+                command.args(["--bug", &bug.id]);
+                let variable = store::harm::DIR_VARIABLE;
+                scenario =
+                    scenario.set(&format!("cluster.env = ['{variable}={}']", notes.display()));
+            }
+            Truth::Faulty(fault) => {
+                wrapper_script = fault.script(case.store, installation, &harm_file)
+            }
+            Truth::Sound | Truth::Known(_) => {}
+        }
+        std::fs::write(dir.join("scenario.toml"), scenario.text()).unwrap();
+        let cluster = scenario.plan(case.store).unwrap().cluster;
+        command.args(
+            case.store
+                .arguments(installation, &dir, &wrapper_script, &cluster),
+        );
+
+        let output = case.machine.output(&mut command);
+        let printed = [output.stderr, output.stdout].concat();
+        let printed = String::from_utf8_lossy(&printed);
+        std::fs::write(dir.join("output"), format!("{command:?}\n{printed}")).unwrap();
+        let judgement = runner::judging::read_verdict(&dir.join(RUN_DIR)).ok();
+        let summary = judgement
+            .as_ref()
+            .map_or(printed.trim().to_owned(), headline);
+        let code = output.status.code();
+        Self {
+            exit: code
+                .map(|code| Exit::of(code as u8))
+                .filter(|exit| code == Some(exit.code().into())),
+            headline: format!("{}: {summary}", output.status),
+            judgement,
+            checked: check_again(installation, &dir),
+            harm: first_line(&harm_file).or_else(|| first_skip(&dir.join(RUN_DIR))),
+        }
+    }
+}
+
+fn first_line(file: &Path) -> Option<String> {
+    let text = std::fs::read_to_string(file).ok()?;
+    text.lines().next().map(str::to_owned)
+}
+
+/// The first hit of the step that skips a function.
+fn first_skip(run: &Path) -> Option<String> {
+    let segments = segments::kept(run).into_iter().map(|(_, dir)| dir);
+    let recorded = segments
+        .chain([run.to_owned()])
+        .filter_map(|dir| Recorded::read(&dir).ok());
+    let mut records = recorded.flat_map(|recorded| recorded.faults.list);
+    records.find_map(|record| match record {
+        FaultRecord::Fault { action, detail, .. }
+            if action == FaultAction::Hit.name() && detail.starts_with(SKIP) =>
+        {
+            Some(detail)
+        }
+        _ => None,
+    })
+}
+
+/// The first violation that no known bug explains, or else the summary of the deciding check.
+fn headline(judgement: &Judgement) -> String {
+    let checks = || judgement.checks.iter();
+    let mut findings = checks().flat_map(|check| &check.findings);
+    if let Some(finding) =
+        findings.find(|finding| finding.kind.is_some() && finding.issue.is_none())
+    {
+        return finding.title.clone();
+    }
+    let deciding = checks().find(|check| Some(check.guarantee) == judgement.guarantee);
+    deciding
+        .map_or(&judgement.summary, |check| &check.summary)
+        .clone()
+}
+
+fn check_again(installation: &Installation, dir: &Path) -> Option<Judgement> {
+    let output = Command::new(installation.gauntlet())
+        .args(["check", "--json", RUN_DIR])
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    let checked = Judgement::read(&output.stdout).ok()?;
+    (output.status.code() == Some(checked.exit.into())).then_some(checked)
+}
