@@ -319,7 +319,8 @@ impl Filesystem for FuseAdapter {
         let data = data.to_vec();
         let act = move |shared: &DiskState, faults: &InjectedFaults| {
             let (inode, synced) = shared.file(handle.0)?;
-            shared.volume.write(&inode, offset, &data, faults.quota)?;
+            let write = |quota| shared.volume.write(&inode, offset, &data, quota);
+            shared.rules.write_within(faults, write)?;
             let counters = &shared.counters;
             counters.writes.fetch_add(1, Ordering::Relaxed);
             counters
@@ -350,7 +351,8 @@ impl Filesystem for FuseAdapter {
         let act = move |shared: &DiskState, faults: &InjectedFaults| {
             let (inode, _) = shared.file(handle.0)?;
             let range = offset..offset + length;
-            shared.volume.allocate(&inode, mode, range, faults.quota)
+            let allocate = |quota| shared.volume.allocate(&inode, mode, range.clone(), quota);
+            shared.rules.write_within(faults, allocate)
         };
         self.0
             .perform(Op::Write, ino.0, None, act, send_reply(reply));

@@ -1,5 +1,6 @@
 //! Matches file operations against fault rules.
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -35,8 +36,8 @@ pub enum Effect {
     /// The operation fails with EIO and has no effect. After a failed fsync the data is not durable, and a later fsync
     /// can make it durable. (ext4 would mark the pages clean instead; that is not modelled.)
     Eio { op: Op },
-    /// Writes fail with ENOSPC if the disk's files (all of them, whatever the rule's pattern) would exceed a quota.
-    /// Existing data and writes to allocated space are not affected. The lowest active quota applies.
+    /// Writes to matching files fail with ENOSPC if all of the disk's files together would exceed a quota. The rule's
+    /// `hit` and `times` count only such writes. Existing data and writes to allocated space are not affected.
     Enospc {
         /// The quota in bytes. Usage is counted in blocks of 4 KiB.
         bytes: u64,
@@ -146,7 +147,8 @@ pub(super) struct InjectedFaults {
     pub(super) error: bool,
     /// The longest delay that any matching rule imposes on the file operation, and that rule's ID.
     pub(super) delay: Option<(Duration, RuleId)>,
-    pub(super) quota: Option<u64>,
+    /// The quotas that apply to the file operation, in bytes, each with its rule's ID.
+    pub(super) quotas: Vec<(u64, RuleId)>,
     /// The bit-flip faults that apply to the file operation, each as (seed, bytes per flipped bit).
     pub(super) flips: Vec<(u64, u64)>,
 }
@@ -211,13 +213,27 @@ impl Rules {
         Some((first.elapsed(), last.elapsed()))
     }
 
-    /// Counts an ENOSPC failure as a hit of every quota rule.
-    pub(super) fn count_enospc(&self) {
-        for armed in &mut self.lock().1 {
-            if matches!(armed.rule.kind, Effect::Enospc { .. }) {
-                armed.act();
+    /// Runs a write under each of its quotas, from the lowest, until it succeeds or a rule lets it fail with ENOSPC.
+    pub(super) fn write_within<T>(
+        &self,
+        faults: &InjectedFaults,
+        write: impl Fn(Option<u64>) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mut quotas = faults.quotas.clone();
+        quotas.sort_unstable();
+        for (bytes, id) in quotas {
+            let result = write(Some(bytes));
+            let is_full = |error: &io::Error| error.raw_os_error() == Some(libc::ENOSPC);
+            if !result.as_ref().is_err_and(is_full) {
+                return result;
+            }
+            let mut armed = self.lock();
+            let rule = armed.1.iter_mut().find(|it| it.id == id);
+            if rule.is_some_and(ActiveRule::hit) {
+                return result;
             }
         }
+        write(None)
     }
 
     pub(super) fn quota(&self) -> Option<u64> {
@@ -258,9 +274,7 @@ impl Rules {
             let matches_path = armed.pattern.matches(&path);
             let effect = armed.rule.kind;
             match effect {
-                Effect::Enospc { bytes } => {
-                    faults.quota = Some(faults.quota.map_or(bytes, |lowest| lowest.min(bytes)));
-                }
+                Effect::Enospc { bytes } if matches_path => faults.quotas.push((bytes, armed.id)),
                 Effect::BitFlip { every, seed } if matches_path => {
                     let name = fnv1a(path.as_os_str().as_encoded_bytes());
                     faults.flips.push((seed ^ name, every));
@@ -332,6 +346,48 @@ mod tests {
         assert_eq!(faults, [false, false, true, true, false, false]);
         assert_eq!(rules.hits(id), Some(2));
         assert!(rules.acted(id).is_some_and(|(first, last)| first >= last));
+    }
+
+    /// Which of three operations on a full disk's file `db` a rule affects.
+    fn affected(rule: Rule) -> [bool; 3] {
+        let rules = Rules::default();
+        let op = rule.kind.op();
+        rules.arm(rule).unwrap();
+        [(); 3].map(|()| {
+            let faults = rules.faults_for(op, || Some("db".into()));
+            let written = rules.write_within(&faults, |quota| match quota {
+                Some(_) => Err(io::Error::from_raw_os_error(libc::ENOSPC)),
+                None => Ok(()),
+            });
+            written.is_err() || faults.error || faults.delay.is_some() || !faults.flips.is_empty()
+        })
+    }
+
+    #[test]
+    fn every_effect_follows_the_fields_of_its_rule() {
+        for kind in [
+            Effect::Eio { op: Op::Write },
+            Effect::Enospc { bytes: 1 },
+            Effect::SlowFsync { for_ms: 1 },
+            Effect::BitFlip { every: 1, seed: 1 },
+        ] {
+            assert_eq!(affected(Rule::new("db", kind)), [true; 3], "{kind:?}");
+            assert_eq!(affected(Rule::new("db.*", kind)), [false; 3], "{kind:?}");
+            let only_second = Rule {
+                paths: "db".into(),
+                hit: 2,
+                times: 1,
+                kind,
+            };
+            let expected = match kind {
+                Effect::Eio { .. } | Effect::Enospc { .. } | Effect::SlowFsync { .. } => {
+                    [false, true, false]
+                }
+                // Scenarios warn about these fields.
+                Effect::BitFlip { .. } => [true; 3],
+            };
+            assert_eq!(affected(only_second), expected, "{kind:?}");
+        }
     }
 
     #[test]

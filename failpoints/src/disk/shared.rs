@@ -86,10 +86,6 @@ impl DiskState {
                 _ if faults.error => Err(eio()),
                 _ => act(&shared, &faults),
             };
-            let full = |error: &io::Error| error.raw_os_error() == Some(libc::ENOSPC);
-            if faults.quota.is_some() && done.as_ref().is_err_and(full) {
-                shared.rules.count_enospc();
-            }
             drop(pass);
             reply(done);
         };
