@@ -10,9 +10,10 @@ use crate::plan::{Action, Plan};
 use crate::stores::Feature;
 
 /// The prefixes of the methods that need a feature.
-const FEATURES: [(&str, Feature); 16] = [
+const FEATURES: [(&str, Feature); 17] = [
     ("Auth/", Feature::Auth),
     ("Cluster/", Feature::Membership),
+    ("Cluster/MemberPromote", Feature::Learner),
     ("Election/", Feature::Locks),
     ("KV/Compact", Feature::Compact),
     ("KV/DeleteRange", Feature::DeleteRange),
@@ -59,7 +60,7 @@ const CHANGES_OF_RIGHTS: [&str; 6] = [
 pub struct CustomCall {
     /// The gRPC method, such as `KV/Put`.
     pub method: String,
-    /// The request, as etcd's JSON gateway takes it.
+    /// The request, as etcd's JSON gateway takes it. A key or value may also be a table with `text` or `base64`.
     #[serde(default)]
     pub request: toml::Table,
     /// Fields that the response must have.
@@ -80,11 +81,34 @@ impl CustomCall {
         READS.iter().any(|suffix| self.method.ends_with(suffix))
     }
 
-    pub(crate) fn needs(&self) -> impl Iterator<Item = Feature> {
-        FEATURES
+    pub(crate) fn needs(&self) -> Vec<Feature> {
+        let mut features: Vec<_> = FEATURES
             .into_iter()
             .filter(|(prefix, _)| self.method.starts_with(prefix))
             .map(|(_, feature)| feature)
+            .collect();
+        add_needs_of_fields(&self.request, &mut features);
+        features
+    }
+}
+
+/// Adds the features that the fields of a request need, in either spelling and in nested requests too.
+fn add_needs_of_fields(request: &toml::Table, features: &mut Vec<Feature>) {
+    for (name, value) in request {
+        let name = name.replace('_', "").to_lowercase();
+        let is_set = value.as_bool() != Some(false);
+        match name.as_str() {
+            "islearner" if is_set => features.push(Feature::Learner),
+            "ignorevalue" | "ignorelease" if is_set => features.push(Feature::PutOptions),
+            "requesttxn" => features.push(Feature::TxnOptions),
+            _ => {}
+        }
+        let items = value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice);
+        for nested in items.iter().filter_map(toml::Value::as_table) {
+            add_needs_of_fields(nested, features);
+        }
     }
 }
 
@@ -132,7 +156,37 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
+    use crate::stores::Without;
     use crate::{Overrides, Scenario};
+
+    #[test]
+    fn a_scenario_is_skipped_if_the_store_lacks_its_method_or_field() {
+        let nested = "call = 'KV/Txn', request.failure = [{ request_put.ignoreLease = true }]";
+        let status = "call = 'Auth/AuthStatus'";
+        for (fields, version, is_skipped) in [
+            (status, "3.4.23", true),
+            (status, "3.5.0", false),
+            (&format!("{status}, since = ['3.5.0']"), "3.4.23", false),
+            (
+                &format!("{status}, rejected = 'unknown method'"),
+                "3.4.23",
+                false,
+            ),
+            (&format!("{status}, rejected = 'denied'"), "3.4.23", true),
+            ("send = ['downgrade_validate']", "3.4.23", true),
+            (nested, "3.5.0", true),
+        ] {
+            let text = format!(
+                "name = 's'\ntitle = 'S'\ntraffic.profile = 'writes'\nstep = [{{ do = 'request', target = 'm1', {fields} }}]"
+            );
+            let scenario = Scenario::parse("s.toml", &text).unwrap();
+            let mut plan = crate::plan(&scenario, 1, &Overrides::default()).unwrap();
+            plan.store.version = version.into();
+            let without = Without::of_names(&["put-options".into()]).unwrap();
+            let missing = without.fit(&mut plan);
+            assert_eq!(!missing.is_empty(), is_skipped, "{fields}: {missing:?}");
+        }
+    }
 
     #[test]
     fn only_reads_are_repeated_in_rounds() {

@@ -28,6 +28,8 @@ pub(crate) struct Draft {
     pub(crate) invalid_parts: Vec<At>,
     /// A warning about an obsolete field that was ignored.
     pub(crate) passed_over: Option<Problem>,
+    /// The byte offset and message of each warning about a step's field that has no effect.
+    pub(crate) warnings: Vec<(usize, String)>,
     /// The span in the file of each part of the plan, and its label in error messages.
     pub(crate) origins: Vec<(At, Place, String)>,
 }
@@ -48,6 +50,7 @@ impl Draft {
             incomplete: Vec::new(),
             invalid_parts: Vec::new(),
             passed_over: None,
+            warnings: Vec::new(),
             origins: Vec::new(),
         }
     }

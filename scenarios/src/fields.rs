@@ -98,6 +98,20 @@ impl<'t, 'd> Fields<'t, 'd> {
         self.table.source.problem(self.table.place.clone(), message);
     }
 
+    /// Warns that a field, if the table has it, has no effect. Files with such a field have always been accepted.
+    pub(crate) fn warn_ignored(&mut self, name: &'static str, why: &str) {
+        if let Some(field) = self.take(name) {
+            let message = format!("{}: warning: {why}", field.label);
+            self.draft.warnings.push((field.place().start, message));
+        }
+    }
+
+    /// Whether a field that can list several words to sample from has only this one.
+    pub(crate) fn is_always(&mut self, name: &'static str, word: &str) -> bool {
+        let words = self.take(name).and_then(|field| field.string_choices());
+        words.is_some_and(|words| words.iter().all(|listed| listed == word))
+    }
+
     /// Reports every field of the table that was not read as unknown.
     pub(crate) fn finish(&self) {
         for (key, _) in self.table.entries() {

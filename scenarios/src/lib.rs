@@ -66,6 +66,7 @@ mod field;
 mod fields;
 mod library;
 mod limits;
+mod locate;
 mod looped;
 #[cfg(feature = "models")]
 pub mod models;
@@ -102,6 +103,8 @@ pub use consent::is_release;
 pub use error::{Error, Problem};
 pub use expect::{Comparison, Subject, expectation};
 pub use library::{SLOW, find, large_scenarios, library};
+#[doc(hidden)]
+pub use locate::Mistake;
 pub use planner::{plan, refuse_step};
 pub use scenario::{Overrides, Scenario};
 #[doc(hidden)]

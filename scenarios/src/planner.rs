@@ -173,8 +173,9 @@ impl Scenario {
                 .for_each(|seed| drop(checked(root, seed)));
             first
         })?;
-        let warnings = Problem::all_at(text, first.locate(&check::warnings(&first.plan)));
+        let of_targets = first.locate(&check::warnings(&first.plan));
         let GeneratedPlan { plan, about, draft } = first;
+        let warnings = Problem::all_at(text, [of_targets, draft.warnings].concat());
         Ok(Self {
             name: plan.scenario,
             title: plan.title,
@@ -231,14 +232,14 @@ pub(crate) fn read_edited<T>(
 }
 
 /// The plan generated from a file and a seed. Meaningless if the file has problems.
-struct GeneratedPlan {
-    plan: Plan,
+pub(crate) struct GeneratedPlan {
+    pub(crate) plan: Plan,
     about: String,
-    draft: Draft,
+    pub(crate) draft: Draft,
 }
 
 impl GeneratedPlan {
-    fn new(root: &Table<'_>, seed: u64, overrides: &Overrides) -> Self {
+    pub(crate) fn new(root: &Table<'_>, seed: u64, overrides: &Overrides) -> Self {
         let mut draft = Draft::new(seed);
         let mut f = Fields::new(root.clone(), "", &mut draft);
         let name = f.require("name", "");

@@ -13,7 +13,7 @@ pub struct Scenario {
     pub about: String,
     /// The stores that members are upgraded or downgraded to, in order. Usually empty.
     pub releases: Vec<String>,
-    /// Warnings about obsolete fields that were ignored, and about steps that will probably miss their member.
+    /// Warnings about fields that are ignored, and about steps that will probably miss their member.
     pub passed_over: Vec<Problem>,
     /// The path of the scenario's file, as the user passed it.
     pub file: String,

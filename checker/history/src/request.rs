@@ -455,8 +455,7 @@ pub enum AuthRequest {
     Disable,
     UserAdd {
         user: String,
-        /// A label that identifies the password, never the password itself. Empty if the password was passed as a hash,
-        /// or if the user has no password.
+        /// A label that identifies the password, never the password itself. Empty if the user has no password.
         password: String,
     },
     UserDelete {

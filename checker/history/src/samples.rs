@@ -82,6 +82,7 @@ pub struct Expectation {
     pub member: String,
     /// The request that was sent or the HTTP page that was read, such as `member_add as alice`.
     pub subject: String,
+    /// Empty if `observed` names the fields of a response that differ, each with both values.
     pub expected: String,
     pub observed: String,
     /// Absent before run directory 1.9.

@@ -43,7 +43,11 @@ impl Secrets {
     /// passwords can be equivalent. These get a bare hash, which the checker does not compare.
     fn password(&self, password: &str) -> String {
         let hash = format!("#{:016x}", self.hash(password.as_bytes()));
-        if password.len() > DISTINCT_PASSWORD_BYTES_MAX || password.contains('\0') {
+        let is_bare_already = password.starts_with('#');
+        if is_bare_already
+            || password.len() > DISTINCT_PASSWORD_BYTES_MAX
+            || password.contains('\0')
+        {
             hash
         } else {
             format!("password {hash}")

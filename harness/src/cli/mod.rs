@@ -206,7 +206,8 @@ fn scenario(name: &str) -> anyhow::Result<Scenario> {
         )));
     }
     let found = scenarios::find(name)?;
-    for warning in &found.passed_over {
+    let of_requests = runner::campaign::request_warnings(&found);
+    for warning in found.passed_over.iter().chain(&of_requests) {
         errln!("gauntlet: {name}:{warning}");
     }
     Ok(found)

@@ -127,6 +127,85 @@ fn own_requests_are_compared_with_their_expected_result() {
     }
 }
 
+/// Steps that send these requests to m1.
+fn requests_to_m1(steps: &[&str]) -> String {
+    let step = |fields| format!("{{ do = 'request', target = 'm1', {fields} }},");
+    steps.iter().map(step).collect()
+}
+
+#[test]
+fn a_mismatch_names_the_field_of_a_key_written_as_text() {
+    let steps = requests_to_m1(&[
+        "call = 'KV/Put', request = { key.text = 'a', value.text = '$added' }",
+        "call = 'KV/Range', request.key = 'YQ==', response.kvs = [{ value = 'JGFkZGVk', version = 2 }]",
+    ]);
+    let (code, verdict) = run_steps("embedded", "cluster.members = 1", &steps);
+    assert_eq!(code, 1, "{verdict}");
+    let title = r#""KV/Range on m1: kvs[0].version: expected 2, got 1""#;
+    assert!(verdict.contains(title), "{verdict}");
+}
+
+#[test]
+fn a_port_placeholder_is_one_port_throughout_a_run() {
+    let url = "['http://127.0.0.1:$port1']";
+    let steps = requests_to_m1(&[
+        &format!(
+            "call = 'Cluster/MemberAdd', request = {{ is_learner = true, peer_urls = {url} }}"
+        ),
+        &format!("call = 'Cluster/MemberList', response.members = [{{}}, {{ peerURLs = {url} }}]"),
+    ]);
+    let (code, verdict) = run_steps("embedded", "cluster.members = 1", &steps);
+    assert_eq!(code, 0, "{verdict}");
+}
+
+#[test]
+fn a_steady_rejection_is_the_members_response() {
+    let steps = "{ do = 'request', target = 'follower', send = ['move_leader'], of = 'follower' }";
+    let settings = "cluster = { members = 2, heartbeat = '100 ms', election = '1 s' }";
+    let (code, verdict) = run_steps("embedded", settings, steps);
+    assert!(verdict.contains("not leader"), "{verdict}");
+    let is_starved = verdict.contains("the machine starved members");
+    assert_eq!(code, if is_starved { 2 } else { 1 }, "{verdict}");
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_promotion_through_a_follower_quotes_the_leaders_reason() {
+    let settings = "auth.users.alice = ['k/']
+        cluster = { members = 2, heartbeat = '100 ms', election = '1 s', flags = ['--strict-reconfig-check=false'] }";
+    let steps = "{ do = 'member_add', learner = true },
+        { do = 'request', target = 'follower', send = ['member_promote'] },
+        { do = 'move_leader', target = 'm3' }";
+    let (code, verdict) = run_steps("etcd@3.7.4", settings, steps);
+    assert_eq!(code, 0, "{verdict}");
+    let (steps, _) = steps.rsplit_once(",\n").unwrap();
+    let (code, verdict) = run_steps("etcd@3.5.16", settings, steps);
+    assert!(matches!(code, 1 | 5), "{verdict}");
+    assert!(verdict.contains("user name is empty"), "{verdict}");
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn passwords_are_those_that_etcd_stores() {
+    // The base64 of a bcrypt hash of "b".
+    let hash = "hashedPassword = 'JDJhJDA0JGFiY2RlZmdoaWprbG1ub3BxcnN0dXUxMmYuUHU4aWMwQTk2NUJmVHdHY1c2eDdYaW45WGd1'";
+    let log_in = |password| {
+        format!("call = 'Auth/Authenticate', request = {{ name = 'u', password = '{password}' }}")
+    };
+    let change = "call = 'Auth/UserChangePassword'";
+    let steps = requests_to_m1(&[
+        &format!("call = 'Auth/UserAdd', request = {{ name = 'u', {hash} }}"),
+        &log_in(""),
+        &format!("{change}, request = {{ name = 'u', password = 'a', {hash} }}"),
+        &log_in("a"),
+        &format!("{change}, request = {{ name = 'u', {hash} }}"),
+        &log_in("b"),
+    ]);
+    let settings = "cluster.members = 1\nauth.users.alice = ['k/']";
+    let (code, verdict) = run_steps("etcd@3.7.4", settings, &steps);
+    assert_eq!(code, 0, "{verdict}");
+}
+
 #[test]
 fn a_request_that_was_never_sent_does_not_meet_no_success() {
     let steps = "{ do = 'kill', target = 'm1' },
@@ -152,16 +231,16 @@ fn an_isolated_member_lists_the_members_only_in_3_4() {
 #[test]
 #[ignore = "needs etcd releases"]
 fn own_requests_may_change_accounts_and_hold_locks() {
-    let steps = [
+    let steps = requests_to_m1(&[
         "call = 'Auth/UserAdd', request = { name = 'eve', password = 'own' }",
         "call = 'KV/Put', user = 'eve', request.key = 'YQ==', rejected = 'permission denied'",
         "call = 'Auth/UserDelete', request.name = 'bob'",
         "call = 'Lease/LeaseGrant', request = { ID = 7, TTL = 600 }",
         "call = 'Election/Campaign', request = { name = 'ZQ==', lease = 7, value = 'MQ==' }",
         "call = 'Election/Leader', request.name = 'ZQ==', response.kv.value = 'MQ=='",
-    ]
-    .map(|fields| format!("{{ do = 'request', target = 'm1', {fields} }},"));
+        "call = 'Election/Leader', request.name.text = 'other', rejected = 'no leader'",
+    ]);
     let users = "auth.users = { alice = ['k/'], bob = ['k/'] }";
-    let (code, verdict) = run_steps("etcd@3.7.4", users, &steps.concat());
+    let (code, verdict) = run_steps("etcd@3.7.4", users, &steps);
     assert_eq!(code, 0, "{verdict}");
 }

@@ -204,6 +204,9 @@ impl<'p> ClusterState<'p> {
                     .retain(|learner| matches!(target, Target::Member(name) if name != learner));
                 self.voters += (before - self.learners.len()) as u32;
             }
+            Action::Request(request) if request.promotes() => {
+                self.voters += std::mem::take(&mut self.learners).len() as u32;
+            }
             Action::AuthEnable | Action::AuthDisable => {
                 self.auth = (!step.background).then_some(step.action == Action::AuthEnable);
             }

@@ -284,6 +284,11 @@ impl<'p> Simulation<'p> {
                 self.change(&Target::All, up, !background);
                 return;
             }
+            Action::Request(request) if request.promotes() => {
+                // The request may name any learner.
+                self.change(&Target::All, |fact| fact.learner = Some(false), false);
+                return;
+            }
             Action::ForceNewCluster { .. } => {
                 // Any member may be the survivor.
                 self.facts
@@ -435,6 +440,7 @@ mod tests {
             "pause follower; pause m1",
             "member_add, learner = true; member_promote m4; member_add, learner = true",
             "member_add, learner = true; member_remove m4; member_add, learner = true",
+            "member_add, learner = true; request m1, send = [\"member_promote\"]; move_leader m4",
             "swap m1, store = \"etcd@3.7.4\"; member_add",
             "kill m1; swap m1, store = \"etcd@3.7.4\"",
             &format!("{kill}; kill m1"),

@@ -97,6 +97,18 @@ impl Arm {
         if arm.at.is_none() && arm.point.is_some() && !arm.fits_points() {
             f.problem("a fault with only a failpoint (\"point\") supports only the actions kill, hold and report");
         }
+        if !arm.fits_points() {
+            let why = "this is ignored, since failpoints support only kill, hold and report";
+            f.warn_ignored("point", why);
+        }
+        if act == Some("kill") && arm.times != 1 {
+            let why = "this is ignored, since the fault ends with the process that it kills";
+            f.warn_ignored("times", why);
+        }
+        if arm.act == Act::Report && !arm.optional {
+            let why = "this is ignored, since a run passes without any hit to report; wait for one with `when`";
+            f.warn_ignored("optional", why);
+        }
         arm
     }
 

@@ -29,7 +29,12 @@ impl Fields<'_, '_> {
     /// Reads an optional target that cannot be a list of choices.
     pub(super) fn optional_target(&mut self, name: &'static str) -> Option<Target> {
         let text = self.optional(name)?;
-        Some(self.draft.find(&text, None))
+        let target = self.draft.find(&text, None);
+        // Several members are an error for `via`.
+        if name != "via" && text.starts_with("all") && target.is_several() {
+            self.warn_ignored(name, "only the first of these members counts; name one");
+        }
+        Some(target)
     }
 
     /// Replaces the step's target with the current leader.

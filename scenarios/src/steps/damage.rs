@@ -71,13 +71,17 @@ impl DamageFiles {
             ("zero", Damage::Zero),
         ];
         f.require("how", "remove, truncate, flip or zero");
-        Self {
+        let damage = Self {
             target,
             paths,
             files: f.pick("files", "choice of files", &files),
             how: f.pick("how", "kind of damage", &ways),
             at: f.count("at", 0..=99, 50),
+        };
+        if f.is_always("how", "remove") {
+            f.warn_ignored("at", "this is ignored, since whole files are removed");
         }
+        damage
     }
 }
 

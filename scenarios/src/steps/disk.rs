@@ -84,7 +84,7 @@ impl DiskFault {
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
         let paths = f.optional("paths").unwrap_or_else(|| "*".into());
         super::damage::reject_outside(f, "paths", &paths);
-        Self {
+        let fault = Self {
             target: f.target(),
             fault: f.string("fault"),
             rule: Rule {
@@ -94,7 +94,16 @@ impl DiskFault {
                 kind: effect(f),
             },
             optional: f.boolean("optional", false),
+        };
+        if matches!(fault.rule.kind, Effect::BitFlip { .. }) {
+            for name in ["hit", "times"] {
+                f.warn_ignored(
+                    name,
+                    "this is ignored, since every read sees the flipped bits",
+                );
+            }
         }
+        fault
     }
 }
 

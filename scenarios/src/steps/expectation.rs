@@ -126,7 +126,7 @@ impl RequestStep {
             }
             None => field.known(&field.strings(), "request", Rpc::ALL),
         });
-        Self {
+        let step = Self {
             target,
             send: send.unwrap_or_default(),
             call,
@@ -138,7 +138,57 @@ impl RequestStep {
             rejected: f.optional("rejected"),
             within_ms: f.millis("within", 0..=HOUR, 0),
             since: FirstReleases::read(f),
+        };
+        let names_member = |rpc: &Rpc| {
+            use Rpc::{
+                MemberPromote, MemberRemove, MemberUpdate, MemberUpdateDuplicate, MoveLeader,
+            };
+            matches!(
+                rpc,
+                MemberPromote | MemberRemove | MemberUpdate | MemberUpdateDuplicate | MoveLeader
+            )
+        };
+        if step.call.is_none() && !step.send.iter().any(names_member) {
+            f.warn_ignored(
+                "of",
+                "this is ignored, since none of the requests refers to another member",
+            );
         }
+        if step.calls("Auth/Authenticate") {
+            f.warn_ignored(
+                "user",
+                "this is ignored, since a login names its user in \"request\"",
+            );
+        }
+        step
+    }
+
+    fn calls(&self, method: &str) -> bool {
+        self.call.as_ref().is_some_and(|call| call.method == method)
+    }
+
+    /// Whether the step expects to make a learner a voter.
+    pub(crate) fn promotes(&self) -> bool {
+        self.expects_success()
+            && (self.send.contains(&Rpc::MemberPromote) || self.calls("Cluster/MemberPromote"))
+    }
+
+    /// A method of the step that this release lacks, unless the step does not apply to the release or allows that error.
+    pub(crate) fn method_missing_in(&self, release: &Version) -> Option<&'static str> {
+        let method = if self.calls("Auth/AuthStatus") {
+            "AuthStatus"
+        } else if self.calls("Maintenance/Downgrade") || self.send.contains(&Rpc::DowngradeValidate)
+        {
+            "Downgrade"
+        } else {
+            return None;
+        };
+        let error = format!("unknown method {method} for service etcdserverpb.");
+        let is_expected = |text: &str| error.contains(text) || text.starts_with(&error);
+        let is_allowed =
+            self.no_success_ms.is_some() || self.rejected.as_deref().is_some_and(is_expected);
+        let is_missing = (release.major, release.minor) < (3, 5);
+        (is_missing && self.since.includes(release) && !is_allowed).then_some(method)
     }
 
     #[doc(hidden)]
@@ -166,7 +216,7 @@ impl RequestStep {
         }
         // The run tracks the effects of these requests only if their own actions send them.
         let has_own_action = |rpc: &&Rpc| match rpc {
-            Rpc::MemberAdd | Rpc::MemberAddDuplicate | Rpc::MemberPromote => true,
+            Rpc::MemberAdd | Rpc::MemberAddDuplicate => true,
             Rpc::AuthEnable | Rpc::AuthDisable | Rpc::Compact => true,
             Rpc::MemberRemove => self.of.is_some(),
             _ => false,

@@ -7,6 +7,8 @@ mod delays;
 mod disk;
 mod event;
 mod expectation;
+#[cfg(test)]
+mod field_tests;
 mod network;
 pub(crate) mod rounds;
 mod step;

@@ -44,6 +44,19 @@ impl Cut {
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
         let mut target = f.target();
         let shape = f.pick("shape", "shape", &Shape::ALL);
+        if f.is_always("shape", "leader_away") && !matches!(target, Target::Leader(_)) {
+            f.warn_ignored(
+                "target",
+                "this is ignored, since leader_away isolates the leader; write \"leader\"",
+            );
+        }
+        if target.is_several() && (f.is_always("shape", "halves") || f.is_always("shape", "bridge"))
+        {
+            f.warn_ignored(
+                "target",
+                "this shape uses only the first of these members; name one",
+            );
+        }
         if shape.is_none() {
             target = f.leader_instead();
         }

@@ -182,6 +182,12 @@ fn read_step(f: &mut Fields<'_, '_>, index: usize) -> Option<Step> {
         .takes_via()
         .then(|| f.optional_target("via"))
         .flatten();
+    if action == Action::Sleep && background && when.is_none() {
+        f.warn_ignored(
+            "background",
+            "this is ignored, since the next step still waits for \"after\"",
+        );
+    }
     let when =
         when.map(|field| When::read(f.of(field.table(), format!("steps.{}.when.", index + 1))));
     Some(Step {

@@ -6,7 +6,7 @@ use checker::verdict::Guarantee;
 use semver::Version;
 
 use super::{Feature, is_in};
-use crate::plan::{Action, Clients, Plan, Profile, WatchOf, WatcherPlan, Weights};
+use crate::plan::{Action, Clients, Plan, Profile, StoreKind, WatchOf, WatcherPlan, Weights};
 use crate::profile;
 use crate::traffic::Operation;
 
@@ -93,6 +93,7 @@ impl Without {
             if let Some(call) = &request.call {
                 needed.extend(
                     call.needs()
+                        .into_iter()
                         .map(|feature| (feature, format!("the request {}", call.method))),
                 );
             }
@@ -119,6 +120,7 @@ impl Without {
         let missing = needed.into_iter();
         missing
             .map(|(feature, of)| format!("{of} needs {feature}, which the store lacks"))
+            .chain(missing_methods(plan))
             .collect()
     }
 
@@ -181,6 +183,25 @@ impl Without {
         let left_out = lacking.iter().map(|(_, operation, _)| operation.name());
         (left_out.chain(replaced).collect(), about.collect())
     }
+}
+
+/// A message for each method that the plan's requests need, and that its only etcd release does not have yet.
+fn missing_methods(plan: &Plan) -> BTreeSet<String> {
+    let store = &plan.store;
+    let version = match store.kind {
+        StoreKind::Etcd => &store.version,
+        StoreKind::Embedded | StoreKind::Command => &store.wrapped_etcd,
+    };
+    let (Ok(release), true) = (version.parse(), plan.swaps.is_empty()) else {
+        return BTreeSet::new();
+    };
+    let methods = plan.steps.iter().filter_map(|step| match &step.action {
+        Action::Request(request) => request.method_missing_in(&release),
+        _ => None,
+    });
+    methods
+        .map(|method| format!("a request needs the method {method}, which etcd {release} lacks"))
+        .collect()
 }
 
 /// The features that a plan needs because of its flags and settings, such as TLS or auth. Each comes with a description

@@ -228,11 +228,16 @@ impl LimitChecker {
         if expectation.met {
             return;
         }
+        let title = if expected.is_empty() {
+            format!("{subject} on {member}: {observed}")
+        } else {
+            format!("{subject} on {member}: expected {expected}, observed {observed}")
+        };
         let mut finding = Finding {
             members: vec![member.clone()],
             at: Some(expectation.at),
             ..Finding::new(
-                format!("{subject} on {member}: expected {expected}, observed {observed}"),
+                title,
                 vec![format!(
                     "Step {} of the plan states this.",
                     expectation.step + 1

@@ -40,7 +40,12 @@ fn change_failures(
     let no_user = |user| (E::UserNotFound, !state.user_exists(user));
     let no_role = |role| (E::RoleNotFound, !state.role_exists(role));
     let protected = |is_root: bool| (E::InvalidManagement, state.is_enabled() & is_root);
-    let invalid_hash = |label: &str| (E::NoPassword, Maybe & label.is_empty());
+    let invalid_hash = |label: &str| {
+        (
+            E::NoPassword,
+            Maybe & (label.is_empty() || label.starts_with('#')),
+        )
+    };
     match change {
         A::Enable => vec![
             (E::NoRootUser, !state.user_exists(ROOT)),

@@ -67,7 +67,8 @@ fn auth(call: Call, bytes: &[u8]) -> Option<AuthRequest> {
             let without = add.options.is_some_and(|options| options.no_password);
             AuthRequest::UserAdd {
                 user: add.name,
-                password: if without || !add.hashed_password.is_empty() {
+                // etcd hashes even an empty password, and overwrites `hashed_password`.
+                password: if without {
                     String::new()
                 } else {
                     password_name_of(&add.password)
@@ -82,10 +83,11 @@ fn auth(call: Call, bytes: &[u8]) -> Option<AuthRequest> {
             let change: pb::AuthUserChangePasswordRequest = read(bytes)?;
             AuthRequest::UserChangePassword {
                 user: change.name,
-                password: if change.hashed_password.is_empty() {
-                    password_name_of(&change.password)
-                } else {
+                // etcd uses `hashed_password` only if the password is empty.
+                password: if change.password.is_empty() {
                     String::new()
+                } else {
+                    password_name_of(&change.password)
                 },
             }
         }

@@ -284,11 +284,12 @@ impl Line {
     /// Whether this request may legitimately make the cluster unavailable: it removes a running member, changes a running
     /// member's peer URL, or adds a voter that is never started.
     pub(crate) fn is_disruptive(&self) -> bool {
-        let id = self.request["ID"].as_str();
+        let field = |json_name, name| self.request.get(name).unwrap_or(&self.request[json_name]);
+        let id = field("ID", "id").as_str();
         let of_running = id.is_some_and(|id| id.starts_with("$member"));
         match self.call() {
             Some(Call::MemberRemove | Call::MemberUpdate) => of_running,
-            Some(Call::MemberAdd) => self.request["isLearner"] != true,
+            Some(Call::MemberAdd) => *field("isLearner", "is_learner") != true,
             _ => false,
         }
     }

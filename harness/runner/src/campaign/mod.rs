@@ -43,6 +43,18 @@ use crate::system::console::{causes, errln};
 use crate::system::signals;
 use crate::system::usage::usage;
 
+/// Warnings about the requests of a scenario's steps, such as a key that was probably meant as text.
+#[doc(hidden)]
+pub fn request_warnings(scenario: &Scenario) -> Vec<scenarios::Problem> {
+    scenario.locate(0, |plan| {
+        let mut warnings = crate::nemesis::check_calls(plan).warnings;
+        for (_, warning) in &mut warnings {
+            warning.message.insert_str(0, "warning: ");
+        }
+        warnings
+    })
+}
+
 /// One run to make: a scenario, a store, and the seed that generates the plan.
 #[derive(Clone, Debug)]
 pub struct Cell<'a> {
@@ -74,8 +86,9 @@ impl<'a> Cell<'a> {
     /// Generates the plan. Installs the releases that its steps swap members to, which may take minutes.
     pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
         let mut plan = self.plan()?;
-        if let Some((step, why)) = crate::nemesis::find_invalid_call(&plan) {
-            return Err(scenarios::refuse_step(self.scenario, &plan, step, why).into());
+        let errors = crate::nemesis::check_calls(&plan).errors;
+        if !errors.is_empty() {
+            return Err(self.scenario.reject(&plan, &errors).into());
         }
         for step in &mut plan.steps {
             if let Action::Swap { store, .. } | Action::Downgrade { store } = &mut step.action {

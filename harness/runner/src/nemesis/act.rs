@@ -76,7 +76,9 @@ impl Nemesis {
             }
             Action::ExpireTokens => self.expire_tokens(step).await,
             Action::MemberAdd { name, learner } => self.member_add(name, *learner).await,
-            Action::MemberPromote { .. } => on.each(|member| self.member_promote(member)).await,
+            Action::MemberPromote { .. } => {
+                on.each(|member| self.member_promote(step, member)).await
+            }
             Action::MemberRemove { .. } => on.each(|member| self.member_remove(member)).await,
             Action::MemberUpdate { .. } => on.each(|member| self.member_update(member)).await,
             Action::Accounts { count } => self.accounts(*count).await,

@@ -123,7 +123,7 @@ impl Nemesis {
         2 * cluster.serving().await.len() > cluster.voters().await.len() && self.clients.is_open()
     }
 
-    async fn has_active_fault(&self) -> anyhow::Result<bool> {
+    pub(super) async fn has_active_fault(&self) -> anyhow::Result<bool> {
         let cluster = self.admin.cluster();
         let mut is_active = cluster.has_unreachable_member().await?
             || self.is_any_armed().await

@@ -1,17 +1,24 @@
 //! Turns a step's own request into the message to send and the request to record.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use checker::history::{AuthRequest, ClusterRequest, Request};
 use client::calls::{self, Call};
 use client::expected::ExpectedResponse;
 use client::placeholders::Placeholders;
-use client::rpc::{password_name_of, recorded};
-use scenarios::plan::{Action, Clients, CustomCall, Cut, Plan, SlowLink};
-use serde_json::{Value, json};
+use client::rpc::recorded;
+use scenarios::Mistake;
+use scenarios::plan::{Action, Clients, CustomCall, Cut, Plan, RequestStep, SlowLink};
 
+use super::written::{Translator, uses_placeholder};
 use super::{Nemesis, STEP_LIMIT};
 
 const PORTS: [&str; 3] = ["port1", "port2", "port3"];
+
+/// The distance between the values that placeholders have during validation. None is a port, or another's with an offset.
+const EXAMPLE_SPACING: i128 = 1_000_003;
+
+/// The label of a password that the request does not reveal. The checker lets it match any login.
+const UNKNOWN_PASSWORD: &str = "#unknown";
 
 pub(super) struct PreparedCall {
     pub(super) call: Call,
@@ -22,111 +29,148 @@ pub(super) struct PreparedCall {
     pub(super) new_password: Option<(String, String)>,
 }
 
-/// The index of the first step whose request cannot be sent, with the reason.
-pub(crate) fn find_invalid_call(plan: &Plan) -> Option<(usize, String)> {
+/// The mistakes in a plan's requests, each with the index of its step.
+#[derive(Default)]
+pub(crate) struct CallMistakes {
+    pub(crate) errors: Vec<(usize, Mistake)>,
+    pub(crate) warnings: Vec<(usize, Mistake)>,
+}
+
+pub(crate) fn check_calls(plan: &Plan) -> CallMistakes {
+    let mut found = CallMistakes::default();
     let mut members = plan.cluster.members;
     let mut has_client_fault = false;
-    plan.steps.iter().enumerate().find_map(|(index, step)| {
+    for (index, step) in plan.steps.iter().enumerate() {
         match &step.action {
-            Action::Cut(Cut { clients, .. }) | Action::SlowLink(SlowLink { clients, .. }) => has_client_fault |= *clients != Clients::Spared,
+            Action::Cut(Cut { clients, .. }) | Action::SlowLink(SlowLink { clients, .. }) => {
+                has_client_fault |= *clients != Clients::Spared;
+            }
             Action::Heal | Action::HealNetwork { .. } => has_client_fault = false,
+            Action::MemberAdd { .. } => members += 1,
+            Action::Request(step) => {
+                let (mut errors, warnings) = check_call(step, members);
+                if has_client_fault && step.no_success_ms.is_some() {
+                    let why = "a step's requests bypass faults on client links; omit \"clients\" from the fault, or heal it first";
+                    errors.push(Mistake::new("no_success", why));
+                }
+                let at_step = |mistake| (index, mistake);
+                found.errors.extend(errors.into_iter().map(at_step));
+                found.warnings.extend(warnings.into_iter().map(at_step));
+            }
             _ => {}
         }
-        members += u32::from(matches!(step.action, Action::MemberAdd { .. }));
-        let Action::Request(step) = &step.action else {
-            return None;
-        };
-        if has_client_fault && step.no_success_ms.is_some() {
-            let why = "a step's requests bypass faults on client links; omit \"clients\" from the fault, or heal it before \"no_success\"";
-            return Some((index, why.into()));
-        }
-        let custom = step.call.as_ref()?;
-        let names = (1..=members).map(|number| format!("member{number}")).chain(
-            ["revision", "added"]
-                .into_iter()
-                .chain(PORTS)
-                .map(str::to_owned),
+    }
+    found
+}
+
+/// The errors and the warnings of a step's own request, in a cluster that has had this many members.
+fn check_call(step: &RequestStep, members: u32) -> (Vec<Mistake>, Vec<Mistake>) {
+    let Some(custom) = &step.call else {
+        return Default::default();
+    };
+    let others = ["revision", "added"].into_iter().chain(PORTS);
+    let names = others
+        .map(str::to_owned)
+        .chain((1..=members).map(|number| format!("member{number}")));
+    let values = (1..).map(|number| number * EXAMPLE_SPACING);
+    let examples = Placeholders(names.zip(values).collect());
+    let mut warnings = Vec::new();
+    let prepared = match prepare(custom, &examples, &mut warnings) {
+        Ok(prepared) => prepared,
+        Err(errors) => return (errors, warnings),
+    };
+    let action = tracking_action(&prepared.request, &examples).filter(|_| step.expects_success());
+    let error = action.map(|action| {
+        let method = &custom.method;
+        let why = format!(
+            "{method} needs \"rejected\" or \"no_success\" here; to perform it, use the action {action}"
         );
-        let examples = Placeholders(names.map(|name| (name, 20)).collect());
-        let why = match prepare(custom, &examples) {
-            Err(why) => why,
-            Ok(prepared) if step.expects_success() => format!(
-                "{} needs \"rejected\" or \"no_success\" here; to perform it, use the action {}",
-                custom.method,
-                tracking_action(&prepared.request, custom)?
-            ),
-            Ok(_) => return None,
-        };
-        Some((index, why))
-    })
+        Mistake::new("call", why)
+    });
+    (error.into_iter().collect(), warnings)
 }
 
 /// The action that must send a request, because the run has to follow its effect.
-fn tracking_action(request: &Request, custom: &CustomCall) -> Option<&'static str> {
-    let is_for_added = custom.request.get("ID") == Some(&"$added".into());
+fn tracking_action(request: &Request, placeholders: &Placeholders) -> Option<&'static str> {
+    let is_added = |id: &u64| placeholders.0.get("added") == Some(&i128::from(*id));
     match request {
         Request::Auth(AuthRequest::Enable) => Some("auth_enable"),
         Request::Auth(AuthRequest::Disable) => Some("auth_disable"),
         Request::Cluster(ClusterRequest::Add { learner: false, .. }) => Some("member_add"),
-        Request::Cluster(ClusterRequest::Promote { .. }) => Some("member_promote"),
-        Request::Cluster(ClusterRequest::Remove { .. }) if !is_for_added => Some("member_remove"),
-        Request::Cluster(ClusterRequest::Update { .. }) if !is_for_added => Some("member_update"),
+        Request::Cluster(ClusterRequest::Remove { id }) if !is_added(id) => Some("member_remove"),
+        Request::Cluster(ClusterRequest::Update { id, .. }) if !is_added(id) => {
+            Some("member_update")
+        }
         _ => None,
     }
 }
 
-fn prepare(custom: &CustomCall, placeholders: &Placeholders) -> Result<PreparedCall, String> {
-    let method = &custom.method;
-    let call = match Call::from_name(method) {
-        None => {
-            return Err(format!(
-                "unknown call {method:?}; allowed: {}",
-                calls::names().join(", ")
-            ));
-        }
-        Some(Call::Watch) => return Err("a watch outlasts a step; use [[traffic.watchers]]".into()),
+fn find_call(method: &str) -> Result<Call, String> {
+    match Call::from_name(method) {
+        None => Err(format!(
+            "unknown call {method:?}; allowed: {}",
+            calls::names().join(", ")
+        )),
+        Some(Call::Watch) => Err("a watch outlasts a step; use [[traffic.watchers]]".into()),
         Some(Call::Snapshot) => {
-            return Err("a snapshot request has no content; use send = [\"snapshot\"]".into());
+            Err("a snapshot request has no content; use send = [\"snapshot\"]".into())
         }
-        Some(call) => call,
-    };
-    let with_hint = |why| {
-        format!("{why}; write fields as for etcd's JSON gateway, with keys and values in base64")
-    };
-    let written = json!(custom.request);
-    check_peer_urls(&written)?;
-    let filled = placeholders.fill(&written);
-    let message = call.encode(&filled).map_err(with_hint)?;
-    let text = |field: &str| filled[field].as_str().unwrap_or_default().to_owned();
-    let request = if call == Call::Authenticate {
-        Request::Authenticate {
-            user: text("name"),
-            password: password_name_of(&text("password")),
-        }
-    } else {
-        recorded::request(call, &message).ok_or(
-            "this request cannot be recorded, because it has an unknown enum value, an empty operation or a lock without a lease; send it with `hunt --replay`",
-        )?
-    };
+        Some(call) => Ok(call),
+    }
+}
+
+fn prepare(
+    custom: &CustomCall,
+    placeholders: &Placeholders,
+    warnings: &mut Vec<Mistake>,
+) -> Result<PreparedCall, Vec<Mistake>> {
+    let at = |field| move |why: String| vec![Mistake::new(field, why)];
+    let call = find_call(&custom.method).map_err(at("call"))?;
+    let mut translator = Translator::new(placeholders);
+    let json = translator.translate("request", &call.input(), &custom.request);
+    let response = translator.translate("response", &call.output(), &custom.response);
+    warnings.append(&mut translator.warnings);
+    if !translator.errors.is_empty() {
+        return Err(translator.errors);
+    }
+    let message = call.encode(&json).map_err(at("request"))?;
+    let mut request = recorded::request(call, &message).ok_or_else(|| {
+        let why = "this cannot be recorded, because it has an unknown enum value, an empty operation or a lock without a lease; send it with `hunt --replay`";
+        at("request")(why.into())
+    })?;
+    check_peer_urls(&request, placeholders).map_err(at("request"))?;
+    if let Request::Auth(AuthRequest::UserChangePassword { password, .. }) = &mut request
+        && password.is_empty()
+    {
+        *password = UNKNOWN_PASSWORD.into();
+    }
+    let text = |field: &str| json[field].as_str().unwrap_or_default().to_owned();
     let sets_password = matches!(call, Call::UserAdd | Call::UserChangePassword);
     Ok(PreparedCall {
         call,
         message,
         request,
-        expected: ExpectedResponse::parse(call, placeholders.fill(&json!(custom.response)))
-            .map_err(with_hint)?,
+        expected: ExpectedResponse::parse(call, response).map_err(at("response"))?,
         new_password: sets_password.then(|| (text("name"), text("password"))),
     })
 }
 
 /// Members connect to every peer URL, so a scenario may name only reserved loopback ports.
-fn check_peer_urls(request: &Value) -> Result<(), String> {
-    let allowed = PORTS.map(|port| json!(format!("http://127.0.0.1:${port}")));
-    let mut urls = request["peerURLs"].as_array().into_iter().flatten();
-    match urls.find(|url| !allowed.contains(url)) {
-        Some(url) => Err(format!(
-            "members would connect to {url}; write {}, or $port2 or $port3",
-            allowed[0]
+fn check_peer_urls(request: &Request, placeholders: &Placeholders) -> Result<(), String> {
+    let Request::Cluster(
+        ClusterRequest::Add { peer_urls, .. } | ClusterRequest::Update { peer_urls, .. },
+    ) = request
+    else {
+        return Ok(());
+    };
+    let ports = PORTS.iter().filter_map(|name| placeholders.0.get(*name));
+    let allowed: Vec<_> = ports
+        .map(|port| format!("http://127.0.0.1:{port}"))
+        .collect();
+    match peer_urls.iter().position(|url| !allowed.contains(url)) {
+        Some(index) => Err(format!(
+            "members would connect to its peer URL number {}; allowed: \"http://127.0.0.1:$port1\", or $port2 or $port3",
+            index + 1
         )),
         None => Ok(()),
     }
@@ -135,8 +179,9 @@ fn check_peer_urls(request: &Value) -> Result<(), String> {
 impl Nemesis {
     /// Looks up only the placeholders that the step uses, since the cluster may be unable to respond.
     pub(super) async fn prepare_call(&self, custom: &CustomCall) -> anyhow::Result<PreparedCall> {
-        let text = json!(custom).to_string();
-        let is_used = |name: &str| text.contains(&format!("${name}"));
+        let is_used = |name: &str| {
+            uses_placeholder(&custom.request, name) || uses_placeholder(&custom.response, name)
+        };
         let cluster = self.admin.cluster();
         let mut values = Placeholders::default();
         for member in cluster.names_with_removed().await {
@@ -150,7 +195,7 @@ impl Nemesis {
         for port in PORTS.into_iter().filter(|port| is_used(port)) {
             values
                 .0
-                .insert(port.into(), self.spare_ports.reserve()?.into());
+                .insert(port.into(), self.spare_ports.port_of(port)?.into());
         }
         if is_used("revision") {
             let revision = tokio::time::timeout(STEP_LIMIT, self.highest_revision())
@@ -164,7 +209,10 @@ impl Nemesis {
             let added = unstarted.context("$added: no request has added a member")?;
             values.0.insert("added".into(), added.id.into());
         }
-        prepare(custom, &values).map_err(anyhow::Error::msg)
+        prepare(custom, &values, &mut Vec::new()).map_err(|errors| {
+            let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+            anyhow!(errors.join("; "))
+        })
     }
 }
 
@@ -172,56 +220,84 @@ impl Nemesis {
 mod tests {
     use super::*;
 
+    /// The errors of a scenario's requests, as the user sees them.
+    fn errors_of(rest: &str) -> String {
+        let text = format!("name = 's'\ntitle = 'S'\n{rest}");
+        let scenario = scenarios::Scenario::parse("s.toml", &text).unwrap();
+        let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
+        let errors = check_calls(&plan).errors;
+        scenario.reject(&plan, &errors).to_string()
+    }
+
     #[test]
     fn a_fault_on_client_links_cannot_make_a_request_fail() {
-        let text = "name = 's'\ntitle = 'S'\ncluster = { peer_proxies = true, client_proxies = true }
+        let text = "cluster = { peer_proxies = true, client_proxies = true }
             step = [{ do = 'cut', target = 'm1', clients = true }, { do = 'request', target = 'm1', send = ['status'], no_success = '1 s' }]";
-        let scenario = scenarios::Scenario::parse("s.toml", text).unwrap();
-        let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
-        assert!(find_invalid_call(&plan).unwrap().1.contains("bypass"));
+        assert!(errors_of(text).contains("bypass"));
+    }
+
+    #[test]
+    fn every_bad_field_is_reported_once_at_its_position() {
+        let text = "[[step]]
+do = 'request'
+target = 'm1'
+call = 'KV/Txn'
+request.success = [{ requestPut = { key = 'a key' } }]
+response.succeeded = 1
+[[step]]
+repeat = 2
+steps = [{ do = 'request', target = 'm1', call = 'Watch/Watch' }]";
+        let expected = [
+            r#"s.toml:7:43: step 1: request.success[0].requestPut.key: "a key" is not base64; for text, write { text = "a key" }"#,
+            "s.toml:8:22: step 1: response.succeeded: 1 is not valid here; allowed: true or false",
+            "s.toml:11:50: step 2.1: call: a watch outlasts a step; use [[traffic.watchers]]",
+        ];
+        assert_eq!(errors_of(text), expected.join("\n"));
     }
 
     #[test]
     fn a_request_that_cannot_be_sent_or_followed_is_rejected_before_the_run() {
-        for (fields, reason) in [
-            ("call = 'KV/Range', request.revision = '$revision-1'", None),
+        let add = "call = 'Cluster/MemberAdd', request.is_learner = true";
+        let update = "call = 'Cluster/MemberUpdate', request.id = '$added'";
+        let remove = "call = 'Cluster/MemberRemove'";
+        for (call, fields, reason) in [
+            ("call = 'KV/Range'", "request.revision = '$revision-1'", ""),
+            (remove, "request.ID = '$member3', no_success = '1 s'", ""),
+            (remove, "request.ID = '$member3'", "member_remove"),
+            (remove, "request.ID = '$added'", ""),
+            (remove, "request.id = '$added'", ""),
             (
-                "call = 'Cluster/MemberRemove', request.ID = '$member3', no_success = '1 s'",
-                None,
+                remove,
+                "request = { ID = '$added', id = '$member1' }",
+                "member_remove",
+            ),
+            (remove, "request.ID = '$member4'", "not valid here"),
+            (add, "request.peer_urls = ['http://127.0.0.1:$port2']", ""),
+            (add, "request.peerURLs = ['http://127.0.0.1:1']", "connect"),
+            (add, "request.peer_urls = ['http://127.0.0.1:1']", "connect"),
+            (
+                add,
+                "request.peerURLs = ['http://127.0.0.1:$port1+1']",
+                "connect",
             ),
             (
-                "call = 'Cluster/MemberRemove', request.ID = '$member3'",
-                Some("member_remove"),
+                update,
+                "request.peer_urls = ['http://127.0.0.1:$revision']",
+                "connect",
             ),
+            ("call = 'KV/Get'", "request = {}", "unknown call"),
+            ("call = 'KV/Put'", "request.key = 'a key'", "base64"),
+            ("call = 'KV/Put'", "response.count = 1", "unknown field"),
             (
-                "call = 'Maintenance/MoveLeader', request.targetID = '$member4'",
-                Some("does not accept"),
-            ),
-            (
-                "call = 'Cluster/MemberAdd', request.peerURLs = ['http://127.0.0.1:1']",
-                Some("would connect"),
-            ),
-            ("call = 'KV/Get'", Some("unknown call")),
-            ("call = 'KV/Put', request.key = 'a key'", Some("base64")),
-            (
-                "call = 'KV/Put', response.count = 1",
-                Some("no such response"),
-            ),
-            (
-                "call = 'KV/Txn', request.success = [{}]",
-                Some("cannot be recorded"),
+                "call = 'KV/Txn'",
+                "request.success = [{}]",
+                "cannot be recorded",
             ),
         ] {
-            let text = format!(
-                "name = 's'\ntitle = 'S'\nstep = [{{ do = 'request', target = 'm1', {fields} }}]"
-            );
-            let scenario = scenarios::Scenario::parse("s.toml", &text).unwrap();
-            let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
-            match (find_invalid_call(&plan), reason) {
-                (None, None) => {}
-                (Some((0, why)), Some(reason)) if why.contains(reason) => {}
-                (found, _) => panic!("{fields}: {found:?}"),
-            }
+            let step = format!("step = [{{ do = 'request', target = 'm1', {call}, {fields} }}]");
+            let errors = errors_of(&step);
+            assert_eq!(errors.is_empty(), reason.is_empty(), "{step}: {errors}");
+            assert!(errors.contains(reason), "{step}: {errors}");
         }
     }
 }

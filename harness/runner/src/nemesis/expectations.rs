@@ -44,11 +44,25 @@ pub(super) struct Claim<'a> {
 pub(super) struct Observed {
     outcome: ExpectationOutcome,
     text: String,
+    /// Whether the text also says what was expected.
+    is_mismatch: bool,
 }
 
 impl Observed {
     pub(super) fn new(outcome: ExpectationOutcome, text: String) -> Self {
-        Self { outcome, text }
+        Self {
+            outcome,
+            text,
+            is_mismatch: false,
+        }
+    }
+
+    /// A response with other fields than expected. `text` names each with both values.
+    pub(super) fn mismatch(text: String) -> Self {
+        Self {
+            is_mismatch: true,
+            ..Self::new(ExpectationOutcome::Success, text)
+        }
     }
 
     /// An observation that is not the response to a request.
@@ -254,7 +268,11 @@ impl Nemesis {
             step: claim.step,
             member: claim.member.to_owned(),
             subject: claim.subject,
-            expected: claim.expected,
+            expected: if observed.is_mismatch {
+                String::new()
+            } else {
+                claim.expected
+            },
             observed: observed.text,
             outcome: Some(observed.outcome),
             met,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use api::errors::{is_member_not_found, is_member_not_learner, messages};
+use api::errors::{is_member_not_found, messages};
 use checker::history::{
     Bytes, ClusterRequest, FileChange, Purpose, RangeRequest, Request, Response,
 };
@@ -321,25 +321,6 @@ impl Nemesis {
         }
         cluster.wait_until_known(name).await?;
         Ok(starts)
-    }
-
-    pub(super) async fn member_promote(&self, name: &str) -> anyhow::Result<String> {
-        let id = self.admin.cluster().id(name).await;
-        if id == 0 {
-            bail!("the id of {name} is not known");
-        }
-        let request = Request::Cluster(ClusterRequest::Promote { id });
-        self.admin
-            .insist_or_find_done(
-                Purpose::Nemesis,
-                request,
-                STEP_LIMIT,
-                Some(name),
-                is_member_not_learner,
-            )
-            .await?;
-        self.admin.cluster().promoted(name).await?;
-        Ok(String::new())
     }
 
     /// Adds a second peer URL for the member, with another host name for the same port.

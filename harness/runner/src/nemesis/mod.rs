@@ -16,6 +16,8 @@ mod inspect;
 mod members;
 mod network;
 mod probes;
+mod promotion;
+mod rejections;
 mod releases;
 mod requested;
 mod requests;
@@ -25,6 +27,7 @@ mod tokens;
 mod unhelpful;
 mod verify;
 mod walk;
+mod written;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -37,7 +40,7 @@ use scenarios::plan::{Act, Action, Plan, Step, StoreKind};
 use tokio::sync::{Mutex, watch};
 
 pub use self::clients::{ClientActivity, ClientUsage};
-pub(crate) use self::custom_call::find_invalid_call;
+pub(crate) use self::custom_call::check_calls;
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
 use crate::cluster::ShutdownHang;

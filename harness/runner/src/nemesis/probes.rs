@@ -2,24 +2,26 @@
 //!
 //! The arguments of named requests are chosen so that a request does little harm if a store wrongly accepts it.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
-use api::errors::{self, code};
+use api::errors;
 use checker::history::{
     Access, AccountsRequest, AuthRequest, Bytes, ClusterRequest, DeleteRequest, ErrorOrigin,
     ExpectationOutcome, MaintenanceRequest, Member, Outcome, Purpose, PutRequest, RangeRequest,
     Request, Response, TxnOp, TxnRequest,
 };
-use checker::run::{Class, class_of, error_text, is_last_word};
+use checker::run::{Class, class_of, error_text};
+use client::calls::Call;
 use client::rpc::Credentials;
 use failpoints::ports::{self, PortLease};
 use scenarios::plan::{CustomCall, RequestStep, Rpc};
 
 use super::expectations::{Claim, Observed, Reading};
+use super::promotion::{LeaderRejection, VoterLogs};
+use super::rejections::{ErrorKind, RejectionStreak, Steadiness, kind_of_error};
 use super::{Nemesis, STEP_LIMIT};
 use crate::workload::admin::{ASK_LIMIT, Delivery, Sender};
 use crate::workload::setup::grant;
@@ -49,22 +51,32 @@ const SPARE_PORTS_MAX: usize = 64;
 
 /// Reserved loopback ports on which nothing listens, for the peer URLs of members that never start.
 #[derive(Clone, Default)]
-pub(super) struct SparePorts(Arc<Mutex<VecDeque<PortLease>>>);
+pub(super) struct SparePorts {
+    /// The latest ports of named requests, each of which gets a new one.
+    recent: Arc<Mutex<VecDeque<PortLease>>>,
+    by_placeholder: Arc<Mutex<HashMap<&'static str, PortLease>>>,
+}
 
 impl SparePorts {
     fn new_url(&self) -> anyhow::Result<String> {
-        Ok(format!("http://127.0.0.1:{}", self.reserve()?))
-    }
-
-    pub(super) fn reserve(&self) -> anyhow::Result<u16> {
         let lease = ports::lease()?;
-        let port = lease.port();
-        let mut leases = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let url = format!("http://127.0.0.1:{}", lease.port());
+        let mut leases = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         if leases.len() == SPARE_PORTS_MAX {
             leases.pop_front();
         }
         leases.push_back(lease);
-        Ok(port)
+        Ok(url)
+    }
+
+    /// The port that a placeholder stands for throughout the run.
+    pub(super) fn port_of(&self, placeholder: &'static str) -> anyhow::Result<u16> {
+        let leases = self.by_placeholder.lock();
+        let mut leases = leases.unwrap_or_else(PoisonError::into_inner);
+        if !leases.contains_key(placeholder) {
+            leases.insert(placeholder, ports::lease()?);
+        }
+        Ok(leases[placeholder].port())
     }
 }
 
@@ -89,8 +101,20 @@ struct Attempt {
     request: Request,
     outcome: Outcome,
     has_failed_login: bool,
-    /// The response as JSON, if it lacks the expected fields.
-    wrong_response: Option<String>,
+    /// The fields in which the response differs from the expected one.
+    mismatch: Option<String>,
+    /// Why the leader rejected a promotion that timed out at a follower.
+    leader_rejection: Option<LeaderRejection>,
+}
+
+/// What the earlier attempts of a request have shown.
+#[derive(Default)]
+struct EarlierAttempts {
+    /// Whether one has an unknown outcome, and so may have taken effect.
+    may_have_applied: bool,
+    /// Whether one of those was not even rejected.
+    had_no_response: bool,
+    streak: Option<RejectionStreak>,
 }
 
 fn describe_expectation(step: &RequestStep) -> String {
@@ -134,11 +158,20 @@ impl Nemesis {
                 Box::pin(self.verify_no_success(claim, step, probe, Duration::from_millis(millis)))
                     .await?
             } else {
-                let may_have_applied = AtomicBool::new(false);
+                let earlier = tokio::sync::Mutex::new(EarlierAttempts::default());
                 let within = Duration::from_millis(step.within_ms);
-                let read = || self.read_probe(step, probe, member, &may_have_applied);
+                let read = || Box::pin(self.read_probe(step, probe, member, &earlier));
                 self.verify_claim(claim, within, read).await?
             });
+        }
+        if step
+            .call
+            .as_ref()
+            .is_some_and(|custom| custom.method == Call::MemberAdd.name())
+        {
+            // etcd derives a member's ID from its URLs and the current second, and a later step may use the same URLs.
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            tokio::time::sleep(Duration::from_secs(now.as_secs() + 1) - now).await;
         }
         Ok(details.join("; "))
     }
@@ -184,41 +217,108 @@ impl Nemesis {
         self.record_claim(claim, last, true).await
     }
 
-    /// Sends a request once, and judges it. `may_have_applied` tells whether an earlier attempt has an unknown outcome.
+    /// Sends a request once, and judges it.
     async fn read_probe(
         &self,
         step: &RequestStep,
         probe: Probe<'_>,
         member: &str,
-        may_have_applied: &AtomicBool,
+        earlier: &tokio::sync::Mutex<EarlierAttempts>,
     ) -> anyhow::Result<Reading> {
-        let Attempt {
-            request,
-            outcome,
-            wrong_response,
-            ..
-        } = self.send_probe(step, probe, member, None).await?;
-        let may_depend_on_retry =
-            outcome.response().is_none() || wrong_response.is_some() && request.writes();
-        let reading = match wrong_response {
-            Some(response) => Reading::Unmet(Observed::new(ExpectationOutcome::Success, response)),
-            None => classify(&request, &outcome, step.rejected.as_deref()),
+        let attempt = self.send_probe(step, probe, member, None).await?;
+        let mut earlier = earlier.lock().await;
+        let (reading, may_depend_on_retry) = match &attempt.outcome {
+            Outcome::Ok { .. } => match attempt.mismatch {
+                Some(mismatch) => (
+                    Reading::Unmet(Observed::mismatch(mismatch)),
+                    attempt.request.writes() && earlier.may_have_applied,
+                ),
+                None => (
+                    Reading::of(step.rejected.is_none(), observe(&attempt.outcome)),
+                    false,
+                ),
+            },
+            Outcome::Error { .. } => {
+                self.read_error(step, member, &attempt, &mut earlier)
+                    .await?
+            }
         };
-        match &reading {
-            Reading::Unknown(_) if class_of(&request, &outcome) == Class::Unknown => {
-                may_have_applied.store(true, Ordering::Relaxed);
-            }
-            Reading::Unmet(observed)
-                if may_depend_on_retry && may_have_applied.load(Ordering::Relaxed) =>
-            {
-                let name = probe.name();
-                bail!(
-                    "{name} returned {observed} on a retry, so the first attempt may have taken effect"
-                );
-            }
-            _ => {}
+        if may_depend_on_retry && let Reading::Unmet(observed) = &reading {
+            let name = probe.name();
+            bail!(
+                "{name} returned {observed} on a retry, so the first attempt may have taken effect"
+            );
         }
         Ok(reading)
+    }
+
+    /// Judges a failed attempt. Also returns whether an earlier attempt may have caused the error.
+    async fn read_error(
+        &self,
+        step: &RequestStep,
+        member: &str,
+        attempt: &Attempt,
+        earlier: &mut EarlierAttempts,
+    ) -> anyhow::Result<(Reading, bool)> {
+        let Attempt {
+            request, outcome, ..
+        } = attempt;
+        let Outcome::Error {
+            code,
+            message,
+            origin,
+        } = outcome
+        else {
+            bail!("the request did not fail");
+        };
+        let is_expected = |text: &str| *origin == ErrorOrigin::Server && message.contains(text);
+        if step.rejected.as_deref().is_some_and(is_expected) {
+            return Ok((Reading::Met(observe(outcome)), false));
+        }
+        let mut error = error_text(outcome);
+        let is_learner = !self.admin.cluster().voters().await.contains(&member.into());
+        let mut kind = kind_of_error(step, request, outcome, is_learner);
+        if attempt.has_failed_login {
+            error = format!("a failed login: {error}");
+            // Another client could still send the request: with a voter's token, without one, or with the right password.
+            let user = step.user.as_deref().unwrap_or("root");
+            if errors::is_learner(*code, message)
+                || errors::is_auth_not_enabled(*code, message)
+                || !self.admin.knows_password(user)
+            {
+                kind = ErrorKind::NoResponse;
+            }
+        }
+        if let Some(rejection) = &attempt.leader_rejection {
+            if rejection.is_decision() {
+                return Ok((
+                    Reading::Unmet(Observed::other(rejection.to_string())),
+                    false,
+                ));
+            }
+            error = rejection.to_string();
+        }
+        let unmet = |error| Reading::Unmet(Observed::new(ExpectationOutcome::Code(*code), error));
+        let is_unknown = !attempt.has_failed_login && class_of(request, outcome) == Class::Unknown;
+        Ok(match kind {
+            ErrorKind::Decision => (unmet(error), earlier.may_have_applied),
+            ErrorKind::Rejection => {
+                earlier.may_have_applied |= is_unknown;
+                let steadiness = self.judge_rejection(&mut earlier.streak, member, &error);
+                match steadiness.await? {
+                    Steadiness::Steady => (unmet(error), earlier.had_no_response),
+                    Steadiness::Unproven(why) => {
+                        (Reading::Unknown(format!("{error}, but {why}")), false)
+                    }
+                }
+            }
+            ErrorKind::NoResponse => {
+                earlier.may_have_applied |= is_unknown;
+                earlier.had_no_response |= is_unknown;
+                earlier.streak = None;
+                (Reading::Unknown(error), false)
+            }
+        })
     }
 
     async fn send_probe(
@@ -260,6 +360,14 @@ impl Nemesis {
             member,
             user,
         };
+        let promoted = match request {
+            Request::Cluster(ClusterRequest::Promote { id }) => Some(id),
+            _ => None,
+        };
+        let mut logs = match promoted {
+            Some(_) => self.follow_voter_logs(member).await,
+            None => VoterLogs::default(),
+        };
         let outcome = self
             .admin
             .deliver(sender, request.clone(), &mut delivery)
@@ -267,18 +375,24 @@ impl Nemesis {
         if matches!(request, Request::Cluster(_)) {
             tokio::time::sleep(MEMBERSHIP_PAUSE).await;
         }
-        let mut wrong_response = None;
+        let cluster = self.admin.cluster();
+        if let (Some(id), Some(_)) = (promoted, outcome.response())
+            && let Some(learner) = cluster.name_of(id).await
+        {
+            cluster.promoted(&learner).await?;
+        }
+        let has_timed_out = matches!(&outcome, Outcome::Error { origin, message, .. }
+            if *origin == ErrorOrigin::Deadline || errors::messages::is_timeout(message));
+        let mut leader_rejection = None;
+        if has_timed_out {
+            leader_rejection = logs.find_rejection(user.is_some());
+        }
+        let mut mismatch = None;
         if let Some(custom) = custom
             && outcome.response().is_some()
         {
             // Concatenated protobuf messages decode as their merger.
-            let response = delivery.responses.concat();
-            if !custom.expected.matches(&response) {
-                wrong_response = Some(format!(
-                    "{:.400}",
-                    custom.call.decode(&response).to_string()
-                ));
-            }
+            mismatch = custom.expected.mismatch(&delivery.responses.concat());
             if let Some((user, password)) = custom.new_password {
                 self.admin.set_password(&user, password);
             }
@@ -287,7 +401,8 @@ impl Nemesis {
             request,
             outcome,
             has_failed_login: delivery.has_failed_login,
-            wrong_response,
+            mismatch,
+            leader_rejection,
         })
     }
 
@@ -443,74 +558,6 @@ fn observe(outcome: &Outcome) -> Observed {
         Outcome::Ok { .. } => Observed::new(ExpectationOutcome::Success, "success".into()),
         Outcome::Error { code, .. } => {
             Observed::new(ExpectationOutcome::Code(*code), error_text(outcome))
-        }
-    }
-}
-
-/// Compares an outcome with the expected error text, or with success if there is none.
-fn classify(request: &Request, outcome: &Outcome, rejected: Option<&str>) -> Reading {
-    let observed = observe(outcome);
-    match outcome {
-        Outcome::Ok { .. } => Reading::of(rejected.is_none(), observed),
-        Outcome::Error {
-            origin: ErrorOrigin::Server,
-            message,
-            ..
-        } if rejected.is_some_and(|text| message.contains(text)) => Reading::Met(observed),
-        _ if is_decision(request, outcome) => Reading::Unmet(observed),
-        _ => Reading::Unknown(error_text(outcome)),
-    }
-}
-
-/// Whether an error is the store's decision about the request, rather than a result of load or an election.
-fn is_decision(request: &Request, outcome: &Outcome) -> bool {
-    let Outcome::Error {
-        origin: ErrorOrigin::Server,
-        code,
-        message,
-    } = outcome
-    else {
-        return false;
-    };
-    is_last_word(request, outcome)
-        || *code == code::NOT_FOUND
-        || errors::is_permission_denied(*code, message)
-        || errors::is_user_empty(*code, message)
-        || errors::is_learner_not_ready(*code, message)
-        || errors::is_member_not_learner(*code, message)
-        // The error table treats this as transient, since it is for a version that a cluster is about to reach.
-        || errors::messages::is_bad_downgrade_target(message)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_decision_of_the_store_can_contradict_an_expectation() {
-        let request = Request::Cluster(ClusterRequest::Remove { id: 7 });
-        let read = |origin, code, message: &str| {
-            let message = message.to_owned();
-            let outcome = Outcome::Error {
-                code,
-                message,
-                origin,
-            };
-            classify(&request, &outcome, Some("permission denied"))
-        };
-        let (server, denied) = (ErrorOrigin::Server, "etcdserver: permission denied");
-        assert!(matches!(read(server, 7, denied), Reading::Met(_)));
-        let not_found = read(server, 5, "etcdserver: member not found");
-        assert!(matches!(not_found, Reading::Unmet(_)));
-        for (origin, code, message) in [
-            (ErrorOrigin::Client, 7, denied),
-            (server, 14, "etcdserver: request timed out"),
-            (server, 14, "etcdserver: no leader"),
-            (server, 9, "etcdserver: not leader"),
-            (server, 16, "etcdserver: invalid auth token"),
-        ] {
-            let reading = read(origin, code, message);
-            assert!(matches!(reading, Reading::Unknown(_)), "{message}");
         }
     }
 }

@@ -50,6 +50,8 @@ struct DeferredChecks {
     failpoints: Vec<FailpointWatch>,
     /// For each failpoint that is no longer watched, the first step that set it, and whether any process hit it.
     hits: BTreeMap<String, (usize, bool)>,
+    /// The process of each member and failpoint that a step has set, and none has cleared.
+    set_failpoints: BTreeMap<(String, String), failpoints::process::Handle>,
 }
 
 /// A failpoint that a `gofail` step has set in one process.
@@ -171,6 +173,13 @@ impl Nemesis {
         }
     }
 
+    /// Whether a running process has a failpoint that a `gofail` step set.
+    pub(super) async fn has_set_failpoint(&self) -> bool {
+        let deferred = self.deferred.0.lock().await;
+        let mut processes = deferred.set_failpoints.values();
+        processes.any(|process| process.is_running())
+    }
+
     /// Sets a failpoint, and watches in the background for its first hit.
     pub(super) async fn gofail(
         &self,
@@ -181,8 +190,14 @@ impl Nemesis {
     ) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         let detail = cluster.gofail(member, failpoint, terms).await?;
+        let key = (member.to_owned(), failpoint.to_owned());
         if matches!(terms.trim(), "" | "off") {
+            self.deferred.0.lock().await.set_failpoints.remove(&key);
             return Ok(detail);
+        }
+        if let Some(process) = cluster.process(member).await {
+            let mut deferred = self.deferred.0.lock().await;
+            deferred.set_failpoints.insert(key, process);
         }
         let first_hit = cluster.first_failpoint_hit(member, failpoint).await?;
         let recorder = self.admin.recorder().clone();

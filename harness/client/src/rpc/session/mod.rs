@@ -114,10 +114,11 @@ fn password_name(user: &str) -> String {
 }
 
 /// Returns the history's label for a password that the harness assigned. Other passwords belong to randomly generated
-/// users and are returned unchanged.
+/// users and are returned unchanged, except the empty one: an empty label means that a user has no password.
 pub fn password_name_of(password: &str) -> String {
     match password.strip_prefix(PASSWORD_PREFIX) {
         Some(user) => password_name(user),
+        None if password.is_empty() => "(empty)".into(),
         None => password.to_owned(),
     }
 }

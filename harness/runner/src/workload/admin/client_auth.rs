@@ -31,6 +31,11 @@ impl Admin {
         self.passwords().insert(user.to_owned(), password);
     }
 
+    /// False if a step has left the user's password empty, as it does to pass a hash or to add a user without one.
+    pub(crate) fn knows_password(&self, user: &str) -> bool {
+        self.passwords().get(user).is_none_or(|set| !set.is_empty())
+    }
+
     pub(super) fn passwords(&self) -> MutexGuard<'_, HashMap<String, String>> {
         self.client_auth
             .passwords
