@@ -289,6 +289,12 @@ impl Finding {
             .is_some_and(|kind| kind.harmful_form().is_some() || kind == FindingKind::AfterCancel)
     }
 
+    /// Whether this is the remark about a process that exited by itself, which a fault allowed. Before format 1.12, such
+    /// a remark has only the log message.
+    pub(crate) fn is_allowed_exit(&self) -> bool {
+        self.kind.is_none() && !(self.facts.circumstances.exit.is_empty() && self.says.is_empty())
+    }
+
     pub fn new(title: impl Into<String>, explanation: Vec<String>) -> Self {
         Self {
             title: title.into(),
@@ -489,6 +495,16 @@ pub struct Judgement {
 impl Judgement {
     pub fn read(text: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(text)
+    }
+
+    /// The remarks about the processes that exited by themselves, which a fault allowed.
+    #[doc(hidden)]
+    pub fn allowed_exits(&self) -> impl Iterator<Item = &Finding> {
+        self.checks
+            .iter()
+            .filter(|check| check.guarantee == Guarantee::ProcessStaysUp)
+            .flat_map(|check| &check.findings)
+            .filter(|finding| finding.is_allowed_exit())
     }
 
     pub fn broken(&self) -> impl Iterator<Item = Guarantee> {

@@ -40,6 +40,7 @@ pub use salvage::{
     Evidence, ExclusiveData, Inventory, MemberWal, Recovered, Reference, SalvageInput,
     SalvageReport, Salvaged, Verification, salvage, salvage_files,
 };
+pub use schema::BUCKETS;
 pub use snap::{SnapFile, snap_files};
 pub use tree::{Defect, DefectKind};
 pub use wal::{

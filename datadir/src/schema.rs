@@ -8,7 +8,8 @@ use prost::Message as _;
 use crate::membership::{Peer, parse_id};
 use crate::{Database, Meta, Row};
 
-pub(crate) const BUCKETS: [&str; 10] = [
+#[doc(hidden)]
+pub const BUCKETS: [&str; 10] = [
     "alarm",
     "auth",
     "authRoles",

@@ -272,7 +272,7 @@ pub struct ProcessEvent {
     /// Whether the plan or the harness caused this event, as determined at recording time; see
     /// [`is_planned`](ProcessEvent::is_planned).
     pub planned: bool,
-    /// For an exit: the earlier planned actions that can have caused it.
+    /// For an exit: the earlier planned actions that can have caused it, without those whose effect was over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
     /// The last log lines of an exit, starting at the last fatal line if there is one. Empty if the harness forced the

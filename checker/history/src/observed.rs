@@ -111,9 +111,16 @@ pub enum ObservationRecord {
         at: u64,
     },
     Held(HeldThread),
+    /// The functions in which a `delay_threads` step held no thread in the whole run.
+    NeverHeld {
+        at: u64,
+        step: usize,
+        functions: Vec<String>,
+    },
 }
 
-/// One hold of a `delay_threads` step.
+/// One hold of a `delay_threads` step, or a time span in which an `arm` step held a thread. The latter has no function
+/// and no line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HeldThread {

@@ -22,6 +22,7 @@ mod refused_has_no_effect;
 mod serializable;
 mod watch;
 
+pub(crate) mod allowed;
 mod at_rest;
 mod findings;
 mod served;
@@ -30,6 +31,7 @@ use self::findings::Findings;
 pub(crate) use self::lease::CarriedLeases;
 pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;
+pub(crate) use self::process_stays_up::describe_status;
 #[doc(hidden)]
 pub use self::recovers::crash_message;
 pub(crate) use self::watch::CarriedWatches;

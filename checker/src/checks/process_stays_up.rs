@@ -5,11 +5,13 @@
 //! exit may have gone unrecorded. An exit or fatal line is planned if a fault had
 //! acted on that process and explains it. SIGTERM and a removal explain an exit, but not a crash. A failure that the
 //! test machine caused, such as a full disk, or that a wrong command line may have caused makes the check inconclusive.
-//! A new member that cannot get a current member list exits by design. That is reported, but is not a violation.
+//! A new member that cannot get a current member list exits by design. That is reported, like every exit that a fault
+//! allows, but is not a violation.
 //!
 //! Recordings from older gauntlet versions do not say which faults acted on a process. In those, a fatal line is
 //! planned if the member was terminated shortly before or after logging it.
 
+use super::allowed::{self, SHUTDOWN_NS};
 use super::findings::{Findings, Rule};
 use crate::history::words::{count, moment};
 use crate::history::{
@@ -19,12 +21,8 @@ use crate::history::{
 use crate::run::{Roster, Run};
 use crate::verdict::{FailurePhase, Finding, FindingKind, constant_words};
 
-/// A fatal log line within this time of a planned termination of the member is attributed to that termination.
-const SHUTDOWN_NS: u64 = 5_000_000_000;
 /// A removed member can exit this long before the harness records the removal.
 const REMOVAL_NS: u64 = 1_000_000_000;
-/// The maximum skew between a member's log timestamps and the run's clock.
-const CLOCKS_NS: u64 = 100_000_000;
 const LINES_MAX: usize = 10;
 const SIGKILL: i32 = 9;
 
@@ -61,18 +59,23 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         return findings.finish(String::new(), &[]);
     }
     let mut ends = 0;
-    let mut failed_joins = 0;
+    let mut allowed_exits = Vec::new();
     for event in run
         .new_processes()
         .filter(|event| event.event != ProcessEventKind::Started)
     {
         ends += 1;
-        failed_joins += usize::from(event.is_failed_join());
-        if event.is_planned() || was_removed(&roster, &event.member, event.at) && !event.is_crash()
-        {
-            if let Some(remark) = event.excuse().and_then(|cause| excused(event, cause)) {
+        if let Some(cause) = find_cause(event) {
+            if let Some(remark) = excused(event, cause) {
+                if remark.is_allowed_exit() {
+                    allowed_exits.push(remark.title.clone());
+                }
                 findings.remark(remark);
             }
+        } else if event.causes.is_empty() && event.planned
+            || was_removed(&roster, &event.member, event.at) && !event.is_crash()
+        {
+            // Old records and those from other tools have no causes.
         } else if run.has_external_clients() && event.is_termination_request() {
             let (member, how) = (&event.member, how_it_ended(event));
             let title = format!(
@@ -133,12 +136,27 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         ("fatal_lines", lines.len() as u64),
     ];
     let exits = count(ends, "process exit");
-    let mut holds = vec![match failed_joins {
-        0 => format!("{exits}, all planned"),
-        _ => format!("{exits}, {failed_joins} of them because a new member could not join"),
+    let mut holds = vec![match allowed_exits.as_slice() {
+        [] => format!("{exits}, all planned"),
+        [first, ..] => format!(
+            "{exits}, {} of them allowed after a fault: {first}",
+            allowed_exits.len()
+        ),
     }];
     holds.extend(excused);
     findings.finish(holds.join("; "), &figures)
+}
+
+/// The cause whose excuse covers an exit, and fits the way in which the process exited.
+fn find_cause(exit: &ProcessEvent) -> Option<&Cause> {
+    let fitting = exit.excuse()?;
+    let mut excuses = allowed::of_exit(exit);
+    let excuse = excuses.find(|excuse| {
+        excuse.cause == fitting
+            && excuse.is_for(&exit.member, FindingKind::Exit)
+            && excuse.lasts_at(exit.at)
+    });
+    Some(excuse?.cause)
 }
 
 /// Reports members that kept running after their removal from the cluster. If a fault or a slow machine explains that,
@@ -239,9 +257,12 @@ fn in_planned_end(line: &LogLine, events: &[&ProcessEvent]) -> bool {
         return in_shutdown(line, events);
     }
     end_of(line, events).is_some_and(|end| {
-        let mut causes = end.causes.iter();
         end.is_planned() && end.logged(&line.line) && !end.excuse().is_some_and(is_shutdown)
-            || causes.any(|cause| cause.at <= line.at + CLOCKS_NS && cause.explains(&line.line))
+            || allowed::of_exit(end).any(|excuse| {
+                excuse.is_for(&line.member, FindingKind::FatalLine)
+                    && excuse.lasts_at(line.at)
+                    && excuse.cause.explains(&line.line)
+            })
     })
 }
 
@@ -271,6 +292,15 @@ fn how_it_ended(event: &ProcessEvent) -> String {
         ProcessEventKind::Started => "started".to_owned(),
         ProcessEventKind::Exited { code } => format!("exited with status {code}"),
         ProcessEventKind::Signalled { signal } => format!("was killed by signal {signal}"),
+    }
+}
+
+/// The value of [`Circumstances::exit`](crate::verdict::Circumstances::exit).
+pub(crate) fn describe_status(event: ProcessEventKind) -> String {
+    match event {
+        ProcessEventKind::Exited { code } => format!("status {code}"),
+        ProcessEventKind::Signalled { signal } => format!("signal {signal}"),
+        ProcessEventKind::Started => String::new(),
     }
 }
 
@@ -314,7 +344,8 @@ fn excused(event: &ProcessEvent, cause: &Cause) -> Option<Finding> {
     );
     let lines = event.last_lines.iter().take(LINES_MAX);
     let mut crash = Finding::new(title, lines.cloned().collect());
-    if cause.alteration().is_some() || event.is_failed_join() {
+    if !is_shutdown(cause) {
+        crash.facts.circumstances.exit = describe_status(event.event);
         let fatal = event
             .last_lines
             .iter()

@@ -1,13 +1,11 @@
 //! Counts the seconds in which the store served requests. Only these count towards the checks' time limits, such as
 //! those for lease expiry and for the delivery of watch events.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
-use crate::history::{FaultAction, FaultRecord};
+use super::allowed;
 use crate::run::keep_last;
-use crate::run::{Class, Op, Run};
+use crate::run::{Class, Excuse, Op, Run};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -20,24 +18,25 @@ pub(super) const KEPT_SECONDS: usize = 600;
 pub(super) struct ServedSeconds(Vec<u64>);
 
 impl ServedSeconds {
-    /// Adds the seconds in which one of `ops` succeeded. Seconds in which an injected fault blocked a thread of
-    /// `member` (or of any member, if `None`) do not count, since the event being timed may depend on that thread.
+    /// Adds the seconds in which one of `ops` succeeded. The event being timed may depend on a thread that was held, so
+    /// a second is left out whenever the holds in these seconds add up to one.
     pub(super) fn with<'a>(
         mut self,
-        run: &Run<'_>,
-        member: Option<&str>,
+        held: &HeldTime,
         ops: impl Iterator<Item = &'a Op<'a>>,
     ) -> Self {
         let succeeded = ops.filter(|op| op.class == Class::Ok);
         self.0.extend(succeeded.map(|op| op.latest() / SECOND));
         self.0.sort_unstable();
         self.0.dedup();
-        // A thread may still be blocked if the segment ends while faults are active.
-        let is_unhealed = run.ends_unhealed();
-        for (first, last) in hits(run, member) {
-            let last = if is_unhealed { u64::MAX } else { last };
-            self.remove(first, last);
-        }
+        let mut sum = 0;
+        self.0.retain(|second| {
+            let start = second * SECOND;
+            sum += held.between(start, start.saturating_add(SECOND));
+            let counts = sum < SECOND;
+            sum %= SECOND;
+            counts
+        });
         self
     }
 
@@ -69,37 +68,38 @@ impl ServedSeconds {
     }
 }
 
-/// Whether an injected fault may have blocked a thread of the member at some time.
-pub(super) fn was_held(run: &Run<'_>, member: &str) -> bool {
-    hits(run, Some(member)).next().is_some()
+/// The time in which at least one thread was held.
+pub(super) struct HeldTime {
+    /// The start and end of each span, and the length of all earlier ones. Ascending, and without overlap.
+    spans: Vec<(u64, u64, u64)>,
 }
 
-/// For each injected fault that can block a thread, the time at which it first triggered, and the time at which it last
-/// triggered or was released.
-fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)> + use<> {
-    let mut spans = BTreeMap::new();
-    for record in &run.recorded.faults.list {
-        if let FaultRecord::Fault {
-            step,
-            at,
-            action,
-            targets,
-            ..
-        } = record
-            && action == FaultAction::Hit.name()
-            && !run.about.undelaying.contains(step)
-            && member.is_none_or(|member| targets.iter().any(|target| target == member))
-        {
-            spans.entry(*step).or_insert((*at, *at)).1 = *at;
+impl HeldTime {
+    /// The time of the holds whose excuse applies.
+    pub(super) fn of(run: &Run<'_>, applies: impl Fn(&Excuse<usize>) -> bool) -> Self {
+        let mut holds = allowed::of_holds(run);
+        holds.retain(applies);
+        holds.sort_by_key(|hold| hold.since);
+        let mut spans = Vec::new();
+        let mut end = 0;
+        let mut total = 0;
+        for hold in holds {
+            let start = hold.since.max(end);
+            end = hold.until.unwrap_or(u64::MAX).max(start);
+            spans.push((start, end, total));
+            total += end - start;
         }
+        Self { spans }
     }
-    for held in run
-        .holds()
-        .filter(|held| member.is_none_or(|member| held.member == member))
-    {
-        let (first, last) = spans.entry(held.step).or_insert((held.at, held.until));
-        *first = held.at.min(*first);
-        *last = held.until.max(*last);
+
+    pub(super) fn between(&self, from: u64, until: u64) -> u64 {
+        self.before(until).saturating_sub(self.before(from))
     }
-    spans.into_values()
+
+    fn before(&self, at: u64) -> u64 {
+        let started = self.spans.partition_point(|(start, ..)| *start < at);
+        self.spans[..started]
+            .last()
+            .map_or(0, |(start, end, earlier)| earlier + (at.min(*end) - start))
+    }
 }

@@ -60,10 +60,12 @@ pub(super) fn decide_check(evidence: &Evidence<'_>) -> CheckReport {
         _ if is_violated => Finding::summarize(&findings),
         (Some(reason), ..) => reason.title.clone(),
         (_, Verdict::NotRun, _) if evidence.is_required => {
-            format!(
-                "the scenario must test this guarantee, but {}",
-                report.summary
-            )
+            let summary = format!(
+                "the scenario must test `{}`, but {}",
+                report.guarantee, report.summary
+            );
+            findings.push(Finding::new(&summary, Vec::new()));
+            summary
         }
         (_, Verdict::Holds, Some(gap)) => {
             let summary = format!("{}: {}", gap.summary, report.summary);
@@ -79,6 +81,8 @@ pub(super) fn decide_check(evidence: &Evidence<'_>) -> CheckReport {
             .findings
             .iter()
             .filter(|finding| !report.is_violation(finding))
+            // The reason above repeats why the check did not run.
+            .filter(|_| !(evidence.is_required && report.verdict == Verdict::NotRun))
             .cloned(),
     );
     let mut decided = CheckReport {

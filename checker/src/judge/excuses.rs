@@ -3,10 +3,13 @@
 //! Each rule declares what it [assumes](Assumption), such as intact data. An assumption is false only if that is proven:
 //! by another violation, or by a record of damage, an untracked write or an exhausted machine.
 
+use api::errors::is_corrupt;
+
 use super::mixed_restore;
 use super::planned::flipped;
-use crate::history::{FaultAction, FaultRecord, FileChange};
-use crate::known::{BugExcuse, Excuse, Members, Names, Part, Violation, involved};
+use crate::checks::allowed;
+use crate::history::{FaultAction, FaultRecord, FileChange, How, Outcome};
+use crate::known::{BugExcuse, Excuse, Members, Names, Part, Violation, involved, with_copies};
 use crate::linearizable::{DROPPED_WRITE, has_stray_event};
 use crate::run::{Damage, Run};
 use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
@@ -93,21 +96,7 @@ pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse
         excuses.push(of_whole_run(cause, Assumption::SoundMachine));
     }
     for (member, since) in flipped(run) {
-        let damage = Damage {
-            member: member.to_owned(),
-            since,
-            until: None,
-        };
-        let members = if may_have_flipped_wal(run, member) {
-            Members::All
-        } else {
-            Members::affected_by(run, Names::from([member.to_owned()]), since)
-        };
-        excuses.extend(of_damage(
-            &Cause::FlippedBits(member.to_owned()),
-            &damage,
-            members,
-        ));
+        excuses.extend(of_flipped_bits(run, member, since));
     }
     for damage in run.damage(FileChange::Unprotected) {
         let cause = Cause::UnprotectedChange(damage.member.clone());
@@ -149,6 +138,66 @@ fn of_rollbacks(run: &Run<'_>) -> impl Iterator<Item = Excuse<Cause>> {
     })
 }
 
+/// The excuses of a member that first read flipped bits at `since`. Those that concern only its own files end with
+/// their repair.
+fn of_flipped_bits(run: &Run<'_>, member: &str, since: u64) -> Vec<Excuse<Cause>> {
+    let cause = Cause::FlippedBits(member.to_owned());
+    let damaged = Names::from([member.to_owned()]);
+    let may_have_lost_entries = may_have_flipped_wal(run, member);
+    let reached = if may_have_lost_entries {
+        Members::All
+    } else {
+        Members::affected_by(run, damaged.clone(), since)
+    };
+    let damage = Damage {
+        member: member.to_owned(),
+        since,
+        until: None,
+    };
+    let [mut data, mut crashes, mut liveness] = of_damage(&cause, &damage, reached);
+    crashes.until = run.repaired_at(member, since);
+    if !may_have_lost_entries && with_copies(run, damaged, since).len() == 1 {
+        data.until = run.repaired_at(member, last_corruption(run, member).unwrap_or(since));
+        liveness.until = data.until.filter(|_| !has_corruption_alarm(run));
+    }
+    let mut excuses = vec![data, crashes, liveness];
+    // Bits may have been flipped again after a repair.
+    let exits = run.processes().filter(|event| event.member == member);
+    for read in exits.flat_map(allowed::of_exit) {
+        if read.cause.how == How::Damaged {
+            excuses.push(Excuse {
+                cause: cause.clone(),
+                members: read.members,
+                since: read.since,
+                until: read.until,
+                part: read.part,
+            });
+        }
+    }
+    excuses
+}
+
+fn last_corruption(run: &Run<'_>, member: &str) -> Option<u64> {
+    run.all_faults().rev().find_map(|record| match record {
+        FaultRecord::Fault {
+            at,
+            action,
+            targets,
+            ..
+        } if action == "corrupt_value" && targets.iter().any(|target| target == member) => {
+            Some(*at)
+        }
+        _ => None,
+    })
+}
+
+/// Whether a request was rejected because of a CORRUPT alarm, which outlasts the damage that raised it.
+fn has_corruption_alarm(run: &Run<'_>) -> bool {
+    run.ops.iter().any(|op| {
+        matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is_corrupt(*code, message))
+    })
+}
+
 /// Whether more than a value may be damaged. Entries that one member loses from its WAL can be lost to all.
 fn may_have_flipped_wal(run: &Run<'_>, member: &str) -> bool {
     run.all_faults().any(|record| {
@@ -162,7 +211,7 @@ fn may_have_flipped_wal(run: &Run<'_>, member: &str) -> bool {
 /// Damage excuses wrong state on the members that it reaches, but only the damaged member's crashes. The alarm that it
 /// raises stops all members.
 fn of_damage(cause: &Cause, damage: &Damage, reached: Members) -> [Excuse<Cause>; 3] {
-    let damaged = Members::Only(Names::from([damage.member.clone()]));
+    let damaged = Members::one(&damage.member);
     [
         (reached, Part::Assumed(Assumption::IntactFiles)),
         (damaged, Part::Guarantees(vec![Guarantee::ProcessStaysUp])),

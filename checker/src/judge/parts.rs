@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::decision::{Evidence, Explained, decide, decide_check};
 use super::rulings::{Ruling, add_known};
 use crate::run::Run;
-use crate::verdict::{CheckReport, Exit, Judgement, Verdict};
+use crate::verdict::{CheckReport, Exit, Finding, Judgement, Verdict};
 
 /// Figures that describe a state. The run's value is the highest of any part; other figures are summed.
 const GAUGES: [&str; 5] = ["keys", "members", "members_judged", "slowest_ms", "voters"];
@@ -19,11 +19,11 @@ pub(crate) fn labelled(mut part: Judgement, label: &str) -> Judgement {
         .iter()
         .rfind(|known| known.likely && part.new == 0);
     for check in &mut part.checks {
-        if !matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
-            check.findings.clear();
-            continue;
+        if matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
+            check.summary = format!("{label}: {}", check.summary);
+        } else {
+            check.findings.retain(Finding::is_allowed_exit);
         }
-        check.summary = format!("{label}: {}", check.summary);
         for finding in &mut check.findings {
             finding.title = format!("{label}: {}", finding.title);
             finding.operations.clear();

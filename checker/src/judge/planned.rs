@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{FaultAction, FaultPhase, FaultRecord, How, ProcessEventKind, Request};
+use crate::history::{
+    FaultAction, FaultPhase, FaultRecord, FileChange, How, ProcessEventKind, Request,
+};
 use crate::run::{Class, Run};
 use crate::verdict::{Circumstances, Finding, constant_words};
 
@@ -205,13 +207,15 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
 }
 
 /// The members that read data with injected bit flips, each with the time of the first such read. That time is recorded
-/// with the process's exit. Without such a record, as in an interrupted run, the time of the step is used.
+/// with the process's exit, or when the flips are over. Without such a record, as in an interrupted run, the time of the step is used.
 pub(super) fn flipped<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
     let earlier = run
         .carried::<PlanProgress>()
         .into_iter()
         .flat_map(|earlier| &earlier.damaged);
     let mut damaged = BTreeMap::from_iter(earlier.map(|(member, at)| (member.as_str(), *at)));
+    let mut reads = run.file_events();
+    reads.retain(|event| event.change == FileChange::ReadFlippedBits);
     for record in &run.recorded.faults.list {
         let FaultRecord::Fault {
             step,
@@ -233,8 +237,11 @@ pub(super) fn flipped<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
             });
             let causes = own().flat_map(|event| &event.causes);
             let read = causes.filter(|cause| cause.how == How::Damaged);
+            let ended = reads.iter().filter(|event| event.member == *member);
             let since = if noted {
-                read.map(|cause| cause.at).min()
+                read.map(|cause| cause.at)
+                    .chain(ended.map(|event| event.at))
+                    .min()
             } else {
                 Some(*at)
             };

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::releases::{self, Scope};
-use crate::history::{
-    How, ObservationRecord, Phase, ProcessEventKind, is_fatal_line, is_panic_line,
-};
+use crate::checks::describe_status;
+use crate::history::{How, ObservationRecord, Phase, is_fatal_line, is_panic_line};
 use crate::run::{Recorded, Run};
 use crate::verdict::{FailurePhase, Finding, Guarantee};
 
@@ -76,11 +75,7 @@ fn add_phase(run: &Run<'_>, finding: &mut Finding) {
         FailurePhase::Serving
     });
     if let Some(exit) = exit {
-        circumstances.exit = match exit.event {
-            ProcessEventKind::Exited { code } => format!("status {code}"),
-            ProcessEventKind::Signalled { signal } => format!("signal {signal}"),
-            ProcessEventKind::Started => String::new(),
-        };
+        circumstances.exit = describe_status(exit.event);
         let mut lines = exit.last_lines.iter();
         circumstances.is_silent = !lines.any(|line| is_fatal_line(line) || is_panic_line(line));
     }

@@ -1,33 +1,10 @@
-//! The one form of every reason for which a violation is not reported as new.
-//!
-//! A known bug, injected damage or another violation makes one part of the state wrong, on some members, from some time on.
-//! An [`Excuse`] states all of these, has no defaults, and covers nothing else.
+//! Decides whether an [`Excuse`] covers a violation.
 
-use super::members::{self, Members, Names};
+use super::members::{self, Names};
 use crate::history::Request;
 use crate::run::Run;
-use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
-
-#[derive(Clone, Debug)]
-pub(crate) struct Excuse<Cause> {
-    pub(crate) cause: Cause,
-    pub(crate) members: Members,
-    pub(crate) since: u64,
-    /// When the cause was undone, if it was.
-    pub(crate) until: Option<u64>,
-    pub(crate) part: Part,
-}
-
-/// The part of the state that a cause makes wrong, defined by the rules that observe it.
-#[derive(Clone, Debug)]
-pub(crate) enum Part {
-    /// The rules that rest on this assumption.
-    Assumed(Assumption),
-    /// The rules that report these kinds of finding.
-    Kinds(Vec<FindingKind>),
-    /// All rules of these guarantees.
-    Guarantees(Vec<Guarantee>),
-}
+pub(crate) use crate::run::{Excuse, Part};
+use crate::verdict::{Finding, Guarantee};
 
 /// A finding that violates a guarantee.
 pub(crate) struct Violation<'f> {
@@ -37,6 +14,8 @@ pub(crate) struct Violation<'f> {
     suspects: Vec<Names>,
     /// When the proof was complete. A message about a write becomes wrong only when the write is lost.
     proven_at: u64,
+    /// The member and the send time of each cited request whose response depends on that member's data.
+    responses: Vec<(Names, u64)>,
 }
 
 impl<'f> Violation<'f> {
@@ -55,15 +34,20 @@ impl<'f> Violation<'f> {
             finding,
             suspects,
             proven_at,
+            responses: run
+                .responses_from_data(finding)
+                .map(|op| (Names::from([op.member.to_owned()]), op.call))
+                .collect(),
         }
     }
 }
 
 impl<Cause> Excuse<Cause> {
     pub(crate) fn covers(&self, violation: &Violation<'_>) -> bool {
-        let at = violation.proven_at;
-        at >= self.since
-            && self.until.is_none_or(|until| at < until)
+        // A response that was wrong while the cause lasted may be contradicted only later.
+        let was_affected =
+            |(member, at): &(Names, u64)| self.lasts_at(*at) && self.members.include(member);
+        (self.lasts_at(violation.proven_at) || violation.responses.iter().any(was_affected))
             && violation
                 .suspects
                 .iter()

@@ -1,19 +1,10 @@
 //! Which members a finding suspects, and which members a cause affects.
 
-use std::collections::BTreeSet;
-
 use super::preconditions::{AWAY, steps};
 use crate::history::{Request, Response};
 use crate::run::{Class, Op, Run, Write};
+pub(crate) use crate::run::{Members, Names};
 use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
-
-pub(crate) type Names = BTreeSet<String>;
-
-#[derive(Clone, Debug)]
-pub(crate) enum Members {
-    All,
-    Only(Names),
-}
 
 impl Members {
     /// The members that findings can blame if the state of `faulty` is wrong from `since` on. Checks blame the minority, so
@@ -41,7 +32,7 @@ impl Members {
 }
 
 /// Adds the members that may have got the state of a faulty one, from its backup or as its follower.
-pub(super) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names {
+pub(crate) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names {
     let is_of_faulty = |targets: &[String]| targets.iter().any(|target| faulty.contains(target));
     if steps(run, &["backup", "restore"], since).any(|(_, targets, _)| is_of_faulty(targets)) {
         faulty.extend(every_member(run));

@@ -216,12 +216,16 @@ fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trig
         if damage.since < since || damage.until.is_some_and(|until| until <= at) {
             continue;
         }
-        let damaged = [damage.member];
+        let damaged = [damage.member.clone()];
         reached.extend(members::with_copies(
             run,
             damaged.clone().into(),
             damage.since,
         ));
+        // The members that got a copy keep it.
+        if damage.was_repaired_before(run, finding) {
+            reached.remove(&damaged[0]);
+        }
         if members::suspects(run, finding)
             .iter()
             .any(|group| group.is_subset(&reached))

@@ -9,6 +9,7 @@ mod conformance;
 mod damage;
 mod differences;
 mod earlier;
+mod excuse;
 mod exhaustion;
 mod implied;
 mod kept;
@@ -41,6 +42,7 @@ pub(crate) use differences::{
     InitialData, LeasedPut, MisreportedWrite, is_unimplemented, leased_puts, misreported_writes,
 };
 pub(crate) use earlier::{Earlier, Judged, State};
+pub(crate) use excuse::{Excuse, Members, Names, Part};
 pub(crate) use kept::{KeptOp, Requests};
 pub(crate) use left_out::ExcludedPart;
 pub use left_out::LeftOut;
@@ -89,7 +91,8 @@ pub struct About {
     pub rounds: Vec<usize>,
     /// The steps that flip bits in data that members read.
     pub flips: Vec<usize>,
-    /// The plan steps whose injected faults block no thread, because they only skip or count calls.
+    /// The plan steps whose hits do not show that a thread was blocked: they only skip or count calls, or kill, or each
+    /// of their holds has a record of its own.
     pub undelaying: Vec<usize>,
     /// Whether the plan has clients. If so, no guarantee holds unless a client request succeeded.
     pub clients: bool,
@@ -247,6 +250,11 @@ impl<'a> Run<'a> {
     /// The holds of `delay_threads` steps.
     #[doc(hidden)]
     pub fn holds(&self) -> impl Iterator<Item = &'a HeldThread> + use<'a> {
+        self.all_holds().filter(|held| !held.function.is_empty())
+    }
+
+    /// The holds of `delay_threads` and `arm` steps.
+    pub(crate) fn all_holds(&self) -> impl Iterator<Item = &'a HeldThread> + use<'a> {
         let observations = self.recorded.observations.list.iter();
         observations.filter_map(|record| match record {
             ObservationRecord::Held(held) => Some(held),

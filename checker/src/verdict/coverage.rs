@@ -75,6 +75,12 @@ impl Coverage {
             .map(|cases| Finding::new(format!("not judged: {}", cases.describe()), Vec::new()))
     }
 
+    /// Whether a reason for an inconclusive verdict is only a gap, whose text does not name its check.
+    #[doc(hidden)]
+    pub fn has_open_gap(&self, reason: &Finding) -> bool {
+        self.open_gaps().any(|gap| gap.title == reason.title)
+    }
+
     /// Adds the cases of a long run's earlier segments.
     pub(crate) fn add_earlier(&mut self, earlier: &Self) {
         /// Reasons may name members or steps, of which a long run has any number.
@@ -104,7 +110,7 @@ impl Coverage {
             return (Verdict::Inconclusive, gap.title);
         }
         if self.judged.is_empty() {
-            let summary = "the run has nothing that this check can judge".to_owned();
+            let summary = "the run has nothing to judge".to_owned();
             return (Verdict::NotRun, self.qualify(summary));
         }
         (Verdict::Holds, self.qualify(holds))

@@ -21,7 +21,7 @@ const EVENT_BUFFER: usize = 4096;
 struct TracerState {
     events: broadcast::Sender<Event>,
     /// The time at which each fault first triggered.
-    acted: Mutex<HashMap<ArmId, Instant>>,
+    acted: Mutex<HashMap<ArmId, (Instant, Instant)>>,
     original_bytes: Mutex<OriginalBytes>,
 }
 
@@ -142,6 +142,12 @@ impl Tracer {
     /// The time at which a fault first triggered, if the tracer has reported it. Still available after the fault is
     /// disarmed or the process exits. The tracer reports all earlier events before each response.
     pub fn acted(&self, id: ArmId) -> Option<Instant> {
+        self.acted_between(id).map(|(first, _)| first)
+    }
+
+    /// The times at which a fault first and last triggered.
+    #[doc(hidden)]
+    pub fn acted_between(&self, id: ArmId) -> Option<(Instant, Instant)> {
         lock(&self.shared.acted).get(&id).copied()
     }
 
@@ -189,7 +195,8 @@ impl TracerState {
                     arm, acted: true, ..
                 } = event
                 {
-                    lock(&self.acted).entry(arm).or_insert_with(Instant::now);
+                    let now = Instant::now();
+                    lock(&self.acted).entry(arm).or_insert((now, now)).1 = now;
                 }
                 // Having no subscribers is not an error.
                 let _ = self.events.send(event);

@@ -207,6 +207,15 @@ impl Act {
     pub fn can_end(&self) -> bool {
         matches!(self, Self::Kill | Self::Fail { .. } | Self::Short { .. })
     }
+
+    /// The error that the action injects, if any.
+    #[doc(hidden)]
+    pub fn error(&self) -> Option<std::io::Error> {
+        let (Self::Fail { errno } | Self::Short { errno, .. }) = self else {
+            return None;
+        };
+        engine::errno_of(errno).ok().map(Into::into)
+    }
 }
 
 /// The first result of a skipped function, as an integer: zero for nil, false or no error, and one for true. It must be

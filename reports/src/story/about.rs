@@ -18,6 +18,9 @@ use crate::{LogEntry, Report, capital, clip, clock};
 
 const SENTENCES_MAX: usize = 3;
 
+/// A long run can have any number of members.
+const ALLOWED_EXITS_MAX: usize = 5;
+
 /// Builds the paragraph below the headline. Empty if there is nothing to add.
 pub(super) fn of(
     recorded: &Recorded<'_>,
@@ -145,19 +148,29 @@ fn describe_revisions(finding: &Finding) -> Option<String> {
     ))
 }
 
-/// Says what became of the members whose files a step has altered, and that a restore has discarded requests.
+/// A sentence for each member's first exit that a fault allowed.
+pub(super) fn allowed_exits(judgement: &Judgement) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let describe = |exit: &Finding| {
+        if exit.says.is_empty() {
+            format!("{}.", exit.title)
+        } else {
+            format!("{}: \"{}\".", exit.title, printable(&exit.says))
+        }
+    };
+    judgement
+        .allowed_exits()
+        .filter(|exit| seen.insert(&exit.members))
+        .take(ALLOWED_EXITS_MAX)
+        .map(describe)
+        .collect()
+}
+
+/// Says which members exited after a fault, what became of those whose files a step has altered, and that a restore has
+/// discarded requests.
 pub(super) fn alterations(recorded: &Recorded<'_>) -> Vec<String> {
     let checks = &recorded.report.judgement.checks;
-    let exits = checks
-        .iter()
-        .filter(|check| check.guarantee == Guarantee::ProcessStaysUp)
-        .flat_map(|check| &check.findings);
-    let mut seen = BTreeSet::new();
-    let first_exits = exits
-        .filter(|exit| exit.kind.is_none() && !exit.says.is_empty() && seen.insert(&exit.members));
-    let mut sentences = Vec::from_iter(
-        first_exits.map(|exit| format!("{}: \"{}\".", exit.title, printable(&exit.says))),
-    );
+    let mut sentences = allowed_exits(recorded.report.judgement);
     for record in &recorded.run.recorded.observations.list {
         if let ObservationRecord::Note { text, .. } = record
             && text.contains("on its altered files")

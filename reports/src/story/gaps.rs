@@ -3,11 +3,15 @@
 //! Each item has the form `what (why)`. The report shows all of it. The terminal has one line, and omits the reasons
 //! if they do not fit. A suite lists equal items of its runs once, so items have no counts that vary.
 
-use checker::history::CrashStates;
+use checker::history::words::{and, printable};
+use checker::history::{CrashStates, ObservationRecord};
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use scenarios::plan::Plan;
 
 use crate::Report;
+
+/// How many functions without a hold are named. The run's records have all of them.
+const FUNCTIONS_MAX: usize = 5;
 
 /// The gaps that follow from the plan and the verdict alone.
 pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
@@ -44,8 +48,23 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
             gaps.push(format!("{kind} (never succeeded)"));
         }
     }
+    for record in &run.recorded.observations.list {
+        if let ObservationRecord::NeverHeld { functions, .. } = record {
+            gaps.push(describe_never_held(functions));
+        }
+    }
     gaps.extend(run.crash_states().into_iter().flat_map(of_crash_states));
     gaps
+}
+
+fn describe_never_held(functions: &[String]) -> String {
+    let mut names: Vec<_> = (functions.iter().take(FUNCTIONS_MAX))
+        .map(|function| printable(function))
+        .collect();
+    if functions.len() > FUNCTIONS_MAX {
+        names.push("other functions".into());
+    }
+    format!("delays in {} (no thread was held there)", and(&names))
 }
 
 fn of_crash_states(record: &CrashStates) -> Vec<String> {

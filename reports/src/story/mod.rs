@@ -106,6 +106,9 @@ pub struct Story {
     /// All that the run did not cover: `not_checked`, and what it never exercised.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_covered: Vec<String>,
+    /// A sentence for each member that exited by itself, which a fault allowed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allowed_exits: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,6 +194,7 @@ impl Story {
             store: store_of(plan),
             not_checked: crate::not_checked(judgement),
             not_covered: gaps::of_plan(plan, judgement),
+            allowed_exits: about::allowed_exits(judgement),
             ..Self::default()
         };
         if judgement.verdict == Verdict::Holds {
@@ -216,6 +220,9 @@ impl Story {
             }
             (_, Some((_, fault))) => format!("The harness failed: {fault}."),
             _ if !judgement.complete => "Inconclusive: the run was cut short.".into(),
+            (Some((check, finding)), _) if check.coverage.has_open_gap(finding) => {
+                format!("Inconclusive: in `{}`, {}.", check.guarantee, finding.title)
+            }
             (Some((_, finding)), _) => format!("Inconclusive: {}.", finding.title),
             (None, _) => "Nothing was checked.".into(),
         };

@@ -159,7 +159,7 @@ pub struct Run {
     /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The run's summary, if it has a new violation or is kept for a known bug.
+    /// The run's summary, if it has a new violation, is kept for a known bug, or passed with an allowed exit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<Story>,
     /// The run directory relative to `results.json`, if the result is unexpected or the run is the suite's first

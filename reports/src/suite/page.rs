@@ -37,6 +37,7 @@ pub fn html(suite: &Suite) -> String {
             @for (title, dir) in suite.findings() { (finding(suite, title, dir)) }
             @for cell in suite.surprises() { (surprise(suite, cell)) }
             (known_bugs(suite))
+            @for exit in rows::allowed_exits(suite) { p.note { "Allowed exit in " (exit) } }
             (not_covered(suite))
             (table(suite, &rows))
             @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {

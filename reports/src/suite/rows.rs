@@ -228,6 +228,21 @@ pub(crate) fn omissions(suite: &Suite) -> Vec<String> {
     whole.chain(not_checked(unchecked_parts(suite))).collect()
 }
 
+/// The first allowed exit of each scenario that passed with one.
+pub(super) fn allowed_exits(suite: &Suite) -> Vec<String> {
+    let first_exit = |cell: &Cell| {
+        let passed = cell
+            .runs
+            .iter()
+            .filter(|run| run.outcome == Outcome::Passed);
+        let exit = passed
+            .filter_map(|run| run.story.as_ref()?.allowed_exits.first())
+            .next()?;
+        Some(format!("{}: {exit}", cell.scenario))
+    };
+    suite.cells.iter().filter_map(first_exit).collect()
+}
+
 /// Pairs of a scenario and something that it did not check.
 fn unchecked_parts(suite: &Suite) -> impl Iterator<Item = (&str, &str)> {
     suite.cells.iter().flat_map(|cell| {

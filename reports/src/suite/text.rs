@@ -12,6 +12,9 @@ pub fn text(suite: &Suite, place: &str) -> String {
         log.remarks(problems.iter().map(|problem| &problem.message));
         add_failures(log, suite, place);
         add_known_bugs(log, suite, place);
+        let exits = rows::allowed_exits(suite).into_iter();
+        let exits: Vec<_> = exits.map(|exit| ("Allowed exit", exit)).collect();
+        log.list(&exits);
         log.finish(&rows::covered(suite), &rows::not_covered(suite), place);
     })
 }

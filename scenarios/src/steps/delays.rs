@@ -39,6 +39,10 @@ pub struct DelayThreads {
 }
 
 impl DelayThreads {
+    /// The [`fault`](Self::fault) of the step that a comparison adds to a scenario.
+    #[doc(hidden)]
+    pub const OF_COMPARISON: &str = "aimed delays";
+
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
         Self {
             target: f.target(),

@@ -5,18 +5,18 @@
 //! only in seconds in which the store acknowledged a write, because etcd cannot revoke a lease without a quorum.
 //! It is not counted while the store works through a backlog of revocations, whose pace depends on the machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::{Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread};
-use crate::checks::served::ServedSeconds;
+use crate::checks::served::{HeldTime, ServedSeconds};
 use crate::history::words::{count, timestamp};
 use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
 use crate::run::keep_last;
 use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::leases::Sighting;
-use crate::verdict::{Finding, Gap};
+use crate::verdict::{Finding, FindingKind, Gap};
 
 /// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
 /// looks for expired leases twice a second, and retries a failed revocation after three seconds.
@@ -113,10 +113,15 @@ impl Deadlines {
         let mut clock = earlier.clone();
         clock.add_terms(run);
         let open = clock.add_restarts(run);
-        clock.served =
-            clock
-                .served
-                .with(run, None, run.ops.iter().filter(|op| op.request.writes()));
+        let leaders = clock.leaders();
+        let held = HeldTime::of(run, |hold| {
+            let delays_expiry = |leader: &&str| hold.is_for(leader, FindingKind::Outlived);
+            leaders
+                .as_ref()
+                .is_none_or(|leaders| leaders.iter().any(delays_expiry))
+        });
+        let writes = run.ops.iter().filter(|op| op.request.writes());
+        clock.served = clock.served.with(&held, writes);
         for (from, until) in backlogs(run) {
             clock.served.remove(from, until);
         }
@@ -359,6 +364,13 @@ impl ExpiryClock {
             // A member that has just started reports term 0.
             self.terms.remove(&0);
         }
+    }
+
+    /// The members that may have had to expire a lease. `None` if one of them is not known.
+    fn leaders(&self) -> Option<BTreeSet<&str>> {
+        let terms = self.terms.values().filter(|term| term.last_write > 0);
+        let leaders: Option<_> = terms.map(|term| term.leader.as_deref()).collect();
+        leaders.filter(|_| self.has_terms())
     }
 
     fn has_terms(&self) -> bool {

@@ -40,13 +40,18 @@ use self::properties::{COMPACTED_DELETE, content};
 use self::unseen_deletes::VanishedKeys;
 use super::converges::diverged_members;
 use super::findings::Findings;
-use super::served::was_held;
 use crate::history::words::{count, timestamp};
 use crate::history::{Bytes, EventKind, Request, Response};
 use crate::run::{Class, OptionalRule, Run, Watch};
 use crate::verdict::{Finding, Gap};
 
 const NO_WATCH: &str = "no client watched anything in this run";
+
+/// How long a client waits on a silent watch at the end of a run.
+const LAST_WAIT_NS: u64 = 7_000_000_000;
+
+/// Shorter holds in that wait do not explain why the time limit was not reached.
+const HELD_MIN_NS: u64 = 1_000_000_000;
 
 pub(super) fn check(
     run: &Run<'_>,
@@ -131,7 +136,7 @@ pub(super) fn check(
             if earlier.ends_in(run, watch) {
                 count_watch(watch, &delivered, &serving, findings);
                 if !delivered.breaches.has_violation() {
-                    report_unfinished(run, watch, earlier, findings);
+                    report_unfinished(run, watch, earlier, &serving, findings);
                 }
             }
             if boundary.is_some() {
@@ -322,6 +327,7 @@ fn report_unfinished(
     run: &Run<'_>,
     watch: &Watch<'_>,
     earlier: &WatchState,
+    serving: &WatchActivity<'_>,
     findings: &mut Findings,
 ) {
     let gave_up = match watch.op.response() {
@@ -342,7 +348,9 @@ fn report_unfinished(
             && matches!(op.request, Request::Range(_))
             && (silent_since..gave_up).contains(&op.call)
     });
-    if reads.any(|read| read.class == Class::Ok) && !was_held(run, member) {
+    let waited_since = silent_since.max(gave_up.saturating_sub(LAST_WAIT_NS));
+    let was_held = serving.held_between(watch, waited_since, gave_up) >= HELD_MIN_NS;
+    if reads.any(|read| read.class == Class::Ok) && !was_held {
         let title = format!("{} was still behind at the end of the run", watch.name());
         let why = format!(
             "It received nothing from {} to {}. That is within the time limit: {member} was not serving for long enough, or the next message was large.",

@@ -15,7 +15,6 @@ use super::known_events::{EventIndex, MemberRevisions};
 use super::prompt::WatchActivity;
 use super::properties::{self};
 use crate::checks::findings::Findings;
-use crate::checks::served::was_held;
 use crate::history::words::{count, timestamp};
 use crate::history::{Meanwhile, Request, Response, WatchResponse};
 use crate::run::KeptOp;
@@ -25,7 +24,8 @@ use crate::verdict::{Finding, Gap};
 /// A member that never sends a progress notification is reported once it has ignored this many progress requests.
 const IGNORED_MIN: usize = 10;
 
-/// How long a stream must stay open after a progress request for that request to count as ignored.
+/// How long a stream must stay open after a progress request for that request to count as ignored. Time in
+/// which a thread was held does not count.
 const RESPONSE_NS: u64 = 250_000_000;
 
 /// If clients requested progress notifications for this long and none arrived, the check is inconclusive. Counting the
@@ -37,7 +37,7 @@ const REQUESTING_NS: u64 = 2_000_000_000;
 pub(super) struct ProgressCounts {
     /// Whether any member has sent a progress notification.
     has_response: bool,
-    /// The members that have sent one, or that a fault may have blocked.
+    /// The members that have sent one.
     excused: BTreeSet<String>,
     ignored: BTreeMap<String, IgnoredRequests>,
     requests: usize,
@@ -95,9 +95,7 @@ pub(super) fn count_requests<'a>(
             || messages.any(|message| is_progress(&message.response))
     });
     counts.has_response |= !responsive.is_empty();
-    let members = BTreeSet::from_iter(watches.iter().map(|watch| watch.op.member));
-    let held = members.into_iter().filter(|member| was_held(run, member));
-    let excused = responsive.iter().map(|watch| watch.op.member).chain(held);
+    let excused = responsive.iter().map(|watch| watch.op.member);
     counts.excused.extend(excused.map(str::to_owned));
     let sealed_at = run.boundary().map(|boundary| boundary.at);
     for watch in silent {
@@ -124,7 +122,9 @@ pub(super) fn count_requests<'a>(
             && !earlier.has_paused
             && !counts.excused.contains(watch.op.member)
         {
-            counts.add_ignored(watch, &ignored_requests(watch, end, known_events, reached));
+            let mut ignored = ignored_requests(watch, end, known_events, reached);
+            ignored.retain(|at| at + RESPONSE_NS + serving.held_between(watch, *at, end) <= end);
+            counts.add_ignored(watch, &ignored);
         }
     }
     counts
@@ -234,7 +234,6 @@ fn ignored_requests(
             ignored.extend(pending.drain(..earlier));
         }
     }
-    ignored.retain(|at| at + RESPONSE_NS <= end);
     ignored
 }
 

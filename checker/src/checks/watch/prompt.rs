@@ -17,7 +17,7 @@ use super::delivered::Deliveries;
 use super::known_events::{EventIndex, Fact, MemberRevisions};
 use super::properties::{self, content};
 use super::wants;
-use crate::checks::served::ServedSeconds;
+use crate::checks::served::{HeldTime, ServedSeconds};
 use crate::history::words::{count, timestamp};
 use crate::history::{Bytes, Meanwhile, Response};
 use crate::run::{Run, Watch};
@@ -55,6 +55,8 @@ fn is_too_long(seconds: u64, known_events: &EventIndex<'_>, reported: i64) -> bo
 /// The seconds in which each member served clients, and the arrival times of the messages on each watch stream.
 pub(super) struct WatchActivity<'a> {
     members: HashMap<&'a str, ServedSeconds>,
+    /// For each member with a watch.
+    held: HashMap<&'a str, HeldTime>,
     streams: HashMap<u64, Stream>,
     /// Whether the history shows when clients were not reading their streams. For a user's programs, it does not.
     knows_pauses: bool,
@@ -96,6 +98,12 @@ impl<'a> WatchActivity<'a> {
         let mut members: Vec<_> = watches.iter().filter(long).map(|w| w.op.member).collect();
         members.sort_unstable();
         members.dedup();
+        let mut held = HashMap::new();
+        for member in watches.iter().map(|watch| watch.op.member) {
+            held.entry(member).or_insert_with(|| {
+                HeldTime::of(run, |hold| hold.is_for(member, FindingKind::Prompt))
+            });
+        }
         let served = members.into_iter().map(|member| {
             let answers = run.traffic().iter().filter(|op| op.member == member);
             let served = earlier
@@ -104,7 +112,7 @@ impl<'a> WatchActivity<'a> {
                 .get(member)
                 .cloned()
                 .unwrap_or_default();
-            (member, served.with(run, Some(member), answers))
+            (member, served.with(&held[member], answers))
         });
         let members = served.collect();
         let mut streams: HashMap<u64, Stream> =
@@ -128,6 +136,7 @@ impl<'a> WatchActivity<'a> {
             .for_each(|stream| stream.messages.sort_unstable());
         Self {
             members,
+            held,
             streams,
             knows_pauses: !run.has_external_clients(),
             sealed_at: run.boundary().map(|boundary| boundary.at),
@@ -156,6 +165,11 @@ impl<'a> WatchActivity<'a> {
             carried.streams.insert(stream_of(watch), kept);
         }
         carried
+    }
+
+    /// For how long a thread of the watch's member was held between two times.
+    pub(super) fn held_between(&self, watch: &Watch<'_>, from: u64, until: u64) -> u64 {
+        self.held[watch.op.member].between(from, until)
     }
 
     /// Whether the watch was open for long enough to exceed the time limit for delivering events.

@@ -23,6 +23,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use serde_json::Value;
 
+pub(super) use self::paths::errno_of;
 use super::wire::{CLEAR, TracerRequest};
 use crate::helper::{MAX_REQUEST_BYTES, Message, Request};
 use tracee::Tracee;

@@ -236,7 +236,7 @@ const ERRNOS: [(&str, Errno); 14] = [
     ("ENETUNREACH", Errno::ENETUNREACH),
 ];
 
-pub(super) fn errno_of(name: &str) -> Result<Errno, String> {
+pub(in crate::trace) fn errno_of(name: &str) -> Result<Errno, String> {
     let known = ERRNOS.into_iter().find(|(known, _)| *known == name);
     known.map(|(_, errno)| errno).ok_or_else(|| {
         let names = ERRNOS.map(|(name, _)| name).join(", ");

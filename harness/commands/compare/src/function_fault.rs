@@ -5,7 +5,7 @@ use scenarios::Scenario;
 use scenarios::plan::{Action, Plan, StepPhase};
 use toml::{Table, Value};
 
-const DELAYS: &str = "aimed delays";
+const DELAYS: &str = scenarios::plan::DelayThreads::OF_COMPARISON;
 
 /// Derives a scenario in which a member is killed at the `entry` or `return` of a function. `None` if the scenario's other
 /// steps do not allow that.

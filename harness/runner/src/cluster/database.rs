@@ -12,7 +12,8 @@ use datadir::{Database, Member};
 use prost::Message as _;
 use tempfile::NamedTempFile;
 
-use super::{Cluster, find, find_mut};
+use super::damage::{DATABASE, Damage, Recovery};
+use super::{Cluster, find};
 
 /// The largest database in which a value is corrupted, since it is searched in memory.
 const SEARCHED_BYTES_MAX: u64 = 256 << 20;
@@ -21,7 +22,7 @@ const SEARCHED_BYTES_MAX: u64 = 256 << 20;
 const CORRUPT_BIT: u8 = 0x80;
 
 fn database_in(data_dir: &Path) -> PathBuf {
-    data_dir.join("member/snap/db")
+    data_dir.join(DATABASE)
 }
 
 impl Cluster {
@@ -33,23 +34,22 @@ impl Cluster {
         key: &str,
         corrupt: bool,
     ) -> anyhow::Result<()> {
-        let database = {
-            let mut members = self.inner.members.lock().await;
-            let member = find_mut(&mut members, name)?;
-            let database = database_in(&member.data_dir());
-            // Registered like a flipped bit, so that it explains an exit of this process and of later ones.
-            let flip = (database.join(key), 0);
-            if corrupt {
-                member.flipped.insert(flip);
-                if let Some(running) = &member.running {
-                    running.injected.record(How::Damaged, "corrupt_value");
-                }
-            } else {
-                member.flipped.remove(&flip);
-                member.damaged = !member.flipped.is_empty();
-            }
-            database
+        let (database, process) = {
+            let members = self.inner.members.lock().await;
+            let member = find(&members, name)?;
+            let process = member.running.as_ref().map(|running| &running.injected);
+            (database_in(&member.data_dir()), process.cloned())
         };
+        let damages = &self.inner.damages;
+        if corrupt {
+            damages.add(name, Damage::Value(key.to_owned()));
+            if let Some(process) = process {
+                process.record(How::Damaged, "corrupt_value");
+            }
+        } else {
+            let recovery = Recovery::ValueRepaired(key);
+            damages.recover(name, recovery, process.as_deref()).await?;
+        }
         let key = key.to_owned();
         tokio::task::spawn_blocking(move || set_corrupt_bit(&database, &key, corrupt)).await?
     }
@@ -93,9 +93,17 @@ impl Cluster {
     }
 
     pub(crate) async fn new_snapshot_file(&self, name: &str) -> anyhow::Result<NamedTempFile> {
+        self.inner.damages.note_backup(name);
         let members = self.inner.members.lock().await;
         Ok(NamedTempFile::new_in(&find(&members, name)?.dir)?)
     }
+}
+
+/// A hash of each of etcd's buckets. `None` if the directory has no readable database.
+pub(super) fn hash_content(data_dir: &Path) -> Option<Vec<u64>> {
+    let database = Database::open(&database_in(data_dir)).ok()?;
+    let hashes = datadir::BUCKETS.map(|bucket| hash_bucket(&database, bucket).ok());
+    hashes.into_iter().collect()
 }
 
 fn hash_bucket(database: &Database, bucket: &str) -> anyhow::Result<u64> {

@@ -1,8 +1,8 @@
-//! Starts the delays of a `delay_threads` step in one process, and follows its holds.
+//! Starts the delays of a `delay_threads` step in one process and follows its holds, and tracks when a process is delayed.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use failpoints::fnv1a;
@@ -21,6 +21,73 @@ const SITES_MAX: usize = 1_900;
 
 /// How long after a tracer's failure the exit of its process may be noticed.
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
+
+/// How long the holds of a process are remembered: longer than any wait for its exit.
+const REMEMBERED: Duration = Duration::from_secs(300);
+
+/// The faults that can keep one process from making progress.
+#[derive(Clone, Default)]
+pub(super) struct ActiveDelays(Arc<Mutex<DelayRecord>>);
+
+#[derive(Default)]
+struct DelayRecord {
+    /// The number of breakpoints and failpoints that are set.
+    armed: usize,
+    /// When the effect of those that were cleared ended at the latest.
+    ended: Option<Instant>,
+    /// The end and the length of each recent hold of `delay_threads`.
+    holds: VecDeque<(Instant, Duration)>,
+}
+
+/// Keeps a fault among the [`ActiveDelays`] until it is dropped, and for `lingers` after that.
+pub(super) struct ArmedGuard {
+    delays: ActiveDelays,
+    lingers: Duration,
+}
+
+impl ActiveDelays {
+    fn record(&self) -> MutexGuard<'_, DelayRecord> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes a fault that stays set for the life of the process.
+    pub(super) fn add_permanent(&self) {
+        self.record().armed += 1;
+    }
+
+    pub(super) fn add(&self, lingers: Duration) -> ArmedGuard {
+        self.add_permanent();
+        let delays = self.clone();
+        ArmedGuard { delays, lingers }
+    }
+
+    fn add_hold(&self, length: Duration) {
+        let holds = &mut self.record().holds;
+        while holds
+            .front()
+            .is_some_and(|(end, _)| end.elapsed() > REMEMBERED)
+        {
+            holds.pop_front();
+        }
+        holds.push_back((Instant::now(), length));
+    }
+
+    /// Whether a fault was armed after `since`, or holds took more than a quarter of the time.
+    pub(super) fn were_active(&self, since: Instant) -> bool {
+        let record = self.record();
+        let recent = record.holds.iter().filter(|(end, _)| *end >= since);
+        let held: Duration = recent.map(|(_, length)| *length).sum();
+        record.armed > 0 || record.ended >= Some(since) || 4 * held > since.elapsed()
+    }
+}
+
+impl Drop for ArmedGuard {
+    fn drop(&mut self) {
+        let mut record = self.delays.record();
+        record.armed -= 1;
+        record.ended = record.ended.max(Instant::now().checked_add(self.lingers));
+    }
+}
 
 /// The instructions of a binary at which a step holds threads.
 pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Result<Vec<LineStart>> {
@@ -67,6 +134,9 @@ pub(crate) struct DelayedProcess {
     last_reached: u64,
     /// The address of each held thread.
     held: HashMap<i32, u64>,
+    delays: ActiveDelays,
+    /// The functions in which threads can be held, and the step's patterns that match none.
+    pub(crate) functions: BTreeSet<String>,
 }
 
 impl DelayedProcess {
@@ -88,6 +158,7 @@ impl DelayedProcess {
                         .remove(&tid)
                         .and_then(|address| self.sites.get(&address))
                     {
+                        self.delays.add_hold(Duration::from_nanos(held_ns));
                         return Ok(Some((site.clone(), held_ns)));
                     }
                 }
@@ -131,14 +202,21 @@ impl Cluster {
                 .running
                 .as_ref()
                 .filter(|running| running.ended().is_none())?;
-            running.injected.note_armed_fault();
-            Some((running.process.handle(), running.binary.clone()))
+            let active = running.injected.delays.clone();
+            Some((running.process.handle(), running.binary.clone(), active))
         });
-        let Some((process, binary)) = running.await.flatten() else {
+        let Some((process, binary, active)) = running.await.flatten() else {
             return Ok(None);
         };
         let symbols = symbols(&binary).await?;
         let sites = tokio::task::block_in_place(|| find_sites(&symbols, step))?;
+        let mut functions: BTreeSet<_> = sites.iter().map(|site| site.function.clone()).collect();
+        let patterns = step.functions.iter();
+        functions.extend(
+            patterns
+                .filter(|pattern| symbols.find_all(pattern).is_empty())
+                .cloned(),
+        );
         let delays = Delays {
             seed: step.seed.parse::<u64>()? ^ fnv1a(name.as_bytes()),
             longest: Duration::from_millis(step.up_to_ms),
@@ -159,8 +237,35 @@ impl Cluster {
                 sites: addresses.into_iter().zip(sites).collect(),
                 last_reached: 0,
                 held: HashMap::new(),
+                delays: active,
+                functions,
             })
         };
         unless_exited(start.await, &process).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_delays_a_process_only_while_it_is_armed_or_really_holds_it() {
+        let soon = || Instant::now() + Duration::from_secs(1);
+        let delays = ActiveDelays::default();
+        let before = Instant::now();
+        let armed = delays.add(Duration::ZERO);
+        assert!(delays.were_active(soon()));
+        drop(armed);
+        assert!(delays.were_active(before) && !delays.were_active(soon()));
+        drop(delays.add(Duration::from_secs(60)));
+        assert!(delays.were_active(soon()));
+
+        let delays = ActiveDelays::default();
+        let since = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
+        delays.add_hold(Duration::from_secs(1));
+        assert!(!delays.were_active(since));
+        delays.add_hold(Duration::from_secs(9));
+        assert!(delays.were_active(since));
     }
 }

@@ -15,9 +15,10 @@ use failpoints::process::SignalError;
 use scenarios::plan::DiskFault;
 use tokio::sync::Mutex;
 
+use super::damage::{Damage, is_read_at_start};
 use super::ends::InjectedDiskFault;
 use super::processes::make_private;
-use super::{Cluster, find_mut};
+use super::{Cluster, Life, find_mut};
 
 /// How long a killed member may take to exit after its disk has lost power.
 const EXIT_LIMIT: Duration = Duration::from_secs(20);
@@ -187,29 +188,58 @@ impl Cluster {
             by: fault.fault.clone(),
             disk,
             rule,
+            is_of_files_read_at_start: is_read_at_start(Path::new(&fault.rule.paths.to_string())),
             final_hits: OnceLock::new(),
         });
         if let Some(injected) = injected {
             injected.disk(failing.clone());
         }
-        member.failing.push(failing);
+        if how == How::Damaged {
+            self.inner.damages.add(name, Damage::FlippedReads(failing));
+        } else {
+            member.failing.push(failing);
+        }
         Ok(rule)
     }
 
     /// Clears a disk fault. Returns the number of operations it affected, or `None` if it was already cleared.
     pub async fn clear_disk(&self, name: &str, rule: RuleId) -> anyhow::Result<Option<u64>> {
-        self.save_disk_fault_hits(|member, failing| member == name && failing.rule == rule)
+        self.prepare_clearing(|member, other| member == name && other == rule)
             .await;
         Ok(self.disks()?.of(name).await?.clear(rule).await?)
     }
 
     /// Remembers when the selected disk faults first and last affected I/O. Call this before clearing them.
-    async fn save_disk_fault_hits(&self, which: impl Fn(&str, &InjectedDiskFault) -> bool) {
+    async fn prepare_clearing(&self, which: impl Fn(&str, RuleId) -> bool) {
+        for (name, member) in &mut *self.inner.members.lock().await {
+            member.slow_fsyncs.retain(|(rule, _)| !which(name, *rule));
+            let mut faults = member.failing.clone();
+            for damage in self.inner.damages.of(name) {
+                if let Damage::FlippedReads(fault) = damage {
+                    faults.push(fault);
+                }
+            }
+            for fault in faults.iter().filter(|fault| which(name, fault.rule)) {
+                fault.mark_cleared().await;
+            }
+            self.inner.damages.forget_idle_faults(name);
+        }
+    }
+
+    /// The active `slow_fsync` faults of the members that have not been removed.
+    pub(crate) async fn slow_fsyncs(&self) -> Vec<(String, RuleId)> {
+        let mut faults = Vec::new();
         for (name, member) in &*self.inner.members.lock().await {
-            for failing in member.failing.iter().filter(|fault| which(name, fault)) {
-                failing.mark_cleared().await;
+            if member.life != Life::Removed {
+                faults.extend(
+                    member
+                        .slow_fsyncs
+                        .iter()
+                        .map(|(rule, _)| (name.clone(), *rule)),
+                );
             }
         }
+        faults
     }
 
     pub async fn disk_hits(&self, name: &str, rule: RuleId) -> anyhow::Result<u64> {
@@ -219,7 +249,7 @@ impl Cluster {
 
     pub async fn heal_disks(&self) -> anyhow::Result<()> {
         if let Some(disks) = &self.inner.disks {
-            self.save_disk_fault_hits(|_, _| true).await;
+            self.prepare_clearing(|_, _| true).await;
             disks.heal().await?;
         }
         Ok(())

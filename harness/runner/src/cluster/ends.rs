@@ -13,13 +13,27 @@ use failpoints::trace::{ArmId, Tracer, Tracers};
 use scenarios::plan::Act;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
-use super::{exhaustion, logs};
+use super::damage::{self, Damage, Damages};
+use super::delays::ActiveDelays;
+use super::{LogTail, exhaustion, logs};
 
 /// How long a process may take to exit after it was killed. The next constant is the limit after an I/O error.
 const KILL_EXIT_LIMIT: Duration = Duration::from_secs(5);
 const ERROR_EXIT_LIMIT: Duration = Duration::from_secs(3);
 
 const LAST_LINES: usize = 10;
+
+/// How often the log of a member with damaged files is searched for their replacement.
+const DAMAGE_POLL: Duration = Duration::from_millis(50);
+
+/// How programs report a failed disk, in lowercase: Go and Rust, SQLite, and the signal of a failed memory mapping.
+const ERROR_REPORTS: [&str; 5] = [
+    "input/output error",
+    "no space left on device",
+    "disk i/o error",
+    "disk is full",
+    "sigbus",
+];
 
 /// Describes how an armed fault can terminate a process. `None` if the fault is not fatal.
 pub(super) fn how(act: &Act) -> Option<How> {
@@ -38,7 +52,7 @@ pub(super) struct InjectedFaults {
     recorder: Recorder,
     list: Mutex<Vec<Injection>>,
     injecting: AsyncMutex<()>,
-    has_armed_fault: AtomicBool,
+    pub(super) delays: ActiveDelays,
     has_fatal_fault: AtomicBool,
     was_quit: AtomicBool,
     end: watch::Sender<Option<ProcessEvent>>,
@@ -52,8 +66,44 @@ enum Injection {
         by: String,
         id: ArmId,
         tracer: Arc<Tracer>,
+        /// The message of the injected error, in lowercase.
+        error: Option<String>,
     },
     Disk(Arc<InjectedDiskFault>),
+}
+
+/// A fault that has been triggered.
+struct Triggered {
+    cause: Cause,
+    last: Instant,
+    /// The message of the injected error, if it is not among [`ERROR_REPORTS`].
+    error: Option<String>,
+}
+
+impl Triggered {
+    /// Whether this is an error that the process survived for a while, and did not report when it exited.
+    fn was_survived(&self, exited: Instant, last_lines: &[String]) -> bool {
+        let reports_error = |line: &String| {
+            let line = line.to_lowercase();
+            let mut reports = ERROR_REPORTS.into_iter().chain(self.error.as_deref());
+            reports.any(|report| line.contains(report))
+        };
+        self.cause.how == How::Failed
+            && exited.saturating_duration_since(self.last) > ERROR_EXIT_LIMIT
+            && !last_lines.is_empty()
+            && !last_lines.iter().any(reports_error)
+    }
+}
+
+/// What is needed to record the exit of a process.
+pub(super) struct WatchedProcess {
+    pub(super) member: String,
+    pub(super) process: Handle,
+    pub(super) tracers: Arc<Tracers>,
+    pub(super) damages: Damages,
+    pub(super) log: PathBuf,
+    /// The byte offset in the log at which the process's output starts.
+    pub(super) log_from: u64,
 }
 
 impl InjectedFaults {
@@ -64,7 +114,7 @@ impl InjectedFaults {
             recorder,
             list: Mutex::default(),
             injecting: AsyncMutex::default(),
-            has_armed_fault: AtomicBool::default(),
+            delays: ActiveDelays::default(),
             has_fatal_fault: AtomicBool::default(),
             was_quit: AtomicBool::default(),
             end: watch::Sender::new(None),
@@ -81,8 +131,39 @@ impl InjectedFaults {
         self.list().push(Injection::Done(Cause { at, how, by }));
     }
 
-    pub(super) fn forget_alterations(&self) {
-        self.list().retain(|injection| !matches!(injection, Injection::Done(cause) if cause.alteration().is_some()));
+    pub(super) fn forget(&self, how: How) {
+        self.list()
+            .retain(|injection| !matches!(injection, Injection::Done(cause) if cause.how == how));
+    }
+
+    /// Forgets all damage but `lasting`. Returns when the process first read flipped bits that are now forgotten.
+    pub(super) async fn keep_damage(&self, lasting: &[Damage]) -> Option<u64> {
+        let is_over = |injection: &mut Injection| match injection {
+            Injection::Done(cause) => {
+                matches!(
+                    cause.how,
+                    How::Damaged | How::FilesDamaged | How::RolledBack
+                ) && !damage::has_cause(lasting, cause.how, &cause.by)
+            }
+            Injection::Disk(fault) => {
+                let is_same = |damage: &Damage| matches!(damage, Damage::FlippedReads(other) if Arc::ptr_eq(fault, other));
+                fault.how == How::Damaged && !lasting.iter().any(is_same)
+            }
+            Injection::Armed { .. } => false,
+        };
+        let forgotten: Vec<_> = self.list().extract_if(.., is_over).collect();
+        let mut reads = Vec::new();
+        for injection in forgotten {
+            match injection {
+                Injection::Done(cause) if cause.how == How::Damaged => reads.push(cause.at),
+                Injection::Disk(fault) => {
+                    let acted = fault.acted().await;
+                    reads.extend(acted.map(|(first, _)| self.recorder.clock().at(first)));
+                }
+                Injection::Done(_) | Injection::Armed { .. } => {}
+            }
+        }
+        reads.into_iter().min()
     }
 
     /// Records that the process is about to get SIGQUIT, after which it exits as if it had panicked.
@@ -97,19 +178,21 @@ impl InjectedFaults {
         self.injecting.lock().await
     }
 
-    pub(super) fn armed(&self, how: How, by: &str, id: ArmId, tracer: &Arc<Tracer>) {
-        let (by, tracer) = (by.to_owned(), tracer.clone());
+    /// Registers a fault that was set through the tracer, if it can terminate the process.
+    pub(super) fn armed(&self, act: &Act, by: &str, id: ArmId, tracer: &Arc<Tracer>) {
+        let Some(how) = how(act) else { return };
+        let error = act.error().map(|error| {
+            let text = error.to_string().to_lowercase();
+            // Only Rust appends the error's number.
+            text.split(" (").next().unwrap_or_default().to_owned()
+        });
         self.list().push(Injection::Armed {
             how,
-            by,
+            by: by.to_owned(),
             id,
-            tracer,
+            tracer: tracer.clone(),
+            error,
         });
-    }
-
-    /// Notes that a breakpoint or failpoint was set in the process, which may hold one of its threads.
-    pub(super) fn note_armed_fault(&self) {
-        self.has_armed_fault.store(true, Ordering::Relaxed);
     }
 
     /// Notes that a breakpoint or failpoint was set that can terminate the process.
@@ -128,10 +211,6 @@ impl InjectedFaults {
         self.list().iter().any(is_removal)
     }
 
-    pub(super) fn has_armed_fault(&self) -> bool {
-        self.has_armed_fault.load(Ordering::Relaxed)
-    }
-
     /// Whether an injected fault has made a system call of this process fail.
     pub(super) async fn had_injected_errors(&self) -> bool {
         let causes = self.causes().await;
@@ -142,38 +221,52 @@ impl InjectedFaults {
         self.list().push(Injection::Disk(failing));
     }
 
-    /// The faults triggered so far, in chronological order.
     async fn causes(&self) -> Vec<Cause> {
+        let triggered = self.triggered().await;
+        triggered.into_iter().map(|fault| fault.cause).collect()
+    }
+
+    /// The faults triggered so far, in chronological order.
+    async fn triggered(&self) -> Vec<Triggered> {
         drop(self.injecting().await);
-        let clock = self.recorder.clock();
-        let mut causes = Vec::new();
+        let trigger = |how, by: &str, first, last| Triggered {
+            cause: Cause {
+                at: self.recorder.clock().at(first),
+                how,
+                by: by.to_owned(),
+            },
+            last,
+            error: None,
+        };
+        let mut triggered = Vec::new();
         let mut disks = Vec::new();
         for injection in &*self.list() {
             match injection {
-                Injection::Done(cause) => causes.push(cause.clone()),
+                Injection::Done(cause) => triggered.push(Triggered {
+                    cause: cause.clone(),
+                    last: Instant::now(),
+                    error: None,
+                }),
                 Injection::Armed {
                     how,
                     by,
                     id,
                     tracer,
-                } => causes.extend(tracer.acted(*id).map(|at| Cause {
-                    at: clock.at(at),
-                    how: *how,
-                    by: by.clone(),
+                    error,
+                } => triggered.extend(tracer.acted_between(*id).map(|(first, last)| Triggered {
+                    error: error.clone(),
+                    ..trigger(*how, by, first, last)
                 })),
                 Injection::Disk(failing) => disks.push(failing.clone()),
             }
         }
         for failing in disks {
             let acted = failing.acted_on(self.started).await;
-            causes.extend(acted.map(|at| Cause {
-                at: clock.at(at),
-                how: failing.how,
-                by: failing.by.clone(),
-            }));
+            triggered
+                .extend(acted.map(|(first, last)| trigger(failing.how, &failing.by, first, last)));
         }
-        causes.sort_by_key(|cause| cause.at);
-        causes
+        triggered.sort_by_key(|fault| fault.cause.at);
+        triggered
     }
 
     /// Whether the process keeps running. If a fatal fault is pending, first waits for it to take effect.
@@ -197,19 +290,51 @@ impl InjectedFaults {
         tokio::time::timeout(limit, process.exit()).await.is_err()
     }
 
+    /// Waits for the process to exit, and meanwhile ends the damage of files that it replaces.
+    async fn wait_for_exit(&self, watched: &WatchedProcess) -> ExitStatus {
+        let WatchedProcess {
+            member, damages, ..
+        } = watched;
+        let mut offset = watched.log_from;
+        loop {
+            let exit = tokio::time::timeout(DAMAGE_POLL, watched.process.exit()).await;
+            let mut recoveries = Vec::new();
+            if damages.has(member, |_| true) {
+                // If the log cannot be read, the damage lasts.
+                if let Ok(mut log) = LogTail::open(&watched.log, offset) {
+                    let _ = log.each_line(|line| recoveries.extend(damages.recovery_in(line)));
+                    offset = log.offset().unwrap_or(offset);
+                }
+            } else {
+                offset = std::fs::metadata(&watched.log).map_or(offset, |log| log.len());
+            }
+            for recovery in recoveries {
+                // The run fails elsewhere if the recorder is gone.
+                let _ = damages.recover(member, recovery, Some(self)).await;
+            }
+            if let Ok(status) = exit {
+                return status;
+            }
+        }
+    }
+
     /// Waits for the process to exit, and records how and why it did.
-    pub(super) async fn watch(
-        self: Arc<Self>,
-        member: String,
-        process: Handle,
-        tracers: Arc<Tracers>,
-        log: (PathBuf, u64),
-    ) {
-        let status = process.exit().await;
+    pub(super) async fn watch(self: Arc<Self>, watched: WatchedProcess) {
+        let status = self.wait_for_exit(&watched).await;
+        let exited = Instant::now();
         let at = self.recorder.clock().now();
+        let WatchedProcess {
+            member,
+            process,
+            tracers,
+            log: path,
+            log_from: from,
+            ..
+        } = watched;
         if tracers.forget(&process).await {
             self.record(How::Untraced, Cause::TRACER_EXIT);
         }
+        let triggered = self.triggered().await;
         let mut end = ProcessEvent {
             at,
             member,
@@ -219,17 +344,21 @@ impl InjectedFaults {
                 ExitStatus::Signal(signal) => ProcessEventKind::Signalled { signal },
             },
             planned: false,
-            causes: self.causes().await,
+            causes: triggered.iter().map(|fault| fault.cause.clone()).collect(),
             last_lines: Vec::new(),
         };
         let is_signalled =
             |cause: &Cause| matches!(cause.how, How::Killed | How::Stopped | How::Untraced);
         let is_as_planned = end.excuse().is_some_and(is_signalled)
             && (end.is_clean() || end.is_termination_request());
-        let (path, from) = log;
         if !is_as_planned && !self.was_quit.load(Ordering::Relaxed) {
             end.last_lines = logs::final_lines(&path, from, LAST_LINES);
         }
+        end.causes = triggered
+            .into_iter()
+            .filter(|fault| !fault.was_survived(exited, &end.last_lines))
+            .map(|fault| fault.cause)
+            .collect();
         end.planned = end.excuse().is_some() && !end.is_failed_join();
         if end.may_be_machine_problem()
             && let Some((problem, evidence)) = exhaustion::find_problem(&path, from)
@@ -276,16 +405,17 @@ pub(super) struct InjectedDiskFault {
     pub(super) by: String,
     pub(super) disk: Disk,
     pub(super) rule: RuleId,
+    pub(super) is_of_files_read_at_start: bool,
     /// The times at which the disk fault was first and last triggered. Set when the fault is cleared.
     pub(super) final_hits: OnceLock<Option<(Instant, Instant)>>,
 }
 
 impl InjectedDiskFault {
-    /// The time at which the disk fault first affected a process that started at `started`. Corrupt data that was read
-    /// once may have been written back, so it also affects every later process.
-    async fn acted_on(&self, started: Instant) -> Option<Instant> {
+    /// The times at which the disk fault first and last affected a process that started at `started`. Corrupt data that
+    /// was read once may have been written back, so it also affects later processes.
+    async fn acted_on(&self, started: Instant) -> Option<(Instant, Instant)> {
         let (first, last) = self.acted().await?;
-        (self.how == How::Damaged || last >= started).then_some(first.max(started))
+        (self.how == How::Damaged || last >= started).then_some((first.max(started), last))
     }
 
     pub(super) async fn acted(&self) -> Option<(Instant, Instant)> {
@@ -307,12 +437,8 @@ impl InjectedDiskFault {
         let _ = self.final_hits.set(acted);
     }
 
-    /// Whether the disk fault can still affect a process that starts now.
-    pub(super) fn lasts(&self) -> bool {
-        match self.final_hits.get() {
-            None => true,
-            Some(acted) => self.how == How::Damaged && acted.is_some(),
-        }
+    pub(super) fn is_cleared(&self) -> bool {
+        self.final_hits.get().is_some()
     }
 }
 
@@ -321,6 +447,30 @@ mod tests {
     use client::clock::RunClock;
 
     use super::*;
+
+    #[test]
+    fn an_old_error_explains_only_an_exit_that_reports_it() {
+        let last = Instant::now();
+        let was_survived = |how, seconds, line: &str| {
+            let by = "fault".to_owned();
+            let fault = Triggered {
+                cause: Cause { at: 0, how, by },
+                last,
+                error: Some("too many open files".into()),
+            };
+            fault.was_survived(last + Duration::from_secs(seconds), &[line.to_owned()])
+        };
+        let unrelated = "panic: tocommit(9) is out of range";
+        assert!(was_survived(How::Failed, 4, unrelated));
+        assert!(!was_survived(How::Failed, 1, unrelated));
+        assert!(!was_survived(How::Damaged, 4, unrelated));
+        for report in [
+            "No space left on device (os error 28)",
+            "open: too many open files",
+        ] {
+            assert!(!was_survived(How::Failed, 60, report));
+        }
+    }
 
     #[tokio::test]
     async fn exit_is_explained_by_a_fault_that_was_still_being_armed() {

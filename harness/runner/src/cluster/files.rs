@@ -10,10 +10,13 @@ use anyhow::{Context as _, bail, ensure};
 use checker::history::{FaultAction, FileChange, FileEvent, ObservationRecord};
 use failpoints::Pattern;
 use nix::unistd::{Whence, lseek};
-use scenarios::plan::{Damage, DamageFiles, FileChoice};
+use scenarios::plan::{Damage, DamageFiles, FileChoice, StoreKind};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
+use super::damage::{self, DATABASE, Extent, Recovery};
+use super::database::hash_content;
+use super::member::Member;
 use super::{Cluster, find, find_mut};
 
 /// The size of the block that [`Damage::Zero`] overwrites.
@@ -22,21 +25,22 @@ const BLOCK: u64 = 4096;
 /// The number of files that a step's record names. The rest are counted.
 const LISTED_MAX: usize = 8;
 
-/// The changes that steps have made to a member's data directory, and the copies that can undo them.
+/// The copies that can undo the changes of a member's data directory.
 #[derive(Default)]
 pub(super) struct Alterations {
-    /// The action after which the member may refuse to start.
-    pub(super) by: Option<FaultAction>,
-    /// Whether the content of a file was damaged that a member does not read completely when it starts.
-    is_latent: bool,
     /// The directory as it was before the first alteration.
     original: Option<Original>,
     /// The latest copy that `copy_files` made.
-    copy: Option<TempDir>,
+    copy: Option<DirectoryCopy>,
+}
+
+struct DirectoryCopy {
+    dir: TempDir,
+    damage: Vec<damage::Damage>,
 }
 
 struct Original {
-    dir: TempDir,
+    copy: DirectoryCopy,
     copied_at: u64,
     /// Whether the member has served since, so that the copy may lack what it acknowledged.
     is_outdated: bool,
@@ -45,20 +49,16 @@ struct Original {
 /// What `damage_files` did to one directory.
 #[derive(Debug)]
 struct DamageDone {
-    /// The files that still exist, with other content.
-    changed: Vec<PathBuf>,
+    /// The files that were changed or removed.
+    paths: Vec<PathBuf>,
     description: String,
 }
 
 impl Alterations {
-    /// Ends the effect of the alterations, since the member serves again. Returns false if there is none, or it lasts.
-    pub(super) fn end(&mut self) -> bool {
-        let has_ended = self.by.take_if(|_| !self.is_latent).is_some();
-        self.original.take_if(|_| has_ended);
+    pub(super) fn note_served(&mut self) {
         if let Some(original) = &mut self.original {
             original.is_outdated = true;
         }
-        has_ended
     }
 }
 
@@ -79,10 +79,12 @@ impl Cluster {
         Ok(())
     }
 
-    async fn copy_of(&self, name: &str) -> anyhow::Result<TempDir> {
+    async fn copy_of(&self, name: &str) -> anyhow::Result<DirectoryCopy> {
         let data = find(&*self.inner.members.lock().await, name)?.data_dir();
-        let copy = TempDir::with_prefix_in("copy", data.parent().context("no member directory")?)?;
-        spawn_blocking(move || copy_dir(&data, copy.path()).map(|()| copy)).await?
+        let dir = TempDir::with_prefix_in("copy", data.parent().context("no member directory")?)?;
+        let damage = self.inner.damages.of(name);
+        spawn_blocking(move || copy_dir(&data, dir.path()).map(|()| DirectoryCopy { dir, damage }))
+            .await?
     }
 
     /// Prepares to change a stopped member's directory, and returns its path. After the action `by`, it may refuse to start.
@@ -95,15 +97,19 @@ impl Cluster {
             !self.runs_on(name).await?,
             "{name} is running: kill or terminate it first"
         );
-        let has_original = self
-            .of(name, |member| member.alterations.original.is_some())
-            .await
-            == Some(true);
+        // Once a member has recovered from its alterations, its current files are the ones to return to.
+        let is_altered = self.is_altered(name);
+        let has_original = |member: &Member| {
+            let original = member.alterations.original.as_ref();
+            original
+                .is_some_and(|original| is_altered || member.is_restored || !original.is_outdated)
+        };
+        let has_original = self.of(name, has_original).await == Some(true);
         let original = if has_original {
             None
         } else {
             Some(Original {
-                dir: self.copy_of(name).await?,
+                copy: self.copy_of(name).await?,
                 copied_at: self.inner.recorder.clock().now(),
                 is_outdated: false,
             })
@@ -111,8 +117,8 @@ impl Cluster {
         let mut members = self.inner.members.lock().await;
         let initial_cluster = self.initial_cluster(&members);
         let member = find_mut(&mut members, name)?;
-        member.alterations.by = by;
-        member.alterations.original = member.alterations.original.take().or(original);
+        self.inner.damages.set_altered(name, by);
+        member.alterations.original = original.or(member.alterations.original.take());
         // A member without a WAL must join the cluster, not found another.
         (member.initial_cluster, member.existing) = (initial_cluster, true);
         Ok(member.data_dir())
@@ -124,21 +130,36 @@ impl Cluster {
         name: &str,
         damage: &DamageFiles,
     ) -> anyhow::Result<String> {
-        let (data, damage) = (
-            self.alter(name, Some(FaultAction::DamageFiles)).await?,
-            damage.clone(),
-        );
-        let done = spawn_blocking(move || damage_dir(&data, &damage)).await?;
+        let data = self.alter(name, Some(FaultAction::DamageFiles)).await?;
+        let step = damage.clone();
+        let (done, has_same_content) = spawn_blocking(move || {
+            let content = hash_content(&data);
+            let done = damage_dir(&data, &step);
+            (done, content.is_some() && content == hash_content(&data))
+        })
+        .await?;
         let done = done.with_context(|| format!("cannot damage the files of {name}"))?;
-        let is_latent = |path: &PathBuf| {
-            path.extension()
-                .is_none_or(|kind| kind != "wal" && kind != "snap")
-        };
-        find_mut(&mut *self.inner.members.lock().await, name)?
-            .alterations
-            .is_latent |= done.changed.iter().any(is_latent);
-        if done.changed.iter().any(|path| path.ends_with("snap/db")) {
-            self.record_files(name, FileChange::DamagedDatabase).await?;
+        let damages = &self.inner.damages;
+        for path in done.paths {
+            if damage.how == Damage::Remove {
+                damages
+                    .recover(name, Recovery::Removed(&path), None)
+                    .await?;
+                continue;
+            }
+            if path.ends_with("snap/db") {
+                self.record_files(name, FileChange::DamagedDatabase).await?;
+            }
+            let extent = if self.inner.options.store.kind == StoreKind::Embedded {
+                Extent::Checksummed
+            } else if path == Path::new(DATABASE) && has_same_content {
+                Extent::Structure
+            } else {
+                Extent::Content
+            };
+            if !damage::is_read_at_start(&path) {
+                damages.add(name, damage::Damage::File { path, extent });
+            }
         }
         Ok(format!("{name}: {}", done.description))
     }
@@ -153,10 +174,11 @@ impl Cluster {
     pub(crate) async fn roll_back(&self, name: &str) -> anyhow::Result<()> {
         let copy = self
             .of(name, |member| {
-                Some(member.alterations.copy.as_ref()?.path().to_owned())
+                let copy = member.alterations.copy.as_ref()?;
+                Some((copy.dir.path().to_owned(), copy.damage.clone()))
             })
             .await;
-        let copy = copy
+        let (copy, damage) = copy
             .flatten()
             .with_context(|| format!("no earlier step has done copy_files on {name}"))?;
         let data = self.alter(name, Some(FaultAction::RollBack)).await?;
@@ -167,7 +189,11 @@ impl Cluster {
             );
             replace_dir(&copy, &data)
         })
-        .await?
+        .await??;
+        let damages = &self.inner.damages;
+        damages.return_to(name, damage).await?;
+        damages.set_altered(name, Some(FaultAction::RollBack));
+        Ok(())
     }
 
     /// Gives a stopped member the directory that it had before its first alteration. That ends the excuse for its
@@ -183,7 +209,7 @@ impl Cluster {
             return Ok(());
         };
         let Original {
-            dir,
+            copy: DirectoryCopy { dir, damage },
             copied_at,
             is_outdated,
         } = original;
@@ -195,17 +221,29 @@ impl Cluster {
             (None, FileChange::PutBack { copied_at })
         };
         self.record_files(name, change).await?;
-        let mut members = self.inner.members.lock().await;
-        let alterations = &mut find_mut(&mut members, name)?.alterations;
-        alterations.by = by;
-        alterations.is_latent = false;
+        self.inner.damages.return_to(name, damage).await?;
+        self.inner.damages.set_altered(name, by);
         Ok(())
     }
 
     /// The members that may refuse to run on their altered files.
     pub(crate) async fn altered(&self) -> Vec<String> {
-        self.names_where(|member| member.is_present() && member.alterations.by.is_some())
-            .await
+        let mut names = self.names_where(Member::is_present).await;
+        names.retain(|name| self.is_altered(name));
+        names
+    }
+
+    fn is_altered(&self, name: &str) -> bool {
+        use damage::Damage::{Altered, File};
+        let damages = &self.inner.damages;
+        damages.has(name, |damage| matches!(damage, Altered(_) | File { .. }))
+    }
+
+    /// Whether a voter has damage that is over if it serves.
+    pub(crate) async fn may_recover_by_serving(&self, name: &str) -> bool {
+        let damages = &self.inner.damages;
+        damages.has(name, damage::Damage::ends_by_serving)
+            && self.of(name, Member::is_voter).await == Some(true)
     }
 
     /// The term and index of the last entry in a member's WAL. `None` if it has no WAL in etcd's format.
@@ -319,11 +357,11 @@ fn damage_dir(data: &Path, damage: &DamageFiles) -> anyhow::Result<DamageDone> {
         (FileChoice::Last, all) => &all[all.len() - 1..],
     };
     let mut done = Vec::new();
-    let mut changed = Vec::new();
+    let mut paths = Vec::new();
     for &path in chosen {
         let description = damage_file(data, path, damage.how, damage.at)?;
-        if description.is_some() && damage.how != Damage::Remove {
-            changed.push(path.clone());
+        if description.is_some() {
+            paths.push(path.clone());
         }
         done.extend(description);
     }
@@ -337,7 +375,7 @@ fn damage_dir(data: &Path, damage: &DamageFiles) -> anyhow::Result<DamageDone> {
         done.push(format!("and {more} more"));
     }
     Ok(DamageDone {
-        changed,
+        paths,
         description: done.join(", "),
     })
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use scenarios::plan::RecordPart;
 
+use super::damage::{Damage, Recovery};
 use super::{Cluster, find_mut};
 
 /// Size of the length field that precedes each WAL record. Its highest byte encodes the amount of padding after the
@@ -31,13 +32,24 @@ impl Cluster {
             }
             newest_wal(&member.data_dir().join("member/wal"))?
         };
+        let last_entry = self.last_entry(name).await;
         let file = log.clone();
         let flipped = tokio::task::spawn_blocking(move || flip(&file, part));
         let (record, records, at) = flipped.await??;
-        let mut members = self.inner.members.lock().await;
-        let bits = &mut find_mut(&mut members, name)?.flipped;
-        if !bits.remove(&(log.clone(), at)) {
-            bits.insert((log, at));
+        let is_flipped_back = {
+            let mut members = self.inner.members.lock().await;
+            let bits = &mut find_mut(&mut members, name)?.flipped;
+            if !bits.remove(&(log.clone(), at)) {
+                bits.insert((log, at));
+            }
+            bits.is_empty()
+        };
+        let damages = &self.inner.damages;
+        if is_flipped_back {
+            let recovery = Recovery::WalFlippedBack(self.last_entry(name).await);
+            damages.recover(name, recovery, None).await?;
+        } else {
+            damages.add(name, Damage::FlippedWal(last_entry));
         }
         Ok(format!("record {record} of {records} in the WAL of {name}"))
     }

@@ -87,20 +87,32 @@ impl Cluster {
 
     /// Undoes [`Cluster::cut`] and [`Cluster::break_links`] for a member, and describes the effect that they had.
     pub async fn heal_network(&self, name: &str) -> anyhow::Result<String> {
-        let stats = || match &self.inner.proxies {
-            Some(proxies) => proxies.stats(),
-            None => BTreeMap::new(),
-        };
         if let Some(proxies) = &self.inner.proxies {
             proxies.heal(name);
         }
         find_mut(&mut *self.inner.members.lock().await, name)?.cut = false;
-        let healed: Vec<_> = {
-            let mut broken = self.broken_links()?;
-            let named =
-                |broken: &mut LinkFault| broken.subjects.iter().any(|subject| subject == name);
-            broken.extract_if(.., named).collect()
+        self.heal_links(|broken| broken.subjects.iter().any(|subject| subject == name))
+            .await
+    }
+
+    /// Ends the faults that only slow links down. Remote members are left to the healing, which reports its failures.
+    pub(crate) async fn heal_slow_links(&self) -> anyhow::Result<()> {
+        if !self.is_remote() {
+            self.heal_links(|broken| matches!(broken.effect, Effect::Slow(_)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn heal_links(&self, is_selected: impl Fn(&LinkFault) -> bool) -> anyhow::Result<String> {
+        let stats = || match &self.inner.proxies {
+            Some(proxies) => proxies.stats(),
+            None => BTreeMap::new(),
         };
+        let healed: Vec<_> = self
+            .broken_links()?
+            .extract_if(.., |broken| is_selected(broken))
+            .collect();
         let mut details = Vec::new();
         for broken in healed {
             let now = stats();

@@ -67,7 +67,7 @@ pub(super) struct Member {
     pub(super) cut: bool,
     /// Whether link faults other than `cut` separate the member from the majority.
     pub(super) severed: bool,
-    /// Injected disk faults that can also affect the member after a restart.
+    /// Injected disk errors that can also affect the member after a restart.
     pub(super) failing: Vec<Arc<InjectedDiskFault>>,
     /// The bits that were flipped in the member's WAL, by file and offset.
     pub(super) flipped: BTreeSet<(PathBuf, usize)>,
@@ -78,7 +78,7 @@ pub(super) struct Member {
     pub(super) has_served: bool,
     /// Whether the member's current process has missed a time limit, and has not served since.
     pub(super) is_hung: bool,
-    /// The `slow_fsync` faults injected into the member's disk, with their delays.
+    /// The active `slow_fsync` faults of the member's disk, with their delays.
     pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
     /// Whether the member is joining while some peers have not applied its MemberAdd yet.
     pub(super) unknown_to_some: bool,
@@ -159,24 +159,13 @@ impl Member {
         self.cut || self.severed
     }
 
-    /// Tells a new process's fault list about faults that outlast a restart, such as disk faults and flipped bits.
+    /// Tells a new process's fault list about faults that outlast a restart, such as disk errors.
     pub(super) fn begin(&mut self, injected: &InjectedFaults) {
-        self.failing.retain(|failing| failing.lasts());
+        self.failing.retain(|failing| !failing.is_cleared());
         for failing in &self.failing {
             injected.disk(failing.clone());
         }
         self.damaged |= !self.flipped.is_empty();
-        if self.damaged {
-            injected.record(How::Damaged, "flip_bit");
-        }
-        if let Some(by) = self.alterations.by {
-            let how = if matches!(by, FaultAction::RollBack | FaultAction::RestoreBackup) {
-                How::RolledBack
-            } else {
-                How::FilesDamaged
-            };
-            injected.record(how, by.name());
-        }
         // A removal may have taken effect although its step failed.
         let last_exit = self
             .running
@@ -192,16 +181,6 @@ impl Member {
         }
         if self.unknown_to_some {
             injected.record(How::Unheard, "member_add");
-        }
-    }
-
-    /// Notes that the member serves. Altered files then explain no further exit, unless their damage can stay hidden.
-    pub(super) fn note_recovery(&mut self) {
-        if !self.learner
-            && self.alterations.end()
-            && let Some(running) = &self.running
-        {
-            running.injected.forget_alterations();
         }
     }
 

@@ -8,6 +8,7 @@
 
 mod alone;
 mod client_links;
+mod damage;
 mod data_size;
 mod database;
 mod delays;
@@ -64,7 +65,7 @@ use failpoints::network::{Observer, PeerProxies};
 use failpoints::ports::{PortError, PortLease};
 use failpoints::process::{Handle, Spawner};
 use failpoints::trace::ReleasedBy;
-use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
+use scenarios::plan::{ClusterPlan, Network, Planted, StoreKind, StorePin};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
@@ -91,6 +92,7 @@ pub(crate) use self::settings::CONFIG_FILE;
 pub(crate) use self::starved::Waits;
 pub(crate) use self::template::{ETCD_FLAGS, member_placeholders};
 pub use self::template::{Program, Template, TemplateError};
+pub(crate) use self::tracing::hold_time;
 pub use self::tracing::{Armed, Happenings, tracer_killed};
 
 /// The subdirectory of a run that holds one directory per member. `SERVICES_DIR` does the same for services.
@@ -138,6 +140,7 @@ struct Inner {
     /// The function that is skipped in every member to plant a bug.
     skip: Option<tracing::Skip>,
     shrinker: shrink::Shrinker,
+    damages: damage::Damages,
     members: Mutex<BTreeMap<String, Member>>,
     /// Declared after `members`, so that no member is recorded once the files are gone.
     recordings: Option<Recordings>,
@@ -263,6 +266,10 @@ impl Cluster {
                 shrinker: shrink::Shrinker::default(),
                 data_bytes: AtomicU64::new(0),
                 restores: Arc::default(),
+                damages: damage::Damages::new(
+                    recorder.clone(),
+                    options.store.kind == StoreKind::Embedded,
+                ),
                 options,
                 environment,
                 token,
@@ -411,12 +418,31 @@ impl Cluster {
     }
 
     /// Notes that the member has served a request, which proves that it has used its disk and its peer links.
-    pub(crate) async fn mark_served(&self, name: &str) {
-        if let Some(member) = self.inner.members.lock().await.get_mut(name) {
+    pub(crate) async fn mark_served(&self, name: &str) -> anyhow::Result<()> {
+        let process = {
+            let mut members = self.inner.members.lock().await;
+            let Some(member) = members.get_mut(name) else {
+                return Ok(());
+            };
             member.has_served = true;
             member.is_hung = false;
-            member.note_recovery();
+            // A learner serves only from its own state, which proves nothing about its files.
+            if member.learner {
+                return Ok(());
+            }
+            member.alterations.note_served();
+            member
+                .running
+                .as_ref()
+                .map(|running| running.injected.clone())
+        };
+        if let Some(process) = &process {
+            process.forget(How::StartedAfterRemoval);
         }
+        let damages = &self.inner.damages;
+        damages
+            .recover(name, damage::Recovery::Served, process.as_deref())
+            .await
     }
 
     /// The member's ID, or 0 if it is not known yet.

@@ -230,7 +230,7 @@ impl Cluster {
         let terms: Terms = terms.parse()?;
         injected
             .iter()
-            .for_each(|injected| injected.note_armed_fault());
+            .for_each(|injected| injected.delays.add_permanent());
         let mut actions = terms.terms().iter().map(|term| &term.action);
         if let (Some(injected), true) = (
             injected,

@@ -12,7 +12,8 @@ use failpoints::process::{Handle, SpawnSpec};
 use futures_util::future::join_all;
 use scenarios::plan::{Planted, PlantedBy, StoreKind};
 
-use super::ends::InjectedFaults;
+use super::damage::Damage;
+use super::ends::{InjectedFaults, WatchedProcess};
 use super::flip_bit::tear_at_sector;
 use super::member::{Life, Member, Running};
 use super::tracing::PendingArm;
@@ -123,6 +124,7 @@ impl Cluster {
         }
         let injected = Arc::new(InjectedFaults::new(pid, started, inner.recorder.clone()));
         member.begin(&injected);
+        inner.damages.begin(name, &injected);
         let handle = process.handle();
         if inner.options.plan.shrink {
             inner.shrinker.apply(&member.program.binary, &handle).await;
@@ -176,8 +178,14 @@ impl Cluster {
         if is_present {
             self.announce(name);
         }
-        let tracers = inner.tracing.tracers.clone();
-        tokio::spawn(injected.watch(name.to_owned(), handle.clone(), tracers, (log, log_from)));
+        tokio::spawn(injected.watch(WatchedProcess {
+            member: name.to_owned(),
+            process: handle.clone(),
+            tracers: inner.tracing.tracers.clone(),
+            damages: inner.damages.clone(),
+            log,
+            log_from,
+        }));
         if is_paused {
             self.arm_and_resume(name, pending, inner.tracing.let_start(&handle, &binary))
                 .await;
@@ -256,7 +264,7 @@ impl Cluster {
             + 4 * election
             + listeners * (LISTENER_LIMIT + 2 * election);
         let start = Instant::now();
-        let had_fault = self.may_delay_shutdown(name).await?;
+        let had_fault = self.may_delay_shutdown(name, start).await?;
         let waits = self.waits().await;
         let _ = tokio::time::timeout(limit, handle.exit()).await;
         let mut is_machine_slow = false;
@@ -274,7 +282,8 @@ impl Cluster {
         if exited.is_ok() {
             return Ok(handle.pid());
         }
-        let is_excused = had_fault || is_machine_slow || self.may_delay_shutdown(name).await?;
+        let is_excused =
+            had_fault || is_machine_slow || self.may_delay_shutdown(name, start).await?;
         let (seconds, clock) = (start.elapsed().as_secs(), self.inner.recorder.clock());
         let hang = ObservationRecord::Hang(Hang {
             since: clock.at(start),
@@ -295,18 +304,19 @@ impl Cluster {
         Err(ShutdownHang(message).into())
     }
 
-    /// Whether a member may take arbitrarily long to shut down: a fault is or was active, or the store is not etcd and
-    /// may wait for its clients to leave.
-    async fn may_delay_shutdown(&self, name: &str) -> anyhow::Result<bool> {
+    /// Whether a member may take arbitrarily long to shut down: a fault was active after `since`, or the store is
+    /// not etcd and may wait for its clients to leave.
+    async fn may_delay_shutdown(&self, name: &str, since: Instant) -> anyhow::Result<bool> {
         let has_fault = |member: &Member| {
             let running = member.running.as_ref();
-            running.is_some_and(|running| running.injected.has_armed_fault())
+            running.is_some_and(|running| running.injected.delays.were_active(since))
                 || !member.slow_fsyncs.is_empty()
-                || !member.failing.is_empty()
+                || member.failing.iter().any(|failing| !failing.is_cleared())
         };
         let options = &self.inner.options;
         Ok(options.store.kind == StoreKind::Command
             || options.failpoints
+            || (self.inner.damages).has(name, |damage| matches!(damage, Damage::FlippedReads(_)))
             || self.of(name, has_fault).await != Some(false)
             || self.has_unreachable_member().await?)
     }

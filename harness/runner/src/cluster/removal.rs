@@ -132,7 +132,8 @@ impl Removal {
         } else {
             LEARN_LIMIT
         };
-        let mut deadline = Instant::now() + learn_limit;
+        let began = Instant::now();
+        let mut deadline = began + learn_limit;
         let (mut has_learned, mut had_network_fault) = (false, false);
         let (mut disk_operations, mut last_io) = (0, Instant::now());
         while Instant::now() < deadline {
@@ -164,7 +165,7 @@ impl Removal {
         } else if is_stuck {
             // It would be stuck on any machine.
             Some(ExitObstacle::SlowFsync)
-        } else if self.injected.has_armed_fault() {
+        } else if self.injected.delays.were_active(began) {
             Some(ExitObstacle::ArmedFault)
         } else if had_network_fault {
             Some(ExitObstacle::Network)

@@ -18,6 +18,7 @@ use semver::Version;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
+use super::damage::Recovery;
 use super::member::Member;
 use super::{Cluster, find, find_mut, restore_tool};
 
@@ -206,6 +207,8 @@ impl Cluster {
             member.data_dir().join("member")
         };
         self.inner.restores.fetch_add(1, Ordering::Relaxed);
+        let damages = &self.inner.damages;
+        damages.recover(name, Recovery::Restored, None).await?;
         spawn_blocking(move || {
             if member_dir.exists() {
                 fs::remove_dir_all(&member_dir)?;
@@ -233,7 +236,8 @@ impl Cluster {
         }
         for (name, member) in members {
             if member.is_restored && member.keeps_cluster_id && runs(name, member) {
-                member.alterations.by = Some(FaultAction::RestoreBackup);
+                let damages = &self.inner.damages;
+                damages.set_altered(name, Some(FaultAction::RestoreBackup));
                 self.record_files(name, FileChange::MixedRestore).await?;
             }
         }

@@ -132,8 +132,7 @@ impl Cluster {
             }
             tokio::time::sleep(POLL).await;
         }
-        self.mark_served(name).await;
-        Ok(())
+        self.mark_served(name).await
     }
 
     /// Waits until the descendants of a service's previous process have exited.

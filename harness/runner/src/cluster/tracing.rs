@@ -15,6 +15,7 @@ use failpoints::trace::{self, ArmId, Event, Tracer, Tracers};
 use scenarios::plan::{Act, Arm, Binding, Edge, Place, Planted, PlantedBy, Returns};
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot};
 
+use super::delays::ArmedGuard;
 use super::ends::InjectedFaults;
 use super::functions::{self, first};
 use super::points::Point;
@@ -86,6 +87,7 @@ pub struct Armed {
     /// How long it took to attach to the process and arm the fault.
     pub took: Duration,
     by: ArmedBy,
+    _active: ArmedGuard,
 }
 
 enum ArmedBy {
@@ -350,6 +352,14 @@ fn can_skip(
     }
 }
 
+/// The longest time for which an action holds a thread, if it does.
+pub(crate) fn hold_time(act: &Act) -> Option<Duration> {
+    match act {
+        Act::Hold { for_ms } => Some(Duration::from_millis(*for_ms)),
+        _ => None,
+    }
+}
+
 async fn arm_point(
     name: &str,
     arm: &Arm,
@@ -360,12 +370,15 @@ async fn arm_point(
 ) -> anyhow::Result<(Armed, Happenings)> {
     let points = points.with_context(|| format!("{name} serves no failpoints"))?;
     let start = Instant::now();
+    // Clearing a failpoint does not end its sleep.
+    let active = injected.delays.add(hold_time(&arm.act).unwrap_or_default());
     let (set, hits_seen) = Point::set(points, point, arm, process, injected).await?;
     let armed = Armed {
         member: name.to_owned(),
         process: process.clone(),
         took: start.elapsed(),
         by: ArmedBy::Point(set),
+        _active: active,
     };
     Ok((armed, Happenings(EventSource::Point(hits_seen))))
 }
@@ -381,7 +394,6 @@ impl Cluster {
             };
             let (process, binary) = (running.process.handle(), running.binary.clone());
             let injected = running.injected.clone();
-            injected.note_armed_fault();
             if ends::how(&arm.act).is_some() {
                 injected.note_fatal_fault();
             }
@@ -392,13 +404,12 @@ impl Cluster {
         match arm.binding(&self.inner.options.store) {
             Ok(Binding::Place(place)) => {
                 let _injecting = injected.injecting().await;
+                let active = injected.delays.add(Duration::ZERO);
                 let armed = self
-                    .arm_process(name, arm, place, &process, &binary)
+                    .arm_process(name, arm, place, &process, &binary, active)
                     .await?;
-                if let (Some(how), ArmedBy::Tracer { id, tracer }) =
-                    (ends::how(&arm.act), &armed.0.by)
-                {
-                    injected.armed(how, &arm.fault, *id, tracer);
+                if let ArmedBy::Tracer { id, tracer } = &armed.0.by {
+                    injected.armed(&arm.act, &arm.fault, *id, tracer);
                 }
                 Ok(armed)
             }
@@ -483,6 +494,7 @@ impl Cluster {
         place: &Place,
         process: &Handle,
         binary: &Path,
+        active: ArmedGuard,
     ) -> anyhow::Result<(Armed, Happenings)> {
         let tracing = &self.inner.tracing;
         let from = arm.called_from.as_deref();
@@ -499,6 +511,7 @@ impl Cluster {
             process: process.clone(),
             took: start.elapsed(),
             by: ArmedBy::Tracer { id, tracer },
+            _active: active,
         };
         Ok((armed, Happenings(EventSource::Tracer(id, events))))
     }

@@ -1,5 +1,6 @@
 //! Derives from a plan what the checks may assume about its store and its steps.
 
+use checker::history::FaultRecord;
 use checker::run::{About, Conformance, Recorded};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
@@ -42,7 +43,7 @@ pub(super) fn about(plan: &Plan, recorded: &Recorded) -> About {
         rounds: plan.rounds.clone(),
         undisturbed: plan.steps.iter().all(|step| step.action.about().quiet),
         flips: flips(plan),
-        undelaying: undelaying(plan),
+        undelaying: undelaying(plan, recorded),
         clients: !plan.traffic.clients.is_empty(),
         partial: lacks(plan, Feature::Details),
         differences: dialect::differences(plan),
@@ -65,9 +66,24 @@ fn may_compact_itself(plan: &Plan) -> bool {
         || has_etcd_flags && plan.may_have_other_flags()
 }
 
-/// The indexes of the steps whose breakpoints only skip or count calls, and so cannot delay a member.
-fn undelaying(plan: &Plan) -> Vec<usize> {
-    let is_undelaying = |action: &Action| matches!(action, Action::Arm(arm) if matches!(arm.act, Act::Skip { .. } | Act::Report));
+/// The value of [`About::undelaying`].
+fn undelaying(plan: &Plan, recorded: &Recorded) -> Vec<usize> {
+    /// The first minor version that records how long an `arm` step held a thread.
+    const MEASURES_HOLDS: u32 = 12;
+    let measures_holds = matches!(
+        recorded.faults.list.first(),
+        Some(FaultRecord::Header(header)) if header.minor >= MEASURES_HOLDS
+    );
+    let is_undelaying = |action: &Action| match action {
+        Action::DelayThreads(_) => true,
+        Action::Arm(arm) => match arm.act {
+            Act::Skip { .. } | Act::Report | Act::Kill => true,
+            Act::Hold { .. } => measures_holds,
+            // A failed call can stall one connection.
+            Act::Fail { .. } | Act::Short { .. } => false,
+        },
+        _ => false,
+    };
     let steps = plan.steps.iter().enumerate();
     let undelaying = steps.filter(|(_, step)| is_undelaying(&step.action));
     undelaying.map(|(index, _)| index).collect()

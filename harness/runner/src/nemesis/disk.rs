@@ -91,7 +91,9 @@ impl Nemesis {
         let names: Vec<_> = self.disk_faults.0.lock().await.keys().cloned().collect();
         let mut text = Vec::new();
         for name in names {
-            let acted = self.clear(&name, |member| targets.contains(member)).await?;
+            let acted = self
+                .clear(&name, |member, _| targets.contains(member))
+                .await?;
             text.extend(acted.map(|acted| format!("{name} acted on {acted} operations")));
         }
         Ok(text.join("; "))
@@ -121,7 +123,7 @@ impl Nemesis {
     }
 
     pub(super) async fn clear_disk_fault(&self, name: &str) -> anyhow::Result<String> {
-        let acted = self.clear(name, |_| true).await?;
+        let acted = self.clear(name, |_, _| true).await?;
         Ok(format!(
             "the fault affected {} operations",
             acted.unwrap_or(0)
@@ -132,7 +134,7 @@ impl Nemesis {
     async fn clear(
         &self,
         name: &str,
-        matches_member: impl Fn(&String) -> bool,
+        is_selected: impl Fn(&String, RuleId) -> bool,
     ) -> anyhow::Result<Option<u64>> {
         let mut table = self.disk_faults.0.lock().await;
         let armed = table
@@ -140,7 +142,7 @@ impl Nemesis {
             .ok_or_else(|| anyhow!("{name:?} is not the name of an active disk fault"))?;
         let (off, on) = std::mem::take(&mut armed.rules)
             .into_iter()
-            .partition::<Vec<_>, _>(|(member, _)| matches_member(member));
+            .partition::<Vec<_>, _>(|(member, rule)| is_selected(member, *rule));
         armed.rules = on;
         let mut acted = None;
         for (member, rule) in off {
@@ -173,7 +175,18 @@ impl Nemesis {
     pub(super) async fn heal_all_disks(&self) -> anyhow::Result<()> {
         let names: Vec<_> = self.disk_faults.0.lock().await.keys().cloned().collect();
         for name in &names {
-            self.clear(name, |_| true).await?;
+            self.clear(name, |_, _| true).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the `slow_fsync` faults. A removed member keeps its own, since it must exit despite it.
+    pub(super) async fn heal_slow_disks(&self) -> anyhow::Result<()> {
+        let slow = self.admin.cluster().slow_fsyncs().await;
+        let names: Vec<_> = self.disk_faults.0.lock().await.keys().cloned().collect();
+        for name in &names {
+            self.clear(name, |member, rule| slow.contains(&(member.clone(), rule)))
+                .await?;
         }
         Ok(())
     }

@@ -76,6 +76,7 @@ async fn run_phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         let _ = admin.cluster().heal_disks().await;
         return Ok(faults);
     }
+    nemesis.end_delays().await?;
     traffic.end(&clients).await?;
     walked?;
     schedule.note_progress()?;

@@ -36,7 +36,10 @@ pub(crate) async fn watch(admin: &Admin) -> Infallible {
             let admin = admin.clone();
             tasks.spawn(async move {
                 // This fails if the member has just been removed, which is harmless.
-                let _ = admin.status(Purpose::Watchdog, round, &member).await;
+                let status = admin.status(Purpose::Watchdog, round, &member).await;
+                if matches!(status, Ok(Some(status)) if status.leader != 0) {
+                    let _ = admin.probe_recovery(&member).await;
+                }
                 member
             });
         }

@@ -424,7 +424,9 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
         command,
         planted: cell.bug.map(str::to_owned),
         dir: None,
-        story: outcome.story.clone().filter(|_| result == Rating::New),
+        story: outcome.story.clone().filter(|story| {
+            result == Rating::New || result == Rating::Passed && !story.allowed_exits.is_empty()
+        }),
     }
 }
 

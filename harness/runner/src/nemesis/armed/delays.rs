@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use scenarios::plan::DelayThreads;
 use tokio::sync::oneshot;
 
-use super::{FaultWatcher, WatchedFault};
+use super::{Fault, FaultWatcher, WatchedFault};
 use crate::cluster::{Cluster, DelayedProcess};
 use crate::nemesis::Nemesis;
 
@@ -23,7 +23,7 @@ impl Nemesis {
         delays: &DelayThreads,
         targets: &[String],
     ) -> anyhow::Result<String> {
-        self.reset_fault(step, &delays.fault, !delays.optional)
+        self.reset_fault(step, &delays.fault, !delays.optional, true)
             .await?;
         let cluster = self.admin.cluster();
         for target in targets {
@@ -51,6 +51,23 @@ impl Nemesis {
             .await;
         }
         Ok(String::new())
+    }
+
+    pub(super) async fn record_never_held(&self, fault: &Fault) -> anyhow::Result<()> {
+        let functions: Vec<_> = (fault.functions.iter())
+            .filter(|(_, was_held)| !**was_held)
+            .map(|(function, _)| function.clone())
+            .collect();
+        if !functions.is_empty() {
+            let recorder = self.admin.recorder();
+            let record = ObservationRecord::NeverHeld {
+                at: recorder.clock().now(),
+                step: fault.step,
+                functions,
+            };
+            recorder.observe(record).await?;
+        }
+        Ok(())
     }
 }
 
@@ -80,6 +97,9 @@ impl DelayedMember {
                 current = self.cluster.delay_threads(&self.name, &self.delays).await?;
                 continue;
             };
+            for function in std::mem::take(&mut process.functions) {
+                self.note_function(function, false).await;
+            }
             tokio::select! {
                 hold = process.next_hold() => match hold? {
                     Some((site, held_ns)) => self.record(site, held_ns).await?,
@@ -96,7 +116,18 @@ impl DelayedMember {
         }
     }
 
+    /// A comparison's own delays are not noted, since it reports which changed lines were executed.
+    async fn note_function(&self, function: String, is_held: bool) {
+        if self.delays.fault != DelayThreads::OF_COMPARISON
+            && let Some(table) = self.watcher.table.upgrade()
+            && let Some(fault) = table.lock().await.get_mut(&self.delays.fault)
+        {
+            *fault.functions.entry(function).or_default() |= is_held;
+        }
+    }
+
     async fn record(&mut self, site: LineStart, held_ns: u64) -> anyhow::Result<()> {
+        self.note_function(site.function.clone(), true).await;
         let FaultWatcher {
             recorder,
             step,

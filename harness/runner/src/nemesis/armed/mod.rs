@@ -1,6 +1,7 @@
 //! Arms faults in a process, follows their hits, and disarms them.
 
 mod delays;
+mod held_time;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,8 +17,9 @@ use scenarios::plan::{Act, Arm};
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinHandle;
 
+use self::held_time::HeldTime;
 use super::Nemesis;
-use crate::cluster::{Armed, Happening, Happenings, tracer_killed};
+use crate::cluster::{Armed, Happening, Happenings, hold_time, tracer_killed};
 
 /// Maximum number of hits recorded per armed fault. Further hits are only counted.
 const HITS_RECORDED_MAX: u64 = 20;
@@ -48,6 +50,10 @@ struct Fault {
     needed: bool,
     /// Whether a step has armed the fault, even in no process, and none has disarmed it.
     is_armed: bool,
+    /// Whether the fault, as it was last armed, does nothing but hold threads.
+    holds_threads: bool,
+    /// The functions of `delay_threads` steps, and whether a thread was held in each.
+    functions: BTreeMap<String, bool>,
     armed: Vec<WatchedFault>,
     /// How many threads that the fault held have resumed or exited.
     released: u64,
@@ -70,7 +76,13 @@ struct WatchedFault {
 
 impl Nemesis {
     /// Disarms any earlier fault of this name, and marks the fault as armed.
-    async fn reset_fault(&self, step: usize, name: &str, is_needed: bool) -> anyhow::Result<()> {
+    async fn reset_fault(
+        &self,
+        step: usize,
+        name: &str,
+        is_needed: bool,
+        holds_threads: bool,
+    ) -> anyhow::Result<()> {
         let before = {
             let mut table = self.faults.table.lock().await;
             let fault = table.entry(name.to_owned()).or_insert_with(|| Fault {
@@ -79,6 +91,7 @@ impl Nemesis {
             });
             fault.is_armed = true;
             fault.needed |= is_needed;
+            fault.holds_threads = holds_threads;
             fault.acted_since = 0;
             fault.killed.clear();
             std::mem::take(&mut fault.armed)
@@ -91,6 +104,7 @@ impl Nemesis {
             step,
             fault: name.to_owned(),
             kills: false,
+            hold: None,
             table: Arc::downgrade(&self.faults.table),
             hits: self.faults.hits.clone(),
             recorder: self.admin.recorder().clone(),
@@ -105,7 +119,9 @@ impl Nemesis {
 
     pub async fn arm(&self, step: usize, arm: &Arm, targets: &[String]) -> anyhow::Result<String> {
         let is_needed = !arm.optional && arm.act != Act::Report;
-        self.reset_fault(step, &arm.fault, is_needed).await?;
+        let hold = hold_time(&arm.act);
+        self.reset_fault(step, &arm.fault, is_needed, hold.is_some())
+            .await?;
         let (mut took, mut later) = (Duration::ZERO, Vec::new());
         let cluster = self.admin.cluster();
         for target in targets {
@@ -123,6 +139,7 @@ impl Nemesis {
             };
             let watcher = FaultWatcher {
                 kills: arm.act.kills(),
+                hold,
                 ..self.fault_watcher(step, &arm.fault)
             };
             let ((stop, stopped), slot) = (oneshot::channel(), Arc::default());
@@ -226,6 +243,20 @@ impl Nemesis {
         }
     }
 
+    /// Ends the faults that only delay members, so that no delay excuses a watch that stays silent after the traffic. A
+    /// hold that the plan requires stays armed if it was not hit yet: it may be meant for the end of the clients' streams.
+    pub(crate) async fn end_delays(&self) -> anyhow::Result<()> {
+        let names: Vec<_> = (self.faults.table.lock().await.iter())
+            .filter(|(_, fault)| fault.holds_threads && (fault.acted > 0 || !fault.needed))
+            .map(|(name, _)| name.clone())
+            .collect();
+        for name in &names {
+            self.disarm(name).await?;
+        }
+        self.heal_slow_disks().await?;
+        self.admin.cluster().heal_slow_links().await
+    }
+
     /// Disarms every fault, and records the planned faults that had no effect.
     pub async fn disarm_all(&self) -> anyhow::Result<()> {
         // Healing its disk would let a removed member exit that is stuck on it.
@@ -243,6 +274,7 @@ impl Nemesis {
                     .fault(fault.step, "arm", &[], FaultPhase::Skipped, why)
                     .await?;
             }
+            self.record_never_held(fault).await?;
         }
         drop(table);
         self.report_idle_disk_faults().await
@@ -261,6 +293,8 @@ struct FaultWatcher {
     step: usize,
     fault: String,
     kills: bool,
+    /// The longest time for which a hit holds its thread, if it does.
+    hold: Option<Duration>,
     /// Weak, because the table holds the sender that stops this watcher. A canceled run only drops the table.
     table: Weak<Mutex<BTreeMap<String, Fault>>>,
     hits: watch::Sender<u64>,
@@ -306,20 +340,31 @@ impl FaultWatcher {
         happenings: &mut Happenings,
         mut stopped: oneshot::Receiver<()>,
     ) {
+        let mut held = HeldTime::new(self.recorder.clone(), self.step, &armed.member);
         let mut recorded = 0;
         loop {
             let happening = tokio::select! {
                 biased;
                 happening = happenings.next() => happening,
-                _ = &mut stopped => return,
+                _ = &mut stopped => None,
+                () = held.wait_until_due() => {
+                    held.record().await;
+                    continue;
+                }
             };
             let detail_text = match happening {
-                None => return,
+                None => return held.finish(armed.process.is_running()).await,
                 Some(Happening::TracerKilled) => {
                     let why = tracer_killed(&armed.member);
                     return self.recorder.fail(why);
                 }
                 Some(Happening::Hit { number, times, at }) => {
+                    match (self.hold, &at) {
+                        (Some(_), Some(_)) => held.add_thread(),
+                        // A failpoint does not report the end of its sleep.
+                        (Some(sleep), None) => held.add_sleep(sleep),
+                        (None, _) => {}
+                    }
                     self.count(times, self.kills.then_some(&armed.process))
                         .await;
                     recorded += 1;
@@ -333,10 +378,11 @@ impl FaultWatcher {
                     })
                 }
                 Some(Happening::Released {
-                    held,
+                    held: length,
                     advanced,
                     why,
                 }) => {
+                    held.release_thread(length).await;
                     // After a process has exited, its CPU time can no longer show whether it ran.
                     let unknown = !advanced && why == ReleasedBy::Death;
                     self.count_release().await;
@@ -345,8 +391,8 @@ impl FaultWatcher {
                         (false, true) => "until its process exited",
                         (false, false) => "while no other thread ran",
                     };
-                    let (fault, held) = (&self.fault, held.as_millis());
-                    Some(format!("{fault}: held for {held} ms {others}"))
+                    let (fault, length) = (&self.fault, length.as_millis());
+                    Some(format!("{fault}: held for {length} ms {others}"))
                 }
             };
             if let Some(detail) = detail_text {

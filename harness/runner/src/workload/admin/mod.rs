@@ -91,6 +91,13 @@ pub(crate) struct Delivery {
     pub(crate) has_failed_login: bool,
 }
 
+fn ready_read() -> Request {
+    Request::Range(RangeRequest {
+        key: Bytes::from("gauntlet/ready"),
+        ..Default::default()
+    })
+}
+
 impl Admin {
     pub fn new(cluster: Cluster, recorder: Recorder) -> Self {
         Self {
@@ -542,7 +549,17 @@ impl Admin {
     pub async fn wait_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
         let limit = limit + self.cluster.time_allowance();
         self.poll_until_ready(member, limit).await?;
-        self.cluster.mark_served(member).await;
+        self.cluster.mark_served(member).await
+    }
+
+    /// Sends one linearizable read to a member with changed files, to notice that it serves if no step waits for that.
+    pub(crate) async fn probe_recovery(&self, member: &str) -> anyhow::Result<()> {
+        if self.cluster.may_recover_by_serving(member).await {
+            let outcome = self.ask(Purpose::Ready, 0, member, ready_read()).await?;
+            if outcome.response().is_some() {
+                self.cluster.mark_served(member).await?;
+            }
+        }
         Ok(())
     }
 
@@ -579,10 +596,7 @@ impl Admin {
             .iter()
             .any(|name| name == member);
         let request = if voter {
-            Request::Range(RangeRequest {
-                key: Bytes::from("gauntlet/ready"),
-                ..Default::default()
-            })
+            ready_read()
         } else {
             Request::Maintenance(MaintenanceRequest::Status)
         };
