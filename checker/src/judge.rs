@@ -25,7 +25,7 @@ use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug, Violation};
 use crate::linearizable::{self, Details};
-use crate::run::{OperationId, OptionalRule, Run};
+use crate::run::{LeftOut, OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{
     CheckReport, Coverage, Exit, FINDINGS_MAX, Finding, Gap, Guarantee, Judgement, Verdict,
@@ -168,8 +168,17 @@ fn run_every_check(run: &mut Run<'_>, options: &Options<'_>) -> (Vec<CheckReport
         report
     };
     let report = run.check_before_unmodelled(Guarantee::Linearizable, &mut check_order);
+    let has_all_requests = report.is_none() && run.recorded.is_whole();
     let mut reports = vec![report.unwrap_or_else(|| check_order(run))];
-    run.left_out = details.rest.map(|rest| rest.left_out).unwrap_or_default();
+    let mut rest_order = None;
+    run.left_out = details.rest.map_or_else(LeftOut::default, |rest| {
+        rest_order = rest.order.ok();
+        rest.left_out
+    });
+    if has_all_requests && run.left_out.from().is_none() {
+        let order = rest_order.as_ref().unwrap_or(&details.order);
+        run.early_expiry = checks::find_early_expiry(run, order, &bounds).map(Box::new);
+    }
     reports.extend(run_checks(run, &details.order));
     reports.extend(options.limits.clone());
     reports.sort_by_key(|report| report.guarantee);

@@ -28,7 +28,7 @@ mod findings;
 mod served;
 
 use self::findings::Findings;
-pub(crate) use self::lease::CarriedLeases;
+pub(crate) use self::lease::{CarriedLeases, find_early_expiry};
 pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;
 pub(crate) use self::process_stays_up::describe_status;

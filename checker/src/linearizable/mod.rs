@@ -56,6 +56,8 @@ pub(crate) use carry::{end_of_segment, payload};
 pub use dense::{Dense, Ordered};
 pub(crate) use dropped::{WHY as DROPPED_WRITE, add as add_dropped_write, has_stray_event};
 pub use operation::OperationId;
+pub(crate) use rounds::has_order_with;
+pub(crate) use tolerance::Protection;
 pub use verify::verify;
 
 use std::sync::atomic::AtomicBool;

@@ -16,9 +16,9 @@ use super::revisions::Revisions;
 use super::search::{
     Mismatch, Placement, Reason, Search, SearchInput, SearchOutcome, SearchResult, is_data_only,
 };
-use super::tolerance::{Declared, SKIPPED_MAX, Tolerance, required_versions};
+use super::tolerance::{Declared, Protection, SKIPPED_MAX, Tolerance, required_versions};
 use super::wrong_writes::WrongWrite;
-use super::{Options, OrderStep, Outcome, Progress, Rest, contradictions, start, verify};
+use super::{Options, OrderStep, Outcome, Progress, Rest, contradictions, start, unnamed, verify};
 use crate::history::{ObservationRecord, Record, Request, StartState};
 use crate::model::DifferenceKind;
 use crate::run::{ExcludedPart, LeftOut};
@@ -155,6 +155,41 @@ pub(super) fn judge(
             left_out,
             order: order.map_err(|(_, why)| why),
         },
+    }
+}
+
+/// Whether a history has a linearization without the protected expiries. `None` if the search does not finish.
+pub(crate) fn has_order_with(
+    history: &[Record],
+    observations: &[ObservationRecord],
+    options: &Options,
+    protections: Vec<Protection>,
+) -> Option<bool> {
+    let named = unnamed::named(history, observations);
+    let options = Options {
+        fast_path: false,
+        ..*options
+    };
+    let search = |history: &[Record], observations: &[ObservationRecord]| {
+        let mut declared = Declared::of(history, observations, options.differences);
+        declared.protections.clone_from(&protections);
+        let result = round(
+            (history, observations),
+            &declared,
+            &options,
+            &mut Progress::default(),
+            &mut LeftOut::default(),
+            &mut Vec::new(),
+        );
+        match result {
+            Round::Holds(_) => Some(true),
+            Round::Violated(_) => Some(false),
+            Round::Malformed(_) | Round::Inconclusive { .. } => None,
+        }
+    };
+    match (search(history, observations), named) {
+        (None | Some(false), Some((history, observations))) => search(&history, &observations),
+        (has_order, _) => has_order,
     }
 }
 

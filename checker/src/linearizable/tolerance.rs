@@ -23,6 +23,14 @@ use crate::run::{InitialData, LeasedPut, Paired, StoreDifferences, deletes, leas
 /// The maximum number of skipped revisions (those that change no key) in a history. The check needs memory for each.
 pub(super) const SKIPPED_MAX: i64 = 1 << 21;
 
+/// The revisions that cannot be the expiry of a lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Protection {
+    pub(crate) lease: i64,
+    pub(crate) after: i64,
+    pub(crate) through: i64,
+}
+
 /// A store's declared differences from etcd, with the related facts that are the same in every pass of the check.
 pub(super) struct Declared<'a> {
     pub differences: StoreDifferences,
@@ -33,6 +41,7 @@ pub(super) struct Declared<'a> {
     leased: HashMap<(&'a Bytes, &'a Bytes), LeasedPut<'a>>,
     /// The earliest time at which a revision can have been made without a request.
     skips_from: Option<u64>,
+    pub protections: Vec<Protection>,
 }
 
 impl<'a> Declared<'a> {
@@ -65,6 +74,7 @@ impl<'a> Declared<'a> {
             initial_leases,
             leased,
             skips_from,
+            protections: Vec::new(),
         }
     }
 
@@ -258,8 +268,13 @@ impl<'a, 's> Tolerance<'a, 's> {
             self.is_unchanged(key, revision) || self.facts.span(key, revision).is_some()
         };
         let is_used_later = |used: &i64| *used >= revision;
-        self.declared.may_skip_any()
-            && (self.lease_used_at.get(&lease).is_some_and(is_used_later) || keys.any(survives))
+        let protects = |protection: &Protection| {
+            protection.lease == lease
+                && (protection.after + 1..=protection.through).contains(&revision)
+        };
+        self.declared.protections.iter().any(protects)
+            || self.declared.may_skip_any()
+                && (self.lease_used_at.get(&lease).is_some_and(is_used_later) || keys.any(survives))
     }
 
     /// Explains a key that is absent at `revision` although the model has it. If only one earlier response rules out

@@ -134,6 +134,8 @@ pub struct Run<'a> {
     pub oddities: Oddities,
     /// Responses that the linearizability check excluded. The other checks do not use them as evidence.
     pub left_out: LeftOut,
+    /// What the lease check must report about the expiries that the linearizability check needed.
+    pub(crate) early_expiry: Option<Box<Finding>>,
     /// The number of client operations at the start of `ops`.
     traffic: usize,
     places: HashMap<OperationId, usize>,

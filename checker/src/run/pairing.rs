@@ -60,6 +60,7 @@ impl<'a> Run<'a> {
             watches: watches.collect(),
             oddities,
             left_out: LeftOut::default(),
+            early_expiry: None,
             traffic,
             places,
             ops,

@@ -17,6 +17,9 @@ use crate::run::{Class, Op, Run};
 
 pub(crate) const SECOND: u64 = 1_000_000_000;
 
+/// How many of a lease's next renewals are searched for one that was in flight.
+const IN_FLIGHT_MAX: usize = 64;
+
 pub(crate) type Leases<'a> = BTreeMap<i64, Lease<'a>>;
 
 /// The history of one lease ID, which can be granted again after a revocation or expiry.
@@ -122,6 +125,7 @@ impl<'a> Lease<'a> {
         let revocations = self.revoked.iter().copied().chain(self.doubtful(revokes));
         CertainLife {
             grant: self.requested_changes().collect(),
+            granted_by: self.only_grant().map(Op::latest),
             first_revocation: revocations.map(|op| op.call).min().unwrap_or(u64::MAX),
             deadlines,
         }
@@ -152,6 +156,8 @@ pub(crate) struct Deadline<'a> {
 pub(crate) struct CertainLife<'a> {
     /// The grant in force, if leases never expired.
     grant: Register<Option<&'a Op<'a>>>,
+    /// When the grant was acknowledged, if there is only one.
+    granted_by: Option<u64>,
     first_revocation: u64,
     /// In the order of the responses.
     deadlines: Vec<Deadline<'a>>,
@@ -172,6 +178,27 @@ impl<'a> CertainLife<'a> {
         let may_be_revoked =
             self.first_revocation <= window.until && self.grant.may(window, Option::is_none);
         (window.until < last.at && !may_be_revoked).then_some(*last)
+    }
+
+    /// Like [`Self::deadline`], but a renewal also counts if it was still in flight. It could not have succeeded after an
+    /// expiry.
+    pub(crate) fn proof(&self, window: Window) -> Option<Deadline<'a>> {
+        self.deadline(window)
+            .or_else(|| self.late_deadline(window, window.until))
+    }
+
+    /// The deadline of a renewal that was sent by `sent_by`, returned after the window began, and protects all of it.
+    pub(crate) fn late_deadline(&self, window: Window, sent_by: u64) -> Option<Deadline<'a>> {
+        if self.granted_by? >= window.from || self.first_revocation <= window.until {
+            return None;
+        }
+        let done = self
+            .deadlines
+            .partition_point(|deadline| deadline.refresh.latest() < window.from);
+        let mut later = self.deadlines[done..].iter().take(IN_FLIGHT_MAX);
+        later
+            .find(|deadline| deadline.refresh.call <= sent_by && window.until < deadline.at)
+            .copied()
     }
 }
 
@@ -253,7 +280,7 @@ pub(crate) fn leases<'a>(run: &'a Run<'a>, earlier: &'a [Op<'a>]) -> Leases<'a> 
         let life = lease.certain();
         lease.gone.retain(|op| {
             let deadline = life
-                .deadline(Window::linearizable(op))
+                .proof(Window::linearizable(op))
                 .filter(|_| !run.was_judged(op));
             lease
                 .missed
@@ -286,7 +313,7 @@ fn add_boundaries<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
                 op,
                 at: window.from,
             });
-        } else if !lease.is_gone_at(window.from) && lease.certain().deadline(*window).is_none() {
+        } else if !lease.is_gone_at(window.from) && lease.certain().proof(*window).is_none() {
             lease.unlisted = Some(*window);
         }
     }

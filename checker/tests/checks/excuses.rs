@@ -207,6 +207,33 @@ fn files_that_are_put_back_end_the_excuses_since_their_copy() {
 }
 
 #[test]
+fn a_repair_ends_the_excuses_of_damage_on_its_own_member() {
+    let probes = [(G::Durable, K::Lost), (G::ProcessStaysUp, K::Exit)];
+    for (guarantee, kind) in probes {
+        for (repaired, at, new) in [("m1", 15, 0), ("m1", 25, 1), ("m2", 25, 0)] {
+            let mut records = sound_run();
+            step(&mut records, "corrupt_value", "m1", 10);
+            change_files(&mut records, repaired, 20, FileChange::Repaired);
+            let about = About {
+                flips: vec![0],
+                ..About::default()
+            };
+            let seen = vec![(guarantee, violation(kind, "m1", at, None))];
+            let judgement = judged(&records, about, seen, Vec::new());
+            assert_eq!(judgement.new, new, "{kind} at {at}, {repaired} repaired");
+        }
+    }
+    for (at, new) in [(15, 0), (25, 1)] {
+        let mut records = sound_run();
+        change_files(&mut records, "m1", 10, FileChange::DamagedDatabase);
+        change_files(&mut records, "m1", 20, FileChange::Repaired);
+        let seen = vec![(G::Durable, violation(K::Lost, "m1", at, None))];
+        let bugs = vec![bug_after("damaged-database", K::Lost, &[G::Durable])];
+        assert_eq!(judged(&records, About::default(), seen, bugs).new, new);
+    }
+}
+
+#[test]
 fn a_mixed_restore_never_passes_and_excuses_only_later_violations() {
     let mut records = sound_run();
     change_files(&mut records, "m1", 10, FileChange::MixedRestore);

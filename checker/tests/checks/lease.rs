@@ -1,5 +1,6 @@
 mod claims;
 mod expiry;
+mod renewals;
 mod segments;
 
 use checker::history::{

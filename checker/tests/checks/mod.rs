@@ -30,7 +30,7 @@ mod watch;
 
 use checker::checks;
 use checker::history::ReadError;
-use checker::history::{FaultPhase, FaultRecord};
+use checker::history::{FaultPhase, FaultRecord, HeldThread, ObservationRecord};
 use checker::judge::Options;
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Guarantee, Judgement, Verdict};
@@ -101,6 +101,19 @@ fn step_records(action: &str, began: u64, ended: u64) -> [FaultRecord; 2] {
         phase,
         detail: String::new(),
     })
+}
+
+/// One hold of a `delay_threads` step in each of these seconds.
+fn holds(member: &str, seconds: std::ops::Range<u64>, held_ms: u64) -> Vec<ObservationRecord> {
+    let hold = |second| {
+        let mut held = HeldThread::default();
+        held.at = second * 1_000_000_000;
+        held.until = held.at + held_ms * 1_000_000;
+        held.member = member.into();
+        held.function = "mvcc.(*store).Read".into();
+        ObservationRecord::Held(held)
+    };
+    seconds.map(hold).collect()
 }
 
 /// Asserts that the title of the first finding contains all of `words`.

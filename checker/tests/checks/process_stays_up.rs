@@ -138,6 +138,11 @@ fn exit_is_expected_only_if_an_injected_fault_explains_it() {
         &report,
         &["m1 exited", "made its system calls fail (failed call)"],
     );
+    assert!(report.summary.contains("1 of them allowed"), "{report:#?}");
+    assert_eq!(
+        report.findings[0].says,
+        "failed to save: input/output error"
+    );
     // The recorded `planned` flag is not trusted: the check evaluates the causes again.
     let nil = judged(EXITED, &[(1, How::Failed)], NIL);
     let report = expect(&nil, ProcessStaysUp, Violated);

@@ -94,10 +94,7 @@ impl<'a> Life<'a> {
         let later = self
             .last_sighting
             .filter(|sighting| is_granted && window.until < sighting.at);
-        let refresh = self
-            .certain
-            .deadline(window)
-            .map(|deadline| deadline.refresh);
+        let refresh = self.certain.proof(window).map(|deadline| deadline.refresh);
         refresh.or(later.map(|sighting| sighting.op))
     }
 

@@ -6,7 +6,7 @@
 //!
 //! * A renewal's header has only the member's local revision, so the check uses real time. A request sent after a lease
 //!   was revoked or found gone must find it gone, unless a grant of the same ID can have taken effect in between.
-//! * A lease does not expire before the granted TTL has passed since its last renewal was sent.
+//! * A lease does not expire before the granted TTL has passed since its last renewal was sent: see [`renewals`].
 //! * It expires soon after that: see [`expiry`].
 //! * Every other response and error fits a state that the lease may have had: see [`claims`], [`fields`] and
 //!   [`checkpoints`].
@@ -18,6 +18,7 @@ mod claims;
 mod expiry;
 mod fields;
 mod leader;
+mod renewals;
 
 use std::cell::LazyCell;
 
@@ -26,6 +27,7 @@ use hashbrown::HashSet;
 pub(crate) use self::carried::CarriedLeases;
 use self::carried::ExpiryCounts;
 use self::expiry::{Deadlines, Expiry, POSTPONED};
+pub(crate) use self::renewals::find_early_expiry;
 use super::findings::{Findings, Rule};
 use crate::history::words::{count, ms, timestamp};
 use crate::history::{Request, Response};
@@ -149,6 +151,7 @@ fn judge<'a>(
             || ended_early_finding(&deadline, gone),
         );
     }
+    renewals::judge(run, leases, findings);
     next.expiries = judge_expiry(run, carried.expiries, deadlines, leases, findings);
     let expired = next.expiries.expired - carried.expiries.expired;
     for (op, why) in invalid_ttl {

@@ -73,6 +73,7 @@ pub(super) fn check(
     let reached = MemberRevisions::of(run, carried);
     let serving = WatchActivity::of(run, carried, &watches);
     let (mut events, mut bookmarks, mut active) = (0, 0, 0);
+    let mut silent = 0;
     let rules = MessageRules::of(run, carried);
     let is_consistent = known_events.disputed.is_empty();
     let is_exact = is_consistent && run.applies(OptionalRule::WatchHeaders);
@@ -134,7 +135,11 @@ pub(super) fn check(
             }
             active += usize::from(!delivered.events.is_empty() || delivered.bookmarks > 0);
             if earlier.ends_in(run, watch) {
-                count_watch(watch, &delivered, &serving, findings);
+                if is_rightly_silent(watch, earlier, &delivered, &known_events) {
+                    silent += 1;
+                } else {
+                    count_watch(watch, &delivered, &serving, findings);
+                }
                 if !delivered.breaches.has_violation() {
                     report_unfinished(run, watch, earlier, &serving, findings);
                 }
@@ -190,11 +195,17 @@ pub(super) fn check(
         let notifications = count(bookmarks as usize, "progress notification");
         holds.push(format!("{notifications} matched the events"));
     }
-    let holds = format!(
-        "on {}, {}",
-        count(active, "watch stream"),
-        holds.join(", and ")
-    );
+    let mut parts = Vec::new();
+    if !holds.is_empty() {
+        let streams = count(active, "watch stream");
+        parts.push(format!("on {streams}, {}", holds.join(", and ")));
+    }
+    findings.judged(silent, "silent watch stream");
+    if silent > 0 {
+        let streams = count(silent, "watch stream");
+        parts.push(format!("{streams} rightly received no event"));
+    }
+    let holds = parts.join("; ");
     let new = watches
         .iter()
         .filter(|watch| !carried.states.contains_key(&watch.op.id.number()));
@@ -258,6 +269,45 @@ fn report_missing_evidence(
         torn.revisions = vec![*first, *last];
         findings.inconclusive(torn);
     }
+}
+
+/// Whether a watch received nothing although its keys changed while it was open, because its start revision or its
+/// filters exclude every such event. A watch whose keys never changed has tested nothing.
+fn is_rightly_silent(
+    watch: &Watch<'_>,
+    earlier: &WatchState,
+    delivered: &Deliveries<'_>,
+    known_events: &EventIndex<'_>,
+) -> bool {
+    let position = &delivered.position;
+    let first = earlier.last.as_ref().or(watch.messages.first().copied());
+    let Some(created) = first.map(|first| &first.response) else {
+        return false;
+    };
+    let is_silent = position.highest.is_none() && position.progress.is_none();
+    if !is_silent || !created.created || created.canceled {
+        return false;
+    }
+    let request = watch.request;
+    let start = match request.start_revision {
+        ..=0 => created.header.revision.saturating_add(1),
+        start => start,
+    };
+    let first_key = request.first_key();
+    let from = start.min(created.header.revision.saturating_add(1));
+    let mut has_excluded_event = false;
+    for (revision, _, fact) in known_events.within(&first_key, &request.range_end, (from, i64::MAX))
+    {
+        let was_open = known_events
+            .sent_at(revision)
+            .is_some_and(|sent| watch.op.ret.is_none_or(|end| sent < end));
+        if revision < start || !wants(watch, fact.kind) {
+            has_excluded_event |= was_open && revision > created.header.revision;
+        } else if was_open || known_events.sent_at(revision).is_none() {
+            return false;
+        }
+    }
+    has_excluded_event
 }
 
 /// Counts what was not judged of a watch as a whole.

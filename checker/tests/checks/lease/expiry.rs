@@ -168,3 +168,13 @@ fn paused_thread_excuses_a_late_expiry_but_a_skipped_call_does_not() {
         assert_eq!(report.verdict, verdict, "{report:#?}");
     }
 }
+
+#[test]
+fn only_the_time_of_holds_pauses_the_expiry_limit() {
+    for (held_ms, verdict) in [(1, Violated), (1_000, Inconclusive)] {
+        let mut records = revoke(with_terms(&[12]), End::Ok).finish();
+        let holds = crate::checks::holds("m1", 0..80, held_ms);
+        records.observations.list.extend(holds);
+        expect(&records, Lease, verdict);
+    }
+}

@@ -1,8 +1,9 @@
 //! Leases that live across the segments of a long run.
 
-use checker::history::{ClusterRequest, Request, Response};
+use checker::history::{ClusterRequest, Record, Request, Response};
 use checker::run::{About, Conformance};
 use checker::verdict::Guarantee::Lease;
+use checker::verdict::Verdict;
 use testkit::cluster::{ALL, End, NO_LEASE, Sim, get, put, put_lease};
 
 use super::{GRANT, RENEW, REVOKE, SECOND, asked, left, respond};
@@ -201,5 +202,26 @@ fn membership_changes_of_earlier_segments_reset_the_ttl_only_if_two_can_still_ar
         left(&mut sim, 60, &[]);
         serve(&mut sim, 1, &[7]);
         agree(&sim.records(), Lease, expected);
+    }
+}
+
+#[test]
+fn a_renewal_in_flight_at_a_boundary_protects_the_lease() {
+    for (end, problems) in [(End::Ok, true), (End::Timeout, false)] {
+        let mut sim = aged(58);
+        let renewal = sim.invoke("m1", None, RENEW);
+        if let Some(Record::Invoke(invoke)) = sim.history.last_mut() {
+            invoke.client = 2;
+        }
+        serve(&mut sim, 4, &[7]);
+        serve(&mut sim, 2, &[]);
+        sim.end(renewal, "m1", &RENEW, end);
+        let reports = reports(&sim.records(), &About::default(), Lease);
+        let mut verdicts = reports.iter().map(|report| report.verdict);
+        assert_eq!(
+            verdicts.any(|verdict| verdict == Verdict::Violated),
+            problems,
+            "{reports:#?}"
+        );
     }
 }

@@ -58,6 +58,15 @@ fn events_must_be_prompt_while_the_member_serves_other_requests() {
         records.faults = Records::whole(vec![hit(1), hit(7)]);
         expect(&records, Watch, verdict);
     }
+    // Only the time for which it was held counts, and overlapping holds count once.
+    for (held_ms, threads, verdict) in [(1, 1, Violated), (200, 5, Violated), (700, 1, Holds)] {
+        let mut records = watched(9, 1, "k/1").records();
+        for _ in 0..threads {
+            let holds = crate::checks::holds("m1", 0..10, held_ms);
+            records.observations.list.extend(holds);
+        }
+        expect(&records, Watch, verdict);
+    }
 
     // A large message takes time to send, and the cancel response queues behind it.
     let large = |bytes: usize, taken_back: u64| {
@@ -184,6 +193,12 @@ fn a_watch_that_stays_behind_at_the_end_does_not_hold() {
     };
     expect(&ended(7), Watch, Violated);
     expect(&ended(2), Watch, Inconclusive);
+    for (held_ms, verdict) in [(1, Inconclusive), (1_000, Holds)] {
+        let mut delayed = ended(2);
+        let holds = crate::checks::holds("m1", 0..10, held_ms);
+        delayed.observations.list.extend(holds);
+        expect(&delayed, Watch, verdict);
+    }
     let unreachable = expect(&ended(0), Watch, Holds);
     assert!(
         unreachable.summary.contains("1 watch ending"),
@@ -213,4 +228,29 @@ fn a_watch_that_gets_events_but_no_requested_progress_has_its_own_kind() {
     let report = script.broken(&["progress-ignored"]);
     let kinds = report.findings[0].kinds().map(|kind| kind.what.as_str());
     assert_eq!(Vec::from_iter(kinds), ["progress-ignored", "prompt"]);
+}
+
+#[test]
+fn a_silent_watch_is_judged_if_it_had_events_to_withhold() {
+    let without_puts = WatchRequest {
+        filter_put: true,
+        ..since(0)
+    };
+    for (request, key, verdict) in [
+        (since(1_000), "k/1", Holds),
+        (without_puts, "k/1", Holds),
+        (since(1_000), "other", NotRun),
+        (since(0), "k/1", NotRun),
+    ] {
+        let mut script = Script::usual();
+        let id = script.invoke(Request::Watch(request));
+        script.deliver(id, vec![created(8)]);
+        script.put(key, "v");
+        let response = Response::WatchEnd {
+            messages: 1,
+            meanwhile: Meanwhile::default(),
+        };
+        script.end(id, Outcome::Ok { response });
+        expect(&script.records(), Watch, verdict);
+    }
 }
