@@ -34,7 +34,7 @@ pub use compare::{Compared, Difference, compare};
 pub use layout::{Layout, is_member};
 pub use log::{Entry, Log};
 pub use member::{Member, Meta, Revision};
-pub use membership::{Membership, Peer};
+pub use membership::{MemberChange, Membership, Peer};
 pub use restore::restore;
 pub use salvage::{
     Evidence, ExclusiveData, Inventory, MemberWal, Recovered, Reference, SalvageInput,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use crate::{Database, Entry, Error};
 
@@ -16,12 +16,17 @@ pub struct Peer {
     pub id: u64,
     /// The member's name. Empty until the member has started.
     pub name: String,
-    #[serde(rename = "peerURLs")]
+    #[serde(rename = "peerURLs", deserialize_with = "list_or_null")]
     pub peer_urls: Vec<String>,
     #[serde(rename = "clientURLs")]
     pub client_urls: Vec<String>,
     #[serde(rename = "isLearner")]
     pub is_learner: bool,
+}
+
+/// Go writes an empty list as `null`, as in the record of a promotion, which has only the member's ID.
+fn list_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 impl Peer {
@@ -57,6 +62,18 @@ const ADD_NODE: i32 = 0;
 const REMOVE_NODE: i32 = 1;
 const UPDATE_NODE: i32 = 2;
 const ADD_LEARNER: i32 = 3;
+
+/// What a membership change does to its member.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemberChange {
+    AddVoter,
+    AddLearner,
+    Promote,
+    Update,
+    Remove,
+}
 
 #[derive(Deserialize)]
 struct ChangeContext {
@@ -146,6 +163,26 @@ struct Attributes {
 }
 
 impl Entry {
+    /// The membership change that this entry requests, and the ID of its member.
+    #[doc(hidden)]
+    pub fn member_change(&self) -> Option<(MemberChange, u64)> {
+        if !self.is_change {
+            return None;
+        }
+        let change = ConfChange::decode(self.data.as_slice()).ok()?;
+        let context = serde_json::from_slice::<ChangeContext>(&change.context);
+        let is_promotion = context.is_ok_and(|context| context.is_promotion);
+        let kind = match change.kind {
+            ADD_NODE | ADD_LEARNER if is_promotion => MemberChange::Promote,
+            ADD_NODE => MemberChange::AddVoter,
+            ADD_LEARNER => MemberChange::AddLearner,
+            UPDATE_NODE => MemberChange::Update,
+            REMOVE_NODE => MemberChange::Remove,
+            _ => return None,
+        };
+        Some((kind, change.node_id))
+    }
+
     /// The ID of the member that this entry removes, if `--force-new-cluster` wrote the entry. Such a removal is
     /// recognised by having no request ID.
     pub fn forced_removal(&self) -> Option<u64> {
@@ -183,10 +220,57 @@ impl Entry {
             .filter(|_| request.path == "/0/version")
     }
 
+    /// Whether the entry is a request of the v2 API, with which etcd 3.5 and earlier also store their own data.
+    #[doc(hidden)]
+    pub fn is_v2_request(&self) -> bool {
+        V2Request::decode(self.data.as_slice()).is_ok_and(|request| {
+            ["PUT", "POST", "DELETE", "QGET", "SYNC"].contains(&request.method.as_str())
+        })
+    }
+
+    /// Whether the entry is a request of the v2 API that concerns clients' data, if only to read it.
+    #[doc(hidden)]
+    pub fn is_v2_client_request(&self) -> bool {
+        let request = V2Request::decode(self.data.as_slice());
+        request.is_ok_and(|request| !request.path.starts_with("/0/")) && self.is_v2_request()
+    }
+
     /// Whether the entry writes a key through the v2 API. etcd keeps its own v2 data under `/0`.
     pub fn writes_v2_key(&self) -> bool {
         V2Request::decode(self.data.as_slice()).is_ok_and(|request| {
             matches!(request.method.as_str(), "PUT" | "POST") && request.path.starts_with("/1/")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn change(kind: i32, context: &str) -> Entry {
+        let change = ConfChange {
+            request_id: 1,
+            kind,
+            node_id: 7,
+            context: context.into(),
+        };
+        Entry {
+            term: 1,
+            index: 1,
+            is_change: true,
+            data: change.encode_to_vec(),
+        }
+    }
+
+    #[test]
+    fn a_promotion_as_etcd_logs_it_makes_a_voter() {
+        let addition = r#"{"id":7,"peerURLs":["http://h:2380"],"isLearner":true}"#;
+        let promotion = change(ADD_NODE, r#"{"id":7,"peerURLs":null,"isPromote":true}"#);
+        let mut membership = Membership::default();
+        membership.apply(&change(ADD_LEARNER, addition));
+        assert_eq!(membership.voters().count(), 0);
+        membership.apply(&promotion);
+        assert_eq!(membership.voters().count(), 1);
+        assert_eq!(promotion.member_change(), Some((MemberChange::Promote, 7)));
     }
 }

@@ -69,13 +69,7 @@ impl FrameReader {
         if header == 0 {
             return Ok(None);
         }
-        // The low 56 bits are the length, and the top byte encodes the padding.
-        let length = header & LENGTH_MASK;
-        let padding = if header >> 63 == 1 {
-            (header >> 56) & 7
-        } else {
-            0
-        };
+        let (length, padding) = parse_header(header);
         if length > RECORD_MAX || 8 + length + padding > remaining {
             return Err(FrameError::Truncated);
         }
@@ -111,6 +105,17 @@ impl FrameReader {
         } else {
             error
         }
+    }
+
+    /// The length and padding that the current record's header states, or 0 if the file has no whole header there.
+    pub(super) fn stated_size(&self) -> u64 {
+        let mut header = [0; 8];
+        let file = self.file.get_ref();
+        if file.read_exact_at(&mut header, self.offset).is_err() {
+            return 0;
+        }
+        let (length, padding) = parse_header(u64::from_le_bytes(header));
+        length + padding
     }
 
     /// Whether flipping one bit of the current record's length would make the record valid.
@@ -171,6 +176,16 @@ impl FrameReader {
         }
         Ok(commit)
     }
+}
+
+/// A record's length, from the low 56 bits of its header, and its padding, from the top byte.
+fn parse_header(header: u64) -> (u64, u64) {
+    let padding = if header >> 63 == 1 {
+        (header >> 56) & 7
+    } else {
+        0
+    };
+    (header & LENGTH_MASK, padding)
 }
 
 fn decode_hard_state(bytes: &[u8]) -> Option<HardState> {

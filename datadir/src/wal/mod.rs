@@ -114,6 +114,12 @@ pub struct Wal {
     pub changes: Vec<Entry>,
     /// The size of the largest record in bytes.
     pub largest_record: u64,
+    /// The size that the first invalid record states in its header, or 0 if there is no such record.
+    #[doc(hidden)]
+    pub invalid_record_bytes: u64,
+    /// Whether that size exceeds the rest of the file. As in etcd's decoder, the rest includes the header.
+    #[doc(hidden)]
+    pub is_invalid_record_cut_off: bool,
     pub end: WalEnd,
     /// Where the readable part of the WAL ends, and what is wrong there. `None` for [`WalEnd::Clean`].
     pub end_error: Option<Error>,
@@ -340,6 +346,9 @@ impl Wal {
             },
         };
         self.end = end;
+        self.invalid_record_bytes = reader.stated_size();
+        self.is_invalid_record_cut_off =
+            self.invalid_record_bytes > reader.length.saturating_sub(reader.offset);
         self.commit_after_end = reader.find_later_commit()?;
         self.end_error = Some(Error::Damaged {
             path,

@@ -4,15 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::and;
-use datadir::{Compared, Difference, Error, Member, Wal};
-use reports::inspection::{Answer, FindingKind, InputKind, Inspection, Since, Wrong};
+use datadir::{Compared, Error, Member, Wal};
+use reports::inspection::{Answer, FindingKind, InputKind, Inspection, Wrong};
 
 use crate::cluster::Cluster;
 use crate::lag::{self, Lag, lacks_revisions};
 use crate::member::InspectedMember;
-use crate::replay::{self, Divergence, Operations, ReplaySource, Verification};
-use crate::values::describe_entry;
-use crate::{buckets, keys};
+use crate::replay::{self, Divergence, ReplaySource, Verification};
+use crate::{buckets, first_difference, keys};
 
 /// A member whose database is intact, with the result of checking it against a WAL.
 pub(crate) struct Participant<'m> {
@@ -46,7 +45,7 @@ impl<'m> Participant<'m> {
 
 /// How two members differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Conflict {
+pub(crate) enum Conflict {
     /// The two members have different data at this revision.
     Rows(i64),
     /// One member lacks this revision, and lag does not explain the absence.
@@ -57,7 +56,7 @@ enum Conflict {
 }
 
 /// How members differ, for each ordered pair of member indexes whose data differs.
-type Conflicts = BTreeMap<(usize, usize), Conflict>;
+pub(crate) type Conflicts = BTreeMap<(usize, usize), Conflict>;
 
 /// The result of [`lag::check`] for each pair of members whose rows agree. The less advanced member comes first.
 type Lags = BTreeMap<(usize, usize), Lag>;
@@ -145,7 +144,19 @@ pub(crate) fn compare(
             .push(format!("{} have different {bucket}.", and(disputed)));
     }
     if differs {
-        found.since = find_start(&participants, &conflicts, rows.first.as_ref())?;
+        let is_faulty = |participant: &&Participant<'_>| {
+            judgements.iter().any(|(position, judgement)| {
+                *position == participant.position && matches!(judgement, Judgement::Faulty { .. })
+            })
+        };
+        let faulty: Vec<_> = participants.iter().filter(is_faulty).collect();
+        first_difference::find(
+            found,
+            &participants,
+            &faulty,
+            &conflicts,
+            rows.first.as_ref(),
+        )?;
         keys::list(found, &participants, members.len())?;
     }
     for (position, judgement) in judgements {
@@ -157,7 +168,7 @@ pub(crate) fn compare(
 fn record(member: &mut InspectedMember, judgement: Judgement) {
     match judgement {
         Judgement::Faulty { divergence, has_rejected_write } => {
-            let Divergence { entry, wrong, text } = divergence;
+            let Divergence { entry, wrong, text, .. } = divergence;
             member.has_rejected_write = has_rejected_write;
             member.diverges_at = Some(entry);
             member.report.wrong.get_or_insert(wrong);
@@ -544,73 +555,4 @@ fn outvoted(participant: &Participant<'_>, conflict: Conflict, winners: &str) ->
         ),
     };
     Judgement::Outvoted(kind, text)
-}
-
-/// The first revision at which members differ, with the entry that wrote it.
-fn find_start(
-    participants: &[Participant<'_>],
-    conflicts: &Conflicts,
-    rows: Option<&Difference>,
-) -> Result<Option<Since>, Error> {
-    let will_reapply = participants.iter().any(Participant::will_reapply);
-    let revisions = conflicts.values().filter_map(|conflict| match conflict {
-        Conflict::Rows(revision) => Some(*revision),
-        Conflict::Revision(revision) if !will_reapply => Some(*revision),
-        _ => None,
-    });
-    let Some(revision) = revisions.min() else {
-        return Ok(None);
-    };
-    let mut since = Since {
-        revision,
-        entry: None,
-        request: None,
-    };
-    let replayed = participants.iter().find_map(|participant| {
-        let index = participant
-            .verification
-            .replay
-            .as_ref()?
-            .entry_of(revision)?;
-        Some(participant.wal()?.entry(index))
-    });
-    let mut entry = replayed.transpose()?.flatten();
-    if let Some(rows) = rows.filter(|rows| rows.revision == revision) {
-        for wal in participants.iter().filter_map(Participant::wal) {
-            if entry.is_none() {
-                entry = find_entry(wal, rows)?;
-            }
-        }
-    }
-    if let Some(entry) = entry {
-        (since.entry, since.request) = (Some(entry.index), describe_entry(&entry));
-    }
-    Ok(Some(since))
-}
-
-/// Finds the WAL entry that wrote the keys and values that a member has at a revision. `None` if no entry or several
-/// entries have these puts.
-fn find_entry(wal: &Wal, rows: &Difference) -> Result<Option<datadir::Entry>, Error> {
-    // For each member: the last matching index, and the number of matches.
-    let mut matches = vec![(0, 0); rows.written.len()];
-    for entry in wal.entries(0..=wal.last()) {
-        let entry = entry?;
-        let request = entry.request().unwrap_or_default();
-        let puts = Operations::of(&request).puts;
-        for (written, (index, count)) in rows.written.iter().zip(&mut matches) {
-            // A put with `ignore_value` may store the value of an earlier match again.
-            let is_put = |(key, value): &(Vec<u8>, Vec<u8>)| {
-                let mut of_key = puts.iter().filter(|put| put.key == *key);
-                of_key.any(|put| put.value == *value || put.ignore_value && *count > 0)
-            };
-            if !written.is_empty() && written.iter().all(is_put) {
-                (*index, *count) = (entry.index, *count + 1);
-            }
-        }
-    }
-    let unique = matches.into_iter().filter(|(_, count)| *count == 1);
-    unique
-        .map(|(index, _)| index)
-        .min()
-        .map_or(Ok(None), |index| wal.entry(index))
 }

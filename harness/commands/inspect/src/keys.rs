@@ -35,6 +35,14 @@ pub(crate) fn list(
         return Ok(());
     }
     let point = common_point(participants, found.split);
+    let has_lag = participants
+        .iter()
+        .any(|participant| participant.applied() != participants[0].applied());
+    if matches!(point, CommonPoint::Revision(i64::MAX)) && has_lag && !found.split {
+        found.missing.push(
+            "A compaction has left no revision that all of them have, so the keys that differ include those that one only lags in.".into(),
+        );
+    }
     // For the digest of each key: the digest of its first state, and the number of members that have that state.
     let mut states: HashMap<u64, (u64, usize)> = HashMap::new();
     for participant in participants {

@@ -4,10 +4,11 @@ use api::pb::storagepb::InternalRequest;
 use checker::known::{DiskSymptom, writes_with_rejectable_read};
 use checker::verdict::Guarantee;
 use reports::inspection::{Bug, FindingKind, Inspection, Wrong};
-use scenarios::bugs::{self, Range};
+use scenarios::bugs;
 use semver::Version;
 
 use crate::member::InspectedMember;
+use crate::release::Target;
 use crate::replay::{self, Operations};
 
 /// Adds to `found` the known bug whose symptom matches the members' files. If several bugs of the release or its branch
@@ -46,23 +47,22 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
         }
         return;
     };
-    let branch = members.iter().find_map(|member| member.branch);
+    let target = Target::new(release, members.iter().find_map(|member| member.branch));
+    // Any lost write looks like this after a compaction, so it does not identify a bug.
+    let is_hidden = symptom == DiskSymptom::RevisionBehind;
+    let symptoms = if is_hidden {
+        hidden_symptoms(members)
+    } else {
+        vec![symptom]
+    };
     let possible: Vec<_> = bugs::record()
         .iter()
-        .filter(|bug| bug.on_disk.contains(&symptom))
-        .filter_map(|bug| {
-            let range = match release {
-                Some(release) => bug.releases.range_of(release),
-                None => bug
-                    .releases
-                    .ranges()
-                    .iter()
-                    .find(|range| is_of(range, branch)),
-            };
-            Some((bug, range?))
-        })
+        .filter(|bug| symptoms.iter().any(|symptom| bug.on_disk.contains(symptom)))
+        .filter_map(|bug| Some((bug, target.range_of(bug)?)))
         .collect();
-    if let [(bug, range)] = possible.as_slice() {
+    if let [(bug, range)] = possible.as_slice()
+        && !is_hidden
+    {
         found.bug = Some(Bug {
             name: bug.name(),
             title: bug.title.clone(),
@@ -85,13 +85,41 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
     }
 }
 
-/// Whether any release of the branch is in the range.
-fn is_of(range: &Range, branch: Option<(u64, u64)>) -> bool {
-    branch.is_none_or(|branch| {
-        let from = (range.from.major, range.from.minor);
-        let to = range.to.as_ref().map(|to| (to.major, to.minor, to.patch));
-        from <= branch && to.is_none_or(|to| to > (branch.0, branch.1, 0))
-    })
+/// The symptoms that a member with too low a revision may have shown before a compaction removed its first difference.
+/// A WAL that goes back to the first entry rules out those whose request it does not have.
+fn hidden_symptoms(members: &[InspectedMember]) -> Vec<DiskSymptom> {
+    let mut symptoms = vec![DiskSymptom::RevisionBehind, DiskSymptom::LostEntry];
+    let wals = members.iter().filter_map(|member| member.wal.as_ref());
+    let whole = wals.filter(|wal| wal.first() == 1);
+    let whole = whole.max_by_key(|wal| wal.last());
+    let may_have = |test: fn(InternalRequest) -> bool| {
+        whole.is_none_or(|wal| {
+            let mut entries = wal.entries(1..=wal.last());
+            entries.any(|entry| entry.map_or(true, |entry| entry.request().is_some_and(test)))
+        })
+    };
+    if may_have(has_rejectable_read) {
+        symptoms.push(DiskSymptom::RejectableRead);
+    }
+    if may_have(|request| is_by_user(&request)) {
+        symptoms.push(DiskSymptom::UserRequest);
+    }
+    if may_have(|request| lease_of(&request) < 0) {
+        symptoms.push(DiskSymptom::NegativeLease);
+    }
+    symptoms
+}
+
+/// Whether permissions decide the effect of a request.
+fn is_by_user(request: &InternalRequest) -> bool {
+    let header = request.header.as_ref();
+    header.is_some_and(|header| !header.username.is_empty())
+}
+
+fn has_rejectable_read(request: InternalRequest) -> bool {
+    let by_user = is_by_user(&request);
+    replay::recorded_form_with_reads(request)
+        .is_some_and(|request| writes_with_rejectable_read(&request, by_user))
 }
 
 /// Classifies what is wrong with the members' data as a symptom that can be looked up in the known-bug list.
@@ -107,14 +135,8 @@ fn symptom(
         .as_ref()
         .and_then(|since| since.entry)
         .and_then(request);
-    // Permissions decide the effect of a user's request.
-    let by_user = since.as_ref().is_some_and(|request| {
-        let header = request.header.as_ref();
-        header.is_some_and(|header| !header.username.is_empty())
-    });
-    let has_rejectable_read = since
-        .and_then(replay::recorded_form_with_reads)
-        .is_some_and(|request| writes_with_rejectable_read(&request, by_user));
+    let by_user = since.as_ref().is_some_and(is_by_user);
+    let has_rejectable_read = since.is_some_and(has_rejectable_read);
     let has_snapshot = wals()
         .flat_map(|wal| &wal.snapshots)
         .any(|record| record.index > 0);

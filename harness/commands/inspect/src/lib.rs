@@ -1,7 +1,8 @@
 //! Diagnoses members from their files: will each start, will it take writes, and does it hold the right data?
 //!
-//! `startup` takes the steps that etcd takes on one member's files, and `cluster` relates the members' IDs, alarms
-//! and quorum. `replay` checks a database against a WAL, which identifies a faulty member without a majority, and
+//! `startup` takes the steps that etcd takes on one member's files, `release` and `startup_bugs` add what only some
+//! releases do, and `cluster` relates the members' IDs, alarms and quorum.
+//! `replay` checks a database against a WAL, which identifies a faulty member without a majority, and
 //! `compare` checks the members against each other, with `lag` for members at different indexes. `advice` turns the
 //! findings into commands. The tests in `oracle` check all of this against real etcd.
 #![forbid(unsafe_code)]
@@ -13,6 +14,7 @@ mod compare;
 mod diagnosis;
 mod entries;
 mod files;
+mod first_difference;
 mod keys;
 mod known;
 mod kubernetes;
@@ -27,6 +29,7 @@ mod rights;
 mod running;
 mod salvage;
 mod startup;
+mod startup_bugs;
 #[cfg(test)]
 mod tests;
 mod usage;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use datadir::{Error, Layout, Member, Membership, Meta, Peer, Wal, wal_files};
 use reports::inspection::{self, Answer, Answers, Finding, FindingKind, InputKind, Wrong};
+use semver::Version;
 
 use crate::cluster::shares_url;
 
@@ -30,6 +31,8 @@ pub(crate) struct InspectedMember {
     /// The metadata of the member's database, or default values if the database cannot be read.
     pub(crate) meta: Meta,
     pub(crate) branch: Option<Branch>,
+    /// The oldest release that starts on the files, if the one that the user will start does not.
+    pub(crate) needed_release: Option<Version>,
     pub(crate) id: Option<u64>,
     /// The member list after the last entry that is known to be committed.
     pub(crate) membership: Membership,
@@ -102,6 +105,7 @@ impl InspectedMember {
             store: None,
             meta: Meta::default(),
             branch: None,
+            needed_release: None,
             id: None,
             membership: Membership::default(),
             former_peer: None,

@@ -2,24 +2,85 @@
 
 use checker::known::DiskSymptom;
 use datadir::{Error, Membership, SnapFile};
-use reports::inspection::{Answer, FindingKind, bytes};
-use scenarios::bugs;
+use reports::inspection::{Answer, FindingKind};
+use scenarios::bugs::{Bug, Range};
 use semver::Version;
 
-use crate::member::{InspectedMember, parse_branch};
+use crate::member::{Branch, InspectedMember, parse_branch};
+use crate::startup_bugs::bugs_with;
 
-/// The size of the smallest WAL record that some releases cannot read.
-const RECORD_LIMIT_BYTES: u64 = 10 << 20;
+/// What is known about the release that runs on the files.
+#[derive(Clone, Copy)]
+pub(crate) enum Target<'v> {
+    Release(&'v Version),
+    Branch(Branch),
+    Unknown,
+}
+
+impl<'v> Target<'v> {
+    /// The release that the user named, or else the branch that wrote the files.
+    pub(crate) fn new(release: Option<&'v Version>, written_by: Option<Branch>) -> Self {
+        match (release, written_by) {
+            (Some(release), _) => Self::Release(release),
+            // A new cluster has version 3.0 until all its members have started.
+            (None, None | Some((3, 0))) => Self::Unknown,
+            (None, Some(branch)) => Self::Branch(branch),
+        }
+    }
+
+    pub(crate) fn branch(self) -> Option<Branch> {
+        match self {
+            Self::Release(release) => Some((release.major, release.minor)),
+            Self::Branch(branch) => Some(branch),
+            Self::Unknown => None,
+        }
+    }
+
+    /// A range of releases that have the bug, and that the target may be in.
+    pub(crate) fn range_of(self, bug: &Bug) -> Option<&Range> {
+        let mut ranges = bug.releases.ranges().iter();
+        match self {
+            Self::Release(release) => bug.releases.range_of(release),
+            Self::Branch((major, minor)) => ranges.find(|range| {
+                let first = Version::new(major, minor, 0);
+                (range.from.major, range.from.minor) <= (major, minor)
+                    && range.to.as_ref().is_none_or(|to| *to > first)
+            }),
+            Self::Unknown => ranges.next(),
+        }
+    }
+
+    /// Whether the target counts as being in a range that [`Self::range_of`] returned. A branch does if it never got
+    /// the fix.
+    pub(crate) fn is_within(self, range: &Range) -> bool {
+        match self {
+            Self::Release(_) => true,
+            Self::Branch(branch) => {
+                let fixed = range.to.as_ref();
+                fixed.is_none_or(|fixed| (fixed.major, fixed.minor) > branch)
+            }
+            Self::Unknown => false,
+        }
+    }
+
+    /// Whether bbolt checks page IDs and the order of keys, as it does from 1.3.7 on. A branch counts as its newest
+    /// release. Later releases of 3.4 have that bbolt too, but were not tested.
+    pub(crate) fn checks_pages(self) -> bool {
+        match self {
+            Self::Release(release) => *release >= Version::new(3, 5, 8),
+            Self::Branch(branch) => branch >= (3, 5),
+            Self::Unknown => false,
+        }
+    }
+}
 
 /// The names of the known bugs that have this symptom.
 fn bug_names(symptom: DiskSymptom) -> String {
-    let bugs = bugs::record().iter();
-    let bugs = bugs.filter(|bug| bug.on_disk.contains(&symptom));
-    Vec::from_iter(bugs.map(bugs::Bug::name)).join(", ")
+    let names: Vec<_> = bugs_with(symptom).map(Bug::name).collect();
+    names.join(", ")
 }
 
 pub(crate) fn check_version(member: &mut InspectedMember, release: Option<&Version>) {
-    check_record_size(member, release);
     let written_by = member
         .branch
         .max(parse_branch(&member.meta.storage_version));
@@ -33,6 +94,8 @@ pub(crate) fn check_version(member: &mut InspectedMember, release: Option<&Versi
         let text =
             format!("its files are of etcd {major}.{minor}, and {release} does not start on them");
         member.find(FindingKind::WrongRelease, text, "invalid downgrade");
+        let written_by = Some(Version::new(major, minor, 0));
+        member.needed_release = member.needed_release.take().max(written_by);
         // A restore discards the cluster version.
         member.starts(if member.is_data_dir() {
             Answer::No
@@ -44,38 +107,6 @@ pub(crate) fn check_version(member: &mut InspectedMember, release: Option<&Versi
             "its files are of etcd {major}.{minor}, and etcd supports upgrades of only one minor release at a time"
         ));
         member.starts(Answer::Unknown);
-    }
-}
-
-fn check_record_size(member: &mut InspectedMember, release: Option<&Version>) {
-    let largest = member.wal.as_ref().map_or(0, |wal| wal.largest_record);
-    if largest < RECORD_LIMIT_BYTES {
-        return;
-    }
-    let text = format!(
-        "its WAL has an entry of {}, which etcd 3.4.10 to 3.5.4 cannot read ({})",
-        bytes(largest),
-        bug_names(DiskSymptom::LargeRecord)
-    );
-    let is_affected = release.map(|release| {
-        let bugs = bugs::of_release(release);
-        bugs.iter()
-            .any(|(bug, _)| bug.on_disk.contains(&DiskSymptom::LargeRecord))
-    });
-    match (is_affected, member.branch) {
-        (Some(true), _) | (None, Some((3, 4))) => {
-            member.find(
-                FindingKind::WrongRelease,
-                text,
-                "wal: max entry size limit exceeded",
-            );
-            member.starts(Answer::No);
-        }
-        (None, None | Some((3, 5))) => {
-            member.doubt(format_args!("{text}. Pass --release VERSION"));
-            member.starts(Answer::Unknown);
-        }
-        _ => {}
     }
 }
 
@@ -92,11 +123,12 @@ pub(crate) fn check_upgrade(
     let branch = release
         .map(|release| (release.major, release.minor))
         .or(member.branch);
-    let mut has_v2_data = snap.is_some_and(|snap| snap.has_v2_data);
+    let has_v2_data = snap.is_some_and(|snap| snap.has_v2_data);
+    let mut has_v2_request = false;
     if member.branch < Some((3, 6)) {
         let after_snapshot = snap.map_or(0, |snap| snap.record.index).saturating_add(1);
         for entry in wal.entries(after_snapshot..=wal.last()) {
-            has_v2_data |= entry?.writes_v2_key();
+            has_v2_request |= entry?.is_v2_client_request();
         }
     }
     let mut eventual = member.membership.clone();
@@ -110,32 +142,16 @@ pub(crate) fn check_upgrade(
         .changes
         .iter()
         .all(|change| change.index <= member.meta.consistent_index);
-    let learners = member
-        .membership
-        .voters()
-        .filter(|peer| is_stale_learner(&peer.id))
-        .count();
+    let voters = member.membership.voters();
+    let stale_learners: Vec<_> = voters
+        .map(|peer| peer.id)
+        .filter(is_stale_learner)
+        .collect();
 
-    if learners > 0 && has_applied_changes {
-        member.note(format!(
-            "its database still marks {learners} of the voters as learners ({}); upgrade to 3.5.32 or later before 3.6", bug_names(DiskSymptom::StaleLearner)
-        ));
+    if has_applied_changes {
+        check_stale_learners(member, branch, snap, stored, &stale_learners);
     }
-    if has_v2_data && branch >= Some((3, 6)) {
-        let text = "it has v2 data, which keeps etcd 3.6 and later from starting".into();
-        member.find(
-            FindingKind::V2Data,
-            text,
-            "detected disallowed custom content in v2store",
-        );
-        member.starts(if branch == Some((3, 6)) {
-            Answer::No
-        } else {
-            Answer::Unknown
-        });
-    } else if has_v2_data {
-        member.note("it has v2 data, which must be deleted before an upgrade to 3.6");
-    }
+    check_v2_data(member, branch, has_v2_data, has_v2_request);
     if !stale.is_empty() && is_complete {
         let text = format!(
             "its database lists members that are not in the cluster ({}), and etcd 3.6 and later count them ({})",
@@ -151,4 +167,74 @@ pub(crate) fn check_upgrade(
         }
     }
     Ok(())
+}
+
+/// Checks the voters that the database still marks as learners. From 3.6 on, etcd does not start with more learners in
+/// its database than `--max-learners`, which is 1 by default. Source: `Finalize` in `etcdserver/bootstrap.go`.
+fn check_stale_learners(
+    member: &mut InspectedMember,
+    branch: Option<Branch>,
+    snap: Option<&SnapFile>,
+    stored: &Membership,
+    stale: &[u64],
+) {
+    if stale.is_empty() {
+        return;
+    }
+    let text = format!(
+        "its database still marks {} of the voters as learners ({})",
+        stale.len(),
+        bug_names(DiskSymptom::StaleLearner)
+    );
+    // 3.6 first corrects the members that its snapshot file has as voters.
+    let snap_voters = snap.iter().flat_map(|snap| snap.membership.voters());
+    let corrected = snap_voters.filter(|peer| branch == Some((3, 6)) && stale.contains(&peer.id));
+    let corrected = corrected.count();
+    let learners = stored.peers.len() - stored.voters().count() - corrected;
+    if branch >= Some((3, 6)) && learners > 1 && stale.len() > corrected {
+        let text = format!("{text}, and etcd 3.6 and later allow one learner by default");
+        member
+            .find(FindingKind::StaleMembers, text, "too many learner members")
+            .starts(Answer::No);
+    } else {
+        member.note(format!("{text}; upgrade to 3.5.32 or later before 3.6"));
+    }
+}
+
+/// `has_data` is about the last Raft snapshot, and `has_request` about the entries after it, which etcd replays.
+fn check_v2_data(
+    member: &mut InspectedMember,
+    branch: Option<Branch>,
+    has_data: bool,
+    has_request: bool,
+) {
+    let (cause, etcd_error) = if has_data {
+        (
+            "it has v2 data",
+            "detected disallowed custom content in v2store",
+        )
+    } else if has_request {
+        (
+            "it has v2 data or v2 requests in its WAL",
+            "detected disallowed v2 WAL",
+        )
+    } else {
+        return;
+    };
+    if branch < Some((3, 6)) {
+        member.note(format!(
+            "{cause}, which must be gone before an upgrade to 3.6"
+        ));
+        return;
+    }
+    // 3.7 does not read snapshot files.
+    let starts = if has_request || branch == Some((3, 6)) {
+        Answer::No
+    } else {
+        Answer::Unknown
+    };
+    let text = format!("{cause}, on which etcd 3.6 and later do not start");
+    member
+        .find(FindingKind::V2Data, text, etcd_error)
+        .starts(starts);
 }

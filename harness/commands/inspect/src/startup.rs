@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use checker::history::words::count;
 use datadir::{
-    Database, DefectKind, Error, Member, Membership, Meta, SnapFile, WAL_FILE_BYTES, Wal, WalEnd,
-    snap_files,
+    Database, DefectKind, Error, Member, MemberChange, Membership, Meta, SnapFile, WAL_FILE_BYTES,
+    Wal, WalEnd, snap_files,
 };
 use reports::inspection::{Answer, FindingKind, InputKind};
 use semver::Version;
 
 use crate::member::{Branch, InspectedMember, describe_error, parse_branch};
-use crate::release;
+use crate::release::{self, Target};
 use crate::replay::may_change_state;
+use crate::startup_bugs::{self, StartupFiles};
 
 const PAGE_BYTES: u64 = 4096;
 const SECTOR_BYTES: u64 = 512;
@@ -98,7 +99,11 @@ pub(crate) fn check(
         return Ok(());
     };
     let Some(wal) = member.wal.take() else {
-        check_database(member, &layout.database, cluster_branch);
+        check_database(
+            member,
+            &layout.database,
+            Target::new(release, cluster_branch),
+        );
         release::check_version(member, release);
         return Ok(());
     };
@@ -108,9 +113,8 @@ pub(crate) fn check(
         .as_ref()
         .and_then(|snap| parse_branch(&snap.cluster_version));
     member.branch = member.branch.or(snap_branch).or(cluster_branch);
-    let branch = release
-        .map(|release| (release.major, release.minor))
-        .or(member.branch);
+    let target = Target::new(release, member.branch);
+    let branch = target.branch();
     // Since 3.7, etcd does not read snapshot files.
     let start = if branch >= Some((3, 7)) {
         wal.snapshots.last().copied()
@@ -135,7 +139,7 @@ pub(crate) fn check(
             read_meta(member, &database);
         }
     }
-    let has_database = check_database(member, path, branch);
+    let has_database = check_database(member, path, target);
     let is_wal_usable = check_wal_end(member, &wal, path);
     if is_wal_usable && check_wal_start(member, &wal, start, branch) {
         check_database_age(member, has_database, &wal, start);
@@ -146,6 +150,15 @@ pub(crate) fn check(
             .right_data(Answer::No);
     }
     check_unapplied_entries(member, &wal)?;
+    if is_wal_usable {
+        let files = StartupFiles {
+            wal: &wal,
+            snap_dir,
+            start,
+            uses_received,
+        };
+        startup_bugs::check(member, &files, target)?;
+    }
     check_proxy_dir(member, layout.member_dir.as_deref());
     member.report.files.push(describe_wal(&wal));
     let stored = member.membership.clone();
@@ -221,7 +234,7 @@ fn newest_snap_file(member: &mut InspectedMember, dir: &Path, wal: &Wal) -> Opti
 }
 
 /// Checks the database's pages and rows. Returns false if the file is missing or empty.
-fn check_database(member: &mut InspectedMember, path: &Path, branch: Option<Branch>) -> bool {
+fn check_database(member: &mut InspectedMember, path: &Path, target: Target) -> bool {
     let is_absent = match path.metadata() {
         Ok(metadata) => metadata.is_file() && metadata.len() == 0,
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -276,8 +289,7 @@ fn check_database(member: &mut InspectedMember, path: &Path, branch: Option<Bran
                 describe_error(&error),
                 etcd_error,
             );
-            // The bbolt of 3.4 checks neither page IDs nor the order of keys.
-            let is_fatal = is_tree && branch >= Some((3, 5));
+            let is_fatal = is_tree && target.checks_pages();
             member.starts(if is_fatal {
                 Answer::No
             } else {
@@ -556,6 +568,11 @@ fn resolve_membership(
     {
         history.apply(change);
         former_peer = former_peer.or(own(&history));
+        if let Some(peer) = &mut former_peer
+            && change.member_change() == Some((MemberChange::Promote, wal.member_id))
+        {
+            peer.is_learner = false;
+        }
         if change.index > from {
             membership.apply(change);
         }

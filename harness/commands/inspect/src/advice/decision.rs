@@ -4,13 +4,14 @@
 
 use std::cmp::Reverse;
 
-use datadir::{ExclusiveData, Peer};
+use datadir::{Entry, ExclusiveData, MemberChange, Peer};
 use reports::inspection::{FindingKind, InputKind};
 
 use super::losses::describe_data;
 use super::needs_new_data;
 use super::roster::Node;
 use super::sources::Source;
+use super::tools::Tools;
 use crate::cluster::{Cluster, is_unstarted};
 use crate::member::InspectedMember;
 use crate::replay::may_change_data;
@@ -46,6 +47,7 @@ pub(super) enum Ruling {
 pub(super) struct Outage<'m> {
     pub(super) members: &'m [InspectedMember],
     pub(super) cluster: &'m Cluster,
+    pub(super) tools: &'m Tools,
     pub(super) nodes: Vec<Node<'m>>,
     pub(super) sources: Vec<Source<'m>>,
     /// Whether the voters whose files were not passed are taken to be lost. Otherwise they are taken to work.
@@ -153,7 +155,9 @@ impl<'m> Outage<'m> {
             Some(_) if self.has_quorum(&kept) && self.has_committed_entries(&kept, source) => {
                 Method::Rejoin
             }
-            Some(_) if survives_force(source) => Method::ForceNewCluster,
+            Some(_) if survives_force(source) && !has_learner_bug(member, self.tools) => {
+                Method::ForceNewCluster
+            }
             _ if is_plain_backup => Method::RestoreBackup,
             _ => Method::Salvage,
         }
@@ -305,4 +309,16 @@ fn survives_force(source: &Source) -> bool {
         && member.meta.consistent_index <= wal.commit
         && has_no_write(wal, wal.commit)
         && later.is_none_or(|later| has_no_write(later, wal.commit))
+}
+
+/// Whether `--force-new-cluster` may fail on a member because its cluster has or had a learner.
+fn has_learner_bug(member: &InspectedMember, tools: &Tools) -> bool {
+    let changes = member.wal.iter().flat_map(|wal| &wal.changes);
+    let changes: Vec<_> = changes.filter_map(Entry::member_change).collect();
+    let has_change = |kind| changes.iter().any(|(change, _)| *change == kind);
+    let has_learner = member.membership.peers.values().any(|peer| peer.is_learner);
+    // A learner that stays in the member list cannot be added again.
+    has_learner && tools.may_have_bug("PR 20896")
+        || has_change(MemberChange::AddLearner) && tools.may_have_bug("PR 12288")
+        || has_change(MemberChange::Promote) && tools.may_have_bug("20009")
 }

@@ -1,16 +1,31 @@
 //! Repairs that discard no member's data: another release, a restart, or disarming an alarm.
 
+use std::path::Path;
+
 use api::pb::etcdserverpb::AlarmType;
 use checker::history::words::and;
+use datadir::Peer;
 use reports::inspection::{Advice, AdviceKind, AdviceStep, FindingKind};
+use semver::Version;
 
-use super::needs_new_data;
 use super::steps::{
-    advice, command, compact_command, etcdctl, quoted_path, step, unused_path, wal_dir_flag,
+    advice, command, compact_command, defragment_learner, etcdctl, peer_name, quoted_path, step,
+    unused_path, wal_dir_flag,
 };
-use super::tools::{Task, with_platforms};
-use crate::cluster::Cluster;
+use super::tools::{Task, Tools, with_platforms};
+use super::{needs_new_data, roster};
+use crate::cluster::{Cluster, is_unstarted, shares_url};
 use crate::member::InspectedMember;
+
+/// The cluster once its members run again.
+pub(super) struct RepairedCluster<'c> {
+    /// The cluster as it was inspected.
+    pub(super) cluster: &'c Cluster,
+    pub(super) peers: Vec<Peer>,
+    pub(super) release: Option<&'c Version>,
+    /// Whether a member has just received new data.
+    pub(super) has_new_data: bool,
+}
 
 /// The procedures that let members start. `keeps_cluster` means that no new cluster replaces their files.
 pub(super) fn before_recovery(members: &[InspectedMember], keeps_cluster: bool) -> Vec<Advice> {
@@ -30,24 +45,30 @@ pub(super) fn before_recovery(members: &[InspectedMember], keeps_cluster: bool) 
     procedures
 }
 
-/// The procedures for alarms and damaged backups. `replaces_data` means that a member has just received new data.
+/// The procedures for alarms and damaged backups.
 pub(super) fn after_recovery(
     members: &[InspectedMember],
-    cluster: &Cluster,
-    replaces_data: bool,
+    repaired: &RepairedCluster,
 ) -> Vec<Advice> {
     let mut backups = Vec::from_iter(members.iter().filter(|member| !member.is_data_dir()));
     backups.sort_by_key(|backup| (std::cmp::Reverse(backup.progress()), backup.name()));
-    let alarms = clear_alarms(cluster, replaces_data).or_else(|| disarm_after_restore(&backups));
+    let alarms = clear_alarms(members, repaired).or_else(|| disarm_after_restore(&backups));
     alarms
         .into_iter()
-        .chain(use_other_backup(&backups, replaces_data))
+        .chain(use_other_backup(&backups, repaired.has_new_data))
         .collect()
 }
 
-fn clear_alarms(cluster: &Cluster, replaces_data: bool) -> Option<Advice> {
-    let has = |kind| cluster.alarms.iter().any(|(alarm, _)| *alarm == kind);
-    let voters: Vec<_> = cluster.membership.voters().cloned().collect();
+fn clear_alarms(members: &[InspectedMember], repaired: &RepairedCluster) -> Option<Advice> {
+    let has = |kind| {
+        repaired
+            .cluster
+            .alarms
+            .iter()
+            .any(|(alarm, _)| *alarm == kind)
+    };
+    let peers = repaired.peers.iter().cloned();
+    let (learners, voters): (Vec<_>, Vec<_>) = peers.partition(|peer| peer.is_learner);
     let etcdctl = etcdctl(&voters);
     let disarm = command(
         "Disarm the alarm. It outlasts its cause, and even its member:",
@@ -67,6 +88,9 @@ fn clear_alarms(cluster: &Cluster, replaces_data: bool) -> Option<Advice> {
             "Shrink the databases. Each member pauses in turn:",
             format!("{etcdctl} defrag --command-timeout 5m"),
         ));
+        for learner in learners.iter().filter(|peer| !is_unstarted(peer)) {
+            steps.extend(shrink_learner(learner, members, repaired));
+        }
         steps.push(disarm);
         advice(
             AdviceKind::FreeSpace,
@@ -75,7 +99,7 @@ fn clear_alarms(cluster: &Cluster, replaces_data: bool) -> Option<Advice> {
         )
     } else if has(AlarmType::Corrupt) {
         let mut steps = Vec::new();
-        if !replaces_data {
+        if !repaired.has_new_data {
             steps.push(step("No member that was read differs. Inspect all of them first, unless the faulty one was already replaced."));
         }
         steps.push(disarm);
@@ -88,6 +112,28 @@ fn clear_alarms(cluster: &Cluster, replaces_data: bool) -> Option<Advice> {
         return None;
     };
     Some(with_platforms(advice, Task::RunEtcdctl))
+}
+
+fn shrink_learner(
+    learner: &Peer,
+    members: &[InspectedMember],
+    repaired: &RepairedCluster,
+) -> [AdviceStep; 2] {
+    let nodes = roster::nodes(members, repaired.cluster);
+    let node = nodes.iter().find(|node| shares_url(&node.peer, learner));
+    let member = node.map(|node| node.member);
+    let name = member.map_or_else(|| peer_name(learner), |member| member.name().to_owned());
+    let dir = member.map_or(Path::new("DATA_DIR"), InspectedMember::data_dir);
+    let kept = member.filter(|_| !repaired.has_new_data);
+    let size = kept.map(|member| member.report.size);
+    let wal_dir = member.map(wal_dir_flag).unwrap_or_default();
+    [
+        defragment_learner(&name, size, dir, &Tools::of(members, repaired.release)),
+        command(
+            format!("Start {name} again with its usual flags:"),
+            format!("etcd --data-dir {}{wal_dir}", quoted_path(dir)),
+        ),
+    ]
 }
 
 fn start_member(member: &InspectedMember) -> Advice {
@@ -150,10 +196,13 @@ fn disarm_after_restore(backups: &[&InspectedMember]) -> Option<Advice> {
 fn change_release(members: &[InspectedMember]) -> Option<Advice> {
     let having = |kind| members.iter().find(|member| member.has(kind));
     let mut steps = Vec::new();
-    if let Some(member) = having(FindingKind::WrongRelease) {
-        let (major, minor) = member.branch.unwrap_or_default().max((3, 5));
+    let needed = members
+        .iter()
+        .filter_map(|member| member.needed_release.as_ref());
+    if let Some(release) = needed.max() {
         steps.push(step(format!(
-            "Start the members with the newest patch release of etcd {major}.{minor}."
+            "Start the members with etcd {release} or later, preferably the newest patch release of {}.{}.",
+            release.major, release.minor
         )));
     }
     if let Some(member) = having(FindingKind::V2Data) {
@@ -161,7 +210,7 @@ fn change_release(members: &[InspectedMember]) -> Option<Advice> {
     }
     if having(FindingKind::StaleMembers).is_some() {
         steps.push(step(
-            "Start the members with etcd 3.5.32 or later, which removes stale members from the database. Then upgrade.",
+            "Start the members with etcd 3.5.32 or later, which corrects the member list in the database. Then upgrade.",
         ));
     }
     (!steps.is_empty()).then(|| {

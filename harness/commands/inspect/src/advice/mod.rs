@@ -14,16 +14,20 @@ mod steps;
 mod tools;
 
 use checker::history::words::and;
-use datadir::Error;
+use datadir::{Error, Peer};
 use reports::inspection::{Advice, AdviceKind, Answer, FindingKind};
 use semver::Version;
 
 use self::decision::{Outage, Repair, Ruling};
+use self::in_place::RepairedCluster;
 #[cfg(test)]
 pub(crate) use self::losses::LOSS;
 pub(crate) use self::losses::describe_keys;
+use self::procedures::Procedures;
 use self::sources::Source;
-pub(crate) use self::steps::{advice, command, compact_command, peer_name, step, unused_path};
+pub(crate) use self::steps::{
+    advice, command, compact_command, defragment_learner, peer_name, step, unused_path,
+};
 pub(crate) use self::tools::Tools;
 use crate::cluster::Cluster;
 use crate::member::InspectedMember;
@@ -55,6 +59,7 @@ pub(crate) fn advise(
 ) -> Result<Vec<Advice>, Error> {
     let Recovery {
         procedures,
+        peers,
         rulings,
     } = plan_recovery(members, cluster, release, keep)?;
     for (position, ruling) in rulings {
@@ -75,7 +80,14 @@ pub(crate) fn advise(
     }
     let keeps_cluster = first.is_none_or(|kind| kind == AdviceKind::ReplaceMember);
     let before = in_place::before_recovery(members, keeps_cluster);
-    let after = in_place::after_recovery(members, cluster, first.is_some());
+    let peers = peers.unwrap_or_else(|| cluster.membership.peers.values().cloned().collect());
+    let repaired = RepairedCluster {
+        cluster,
+        peers,
+        release,
+        has_new_data: first.is_some(),
+    };
+    let after = in_place::after_recovery(members, &repaired);
     Ok([before, procedures, after].concat())
 }
 
@@ -83,6 +95,8 @@ pub(crate) fn advise(
 #[derive(Default)]
 struct Recovery {
     procedures: Vec<Advice>,
+    /// The member list after the procedures, if they change it.
+    peers: Option<Vec<Peer>>,
     rulings: Vec<(usize, Ruling)>,
 }
 
@@ -113,13 +127,14 @@ fn plan_recovery(
             let procedures = vec![losses::keep_everything(&error)];
             return Ok(Recovery {
                 procedures,
-                rulings: Vec::new(),
+                ..Recovery::default()
             });
         }
     };
     let outage = Outage {
         members,
         cluster,
+        tools: &Tools::of(members, release),
         nodes,
         sources,
         has_lost_unread: !is_broken,
@@ -129,10 +144,10 @@ fn plan_recovery(
         source: Some(source),
         method: outage.method(source),
     });
-    let procedures = match requested.or(chosen) {
-        Some(repair) => outage.procedures(repair, &Tools::of(members, release)),
-        None if is_broken => vec![outage.offer_choice()],
-        None => Vec::new(),
+    let (procedures, peers) = match requested.or(chosen).map(|repair| outage.procedures(repair)) {
+        Some(Some(Procedures { advice, peers })) => (advice, Some(peers)),
+        None if is_broken => (vec![outage.offer_choice()], None),
+        Some(None) | None => (Vec::new(), None),
     };
     let rulings = if is_broken {
         outage.rulings(chosen.and_then(|repair| repair.source))
@@ -141,6 +156,7 @@ fn plan_recovery(
     };
     Ok(Recovery {
         procedures,
+        peers,
         rulings,
     })
 }

@@ -13,16 +13,23 @@ use super::steps::{
     add_member, advice, command, etcdctl, identity_flags, join, move_into_place, peer_name,
     quoted_path, set_aside, step, unused_path, wal_dir_flag,
 };
-use super::tools::{Task, Tools, with_platforms};
+use super::tools::{Task, with_platforms};
 use crate::cluster::is_unstarted;
 use crate::salvage::Inputs;
 
+pub(super) struct Procedures {
+    pub(super) advice: Vec<Advice>,
+    /// The cluster's member list once the advice has been followed.
+    pub(super) peers: Vec<Peer>,
+}
+
 impl<'m> Outage<'m> {
-    pub(super) fn procedures(&self, repair: Repair, tools: &Tools) -> Vec<Advice> {
+    /// `None` if no member needs new data.
+    pub(super) fn procedures(&self, repair: Repair) -> Option<Procedures> {
         if repair.method == Method::Rejoin {
-            Vec::from_iter(self.rejoin(repair))
+            self.rejoin(repair)
         } else {
-            self.rebuild(repair, tools)
+            self.rebuild(repair)
         }
     }
 
@@ -41,7 +48,7 @@ impl<'m> Outage<'m> {
 
     /// Gives new data to the nodes that need it. Every listed member is started or removed before one is added,
     /// because etcd rejects an addition while a voter is down.
-    fn rejoin(&self, repair: Repair) -> Option<Advice> {
+    fn rejoin(&self, repair: Repair) -> Option<Procedures> {
         let kept = self.kept_nodes(repair.source);
         let replaced = self.other_nodes(&kept);
         if replaced.is_empty() {
@@ -107,14 +114,15 @@ impl<'m> Outage<'m> {
             "Replace {}",
             and(replaced.iter().map(|node| node.member.name()))
         );
-        Some(with_platforms(
+        let advice = vec![with_platforms(
             advice(AdviceKind::ReplaceMember, title, steps),
             Task::Replace(&replaced),
-        ))
+        )];
+        Some(Procedures { advice, peers })
     }
 
     /// Starts a cluster of one member with the source's data, and adds the other nodes.
-    fn rebuild(&self, repair: Repair, tools: &Tools) -> Vec<Advice> {
+    fn rebuild(&self, repair: Repair) -> Option<Procedures> {
         let owners = repair
             .source
             .iter()
@@ -124,15 +132,13 @@ impl<'m> Outage<'m> {
                 .iter()
                 .find(|node| node.member.position == owner.position)
         });
-        let Some(first) = own_nodes.next().or(self.nodes.first()) else {
-            return Vec::new();
-        };
+        let first = own_nodes.next().or(self.nodes.first())?;
         let mut steps = self.state_losses(repair);
         steps.extend(self.stop_all());
         let mut procedures = vec![if repair.method == Method::ForceNewCluster {
             force_new_cluster(first, steps)
         } else {
-            self.restore(first, repair, tools, steps)
+            self.restore(first, repair, steps)
         }];
         let mut peers = vec![Peer {
             is_learner: false,
@@ -148,7 +154,10 @@ impl<'m> Outage<'m> {
                 Task::Replace(&[node]),
             ));
         }
-        procedures
+        Some(Procedures {
+            advice: procedures,
+            peers,
+        })
     }
 
     /// The steps before a new cluster is started, also for the members whose files were not passed.
@@ -186,13 +195,7 @@ impl<'m> Outage<'m> {
         }
     }
 
-    fn restore(
-        &self,
-        node: &Node,
-        repair: Repair,
-        tools: &Tools,
-        mut steps: Vec<AdviceStep>,
-    ) -> Advice {
+    fn restore(&self, node: &Node, repair: Repair, mut steps: Vec<AdviceStep>) -> Advice {
         let (kind, action, file) = match repair.source {
             None => (
                 AdviceKind::RestoreBackup,
@@ -225,18 +228,26 @@ impl<'m> Outage<'m> {
             format!(
                 "Restore the snapshot on the machine of {}{}:",
                 member.name(),
-                tools.restore_note()
+                self.tools.offline_tool_note()
             ),
             format!(
                 "{} {}",
-                tools.restore_command(&file),
+                self.tools.restore_command(&file),
                 identity_flags(&node.peer, peers, &restored)
             ),
         ));
         steps.extend(set_aside(member));
         steps.extend(move_into_place(&restored, member));
+        let role = if node.peer.is_learner {
+            ", now as a voter,"
+        } else {
+            ""
+        };
         steps.push(command(
-            format!("Start {} with its usual flags and these:", member.name()),
+            format!(
+                "Start {}{role} with its usual flags and these:",
+                member.name()
+            ),
             format!(
                 "etcd {}{}",
                 identity_flags(&node.peer, peers, member.data_dir()),
@@ -246,7 +257,7 @@ impl<'m> Outage<'m> {
         let title = format!("There is no quorum with the data to keep, so {action}");
         with_platforms(
             advice(kind, title, steps),
-            Task::Restore(node, &file, tools),
+            Task::Restore(node, &file, self.tools),
         )
     }
 

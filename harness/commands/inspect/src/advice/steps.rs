@@ -4,10 +4,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use datadir::Peer;
-use reports::inspection::{Advice, AdviceKind, AdviceStep};
+use reports::inspection::{Advice, AdviceKind, AdviceStep, bytes};
 use reports::quoted;
 
 use super::roster::Node;
+use super::tools::Tools;
 use crate::member::InspectedMember;
 
 pub(crate) fn step(text: impl Into<String>) -> AdviceStep {
@@ -86,6 +87,28 @@ pub(super) fn etcdctl(peers: &[Peer]) -> String {
 pub(crate) fn compact_command(etcdctl: &str) -> String {
     let revision = r#"awk '/"Revision"/ { print $3 }'"#;
     format!("{etcdctl} compact --physical $({etcdctl} get none --write-out fields | {revision})")
+}
+
+/// The step that shrinks a learner's database. etcd rejects a request to defragment it, and a learner that stays over
+/// the quota raises the alarm again with the next write. `size` is that of the database, if it is known.
+pub(crate) fn defragment_learner(
+    name: &str,
+    size: Option<u64>,
+    dir: &Path,
+    tools: &Tools,
+) -> AdviceStep {
+    let size = size.map_or_else(String::new, |size| format!(" of {}", bytes(size)));
+    command(
+        format!(
+            "{name} is a learner, which cannot be defragmented while it runs, and its database{size} can raise the alarm again. Once it has logged \"finished scheduled compaction\" for this revision, stop it, and shrink the original files on its machine, as the user that etcd runs as{}:",
+            tools.offline_tool_note()
+        ),
+        format!(
+            "{} defrag --data-dir {}",
+            tools.offline_tool(),
+            quoted_path(dir)
+        ),
+    )
 }
 
 pub(super) fn wal_dir_flag(member: &InspectedMember) -> String {
@@ -196,11 +219,15 @@ pub(super) fn add_member(node: &Node, running: &[Peer], peers: &mut Vec<Peer>) -
     let peer = &node.peer;
     peers.push(peer.clone());
     let (name, urls) = (quoted(&peer_name(peer)), quoted(&peer.peer_urls.join(",")));
-    let learner = if peer.is_learner { " --learner" } else { "" };
+    let (learner, role) = if peer.is_learner {
+        (" --learner", ", as a learner")
+    } else {
+        ("", "")
+    };
     [
         command(
             format!(
-                "Add {} again. If etcd responds \"unhealthy cluster\" or \"not enough started members\", retry after five seconds:",
+                "Add {} again{role}. If etcd responds \"unhealthy cluster\" or \"not enough started members\", retry after five seconds:",
                 node.member.name()
             ),
             format!(

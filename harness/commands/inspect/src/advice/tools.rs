@@ -4,21 +4,23 @@ use std::path::Path;
 
 use checker::history::words::and;
 use reports::inspection::Advice;
+use scenarios::bugs;
 use semver::Version;
 
 use super::roster::Node;
 use super::steps::quoted_path;
 use crate::member::{Branch, InspectedMember, parse_branch};
+use crate::release::Target;
 
 const KUBEADM_STOP: &str = "stop etcd by moving /etc/kubernetes/manifests/etcd.yaml out of its directory, and start it by moving the file back";
 const KUBEADM_ETCDCTL: &str = "etcdctl needs --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key";
 const STOP_SERVERS: &str =
     "Stop k3s on all servers (RKE2: stop rke2-server, and run rke2-killall.sh to stop etcd too).";
 
-/// The command-line tools that come with a cluster's release.
+/// A cluster's release, and the command-line tools that come with it.
 pub(crate) struct Tools {
     branch: Option<Branch>,
-    patch: Option<u64>,
+    release: Option<Version>,
 }
 
 impl Tools {
@@ -45,20 +47,42 @@ impl Tools {
                 .map(|release| (release.major, release.minor))
                 .or_else(stored)
                 .or_else(logged),
-            patch: release.map(|release| release.patch),
+            release: release.cloned(),
+        }
+    }
+
+    /// The tools of a running member, which states its version.
+    pub(crate) fn of_version(version: &str) -> Self {
+        Self {
+            branch: parse_branch(version),
+            release: Version::parse(version).ok(),
+        }
+    }
+
+    /// Whether the cluster's release may have this known bug.
+    pub(super) fn may_have_bug(&self, id: &str) -> bool {
+        let target = Target::new(self.release.as_ref(), self.branch);
+        bugs::find(id).is_some_and(|bug| target.range_of(bug).is_some())
+    }
+
+    /// The tool that works on the files of a stopped member.
+    pub(super) fn offline_tool(&self) -> &'static str {
+        if self.branch.is_some_and(|branch| branch < (3, 5)) {
+            "etcdctl"
+        } else {
+            "etcdutl"
         }
     }
 
     pub(crate) fn restore_command(&self, file: &Path) -> String {
-        let tool = if self.branch.is_some_and(|branch| branch < (3, 5)) {
-            "etcdctl"
-        } else {
-            "etcdutl"
-        };
-        format!("{tool} snapshot restore {}", quoted_path(file))
+        format!(
+            "{} snapshot restore {}",
+            self.offline_tool(),
+            quoted_path(file)
+        )
     }
 
-    pub(super) fn restore_note(&self) -> &'static str {
+    pub(super) fn offline_tool_note(&self) -> &'static str {
         if self.branch.is_some() {
             ""
         } else {
@@ -68,7 +92,8 @@ impl Tools {
 
     /// A clause that says how to make Kubernetes' watchers list again after a restore.
     pub(crate) fn bump_revision(&self) -> String {
-        let tool = match (self.branch, self.patch) {
+        let patch = self.release.as_ref().map(|release| release.patch);
+        let tool = match (self.branch, patch) {
             (Some((3, 6..)), _) | (Some((3, 5)), Some(10..)) | (Some((3, 4)), Some(27..)) => "",
             (Some((3, 5)), _) => "restore with the etcdutl of 3.5.10 or later and ",
             (Some(_), _) => "restore with the etcdctl of 3.4.27 or later and ",

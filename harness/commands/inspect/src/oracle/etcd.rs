@@ -9,10 +9,12 @@ use std::time::{Duration, Instant};
 
 use api::pb::etcdserverpb as pb;
 use api::pb::mvccpb::KeyValue;
+use client::connect::ConnectOptions;
 use failpoints::fixture::{MemberConfig, MemberProcess};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
+use reports::inspection::Inspection;
 use semver::Version;
 use tokio::runtime::Runtime;
 use tonic::Status;
@@ -41,9 +43,12 @@ pub(super) fn wait_for<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     }
 }
 
+pub(super) fn try_install(release: &Version) -> Result<install::Installed, install::InstallError> {
+    install::install(release, &install::Options::from_env()?, &mut |_| {})
+}
+
 pub(super) fn install(release: &str) -> install::Installed {
-    let options = install::Options::from_env().unwrap();
-    install::install(&release.parse().unwrap(), &options, &mut |_| {}).unwrap()
+    try_install(&release.parse().unwrap()).unwrap()
 }
 
 pub(super) fn member_dir(dir: &Path, member: usize) -> PathBuf {
@@ -75,11 +80,19 @@ impl Testbed {
                 .etcdctl
                 .expect("etcdctl is installed with this release"),
             members: ["m1", "m2", "m3"].map(MemberConfig::new),
-            runtime: tokio::runtime::Builder::new_current_thread()
+            // A member that shuts down waits for its clients' connections, which only a running worker closes.
+            runtime: tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(1)
                 .enable_all()
                 .build()
                 .unwrap(),
         }
+    }
+
+    /// Starts members with another release from now on. The addresses and etcdctl stay.
+    pub(super) fn switch_to(&mut self, release: &str) {
+        self.release = release.parse().unwrap();
+        self.binary = install(release).binary;
     }
 
     pub(super) fn client_url(&self, member: usize) -> String {
@@ -90,15 +103,55 @@ impl Testbed {
         self.members[member].peer.url()
     }
 
-    /// The index of the last entry that a member has applied. A learner responds too.
-    pub(super) fn applied_index(&self, member: usize) -> u64 {
+    /// A learner responds too.
+    pub(super) fn status(&self, member: usize) -> pb::StatusResponse {
         let client = self.anonymous_client(member, Duration::from_secs(1));
         let status = wait_for(|| {
             client
                 .send(client.maintenance().status(pb::StatusRequest {}))
                 .ok()
         });
-        status.unwrap().raft_applied_index
+        status.unwrap()
+    }
+
+    /// Waits until a learner has applied what m1 has.
+    pub(super) fn wait_for_learner(&self, member: usize) {
+        let applied = self.status(0).raft_applied_index;
+        wait_for(|| (self.status(member).raft_applied_index >= applied).then_some(())).unwrap();
+    }
+
+    /// Reads all keys from a learner, once it has caught up with m1.
+    pub(super) fn read_learner(&self, member: usize) -> Result<Vec<KeyValue>, Status> {
+        self.wait_for_learner(member);
+        let client = self.anonymous_client(member, Duration::from_secs(1));
+        let range = pb::RangeRequest {
+            key: b"\0".into(),
+            range_end: PROBE_KEY.into(),
+            serializable: true,
+            ..Default::default()
+        };
+        Ok(client.send(client.kv().range(range))?.kvs)
+    }
+
+    /// Sends a quorum read through the v2 API, which adds an entry to the WAL.
+    pub(super) fn read_v2(&self, member: usize) {
+        let read = || -> std::io::Result<String> {
+            let mut stream = TcpStream::connect(("127.0.0.1", self.members[member].client.port()))?;
+            stream.write_all(b"GET /v2/keys/?quorum=true HTTP/1.0\r\n\r\n")?;
+            std::io::read_to_string(stream)
+        };
+        wait_for(|| read().ok().filter(|response| response.contains(" 200 "))).unwrap();
+    }
+
+    /// Does what `gauntlet inspect --endpoints` does with the first `size` members.
+    pub(super) fn inspect_running(&self, size: usize) -> Inspection {
+        let options = ConnectOptions {
+            endpoints: (0..size).map(|member| self.client_url(member)).collect(),
+            ..ConnectOptions::default()
+        };
+        self.runtime
+            .block_on(crate::inspect_running(&options))
+            .unwrap()
     }
 
     /// The flags that name a member and the `peers` of its cluster.
@@ -163,7 +216,8 @@ impl Testbed {
                 "--election-timeout=300",
                 "--bcrypt-cost=4",
             ])
-            .args(["--unsafe-no-fsync", "--logger=zap", "--log-level=warn"])
+            .args(["--logger=zap", "--log-level=warn"])
+            .args((self.release >= Version::new(3, 4, 10)).then_some("--unsafe-no-fsync"))
             .args(flags);
         Process(MemberProcess::spawn(&mut command, log))
     }
@@ -197,7 +251,7 @@ impl Testbed {
         lists.any(|list| list.contains(&format!("\"{url}\"")))
     }
 
-    fn anonymous_client(&self, member: usize, timeout: Duration) -> Client<'_> {
+    pub(super) fn anonymous_client(&self, member: usize, timeout: Duration) -> Client<'_> {
         let _context = self.runtime.enter();
         let channel = Endpoint::from_shared(self.client_url(member))
             .unwrap()

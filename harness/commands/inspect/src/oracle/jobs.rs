@@ -2,7 +2,7 @@
 
 use super::damage::Damage;
 use super::healthy::Variation;
-use super::outages::Cause;
+use super::outages::{Cause, Compaction};
 
 /// The healthy and damaged clusters that one thread generates with one etcd release.
 pub(super) struct Job {
@@ -17,15 +17,19 @@ pub(super) struct Job {
 }
 
 /// Jobs for `states` damaged clusters, 30 % as many healthy ones, and `outages` repairs, shared among the releases.
-pub(super) fn full(releases: &str, states: usize, outages: usize) -> Vec<Job> {
-    let count = releases.split(',').count();
-    let job = |(position, release): (usize, &str)| {
+pub(super) fn full(releases: &[String], states: usize, outages: usize) -> Vec<Job> {
+    let count = releases.len();
+    let job = |(position, release): (usize, &String)| {
         let share = |total: usize| position * total / count..(position + 1) * total / count;
         let variation = |number: usize| Variation::ALL[number % Variation::ALL.len()];
         let damage = |number: usize| Damage::ALL[number % Damage::ALL.len()];
         let cause = |number: usize| {
-            let causes = [&Cause::MISTAKES[..], &Cause::FAULTS][number % 2];
-            causes[number / 2 % causes.len()]
+            let causes = [
+                &Cause::MISTAKES[..],
+                &Cause::FAULTS,
+                &Cause::LEARNERS_AND_COMPACTIONS,
+            ][number % 3];
+            causes[number / 3 % causes.len()]
         };
         Job {
             release: release.into(),
@@ -36,7 +40,7 @@ pub(super) fn full(releases: &str, states: usize, outages: usize) -> Vec<Job> {
             outages: share(outages).map(cause).collect(),
         }
     };
-    releases.split(',').enumerate().map(job).collect()
+    releases.iter().enumerate().map(job).collect()
 }
 
 /// A small set of jobs for CI, on one release that starts from snapshot files and one that does not.
@@ -68,7 +72,11 @@ pub(super) fn quick() -> Vec<Job> {
             3,
             &[],
             &[ValueChanged, WalDirDeleted],
-            &[PartialRestore, LaggingSurvivor],
+            &[
+                PartialRestore,
+                LaggingSurvivor,
+                LostLease(Compaction::OnOthers),
+            ],
         ),
         job(
             "3.5.37",
@@ -93,7 +101,7 @@ pub(super) fn quick() -> Vec<Job> {
                 WritesLost,
             ],
             &[
-                Damaged(1, &[NoSpaceAlarm]),
+                LearnerOverQuota,
                 Damaged(1, &[DatabaseEmpty]),
                 OnlyLearnerLeft,
             ],

@@ -7,19 +7,22 @@
 //! | variable | meaning | default |
 //! | --- | --- | --- |
 //! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | a fixed, quick set |
-//! | `ORACLE_OUTAGES` | the number of outages to repair, half of them operators' mistakes | a fixed, quick set |
+//! | `ORACLE_OUTAGES` | the number of outages to repair | a fixed, quick set |
 //! | `ORACLE_RESTORES` | the number of restores in the test of [`restores`] | 8 |
 //! | `ORACLE_SEED` | the seed | 1 |
-//! | `ORACLE_RELEASES` | releases for these numbers, separated by commas | one of each branch |
+//! | `ORACLE_RELEASES` | releases for these numbers, separated by commas; or `before-fixes`, also for [`startups`] | one of each branch |
 
 mod damage;
 mod etcd;
 mod healthy;
 mod jobs;
 mod judge;
+mod membership;
 mod outages;
 mod recovery;
+mod releases;
 mod restores;
+mod startups;
 mod states;
 mod workload;
 
@@ -40,7 +43,8 @@ use self::outages::Cause;
 use self::states::State;
 use crate::inspect;
 
-const RELEASES: &str = "3.4.23,3.5.37,3.6.17,3.7.4";
+/// The number of jobs that run at once.
+const THREADS: usize = 4;
 
 #[derive(Default)]
 struct Tally {
@@ -155,7 +159,7 @@ impl Generator<'_> {
         } else {
             state.members()
         };
-        let found = match inspect(&paths, None, false) {
+        let found = match inspect(&paths, Some(&self.testbed.release), false) {
             Ok(found) => found,
             Err(error) => return self.tally.fail_with(&state, &error.to_string()),
         };
@@ -234,20 +238,27 @@ fn number_from_env(name: &str) -> Option<usize> {
 #[test]
 #[ignore = "needs etcd releases"]
 fn inspect_predicts_what_etcd_does() {
-    let releases = std::env::var("ORACLE_RELEASES").unwrap_or(RELEASES.into());
+    let tally = &Tally::default();
     let jobs = match (
         number_from_env("ORACLE_STATES"),
         number_from_env("ORACLE_OUTAGES"),
     ) {
         (None, None) => jobs::quick(),
-        (states, outages) => jobs::full(&releases, states.unwrap_or(0), outages.unwrap_or(0)),
+        (states, outages) => {
+            let releases = releases::for_random_states(tally);
+            jobs::full(&releases, states.unwrap_or(0), outages.unwrap_or(0))
+        }
     };
     let first_seed = number_from_env("ORACLE_SEED").unwrap_or(1) * jobs.len();
-    let testbeds = Vec::from_iter(jobs.iter().map(|job| Testbed::new(&job.release)));
-    let tally = &Tally::default();
+    let queue = Mutex::new((first_seed as u64..).zip(&jobs));
+    let next_job = || queue.lock().unwrap().next();
     std::thread::scope(|scope| {
-        for (seed, (job, testbed)) in (first_seed as u64..).zip(jobs.iter().zip(testbeds)) {
-            scope.spawn(move || run(job, testbed, seed, tally));
+        for _ in 0..THREADS {
+            scope.spawn(|| {
+                while let Some((seed, job)) = next_job() {
+                    run(job, Testbed::new(&job.release), seed, tally);
+                }
+            });
         }
     });
     tally.print();

@@ -4,15 +4,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use api::pb::etcdserverpb as pb;
-use datadir::{Database, Member};
+use datadir::{Database, Member, Wal};
+use prost::Message as _;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::damage::Damage;
+use super::damage::{Damage, replace_all};
 use super::etcd::{Process, Testbed, wait_for};
-use super::states::State;
-use super::workload::write;
+use super::membership::{LENIENT, add_member, join_as_learner, promote, remove};
+use super::states::{SNAPSHOT_OFTEN, State};
+use super::workload::{compact, pad_wal, write};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
@@ -42,13 +44,37 @@ pub(super) enum Cause {
     BackupAndWal,
     /// The same, but the backup is the one from which the member was restored.
     RestoredAndLost,
+    /// The databases of a voter and a learner are over the quota.
+    LearnerOverQuota,
+    /// The same, and the members are inspected while they run.
+    RunningLearnerOverQuota,
+    DamagedLearner,
+    /// One of two voters is lost, and their last Raft snapshot has a learner.
+    VoterLostBesideLearner,
+    /// A member that joined as a learner was promoted, and then removed.
+    PromotedAndRemoved,
+    /// A member lacks a lease, so its revocation deletes nothing there.
+    LostLease(Compaction),
     /// Random damage to this many of three members.
     RandomDamage(usize),
     /// This damage to one member of a cluster of this size.
     Damaged(usize, &'static [Damage]),
 }
 
+/// Which members compact the revision at which they diverged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Compaction {
+    Never,
+    /// The diverged member rejects the compaction, because it has not reached that revision.
+    OnOthers,
+    OnAll,
+}
+
 use Cause::*;
+
+const QUOTA_FLAG: &str = "--quota-backend-bytes=2000000";
+/// The database size that a repair must bring every member below: half of that quota.
+pub(super) const SHRUNK_BYTES: i64 = 1_000_000;
 
 /// The files of a broken cluster. `state.acknowledged` is the most that they can recover.
 pub(super) struct Outage {
@@ -60,6 +86,29 @@ pub(super) struct Outage {
     pub(super) has_loss: bool,
     /// Whether the files may recover less than `state.acknowledged`.
     pub(super) may_have_loss: bool,
+    pub(super) cause: Option<Cause>,
+    /// The flags that the members usually run with.
+    pub(super) flags: Vec<&'static str>,
+    /// The member that must still be a learner after the repair. The others must be voters.
+    pub(super) learner: Option<usize>,
+    /// The index of the entry at which the members diverged, if it is known.
+    pub(super) diverged_at: Option<u64>,
+}
+
+impl Outage {
+    pub(super) fn new(state: State) -> Self {
+        Self {
+            state,
+            backups: Vec::new(),
+            choice: None,
+            has_loss: false,
+            may_have_loss: false,
+            cause: None,
+            flags: Vec::new(),
+            learner: None,
+            diverged_at: None,
+        }
+    }
 }
 
 impl Cause {
@@ -93,11 +142,23 @@ impl Cause {
         Damaged(3, &[Damage::OwnCluster]),
         Damaged(3, &[Damage::DataDirEmptied]),
     ];
+    pub(super) const LEARNERS_AND_COMPACTIONS: [Self; 8] = [
+        LearnerOverQuota,
+        LostLease(Compaction::OnOthers),
+        VoterLostBesideLearner,
+        LostLease(Compaction::OnAll),
+        RunningLearnerOverQuota,
+        PromotedAndRemoved,
+        LostLease(Compaction::Never),
+        DamagedLearner,
+    ];
 
     /// Whether the outage can start from this healthy cluster.
     pub(super) fn fits(self, base: &State) -> bool {
         let size = match self {
             UnstartedVoter | OnlyLearnerLeft | BackupAndWal | RestoredAndLost => 1,
+            LearnerOverQuota | RunningLearnerOverQuota | DamagedLearner => 1,
+            VoterLostBesideLearner | PromotedAndRemoved => 1,
             Damaged(size, _) => size,
             _ => 3,
         };
@@ -111,12 +172,13 @@ impl Cause {
 
     pub(super) fn generate(self, testbed: &Testbed, base: &State, rng: &mut ChaCha8Rng) -> Outage {
         let member = rng.random_range(0..base.size);
-        let outage = Outage {
-            state: base.fork(&format!("{self:?} around m{}", member + 1)),
-            backups: Vec::new(),
-            choice: None,
-            has_loss: false,
-            may_have_loss: false,
+        let mut outage = Outage::new(base.fork(&format!("{self:?} around m{}", member + 1)));
+        outage.cause = Some(self);
+        outage.flags = match self {
+            // The advice waits for a line of the learner's log.
+            LearnerOverQuota | RunningLearnerOverQuota => vec![QUOTA_FLAG, "--log-level=info"],
+            VoterLostBesideLearner => vec![SNAPSHOT_OFTEN],
+            _ => Vec::new(),
         };
         let mut operator = Operator {
             testbed,
@@ -173,33 +235,53 @@ impl Operator<'_> {
             }
             UnstartedVoter => {
                 self.write(0);
-                self.add_member(1, 0, false);
+                add_member(self.testbed, 1, 0, false);
                 if self.rng.random() {
                     self.outage.state.size = 2;
                     self.empty(&[1]);
                 }
             }
             OnlyLearnerLeft => {
-                self.add_member(1, 0, true);
-                let state = &mut self.outage.state;
-                state.size = 2;
-                self.processes[1] = Some(self.testbed.start(
-                    state.path(),
-                    1,
-                    2,
-                    &["--initial-cluster-state=existing"],
-                ));
+                self.join_as_learner(1);
                 self.write(0);
-                let applied = self.testbed.applied_index(0);
-                wait_for(|| (self.testbed.applied_index(1) >= applied).then_some(())).unwrap();
+                self.testbed.wait_for_learner(1);
                 self.empty(&[0]);
             }
+            LearnerOverQuota | RunningLearnerOverQuota => {
+                self.join_as_learner(1);
+                self.exceed_quota();
+                self.testbed.wait_for_learner(1);
+                self.outage.learner = Some(1);
+            }
+            DamagedLearner => {
+                self.join_as_learner(1);
+                self.write(0);
+                self.shut_down();
+                self.damage(1, Damage::NewestWalEmpty);
+                self.outage.learner = Some(1);
+            }
+            VoterLostBesideLearner => {
+                self.join_as_learner(1);
+                promote(self.testbed, 1);
+                self.join_as_learner(2);
+                pad_wal(self.testbed, 0, 45, 1);
+                self.write(0);
+                self.shut_down();
+                self.empty(&[1]);
+                self.outage.learner = Some(2);
+            }
+            PromotedAndRemoved => {
+                self.join_as_learner(1);
+                remove(self.testbed, promote(self.testbed, 1));
+                self.write(0);
+            }
+            LostLease(compaction) => self.lose_lease(first, second, compaction),
             Readded => {
                 self.write(first);
                 self.stop(&all);
                 self.damage(first, Damage::Removed);
                 self.start(others, &[]);
-                self.add_member(first, second, false);
+                add_member(self.testbed, first, second, false);
                 if self.rng.random() {
                     self.empty(&[first]);
                 }
@@ -294,7 +376,7 @@ impl Operator<'_> {
 
     fn start(&mut self, members: &[usize], flags: &[&str]) {
         let state = &self.outage.state;
-        let flags = [flags, &["--strict-reconfig-check=false"]].concat();
+        let flags = [flags, &self.outage.flags, &[LENIENT]].concat();
         for member in members {
             self.processes[*member] =
                 Some(
@@ -359,19 +441,92 @@ impl Operator<'_> {
         (self.outage.state.acknowledged, self.outage.has_loss) = (kept, true);
     }
 
-    fn add_member(&self, member: usize, through: usize, is_learner: bool) {
-        let (client, url) = (self.testbed.client(through), self.testbed.peer_url(member));
-        let request = pb::MemberAddRequest {
-            peer_urls: vec![url.clone()],
-            is_learner,
+    fn join_as_learner(&mut self, member: usize) {
+        let Outage { state, flags, .. } = &mut self.outage;
+        let voters: Vec<_> = (0..member).collect();
+        let process = join_as_learner(self.testbed, state.path(), member, &voters, flags);
+        self.processes[member] = Some(process);
+        state.size = member + 1;
+    }
+
+    /// Overwrites one key through m1 until a NOSPACE alarm is active.
+    fn exceed_quota(&mut self) {
+        let client = self.testbed.client(0);
+        let put = pb::PutRequest {
+            key: b"blob".into(),
+            value: vec![b'x'; 100_000],
+            ..Default::default()
         };
-        let add = || {
+        let has_alarm = || {
+            let _ = client.put(put.clone());
+            let errors = self.testbed.status(0).errors;
+            errors.iter().any(|error| error.contains("NOSPACE"))
+        };
+        wait_for(|| has_alarm().then_some(())).unwrap();
+        self.outage.state.acknowledged = wait_for(|| client.data().ok()).unwrap();
+    }
+
+    fn lose_lease(&mut self, member: usize, through: usize, compaction: Compaction) {
+        const LEASE: i64 = 0x1122_3344_5566_7701;
+        let client = self.testbed.client(through);
+        let grant = pb::LeaseGrantRequest {
+            id: LEASE,
+            ttl: 1_000_000,
+        };
+        let held = pb::PutRequest {
+            key: b"held".into(),
+            lease: LEASE,
+            ..Default::default()
+        };
+        wait_for(|| {
+            let _ = client.send(client.leases().lease_grant(grant));
+            client.put(held.clone()).ok()
+        })
+        .unwrap();
+        self.put_new_keys(member);
+        self.processes[member].take().unwrap().stop();
+        // A lease's row has its ID as the key, and its value starts like a request to revoke it.
+        let [old, new] = [LEASE, LEASE + 1].map(|id| pb::LeaseRevokeRequest { id }.encode_to_vec());
+        let path = self.outage.state.database(member);
+        let mut bytes = fs::read(&path).unwrap();
+        replace_all(&mut bytes, &old, &new);
+        replace_all(&mut bytes, &LEASE.to_be_bytes(), &(LEASE + 1).to_be_bytes());
+        fs::write(path, bytes).unwrap();
+        self.start(&[member], &[]);
+
+        let revocation = pb::LeaseRevokeRequest { id: LEASE };
+        wait_for(|| {
+            let _ = client.send(client.leases().lease_revoke(revocation));
             client
-                .send(client.cluster().member_add(request.clone()))
-                .is_ok()
-                || self.testbed.lists_peer(&url)
-        };
-        wait_for(|| add().then_some(())).unwrap();
+                .range(b"held", b"")
+                .ok()
+                .filter(|held| held.kvs.is_empty())
+        })
+        .unwrap();
+        (0..4).for_each(|_| self.put_new_keys(through));
+        match compaction {
+            Compaction::Never => {}
+            Compaction::OnOthers => _ = compact(&client, 0),
+            Compaction::OnAll => _ = compact(&client, 3),
+        }
+        self.put_new_keys(through);
+        (0..3).for_each(|member| drop(self.testbed.client(member)));
+        self.shut_down();
+
+        let wal = Wal::open(&self.outage.state.member(through).join("member/wal")).unwrap();
+        let mut entries = wal.entries(0..=wal.last()).map(Result::unwrap);
+        let entry = entries.find(|entry| {
+            entry
+                .request()
+                .is_some_and(|request| request.lease_revoke == Some(revocation))
+        });
+        self.outage.diverged_at = Some(entry.unwrap().index);
+        self.outage.choice = Some(through);
+    }
+
+    /// Stops all members gracefully, so that their databases have every write.
+    fn shut_down(&mut self) {
+        Process::stop_all(self.processes.iter_mut().filter_map(Option::take).collect());
     }
 
     fn save_backup(&mut self, member: usize) -> PathBuf {

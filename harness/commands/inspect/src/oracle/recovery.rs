@@ -1,13 +1,16 @@
 //! Follows the advice for an outage by running its commands, and judges it by the data that remains.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
 use reports::inspection::{AdviceKind, Inspection, Verdict};
+use semver::Version;
 
-use super::etcd::{Process, Testbed, wait_for};
+use super::etcd::{Process, Testbed, install, wait_for};
 use super::judge::{salvage, summarize};
-use super::outages::Outage;
+use super::outages::{Cause, Compaction, Outage, SHRUNK_BYTES};
+use super::releases::recent_of;
 use super::states::State;
 use crate::advice::LOSS;
 use crate::{Files, Options, inspect, inspect_for_repair};
@@ -15,18 +18,54 @@ use crate::{Files, Options, inspect, inspect_for_repair};
 /// Returns a description of the result.
 pub(super) fn follow(testbed: &Testbed, outage: &Outage) -> Result<&'static str, String> {
     let files = Files::find(&[outage.state.members(), outage.backups.clone()].concat()).unwrap();
-    let advise = |keep| inspect_for_repair(&files, &Options::default(), keep).unwrap();
+    let options = Options {
+        release: Some(testbed.release.clone()),
+        ..Options::default()
+    };
+    let advise = |keep| inspect_for_repair(&files, &options, keep).unwrap();
     let first_kind = |found: &Inspection| found.advice.first().map(|advice| advice.kind);
     let choice = outage.choice.map(|member| format!("m{}", member + 1));
-    let mut found = advise(None);
+    let mut found = if outage.cause == Some(Cause::RunningLearnerOverQuota) {
+        let _processes = outage.state.start(testbed, &outage.flags);
+        drop(testbed.client(0));
+        testbed.wait_for_learner(1);
+        testbed.inspect_running(outage.state.size)
+    } else {
+        advise(None)
+    };
     if first_kind(&found) == Some(AdviceKind::KeepAll) {
         found = advise(choice.as_deref());
     }
     let result = match first_kind(&found) {
         None | Some(AdviceKind::KeepAll) => Err("there is no repair".into()),
-        Some(_) => check_repair(testbed, outage, &found),
+        Some(_) => check_first_difference(outage, &found)
+            .and_then(|()| check_repair(testbed, outage, &found)),
     };
     result.map_err(|error| format!("{error}\n{}", found.text(false)))
+}
+
+/// Checks that the entry at which members diverged is named, and no other. Only a compaction on all of them excuses
+/// naming none.
+fn check_first_difference(outage: &Outage, found: &Inspection) -> Result<(), String> {
+    let named = found.since.as_ref().and_then(|since| since.entry);
+    let is_hidden = outage.cause == Some(Cause::LostLease(Compaction::OnAll));
+    match outage.diverged_at {
+        Some(entry) if named != Some(entry) && !(is_hidden && named.is_none()) => Err(format!(
+            "the members diverged at entry {entry}, not at {named:?}"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The release to repair with: a recent one of the branch that the advice names, or else the one under test.
+fn advised_release(testbed: &Testbed, found: &Inspection) -> Version {
+    let mut advice = found.advice.iter();
+    let Some(change) = advice.find(|advice| advice.kind == AdviceKind::ChangeRelease) else {
+        return testbed.release.clone();
+    };
+    let mut words = change.steps[0].text.split(' ');
+    let named = words.find_map(|word| word.parse().ok()).unwrap();
+    recent_of(&named).parse().unwrap()
 }
 
 fn check_repair(
@@ -35,18 +74,35 @@ fn check_repair(
     found: &Inspection,
 ) -> Result<&'static str, String> {
     let state = &outage.state;
-    let processes = run_commands(testbed, state, found)?;
+    let release = advised_release(testbed, found);
+    let processes = run_commands(testbed, &release, outage, found)?;
     let mut has_loss = outage.has_loss;
     for member in 0..state.size {
-        match wait_for(|| testbed.probe(member).ok()) {
+        let is_learner = outage.learner == Some(member);
+        let data = if is_learner {
+            wait_for(|| testbed.read_learner(member).ok())
+        } else {
+            wait_for(|| testbed.probe(member).ok())
+        };
+        match data {
             Some(data) if data == state.acknowledged => {}
             Some(_) if outage.may_have_loss => has_loss = true,
             Some(_) => return Err(format!("m{} lacks data that the files had", member + 1)),
             None => return Err(format!("m{} takes no writes", member + 1)),
         }
+        if is_learner && !testbed.status(member).is_learner {
+            return Err(format!("m{} is no longer a learner", member + 1));
+        }
+        let was_full = matches!(
+            outage.cause,
+            Some(Cause::LearnerOverQuota | Cause::RunningLearnerOverQuota)
+        );
+        if was_full && testbed.status(member).db_size > SHRUNK_BYTES {
+            return Err(format!("the database of m{} is not shrunk", member + 1));
+        }
     }
     Process::stop_all(processes);
-    let after = inspect(&state.members(), None, false).unwrap();
+    let after = inspect(&state.members(), Some(&release), false).unwrap();
     if after.verdict != Verdict::Same {
         return Err(format!(
             "the recovered cluster does not pass: {}",
@@ -66,20 +122,28 @@ fn check_repair(
 
 fn run_commands(
     testbed: &Testbed,
-    state: &State,
+    release: &Version,
+    outage: &Outage,
     found: &Inspection,
 ) -> Result<Vec<Process>, String> {
-    let mut processes = Vec::new();
+    let state = &outage.state;
+    let binary = install(&release.to_string()).binary;
+    let start_member = |member, flags: &[&str]| {
+        let flags = [&outage.flags, flags].concat();
+        testbed.start_binary(&binary, state.path(), member, state.size, &flags)
+    };
+    let mut processes = BTreeMap::new();
     let steps = found.advice.iter().flat_map(|advice| &advice.steps);
     let lines = Vec::from_iter(steps.filter_map(|step| step.command.as_ref()));
     let is_started_by_advice = |member: &usize| {
         let flag = format!("--data-dir {}", state.member(*member).display());
-        lines
-            .iter()
-            .any(|line| line.starts_with("etcd ") && line.contains(&flag))
+        let mut mentions = lines.iter().filter(|line| line.contains(&flag));
+        // A member that is defragmented offline runs until then.
+        let first = mentions.find(|line| line.starts_with("etcd ") || line.contains(" defrag "));
+        first.is_some_and(|line| line.starts_with("etcd "))
     };
     for member in (0..state.size).filter(|member| !is_started_by_advice(member)) {
-        processes.push(testbed.start(state.path(), member, state.size, &[]));
+        processes.insert(member, start_member(member, &[]));
         wait_for(|| testbed.serves_peers(member).then_some(()))
             .ok_or("a kept member does not start")?;
     }
@@ -97,7 +161,7 @@ fn run_commands(
                     .find(has_dir)
                     .ok_or(format!("no data directory in {line}"))?;
                 let start = || {
-                    let mut process = testbed.start(state.path(), member, state.size, flags);
+                    let mut process = start_member(member, flags);
                     wait_for(|| {
                         (process.has_exited() || testbed.serves_peers(member)).then_some(())
                     });
@@ -109,7 +173,7 @@ fn run_commands(
                 } else {
                     start()
                 };
-                processes.push(process.ok_or(format!("{line}: etcd exits"))?);
+                processes.insert(member, process.ok_or(format!("{line}: etcd exits"))?);
             }
             ["gauntlet", "inspect", paths @ .., "--salvage", to] => {
                 let paths = Vec::from_iter(paths.iter().map(PathBuf::from));
@@ -129,20 +193,42 @@ fn run_commands(
             ["etcdutl", ..] if testbed.release.minor == 4 => {
                 return Err(format!("3.4 has no {line}"));
             }
+            [_, "defrag", "--data-dir", dir] => {
+                let member = outage
+                    .learner
+                    .ok_or(format!("{line}: there is no learner"))?;
+                let process = processes.remove(&member).unwrap();
+                wait_for(|| {
+                    process
+                        .has_logged("finished scheduled compaction")
+                        .then_some(())
+                })
+                .ok_or("the learner does not log its compaction")?;
+                process.stop();
+                // The advice for running members knows no paths, so it has no command that starts the learner either.
+                let filled = line.replace("DATA_DIR", &state.member(member).display().to_string());
+                run_etcdctl(testbed, state, &filled).map_err(|error| format!("{line}: {error}"))?;
+                if *dir == "DATA_DIR" {
+                    processes.insert(member, start_member(member, &[]));
+                }
+            }
             ["etcdctl" | "etcdutl", ..] => {
                 run_etcdctl(testbed, state, line).map_err(|error| format!("{line}: {error}"))?
             }
             _ => return Err(format!("unknown command: {line}")),
         }
     }
-    Ok(processes)
+    Ok(processes.into_values().collect())
 }
 
 /// Runs an `etcdctl` or `etcdutl` command from the recovery advice. Retries while the cluster is not ready, as the
 /// advice tells the user to.
 fn run_etcdctl(testbed: &Testbed, state: &State, line: &str) -> Result<(), String> {
     let script = format!(r#"etcdctl() {{ "$TOOL" "$@"; }}; etcdutl() {{ etcdctl "$@"; }}; {line}"#);
-    let added_peer = line.split_once(" --peer-urls ").map(|(_, url)| url);
+    let added_peer = line
+        .split(' ')
+        .skip_while(|word| *word != "--peer-urls")
+        .nth(1);
     let (mut errors, mut has_timed_out) = (String::new(), false);
     let result = wait_for(|| {
         let output = Command::new("sh")

@@ -37,13 +37,7 @@ struct Base {
 
 impl Base {
     fn build(testbed: &Testbed, flags: &[&str], rng: &mut ChaCha8Rng) -> Self {
-        let mut state = State {
-            dir: tempfile::tempdir().unwrap(),
-            size: MEMBERS.len(),
-            history: format!("{} {flags:?}", testbed.release),
-            acknowledged: Vec::new(),
-            has_auth: false,
-        };
+        let mut state = State::new(MEMBERS.len(), format!("{} {flags:?}", testbed.release));
         let processes = state.start(testbed, flags);
         let backups = ["early", "late", "last"].map(|name| state.path().join(name));
         for backup in &backups[..2] {

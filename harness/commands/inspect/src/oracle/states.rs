@@ -36,6 +36,27 @@ pub(super) fn copy(from: &Path, to: &Path) {
 }
 
 impl State {
+    pub(super) fn new(size: usize, history: String) -> Self {
+        Self {
+            dir: tempfile::tempdir().unwrap(),
+            size,
+            history,
+            acknowledged: Vec::new(),
+            has_auth: false,
+        }
+    }
+
+    /// Waits until the running members have saved the cluster version. Until then, the files do not state their release.
+    pub(super) fn wait_for_version(&self, testbed: &Testbed) {
+        let version = format!("{}.{}.0", testbed.release.major, testbed.release.minor);
+        let has_version = |member| {
+            let database = datadir::Database::open(&self.database(member));
+            let meta = database.and_then(|database| datadir::Meta::read(&database));
+            meta.is_ok_and(|meta| meta.cluster_version == version)
+        };
+        wait_for(|| (0..self.size).all(has_version).then_some(())).expect("a cluster version");
+    }
+
     pub(super) fn path(&self) -> &Path {
         self.dir.path()
     }
@@ -120,22 +141,10 @@ impl State {
 
 /// Runs one cluster through several stages, and returns a copy of its files after each.
 pub(super) fn build(testbed: &Testbed, size: usize, rng: &mut ChaCha8Rng) -> Vec<State> {
-    let mut young = State {
-        dir: tempfile::tempdir().unwrap(),
-        size,
-        history: format!("{size} member(s) of {}", testbed.release),
-        acknowledged: Vec::new(),
-        has_auth: false,
-    };
+    let mut young = State::new(size, format!("{size} member(s) of {}", testbed.release));
     let processes = young.start(testbed, &[]);
     write(testbed, 0, 120, rng);
-    // Until then, the files do not state their release.
-    wait_for(|| {
-        (0..size)
-            .all(|member| has_version(&young.database(member)))
-            .then_some(())
-    })
-    .expect("a cluster version");
+    young.wait_for_version(testbed);
     young.finish(testbed, processes, true, rng);
 
     let mut two_files = young.fork("filled a WAL file");
@@ -167,10 +176,4 @@ pub(super) fn build(testbed: &Testbed, size: usize, rng: &mut ChaCha8Rng) -> Vec
     write(testbed, 0, 60, rng);
     with_auth.finish(testbed, processes, true, rng);
     vec![young, two_files, purged, with_auth]
-}
-
-fn has_version(database: &Path) -> bool {
-    let meta =
-        datadir::Database::open(database).and_then(|database| datadir::Meta::read(&database));
-    meta.is_ok_and(|meta| !["", "3.0.0"].contains(&meta.cluster_version.as_str()))
 }

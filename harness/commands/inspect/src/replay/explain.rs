@@ -22,6 +22,8 @@ const MAX_GAP: u64 = 50;
 pub(crate) struct Divergence {
     /// The index of the first WAL entry at which the database differs from the replay.
     pub(crate) entry: u64,
+    /// The first revision that differs from the replay, unless a compaction may have removed an earlier one.
+    pub(crate) first_revision: Option<i64>,
     pub(crate) wrong: Wrong,
     pub(crate) text: String,
 }
@@ -31,6 +33,7 @@ impl Divergence {
         let applied = member.meta.consistent_index;
         Self {
             entry,
+            first_revision: None,
             wrong: Wrong::Lost { entry },
             text: format!(
                 "its database has consistent index {applied}, but lacks the writes of entry {entry}, which it will never apply again"
@@ -77,6 +80,7 @@ pub(super) fn explain(
             };
             return Ok(Some(Divergence {
                 entry: from,
+                first_revision: None,
                 wrong: Wrong::Twice {
                     from,
                     to,
@@ -89,8 +93,15 @@ pub(super) fn explain(
             }));
         }
     }
+    let is_first = has_matched_before(member, replay, first);
+    let first_revision = replay.mismatched_revision.filter(|_| is_first);
     let text = match &found {
-        Some(Wrong::Lost { entry }) => return Ok(Some(Divergence::lost(*entry, member))),
+        Some(Wrong::Lost { entry }) => {
+            return Ok(Some(Divergence {
+                first_revision: Some(first),
+                ..Divergence::lost(*entry, member)
+            }));
+        }
         Some(Wrong::Again {
             from,
             revision: since,
@@ -114,6 +125,10 @@ pub(super) fn explain(
         _ if entry == applied => {
             format!("its keys at revision {revision} differ from those that the WAL yields")
         }
+        _ if !is_first => format!(
+            "its data differs from the WAL since the compaction at revision {} or earlier",
+            member.meta.compacted()
+        ),
         _ => format!(
             "its revision {} differs from what WAL entry {entry} wrote",
             replay.revision_after(entry)
@@ -122,7 +137,19 @@ pub(super) fn explain(
     let wrong = found.unwrap_or(Wrong::Otherwise {
         instead: Some(instead),
     });
-    Ok(Some(Divergence { entry, wrong, text }))
+    Ok(Some(Divergence {
+        entry,
+        first_revision,
+        wrong,
+        text,
+    }))
+}
+
+/// Whether the database is known to match the replay up to the revision before `first`. Otherwise, the divergence may
+/// have begun in the compacted history.
+fn has_matched_before(member: &Member, replay: &Replay, first: i64) -> bool {
+    let compacted = member.meta.compacted();
+    compacted <= replay.start_revision || compacted + 1 < first
 }
 
 /// Describes a revision that has the write of an earlier entry than in the replay. That proves a repetition only if the
@@ -234,8 +261,7 @@ fn find_skip_or_repeat(
     diverged: &[StoredPuts],
 ) -> Result<Option<Wrong>, Error> {
     let compacted = member.meta.compacted();
-    // Otherwise, the divergence may have begun in the compacted history.
-    let has_matched = compacted <= replay.start_revision || compacted + 1 < first;
+    let has_matched = has_matched_before(member, replay, first);
     let lost = Wrong::Lost {
         entry: replay.entry_reaching(first),
     };

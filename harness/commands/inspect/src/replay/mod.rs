@@ -200,6 +200,7 @@ fn check_before_gap(
     let mismatch = replay_from_start(member, &earlier)?.and_then(|replay| replay.mismatch);
     Ok(mismatch.map(|entry| Divergence {
         entry,
+        first_revision: None,
         wrong: Wrong::Otherwise { instead: None },
         text: format!("its database differs from what WAL entries 1 to {entry} wrote"),
     }))

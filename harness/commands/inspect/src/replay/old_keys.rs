@@ -106,6 +106,7 @@ pub(super) fn check(
     });
     Ok(foreign.map(|kv| Divergence {
         entry: member.meta.consistent_index,
+        first_revision: None,
         wrong: Wrong::Otherwise { instead: None },
         text: format!(
             "its revision {} has a key or value that no WAL entry wrote",
@@ -145,6 +146,7 @@ pub(super) fn find_unindexed_write(
         if let Some((entry, _)) = matches.find(|(_, condition)| *condition < stored.revision) {
             return Ok(Some(Divergence {
                 entry: *entry,
+                first_revision: None,
                 wrong: Wrong::Otherwise { instead: None },
                 text: format!(
                     "its database has the write of WAL entry {entry}, but its consistent index is {applied}. At startup it applies entries a second time"

@@ -138,6 +138,13 @@ impl Differences {
             } else {
                 format!("{name} has {}. Save its data:", and(exclusive))
             };
+            if member.is_learner {
+                // It rejects a login, and on 3.4 also the request for a snapshot.
+                steps.push(step(format!(
+                    "{text} it is a learner, so stop it and copy its data directory."
+                )));
+                continue;
+            }
             let file = unused_path(Path::new(&format!("member{number}")), ".db");
             let url = quoted(member.connection.url());
             steps.push(command(

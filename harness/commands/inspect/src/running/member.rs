@@ -17,12 +17,14 @@ pub(super) struct RunningMember {
     pub(super) connection: MemberConnection,
     /// The newest revision seen in its responses.
     pub(super) revision: i64,
+    pub(super) is_learner: bool,
 }
 
 impl RunningMember {
     pub(super) async fn status(&mut self) -> Result<pb::StatusResponse, Status> {
         let status = self.connection.status().await?;
         self.update_revision(status.header.as_ref());
+        self.is_learner = status.is_learner;
         Ok(status)
     }
 

@@ -5,6 +5,7 @@ mod keys;
 mod member;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use api::errors::{is_auth_failed, messages};
 use api::pb::etcdserverpb::{self as pb, StatusResponse};
@@ -19,7 +20,7 @@ use tonic::Status;
 
 use self::differences::Differences;
 use self::member::RunningMember;
-use crate::advice::compact_command;
+use crate::advice::{Tools, compact_command, defragment_learner, step};
 
 /// Each alarm with its finding and the error that writes get.
 const ALARMS: [(&str, FindingKind, &str); 2] = [
@@ -40,7 +41,7 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
         running: true,
         ..Inspection::default()
     };
-    let mut members = connect(&mut found, options).await?;
+    let (mut members, listed) = connect(&mut found, options).await?;
     let clusters = BTreeSet::from_iter(
         found
             .members
@@ -115,7 +116,7 @@ pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     } else {
         Verdict::Unknown
     };
-    found.advice = advise(&found, &members);
+    found.advice = advise(&found, &members, &listed);
     Ok(found)
 }
 
@@ -147,17 +148,18 @@ async fn list_each_other(members: &[RunningMember], found: &Inspection) -> bool 
 }
 
 /// Connects and logs in to all endpoints at once, and adds each to the inspection. Returns the members that respond,
-/// without duplicates.
+/// without duplicates, and the member list.
 async fn connect(
     found: &mut Inspection,
     options: &ConnectOptions,
-) -> anyhow::Result<Vec<RunningMember>> {
+) -> anyhow::Result<(Vec<RunningMember>, Vec<pb::Member>)> {
     let connections = options.connect()?.into_iter();
     let attempts = connections.map(|connection| async move {
         let mut member = RunningMember {
             position: 0,
             connection,
             revision: 0,
+            is_learner: false,
         };
         let status = match member.connection.log_in().await {
             Ok(()) => member.status_after_election().await,
@@ -207,7 +209,7 @@ async fn connect(
         }
     }
     add_member_list(found, &listed);
-    Ok(members)
+    Ok((members, listed))
 }
 
 fn describe(name: String, status: StatusResponse) -> Member {
@@ -226,6 +228,9 @@ fn describe(name: String, status: StatusResponse) -> Member {
         ..Member::default()
     };
     member.answers.starts = Answer::Yes;
+    if status.is_learner {
+        member.answers.takes_writes = Answer::No;
+    }
     if status.leader == 0 {
         member.notes.retain(|note| !messages::is_no_leader(note));
         member.answers.takes_writes = Answer::No;
@@ -318,7 +323,7 @@ async fn compare_revisions(
 }
 
 /// Advises how to clear an alarm.
-fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
+fn advise(found: &Inspection, members: &[RunningMember], listed: &[pb::Member]) -> Vec<Advice> {
     let has_alarm = |alarm: &str| {
         found
             .members
@@ -326,7 +331,12 @@ fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
             .flat_map(|member| &member.alarms)
             .any(|name| name == alarm)
     };
-    let urls = Vec::from_iter(members.iter().map(|member| member.connection.url()));
+    // A learner rejects all of these requests.
+    let voters = members.iter().filter(|member| !member.is_learner);
+    let mut urls: Vec<_> = voters.map(|member| member.connection.url()).collect();
+    if urls.is_empty() {
+        urls.push("VOTER_URLS");
+    }
     let etcdctl = format!("etcdctl --endpoints {}", quoted(&urls.join(",")));
     let step = |text: &str, arguments: &str| AdviceStep {
         text: text.into(),
@@ -342,7 +352,7 @@ fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
             vec![step(text, "alarm disarm")],
         )
     } else if has_alarm("NOSPACE") {
-        let steps = vec![
+        let mut steps = vec![
             AdviceStep {
                 text: "Delete keys that you do not need, and compact. etcdctl needs the same TLS and login flags as gauntlet.".into(),
                 command: Some(compact_command(&etcdctl)),
@@ -351,11 +361,12 @@ fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
                 "Defragment. Each member is blocked during its turn.",
                 "defrag --command-timeout 10m",
             ),
-            step(
-                "Disarm the alarm. If it returns, raise --quota-backend-bytes.",
-                "alarm disarm",
-            ),
         ];
+        steps.extend(shrink_learners(found, members, listed));
+        steps.push(step(
+            "Disarm the alarm. If it returns, raise --quota-backend-bytes.",
+            "alarm disarm",
+        ));
         (AdviceKind::FreeSpace, "Free space", steps)
     } else {
         return Vec::new();
@@ -367,4 +378,37 @@ fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
         kubeadm: None,
         k3s: None,
     }]
+}
+
+/// Steps that defragment each learner, whether it was reached or only a voter lists it.
+fn shrink_learners(
+    found: &Inspection,
+    members: &[RunningMember],
+    listed: &[pb::Member],
+) -> Vec<AdviceStep> {
+    let report = |member: &RunningMember| &found.members[member.position];
+    let reached = members
+        .iter()
+        .filter(|member| member.is_learner)
+        .map(report);
+    let mut learners: Vec<_> = reached
+        .map(|learner| (&learner.name, Some(learner.size)))
+        .collect();
+    for entry in listed {
+        let id = Some(format!("{:x}", entry.id));
+        let is_reached = members.iter().any(|member| report(member).id == id);
+        // A member has no name until it has started.
+        if entry.is_learner && !is_reached && !entry.name.is_empty() {
+            learners.push((&entry.name, None));
+        }
+    }
+    let version = members.first().map_or("", |member| &report(member).release);
+    let tools = Tools::of_version(version);
+    let steps = learners.into_iter().flat_map(|(name, size)| {
+        [
+            defragment_learner(name, size, Path::new("DATA_DIR"), &tools),
+            step(format!("Start {name} again.")),
+        ]
+    });
+    steps.collect()
 }

@@ -14,6 +14,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 use crate::{Options, inspect, inspect_with};
 
 mod lag;
+mod releases;
 mod repair;
 mod restore;
 mod salvage;
@@ -36,6 +37,9 @@ struct Files {
     before_gap: u64,
     user: &'static str,
     cluster_id: u64,
+    version: &'static str,
+    /// An entry whose write the database lacks.
+    lost: Option<u64>,
 }
 
 const HEALTHY: Files = Files {
@@ -49,6 +53,8 @@ const HEALTHY: Files = Files {
     before_gap: 0,
     user: "alice",
     cluster_id: 0xc1,
+    version: "3.7.0",
+    lost: None,
 };
 
 fn put(index: u64) -> PutRequest {
@@ -87,7 +93,8 @@ impl Files {
         wal.commit(2, self.logged - self.uncommitted)?;
         wal.finish()?;
 
-        let applied = (1..=self.writes).filter(|index| self.rejected != Some(*index));
+        let applied =
+            (1..=self.writes).filter(|index| ![self.rejected, self.lost].contains(&Some(*index)));
         let rows = applied.zip(2..).map(|(index, revision)| {
             let PutRequest { key, mut value, .. } = put(index);
             value.extend((index == self.changed_value).then_some(b'!'));
@@ -121,7 +128,7 @@ impl Files {
             .encode_to_vec(),
         )?;
         writer.bucket("cluster")?;
-        writer.add(b"clusterVersion", b"3.7.0")?;
+        writer.add(b"clusterVersion", self.version.as_bytes())?;
         writer.bucket("key")?;
         for kv in rows {
             writer.add(&revision_key(kv.mod_revision), &kv.encode_to_vec())?;
@@ -297,6 +304,53 @@ fn a_purged_wal_proves_a_lost_or_changed_write_without_other_members() {
             instead: 31
         })
     );
+}
+
+#[test]
+fn an_entry_is_named_as_the_first_difference_only_if_a_compaction_cannot_hide_an_earlier_one() {
+    let since = |faulty: Files, compacted| {
+        let sound = Files {
+            compacted,
+            before_gap: 10,
+            ..HEALTHY
+        };
+        let faulty = Files {
+            before_gap: 10,
+            ..faulty
+        };
+        let found = diagnose(&[sound, sound, faulty]);
+        found.since.unwrap().entry
+    };
+    let lost = |compacted| Files {
+        lost: Some(20),
+        compacted,
+        ..HEALTHY
+    };
+    assert_eq!(since(lost(0), 0), Some(20));
+    assert_eq!(since(lost(0), 25), Some(20));
+    assert_eq!(since(lost(25), 25), None);
+    let changed = Files {
+        changed_value: 20,
+        compacted: 25,
+        ..HEALTHY
+    };
+    assert_eq!(since(changed, 25), Some(20));
+}
+
+#[test]
+fn revisions_that_fell_behind_before_a_compaction_identify_no_bug() {
+    let dir = tempfile::tempdir().unwrap();
+    let behind = Files {
+        lost: Some(20),
+        compacted: 23,
+        before_gap: 10,
+        version: "3.5.0",
+        ..HEALTHY
+    };
+    let paths = write_members(dir.path(), &[behind]);
+    let found = inspect(&paths, Some(&"3.5.5".parse().unwrap()), false).unwrap();
+    assert!(found.bug.is_none(), "{found:?}");
+    assert!(found.missing.concat().contains("#17780"), "{found:?}");
 }
 
 #[test]

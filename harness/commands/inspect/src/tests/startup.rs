@@ -15,12 +15,12 @@ fn diagnose_changed(files: Files, change: impl FnOnce(&Path)) -> Inspection {
     inspect(&paths, None, false).unwrap()
 }
 
-fn wal_file(member: &Path) -> PathBuf {
+pub(super) fn wal_file(member: &Path) -> PathBuf {
     let mut files = datadir::wal_files(&member.join("member/wal")).unwrap();
     files.remove(0).path
 }
 
-fn open_for_writing(path: &Path) -> fs::File {
+pub(super) fn open_for_writing(path: &Path) -> fs::File {
     fs::File::options().write(true).open(path).unwrap()
 }
 
