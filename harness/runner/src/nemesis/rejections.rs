@@ -101,7 +101,7 @@ pub(super) struct RejectionStreak {
     words: String,
     last_attempt: Instant,
     lasted: Duration,
-    /// Whether the member has caught up with the cluster since the streak became long enough.
+    /// Whether all members have caught up since the streak became long enough.
     is_confirmed: bool,
     waits: crate::cluster::Waits,
 }
@@ -124,7 +124,7 @@ pub(super) enum Steadiness {
 
 impl Nemesis {
     /// Adds a rejection to the streak. It is steady if it has lasted without a fault or starvation, and still comes
-    /// after the member has applied a new entry.
+    /// after all members have applied a new entry.
     pub(super) async fn judge_rejection(
         &self,
         streak: &mut Option<RejectionStreak>,
@@ -163,7 +163,10 @@ impl Nemesis {
             ));
         }
         self.wait_for_commit().await?;
-        self.wait_caught_up(member, STEP_LIMIT).await?;
+        // The rejection may be about another member, such as a learner that still receives a snapshot.
+        for name in cluster.names().await {
+            self.wait_caught_up(&name, STEP_LIMIT).await?;
+        }
         current.is_confirmed = true;
         Ok(TOO_SHORT)
     }
