@@ -391,25 +391,41 @@ fn a_message_before_a_loss_is_excused_only_if_a_later_response_contradicts_it() 
     }
 }
 
+/// m1 is killed during a compaction at revision 4, a delete, and restarts with this revision.
+fn killed_compacting_delete(recovered: i64) -> Sim {
+    let mut sim = Sim::new();
+    sim.put("m1", "kept", "1");
+    sim.put("m1", "gone", "2");
+    sim.client("m1", None, delete("gone"), ALL, End::Ok);
+    sim.invoke(
+        "m1",
+        None,
+        Request::Compact {
+            revision: 4,
+            physical: false,
+        },
+    );
+    sim.stores.get_mut("m1").unwrap().revision = recovered;
+    sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
+    sim.process("m1", ProcessEventKind::Started, true);
+    sim
+}
+
 #[test]
 fn a_compaction_cannot_take_a_member_back_before_an_existing_key() {
     for (recovered, is_cause) in [(2, true), (1, false)] {
-        let mut sim = Sim::new();
-        sim.put("m1", "kept", "1");
-        sim.put("m1", "gone", "2");
-        sim.client("m1", None, delete("gone"), ALL, End::Ok);
-        sim.invoke(
-            "m1",
-            None,
-            Request::Compact {
-                revision: 4,
-                physical: false,
-            },
-        );
-        sim.stores.get_mut("m1").unwrap().revision = recovered;
-        sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
-        sim.process("m1", ProcessEventKind::Started, true);
+        let mut sim = killed_compacting_delete(recovered);
         sim.client("m1", None, everything(true), &[], End::Ok);
+        assert_eq!(divergence_meets(sim, "killed-compacting-delete"), is_cause);
+    }
+}
+
+#[test]
+fn a_kill_during_a_compaction_explains_nothing_once_the_member_has_agreed_with_its_peers() {
+    for (recovered, is_cause) in [(2, true), (4, false)] {
+        let mut sim = killed_compacting_delete(recovered);
+        sim.client("m1", None, everything(false), &[], End::Ok);
+        sim.statuses();
         assert_eq!(divergence_meets(sim, "killed-compacting-delete"), is_cause);
     }
 }
