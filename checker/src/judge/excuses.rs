@@ -9,7 +9,9 @@ use super::mixed_restore;
 use super::planned::flipped;
 use crate::checks::allowed;
 use crate::history::{FaultAction, FaultRecord, FileChange, How, Outcome};
-use crate::known::{BugExcuse, Excuse, Members, Names, Part, Violation, involved, with_copies};
+use crate::known::{
+    BugExcuse, Excuse, Members, Names, Part, Violation, involved, was_copied_before_repair,
+};
 use crate::linearizable::{DROPPED_WRITE, has_stray_event};
 use crate::run::{Damage, Run};
 use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
@@ -147,7 +149,7 @@ fn of_flipped_bits(run: &Run<'_>, member: &str, since: u64) -> Vec<Excuse<Cause>
     let reached = if may_have_lost_entries {
         Members::All
     } else {
-        Members::affected_by(run, damaged.clone(), since)
+        Members::affected_by(run, damaged, since)
     };
     let damage = Damage {
         member: member.to_owned(),
@@ -156,7 +158,7 @@ fn of_flipped_bits(run: &Run<'_>, member: &str, since: u64) -> Vec<Excuse<Cause>
     };
     let [mut data, mut crashes, mut liveness] = of_damage(&cause, &damage, reached);
     crashes.until = run.repaired_at(member, since);
-    if !may_have_lost_entries && with_copies(run, damaged, since).len() == 1 {
+    if !may_have_lost_entries && !was_copied_before_repair(run, member, since) {
         data.until = run.repaired_at(member, last_corruption(run, member).unwrap_or(since));
         liveness.until = data.until.filter(|_| !has_corruption_alarm(run));
     }

@@ -32,7 +32,7 @@ impl Members {
 }
 
 /// Adds the members that may have got the state of a faulty one, from its backup or as its follower.
-pub(crate) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names {
+pub(super) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names {
     let is_of_faulty = |targets: &[String]| targets.iter().any(|target| faulty.contains(target));
     if steps(run, &["backup", "restore"], since).any(|(_, targets, _)| is_of_faulty(targets)) {
         faulty.extend(every_member(run));
@@ -41,6 +41,18 @@ pub(crate) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names
         faulty.extend(behind.flat_map(|(_, targets, _)| targets).cloned());
     }
     faulty
+}
+
+/// Whether a member that was damaged at `since` may have passed its database on, as a backup or as the leader.
+pub(crate) fn was_copied_before_repair(run: &Run<'_>, member: &str, since: u64) -> bool {
+    let damaged = since..run.repaired_at(member, since).unwrap_or(u64::MAX);
+    let mut backups = steps(run, &["backup", "restore"], since);
+    let was_source = backups.any(|(_, targets, at)| {
+        damaged.contains(&at) && targets.iter().any(|target| target == member)
+    });
+    was_source
+        || leaders(run).any(|status| status.member == member && damaged.contains(&status.call))
+            && with_copies(run, Names::from([member.to_owned()]), since).len() > 1
 }
 
 /// The members that the cluster had at any time.

@@ -35,7 +35,7 @@ pub(crate) use context::with_context;
 pub(crate) use excuse::{Excuse, Part, Violation};
 pub use failure::Failure;
 pub use likeness::Likeness;
-pub(crate) use members::{Members, Names, involved, with_copies};
+pub(crate) use members::{Members, Names, involved, was_copied_before_repair};
 pub(crate) use preconditions::select_preconditions;
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};

@@ -6,6 +6,7 @@ mod compaction;
 mod crash_states;
 mod defragmentation;
 mod emptied;
+mod renewals;
 
 use std::collections::BTreeSet;
 
@@ -18,6 +19,7 @@ use self::compaction::{
 };
 use self::defragmentation::{defragmented_behind, killed_before_commit};
 use self::emptied::emptied;
+use self::renewals::renewed_at_deadline;
 use super::{members, releases};
 use crate::checks::CarriedWatches;
 use crate::checks::may_forbid_only_reads;
@@ -126,6 +128,8 @@ preconditions! {
         = learner_with_auth;
     DeniedOnStream "denied-on-stream" "a watch on the same stream was denied permission, by a response with the ID of the finding's watch"
         = denied_on_stream;
+    RenewedAtDeadline "renewed-at-deadline" "the finding's successful renewal was sent before its lease's deadline, and returned after it"
+        = renewed_at_deadline;
 }
 
 impl Precondition {
@@ -216,14 +220,18 @@ fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trig
         if damage.since < since || damage.until.is_some_and(|until| until <= at) {
             continue;
         }
-        let damaged = [damage.member.clone()];
+        let is_over = damage.was_repaired_before(run, finding);
+        if is_over && !members::was_copied_before_repair(run, &damage.member, damage.since) {
+            continue;
+        }
+        let damaged = [damage.member];
         reached.extend(members::with_copies(
             run,
             damaged.clone().into(),
             damage.since,
         ));
         // The members that got a copy keep it.
-        if damage.was_repaired_before(run, finding) {
+        if is_over {
             reached.remove(&damaged[0]);
         }
         if members::suspects(run, finding)

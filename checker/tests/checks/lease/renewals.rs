@@ -6,11 +6,13 @@ use checker::history::{
 use checker::judge::{Options, judge};
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::Guarantee::{Lease, Linearizable};
-use checker::verdict::Verdict;
+use checker::verdict::{FindingKind, Judgement, Verdict};
 use testkit::builder::{
     Builder, Ends, delete, get, got, grant, granted, header, kv, put, put_at, put_lease, revoke,
     revoked,
 };
+
+use crate::checks::excuses::bug_after;
 
 const MILLI: u64 = 1_000_000;
 
@@ -34,8 +36,8 @@ fn renew(history: &mut Builder, time: (u64, u64), ttl: i64) {
     );
 }
 
-/// The kinds of the lease check's violations, after a last read that lacks the key.
-fn violations(mut history: Builder, last_revision: i64) -> Vec<String> {
+/// Judges a history after a last read that lacks the key.
+fn judged(mut history: Builder, last_revision: i64, options: &Options<'_>) -> Judgement {
     history.op((20_000, 20_010), 1, get("a"), got(last_revision, &[]));
     let recorded = Recorded {
         history: Records::whole(history.records),
@@ -43,10 +45,12 @@ fn violations(mut history: Builder, last_revision: i64) -> Vec<String> {
         observations: Records::whole(Vec::new()),
         started_unix_ns: None,
     };
-    let judgement = judge(
-        &mut Run::of(&recorded, About::default()),
-        &Options::default(),
-    );
+    judge(&mut Run::of(&recorded, About::default()), options)
+}
+
+/// The kinds of the lease check's violations.
+fn violations(history: Builder, last_revision: i64) -> Vec<String> {
+    let judgement = judged(history, last_revision, &Options::default());
     let check = |guarantee| {
         let mut checks = judgement.checks.iter();
         checks.find(|check| check.guarantee == guarantee).unwrap()
@@ -149,5 +153,26 @@ fn a_lease_without_keys_is_protected_too() {
         renew(&mut history, (3_000, 5_500), ttl);
         renew(&mut history, (4_500, 4_600), 0);
         assert_eq!(violations(history, 2), expected);
+    }
+}
+
+#[test]
+fn only_a_renewal_that_spans_the_deadline_is_the_known_race() {
+    let bug = bug_after("renewed-at-deadline", FindingKind::EndedEarly, &[Lease]);
+    let options = Options {
+        bugs: vec![bug],
+        ..Options::default()
+    };
+    for (renewal, new) in [((3_000, 5_500), 0), ((4_500, 5_500), 1)] {
+        let mut history = Builder::default();
+        history.op((0, 10), 1, grant(7, 4), granted(1, 7, 4));
+        history.op((11, 20), 1, put_lease("a", "1", 7), put_at(2));
+        renew(&mut history, renewal, 4);
+        history.op((6_000, 6_010), 2, get("a"), got(3, &[]));
+        let judgement = judged(history, 3, &options);
+        assert_eq!(
+            (judgement.new, judgement.known.len()),
+            (new, 1 - new as usize)
+        );
     }
 }
