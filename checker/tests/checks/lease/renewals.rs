@@ -87,7 +87,8 @@ fn deliver_delete(history: &mut Builder, at: u64) {
 
 #[test]
 fn any_message_before_the_new_deadline_proves_an_early_expiry() {
-    let evidence: [(fn(&mut Builder, u64), i64); 3] = [
+    type AddMessage = fn(&mut Builder, u64);
+    let evidence: [(AddMessage, i64); 3] = [
         (
             |history, at| _ = history.op((at - 5, at), 2, get("a"), got(3, &[])),
             3,
