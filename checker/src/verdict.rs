@@ -222,6 +222,9 @@ pub struct Facts {
     pub window: Option<usize>,
     #[serde(skip_serializing_if = "is_default")]
     pub circumstances: Circumstances,
+    /// For a new violation: the known bugs that have its symptom, but of whose cause the run has no evidence.
+    #[serde(skip_serializing_if = "is_default")]
+    pub resembles: Vec<String>,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.
@@ -367,6 +370,17 @@ impl Finding {
     pub(crate) fn again(mut self, more: usize) -> Self {
         self.more = more as u64;
         self
+    }
+
+    /// A phrase such as `resembles #22340 or PR 14429`; `None` if the finding resembles no known bug.
+    #[doc(hidden)]
+    pub fn resemblance(&self) -> Option<String> {
+        let names = self.facts.resembles.iter();
+        let names: Vec<_> = names.map(|name| name.trim_start_matches("etcd ")).collect();
+        match names.split_last()? {
+            (only, []) => Some(format!("resembles {only}")),
+            (last, others) => Some(format!("resembles {} or {last}", others.join(", "))),
+        }
     }
 
     /// The general rule that was violated; empty if none was recorded.

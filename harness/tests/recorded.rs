@@ -5,8 +5,10 @@
 //! KB): `tar -C runs/latest -cz plan.toml {history,faults,observations}.jsonl > STORE/NAME.tar.gz`.
 
 mod attribution;
+mod causes;
 mod ground_truth;
 mod proofs;
+mod signatures;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

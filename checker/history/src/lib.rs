@@ -17,6 +17,7 @@ mod clients;
 mod crash_states;
 mod damage;
 mod duration;
+mod effects;
 mod ended;
 mod fault_action;
 mod file;
@@ -44,6 +45,7 @@ pub use crash_states::{
 };
 pub use damage::{FileChange, FileEvent};
 pub use duration::parse_duration;
+pub use effects::{Effect, EffectKind};
 pub use ended::{
     Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind, is_fatal_line, is_panic_line,
 };

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::bytes::id_string;
 use super::clients::ClientEvent;
 use super::crash_states::CrashStates;
+use super::effects::Effect;
 use super::ended::{NoExit, ProcessEvent};
 use super::large::{Page, Preload};
 use super::machine::Exhaustion;
@@ -117,6 +118,7 @@ pub enum ObservationRecord {
         step: usize,
         functions: Vec<String>,
     },
+    Effect(Effect),
 }
 
 /// One hold of a `delay_threads` step, or a time span in which an `arm` step held a thread. The latter has no function

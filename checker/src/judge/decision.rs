@@ -106,6 +106,11 @@ fn standing(violations: &[(&Finding, &Ruling)]) -> Vec<Finding> {
                 ..finding.clone()
             }),
             Ruling::Stands => standing.push(finding.clone()),
+            Ruling::New(resembled) => {
+                let mut finding = finding.clone();
+                finding.facts.resembles.clone_from(resembled);
+                standing.push(finding);
+            }
             Ruling::SetAside(_) => {}
         }
     }
@@ -119,7 +124,7 @@ fn set_aside(violations: &[(&Finding, &Ruling)]) -> Option<Finding> {
         .iter()
         .filter_map(|(finding, ruling)| match ruling {
             Ruling::SetAside(cause) => Some((finding, cause)),
-            Ruling::Known(_) | Ruling::Stands => None,
+            Ruling::Known(_) | Ruling::Stands | Ruling::New(_) => None,
         })
         .peekable();
     let (first, cause) = excused.peek()?;

@@ -13,8 +13,10 @@ pub(super) enum Ruling {
     /// The violation matches a signature of the bug with this name, or follows from one that does.
     Known(String),
     SetAside(Cause),
-    /// The violation is new, unless the scenario's bugs explain all that stand.
+    /// The scenario's bugs explain the violation, or it was ruled on in an earlier part of the run.
     Stands,
+    /// The violation is new. It has the symptom of the bugs with these names, if any.
+    New(Vec<String>),
 }
 
 #[derive(Default)]
@@ -92,9 +94,10 @@ pub(super) fn rule(
                 }
                 Ruling::Known(bug.name.clone())
             }
+            (_, Attribution::Candidates(_)) if !by_scenario.is_empty() => Ruling::Stands,
             (_, Attribution::Candidates(_)) => {
-                rulings.new += u64::from(by_scenario.is_empty());
-                Ruling::Stands
+                rulings.new += 1;
+                Ruling::New(known::resembled(run, violation, bugs))
             }
         };
         rulings.each.push(ruling);

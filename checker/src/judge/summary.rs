@@ -33,10 +33,18 @@ pub(super) fn has_open_check(checks: &[CheckReport], tainted: &BTreeSet<Guarante
 /// The verdict in a sentence or two.
 pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> String {
     let verdict = judgement.verdict.name();
-    let possible = match judgement.possible.as_slice() {
+    let mut possible = match judgement.possible.as_slice() {
         [] => String::new(),
         names => format!("; {} can cause this", and(names)),
     };
+    let named = judgement
+        .checks
+        .iter()
+        .filter(|check| Some(check.guarantee) == judgement.guarantee);
+    let mut first = named.filter_map(|check| check.findings.first());
+    if let Some(resemblance) = first.find_map(Finding::resemblance) {
+        possible += &format!("; {resemblance}, without evidence of the cause");
+    }
     if judgement.verdict != Verdict::Violated || judgement.known.is_empty() {
         return match judgement.guarantee {
             Some(Guarantee::Live) if judgement.exit == Exit::Liveness.code() => {

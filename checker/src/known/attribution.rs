@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::excuse::{Excuse, Part, Violation};
 use super::members::{Members, Names, every_member, involved};
+use super::preconditions::Precondition;
 use super::releases::{self, Scope};
 use super::signature::Signature;
 use super::{loss, preconditions};
@@ -250,7 +251,7 @@ pub(crate) fn attribute<'b>(
         .iter()
         .filter(|bug| bug.here != Frequency::Unknown && has_begun(run))
         .filter(|bug| bug.has_typical_finding(&kinds) || bug.may_be_unobserved(run))
-        .map(|bug| exposure(run, bug))
+        .filter_map(|bug| exposure(run, bug))
         .collect();
     let attribute_one = |(violation, found): (&Violation<'_>, Option<BugExcuse<'b>>)| {
         let cause = || {
@@ -410,10 +411,10 @@ fn best_match<'b>(
         let members = Members::Only(finding.members.iter().cloned().collect());
         return Some(BugExcuse::of(cause, members, since));
     }
-    let since = if signature.after.is_empty() {
-        run.start_of_proof(finding)
-    } else {
+    let since = if signature.has_trigger() {
         since
+    } else {
+        run.start_of_proof(finding)
     };
     let members = if signature.affects_all_members() {
         Members::All
@@ -444,8 +445,8 @@ fn faulty_members(run: &Run<'_>, signature: &Signature, finding: &Finding) -> Na
 }
 
 /// How far a scenario's bug reaches without a matching signature. A bug that makes members diverge needs at least the first
-/// precondition of a signature. If the run shows none, or for another bug, nothing limits its members and its time.
-fn exposure<'b>(run: &Run<'_>, bug: &'b KnownBug) -> Excuse<&'b KnownBug> {
+/// precondition of a signature; `None` if no member met one. For another bug, nothing limits its members and its time.
+fn exposure<'b>(run: &Run<'_>, bug: &'b KnownBug) -> Option<Excuse<&'b KnownBug>> {
     let mut exposed = Names::new();
     let mut times = Vec::new();
     if bug.breaks.contains(&Guarantee::Converges) {
@@ -464,19 +465,68 @@ fn exposure<'b>(run: &Run<'_>, bug: &'b KnownBug) -> Excuse<&'b KnownBug> {
             }
         }
     }
+    // A step's name in a user's signature is no evidence, and neither is its absence.
+    let names_evidence = |signature: &Signature| {
+        let first = signature.after.first();
+        first.is_some_and(|name| Precondition::from_name(name).is_some())
+    };
+    let needs_evidence = bug.breaks.contains(&Guarantee::Converges)
+        && bug.signatures().next().is_some()
+        && bug.signatures().all(names_evidence);
+    if needs_evidence && exposed.is_empty() {
+        return None;
+    }
     let since = times.into_iter().min().unwrap_or(0);
     let members = if exposed.is_empty() || bug.signatures().any(Signature::affects_all_members) {
         Members::All
     } else {
         Members::affected_by(run, exposed, since)
     };
-    Excuse {
+    Some(Excuse {
         cause: bug,
         members,
         since,
         until: None,
         part: Part::Guarantees(bug.breaks.clone()),
+    })
+}
+
+/// The names of the bugs whose symptom a violation has, although the run lacks evidence of their cause. If the message or the
+/// site of a crash fits some, the bugs that list only its kind are left out.
+pub(crate) fn resembled(
+    run: &Run<'_>,
+    violation: &Violation<'_>,
+    bugs: &[KnownBug],
+) -> Vec<String> {
+    let finding = violation.finding;
+    let with_symptom = |is_specific: &dyn Fn(&Signature) -> bool| -> Vec<_> {
+        let has_symptom = |bug: &&KnownBug| {
+            bug.signatures().any(|signature| {
+                signature.describes(finding)
+                    && is_specific(signature)
+                    && !signature.matches(run, violation.guarantee, finding)
+            }) && bug
+                .in_release(run, finding, Scope::ProducersSince(0))
+                .is_some()
+        };
+        let bugs = bugs.iter().filter(has_symptom);
+        bugs.map(|bug| bug.name.clone()).collect()
+    };
+    let by_message = with_symptom(&Signature::identifies_crash);
+    if !by_message.is_empty() {
+        return by_message;
     }
+    // That a member exited or does not serve says too little. The last precondition then belongs to the symptom.
+    let is_vague = finding.kinds().any(|kind| {
+        matches!(
+            kind.finding_kind(),
+            Some(FindingKind::Exit | FindingKind::Unserved)
+        )
+    });
+    with_symptom(&|signature| {
+        let is_met = |name: &String| preconditions::find(name, run, finding, 0).is_some();
+        !signature.what.is_empty() && (!is_vague || signature.after.last().is_some_and(is_met))
+    })
 }
 
 /// A scenario's bug as the cause of a violation. `None` if it cannot have caused it.

@@ -62,7 +62,7 @@ pub(super) fn every_member(run: &Run<'_>) -> Names {
 }
 
 /// The Status calls in which a member reported itself as the leader.
-fn leaders<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = &'r Op<'a>> {
+pub(super) fn leaders<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = &'r Op<'a>> {
     run.all_ops().filter(|op| {
         matches!(op.response(), Some(Response::Status(status)) if status.leader == status.header.member_id)
     })

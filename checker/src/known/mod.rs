@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | [`Signature`] | a description of the findings that one bug produces |
 //! | [`Precondition`] | an event that must precede a finding for a signature to match |
+//! | [`Effect`](crate::history::Effect) | a recorded event on one member, from which most preconditions are found |
 //! | attribution | the assignment of a run's violations to [`KnownBug`]s; what remains is new |
 //! | excuse | a cause, with the members, the time and the part of the state whose violations it explains |
 //! | [`MemberRelease`] | the release that a member ran, which limits the bugs that its findings can be |
@@ -28,7 +29,9 @@ mod symptom;
 mod target;
 
 pub use crate::run::MemberRelease;
-pub(crate) use attribution::{Attribution, BugExcuse, Unmatched, attribute, attribute_by_scenario};
+pub(crate) use attribution::{
+    Attribution, BugExcuse, Unmatched, attribute, attribute_by_scenario, resembled,
+};
 pub use attribution::{Frequency, KnownBug};
 pub use context::has_served;
 pub(crate) use context::with_context;
@@ -36,8 +39,8 @@ pub(crate) use excuse::{Excuse, Part, Violation};
 pub use failure::Failure;
 pub use likeness::Likeness;
 pub(crate) use members::{Members, Names, involved, was_copied_before_repair};
-pub(crate) use preconditions::select_preconditions;
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
+pub(crate) use preconditions::{select_effects, select_preconditions};
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};
 pub use symptom::{DiskSymptom, Symptom};
 pub use target::{Relation, Target};

@@ -5,8 +5,14 @@ mod carry;
 mod compaction;
 mod crash_states;
 mod defragmentation;
+mod effects;
 mod emptied;
+mod membership;
+mod power_loss;
 mod renewals;
+mod responses;
+mod snapshots;
+mod stops;
 
 use std::collections::BTreeSet;
 
@@ -18,6 +24,7 @@ use self::compaction::{
     interrupted_compaction, killed_compacting_delete, killed_in_compaction, rewritten,
 };
 use self::defragmentation::{defragmented_behind, killed_before_commit};
+pub(crate) use self::effects::select_effects;
 use self::emptied::emptied;
 use self::renewals::renewed_at_deadline;
 use super::{members, releases};
@@ -25,7 +32,8 @@ use crate::checks::CarriedWatches;
 use crate::checks::may_forbid_only_reads;
 use crate::history::words::{and, moment};
 use crate::history::{
-    Event, FaultAction, FaultPhase, FaultRecord, FileChange, ProcessEventKind, Request, TxnOp,
+    EffectKind, Event, FaultAction, FaultPhase, FaultRecord, FileChange, ProcessEvent,
+    ProcessEventKind, Request, TxnOp,
 };
 use crate::run::{Class, Op, OperationId, Run, Watch, rule_of};
 use crate::state::accounts::Accounts;
@@ -49,7 +57,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 /// Defines [`Precondition`]. A row is a variant, its name in files, its meaning, and the function that finds it.
 macro_rules! preconditions {
-    ($($variant:ident $name:literal $meaning:literal = $find:ident;)+) => {
+    ($($variant:ident $name:literal $meaning:literal = $find:path;)+) => {
         /// A condition that a signature's `after` can name, besides the actions of plans.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[non_exhaustive]
@@ -78,7 +86,7 @@ preconditions! {
         = rejected_read_in_txn;
     NegativeLease "negative-lease" "a lease with a negative ID was granted"
         = negative_lease;
-    NegativeWatch "negative-watch" "a watch from revision -1 was opened"
+    NegativeWatch "negative-watch" "a watch from revision -1 was opened on a faulty member"
         = negative_watch;
     Killed "killed" "a faulty member was killed, by any action"
         = killed;
@@ -93,7 +101,7 @@ preconditions! {
     Away "away" "a faulty member was partitioned, paused or down while the others continued"
         = away;
     PromotedAndRemoved "promoted-and-removed" "a learner was promoted and then removed"
-        = promoted_and_removed;
+        = membership::promoted_and_removed;
     CompactedPast "compacted-past" "a compaction beyond one of the finding's revisions"
         = compacted_past;
     ReadTxnGivenUp "read-txn-given-up" "a read-only transaction got no response from a faulty member"
@@ -114,8 +122,8 @@ preconditions! {
         = tls;
     DamagedDatabase "damaged-database" "damage_files changed the content of a faulty member's bbolt file"
         = damaged_database;
-    PromotedInUpgrade "promoted-in-upgrade" "a promotion and a swap of any members, in either order"
-        = promoted_in_upgrade;
+    PromotedInUpgrade "promoted-in-upgrade" "a promotion and a change of release, in either order"
+        = membership::promoted_in_upgrade;
     KilledBeforeCommit "killed-before-commit" "a faulty member was killed before it had certainly committed its backend again after its last defragmentation"
         = killed_before_commit;
     DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it was behind the others, and stopped later"
@@ -123,13 +131,97 @@ preconditions! {
     KilledCompactingDelete "killed-compacting-delete" "a faulty member was killed within a second of a compaction at a revision that may have only deletes, and kept the revisions of existing keys"
         = killed_compacting_delete;
     NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
-        = newcomer_leads_with_auth;
+        = membership::newcomer_leads_with_auth;
     LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is still a learner"
-        = learner_with_auth;
+        = membership::learner_with_auth;
     DeniedOnStream "denied-on-stream" "a watch on the same stream was denied permission, by a response with the ID of the finding's watch"
         = denied_on_stream;
     RenewedAtDeadline "renewed-at-deadline" "the finding's successful renewal was sent before its lease's deadline, and returned after it"
         = renewed_at_deadline;
+    ReceivedSnapshot "received-snapshot" "a faulty member received a snapshot from its leader"
+        = snapshots::received_snapshot;
+    ReceivedTwoSnapshots "received-two-snapshots" "a faulty member received two snapshots since its last start"
+        = snapshots::received_two_snapshots;
+    LeaderReceivedSnapshot "leader-received-snapshot" "the member that leads now received a snapshot"
+        = snapshots::leader_received_snapshot;
+    ChangedAccounts "changed-accounts" "users or roles were changed while the faulty member was in the cluster"
+        = snapshots::changed_accounts;
+    LostSnapshotName "lost-snapshot-name" "a power loss took the name of the file in which a faulty member received a snapshot"
+        = power_loss::lost_snapshot_name;
+    LostDatabaseName "lost-database-name" "a power loss took the rename of a faulty member's bbolt file"
+        = power_loss::lost_database_name;
+    LostFirstWalName "lost-first-wal-name" "a power loss took the name of a faulty member's first WAL file"
+        = power_loss::lost_first_wal_name;
+    LostWalData "lost-wal-data" "a faulty member lost power while its WAL had unsynced data"
+        = power_loss::lost_wal_data;
+    KilledUnderLoad "killed-under-load" "a faulty member was killed while it may have been applying or committing a write"
+        = stops::killed_under_load;
+    StoppedAfterAccounts "stopped-after-accounts" "a faulty member stopped after a change of users or roles, before it had certainly committed a later write"
+        = stops::stopped_after_accounts;
+    StoppedAfterDenial "stopped-after-denial" "a faulty member stopped after a request was denied at apply, before it had certainly committed a later write"
+        = stops::stopped_after_denial;
+    StoppedAfterAlarmList "stopped-after-alarm-list" "a faulty member stopped after the alarms were listed, before it had certainly committed a later write"
+        = stops::stopped_after_alarm_list;
+    StoppedAfterNoSpace "stopped-after-no-space" "a faulty member stopped after a rejection for lack of space, before it had certainly committed a later write"
+        = stops::stopped_after_no_space;
+    PurgedInShutdown "purged-in-shutdown" "a faulty member purged a WAL file while it shut down"
+        = stops::purged_in_shutdown;
+    FailedDefragmentation "failed-defragmentation" "a Defragment request to the faulty member's current process did not succeed"
+        = stops::failed_defragmentation;
+    FailedHash "failed-hash" "a Hash request to the faulty member's current process did not succeed"
+        = stops::failed_hash;
+    Defragmented "defragmented" "a faulty member got a Defragment request"
+        = effects::defragmented;
+    Compacted "compacted" "any member got a Compact request"
+        = effects::compacted;
+    OnceEmpty "once-empty" "a write left the store without keys, except those with leases"
+        = effects::once_empty;
+    LargeWrite "large-write" "a write had values of about 10 MiB or more"
+        = effects::large_write;
+    FlippedBit "flipped-bit" "a faulty member started with a flipped bit in its WAL"
+        = effects::flipped_bit;
+    CorruptedValue "corrupted-value" "a value was corrupted in any member's database"
+        = effects::corrupted_value;
+    Partitioned "partitioned" "a faulty member was cut off from a peer"
+        = effects::partitioned;
+    TriggeredFault "triggered-fault" "a faulty member triggered an armed fault"
+        = effects::triggered_fault;
+    FaultyDisk "faulty-disk" "a fault was injected into a faulty member's disk"
+        = effects::faulty_disk;
+    Restored "restored" "any member was restored from a backup"
+        = effects::restored;
+    ForcedNewCluster "forced-new-cluster" "a faulty member started with --force-new-cluster"
+        = effects::forced_new_cluster;
+    Joined "joined" "a faulty member joined the running cluster"
+        = membership::joined;
+    AddedLearner "added-learner" "a learner was added"
+        = membership::added_learner;
+    Removed "removed" "a request removed a faulty member"
+        = effects::removed;
+    FailedForwardedPromotion "failed-forwarded-promotion" "a promotion through a faulty follower failed"
+        = membership::failed_forwarded_promotion;
+    LearnerLeft "learner-left" "a faulty learner logged its removal, which no request asked for"
+        = membership::learner_left;
+    RejectedUpdate "rejected-update" "an update of a member's address failed"
+        = effects::rejected_update;
+    ChangedRelease "changed-release" "a member started with a release that none had run before"
+        = membership::changed_release;
+    LeaderChanged "leader-changed" "the leader changed since the previous precondition, or else within ten seconds before the finding"
+        = responses::leader_changed;
+    LaggingLeader "lagging-leader" "the leader may not have applied the finding's first request when it got the last"
+        = responses::lagging_leader;
+    EndlessTtl "endless-ttl" "the finding is about a remaining TTL of 9223372036 seconds"
+        = responses::endless_ttl;
+    InTransaction "in-transaction" "the finding is about a transaction without a put"
+        = responses::in_transaction;
+    RequestedProgress "requested-progress" "a progress notification was requested on the stream of the finding's watch"
+        = responses::requested_progress;
+    ManyWatches "many-watches" "512 or more watches were opened on a faulty member"
+        = responses::many_watches;
+    LargeResponses "large-responses" "a faulty member sent large responses to ranges within ten seconds before the finding"
+        = responses::large_responses;
+    UnknownCause "unknown-cause" "never met: findings only resemble the bug"
+        = unknown_cause;
 }
 
 impl Precondition {
@@ -139,6 +231,21 @@ impl Precondition {
         matches!(
             self,
             Self::FirstEvents | Self::LastEvents | Self::NegativeStream
+        )
+    }
+
+    /// Whether the precondition only confirms the cause of a kind of finding that describes the bug's whole effect. The
+    /// signature then works like one without preconditions.
+    pub(super) fn only_confirms(self) -> bool {
+        matches!(
+            self,
+            Self::LeaderChanged
+                | Self::LaggingLeader
+                | Self::EndlessTtl
+                | Self::InTransaction
+                | Self::RequestedProgress
+                | Self::ManyWatches
+                | Self::RejectedUpdate
         )
     }
 
@@ -212,6 +319,15 @@ fn concerned(finding: &Finding) -> &[String] {
     }
 }
 
+/// Whether the finding blames this member, or blames none.
+fn is_faulty(finding: &Finding, member: &str) -> bool {
+    finding.odd.is_empty() || finding.odd.iter().any(|odd| odd == member)
+}
+
+fn unknown_cause(_: &Run<'_>, _: &Finding, _: u64) -> Option<Trigger> {
+    None
+}
+
 /// Damage explains a finding only if it reached a whole group of its suspects.
 fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let at = finding.at.unwrap_or(u64::MAX);
@@ -248,24 +364,6 @@ fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trig
     None
 }
 
-fn newcomer_leads_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let leader = members::leader_before(run, finding)?.to_owned();
-    let (name, of, at) =
-        steps(run, &["member_add"], since).find(|(_, added, _)| added.contains(&leader))?;
-    let is_suspect = finding.odd.is_empty() || finding.odd.contains(&leader);
-    (is_suspect && run.auth_was_on()).then(|| step(name, of, at))
-}
-
-fn learner_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let learners = run.roster().learners;
-    let is_faulty_learner = |name: &String| {
-        learners.contains(name.as_str()) && (finding.odd.is_empty() || finding.odd.contains(name))
-    };
-    let (name, of, at) = steps(run, &["member_add"], since)
-        .find(|(_, added, _)| added.iter().any(is_faulty_learner))?;
-    run.auth_was_on().then(|| step(name, of, at))
-}
-
 /// The actions after which a member can be behind the others.
 pub(super) const AWAY: &[&str] = &[
     "cut",
@@ -282,29 +380,6 @@ fn away(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let (name, of, at) =
         steps.find(|(_, targets, _)| members.iter().any(|member| targets.contains(member)))?;
     Some(step(name, of, at))
-}
-
-fn promoted_and_removed(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let mut promoted = steps(run, &["member_promote"], since);
-    promoted.find_map(|(_, of, at)| {
-        let mut removed = steps(run, &["member_remove"], at);
-        let (name, of, at) =
-            removed.find(|(_, gone, _)| gone.iter().any(|member| of.contains(member)))?;
-        Some(step(name, of, at))
-    })
-}
-
-/// A signature can name this twice, to require two upgrades.
-fn promoted_in_upgrade(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let first = |action| {
-        let (name, of, at) = steps(run, action, since.saturating_add(1)).next()?;
-        Some(step(name, of, at))
-    };
-    let (promotion, swap) = (first(&["member_promote"])?, first(&["swap"])?);
-    Some(Trigger {
-        at: promotion.at.max(swap.at),
-        text: format!("{} and {}", promotion.text, swap.text),
-    })
 }
 
 fn is_abandoned_read_txn(op: &Op<'_>) -> bool {
@@ -509,22 +584,18 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     let written: Vec<_> = cited
         .filter(|op| op.class == Class::Ok && op.request.writes())
         .collect();
-    let forced = run.all_faults().filter_map(|fault| match fault {
-        FaultRecord::Fault {
-            at,
-            action,
-            phase: FaultPhase::Begin,
-            ..
-        } if action == FaultAction::ForceNewCluster.name() && *at >= since => Some(*at),
-        _ => None,
-    });
-    // The members exit shortly after the step begins.
-    let ends: Vec<_> = forced
-        .filter_map(|began| {
-            let mut ends = run
-                .all_processes()
-                .filter(|event| event.event != ProcessEventKind::Started);
-            ends.find(|event| event.at >= began).map(|event| event.at)
+    // Older runs have the start of the step in place of the member's.
+    let ends: Vec<_> = effects::of_kind(run, EffectKind::ForcedNewCluster, since)
+        .filter_map(|forced| {
+            let own = || {
+                run.all_processes()
+                    .filter(|event| event.member == forced.member)
+            };
+            let is_start = |event: &&ProcessEvent| event.event == ProcessEventKind::Started;
+            let start = own().filter(is_start).find(|start| start.at >= forced.at);
+            let start = start.map_or(u64::MAX, |start| start.at);
+            let exits = own().filter(|event| !is_start(event) && event.at <= start);
+            exits.last().map(|exit| exit.at)
         })
         .collect();
     let next = |op: &Op<'_>| ends.iter().copied().find(|end| op.latest() <= *end);
@@ -605,10 +676,10 @@ fn is_negative_grant(op: &Op<'_>) -> bool {
     op.class == Class::Ok && matches!(op.request, Request::LeaseGrant { id, .. } if *id < 0)
 }
 
-fn negative_watch(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let watch = run
-        .all_ops()
-        .find(|op| op.call >= since && is_negative_watch(op))?;
+fn negative_watch(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let watch = run.all_ops().find(|op| {
+        op.call >= since && is_negative_watch(op) && effects::is_concerned(finding, op.member)
+    })?;
     Some(Trigger {
         at: watch.call,
         text: format!("a watch from revision -1 ({})", watch.id),

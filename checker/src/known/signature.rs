@@ -151,19 +151,26 @@ impl Signature {
         }
     }
 
-    fn identifies_crash(&self) -> bool {
+    pub(super) fn identifies_crash(&self) -> bool {
         !self.says.is_empty() || !self.site.is_empty()
     }
 
-    /// Whether the finding's [`Kind`] alone decides the match.
+    /// Whether the signature names an earlier event that makes the bug occur.
+    pub(super) fn has_trigger(&self) -> bool {
+        let only_confirms =
+            |name: &String| Precondition::from_name(name).is_some_and(Precondition::only_confirms);
+        !self.after.iter().all(only_confirms)
+    }
+
+    /// Whether the finding's [`Kind`] describes the bug's effect completely.
     fn is_kind_only(&self) -> bool {
-        !self.identifies_crash() && self.after.is_empty()
+        !self.identifies_crash() && !self.has_trigger()
     }
 
     /// Whether the signature relies on preconditions. A match is then uncertain, since another bug could produce the
     /// same finding after the same events.
     pub(super) fn is_circumstantial(&self) -> bool {
-        !self.identifies_crash() && !self.after.is_empty()
+        !self.identifies_crash() && self.has_trigger()
     }
 
     pub(super) fn admits(&self, kind: FindingKind) -> bool {
@@ -200,7 +207,16 @@ impl Signature {
     /// WAL can be lost to all.
     pub(super) fn affects_all_members(&self) -> bool {
         self.preconditions().any(Precondition::involves_all_members)
-            || self.after.iter().any(|name| name == "flip_bit")
+            || self
+                .after
+                .iter()
+                .any(|name| name == "flip_bit" || name == "flipped-bit")
+    }
+
+    /// Whether a finding has this signature's symptom, and the run's records meet its preconditions.
+    #[doc(hidden)]
+    pub fn matches(&self, run: &Run<'_>, guarantee: Guarantee, finding: &Finding) -> bool {
+        self.match_finding(run, guarantee, finding).is_some()
     }
 
     /// Matches a finding against this signature, including its preconditions. A signature that has only preconditions
@@ -228,17 +244,19 @@ impl Signature {
                 _ => format!("a crash with {}", quote(says)),
             },
         };
-        let Some(last) = triggers.last() else {
-            return Some(SignatureMatch {
-                since: finding.at.unwrap_or(0),
-                scope: Scope::Producers,
-                evidence,
-            });
-        };
         let texts: Vec<_> = triggers
             .iter()
             .map(|trigger| trigger.text.as_str())
             .collect();
+        let Some(last) = triggers.last().filter(|_| self.has_trigger()) else {
+            let parts = std::iter::once(evidence.as_str()).chain(texts);
+            let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+            return Some(SignatureMatch {
+                since: finding.at.unwrap_or(0),
+                scope: Scope::Producers,
+                evidence: parts.join(", and "),
+            });
+        };
         evidence = format!("{evidence} after {}", texts.join(", then "));
         let scope = if self.preconditions().any(Precondition::involves_all_members) {
             Scope::ClusterSince(last.at)
@@ -313,7 +331,7 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
-    use crate::run::{About, Recorded, Records};
+    use crate::run::{About, MemberRelease, Recorded, Records};
 
     /// A run with these client requests, which return immediately, and these plan steps.
     fn run(requests: Vec<(&str, Value, Value)>, steps: &[(&str, &str, u64)]) -> Recorded {
@@ -581,20 +599,36 @@ mod tests {
 
     #[test]
     fn a_promotion_in_an_upgrade_concerns_the_releases_of_all_members() {
-        let (promote, swap) = ("member_promote", "swap");
-        for (actions, upgrades) in [
-            (&[promote][..], 0),
-            (&[swap, swap], 0),
-            (&[swap, promote, promote], 1),
-            (&[promote, swap, promote], 1),
-            (&[swap, promote, swap, promote], 2),
+        let promote = json!({"op": "cluster", "call": "promote", "id": "4"});
+        let done = json!({"op": "cluster", "header": header(1), "members": []});
+        let done = json!({"status": "ok", "response": done});
+        let roster = json!({"type": "membership", "at": 0, "members": [
+            {"name": "m4", "id": "4", "learner": true, "version": ""}]});
+        // Promotions are sent at 100 and 200.
+        for (promotions, starts, upgrades) in [
+            (1, &[][..], 0),
+            (1, &[(50, "3.5.1")], 0),
+            (0, &[(50, "3.5.21"), (150, "3.6.0")], 0),
+            (2, &[(50, "3.6.0"), (150, "3.6.0")], 1),
+            (2, &[(150, "3.6.0")], 1),
+            (2, &[(50, "3.5.21"), (150, "3.6.0")], 2),
         ] {
-            let steps = actions
-                .iter()
-                .zip(300..)
-                .map(|(action, at)| (*action, "m4", at));
-            let recorded = run(Vec::new(), &Vec::from_iter(steps));
-            let run = Run::of(&recorded, About::default());
+            let mut recorded = run(vec![("m1", promote.clone(), done.clone()); promotions], &[]);
+            recorded
+                .observations
+                .list
+                .push(from_value(roster.clone()).unwrap());
+            let processes = [(0, "3.5.1")].iter().chain(starts);
+            let releases = processes.map(|(since, release)| MemberRelease {
+                since: *since,
+                release: (*release).into(),
+                ..MemberRelease::default()
+            });
+            let about = About {
+                releases: releases.collect(),
+                ..About::default()
+            };
+            let run = Run::of(&recorded, about);
             for required in 1..=2 {
                 let signature =
                     json!({"what": "role", "after": vec!["promoted-in-upgrade"; required]});
@@ -606,7 +640,7 @@ mod tests {
                 assert_eq!(
                     is_cluster_wide,
                     (required <= upgrades).then_some(true),
-                    "{actions:?}"
+                    "{promotions} {starts:?}"
                 );
             }
         }
@@ -614,11 +648,7 @@ mod tests {
 
     #[test]
     fn preconditions_apply_to_the_members_of_the_finding() {
-        let steps = [
-            ("cut", "m3", 300),
-            ("member_promote", "m4", 400),
-            ("member_remove", "m4", 500),
-        ];
+        let steps = [("cut", "m3", 300)];
         let compact = json!({"op": "compact", "revision": 5, "physical": false});
         let answer = json!({"status": "ok", "response": {"op": "compact", "header": header(8)}});
         let recorded = run(vec![("m1", compact, answer)], &steps);
@@ -630,7 +660,6 @@ mod tests {
         };
         assert!(by("away", &["m3"], &[]) && !by("away", &["m1"], &[]));
         assert!(by("compacted-past", &[], &[4, 9]) && !by("compacted-past", &[], &[6]));
-        assert!(by("promoted-and-removed", &["m1"], &[]));
         assert!(!by("out-of-space", &["m1"], &[]) && !by("tls", &["m1"], &[]));
     }
 }

@@ -9,8 +9,8 @@ use hashbrown::HashSet;
 
 use super::{MemberRelease, Op, OperationId, Rollbacks, Run};
 use crate::history::{
-    Asked, Boundary, FaultPhase, FaultRecord, MemberInfo, ObservationRecord, ProcessEvent, Purpose,
-    RangeRequest, RangeResponse, Request, Response, StartState,
+    Asked, Boundary, Effect, FaultPhase, FaultRecord, MemberInfo, ObservationRecord, ProcessEvent,
+    Purpose, RangeRequest, RangeResponse, Request, Response, StartState,
 };
 use crate::verdict::Judgement;
 
@@ -33,6 +33,7 @@ pub(crate) struct Earlier<'a> {
     pub(crate) processes: &'a [ProcessEvent],
     pub(crate) rosters: &'a [(u64, Vec<MemberInfo>)],
     pub(crate) releases: &'a [MemberRelease],
+    pub(crate) effects: &'a [Effect],
     /// The number of open fault records, which precede this segment's own.
     pub(crate) open_faults: usize,
     /// Since when the records account for all changes of members and alarms, if they still do.

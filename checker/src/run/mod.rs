@@ -68,8 +68,8 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
-    Asked, AuthRequest, ClientEvent, HeldThread, LogLine, ObservationRecord, Phase, ProcessEvent,
-    ProcessEventKind, Purpose, Request, StartState, parse_duration,
+    Asked, AuthRequest, ClientEvent, Effect, HeldThread, LogLine, ObservationRecord, Phase,
+    ProcessEvent, ProcessEventKind, Purpose, Request, StartState, parse_duration,
 };
 use crate::verdict::Finding;
 
@@ -140,6 +140,8 @@ pub struct Run<'a> {
     traffic: usize,
     places: HashMap<OperationId, usize>,
     local_windows: OnceLock<LocalWindows>,
+    /// Computed when the preconditions of known bugs first need them.
+    pub(crate) effects: OnceLock<Vec<Effect>>,
     pub(crate) earlier: Earlier<'a>,
     /// The keys and leases at the end of a sealed segment, once the linearizability check has derived them.
     pub(crate) end: Option<StartState>,

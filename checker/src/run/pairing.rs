@@ -53,6 +53,7 @@ impl<'a> Run<'a> {
             recorded,
             about,
             local_windows: std::sync::OnceLock::new(),
+            effects: std::sync::OnceLock::new(),
             earlier: Default::default(),
             end: None,
             left: None,

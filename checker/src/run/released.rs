@@ -4,10 +4,12 @@
 //! change.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 
+use super::Run;
 use crate::history::{
-    Cause, CrashStates, ExpectationOutcome, FaultAction, FaultPhase, FaultRecord, FileChange,
-    FileEvent, How, ObservationRecord, ProcessEvent, Uncompared,
+    Cause, CrashStates, Effect, EffectKind, ExpectationOutcome, FaultAction, FaultPhase,
+    FaultRecord, FileChange, FileEvent, How, ObservationRecord, ProcessEvent, Uncompared,
 };
 
 /// The changes of files that the steps' details describe, before format 1.11.
@@ -41,6 +43,50 @@ pub(super) fn file_events(faults: &[FaultRecord]) -> Vec<FileEvent> {
         }
     }
     events
+}
+
+/// The effects that only the steps show before format 1.12. `recorded` are the run's records of effects.
+pub(crate) fn effects(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    if recorded
+        .iter()
+        .any(|effect| effect.effect == EffectKind::LoggedInfo)
+    {
+        return effects;
+    }
+    for record in run.all_faults() {
+        let FaultRecord::Fault {
+            at,
+            action,
+            targets,
+            phase: FaultPhase::Begin,
+            ..
+        } = record
+        else {
+            continue;
+        };
+        let kind = match action.as_str() {
+            "power_loss" => EffectKind::LostPower {
+                names: None,
+                data: None,
+            },
+            "flip_bit" => EffectKind::StartedWithFlippedBit,
+            "corrupt_value" => EffectKind::CorruptedValue,
+            "force_new_cluster" => EffectKind::ForcedNewCluster,
+            _ => continue,
+        };
+        for member in targets {
+            let is_recorded = recorded.iter().any(|effect| {
+                effect.member == *member
+                    && effect.at >= *at
+                    && discriminant(&effect.effect) == discriminant(&kind)
+            });
+            if !is_recorded {
+                effects.push(Effect::new(*at, member, kind.clone()));
+            }
+        }
+    }
+    effects
 }
 
 /// The steps from `since` on whose details say that their expectations were skipped.

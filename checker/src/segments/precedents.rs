@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Carryover;
 use crate::history::{
-    FaultRecord, MemberInfo, ObservationRecord, Outcome, ProcessEvent, Record, Response,
+    Effect, FaultRecord, MemberInfo, ObservationRecord, Outcome, ProcessEvent, Record, Response,
 };
 use crate::known;
 use crate::run::{
@@ -31,6 +31,7 @@ pub(super) struct Precedents {
     processes: Vec<ProcessEvent>,
     rosters: Vec<(u64, Vec<MemberInfo>)>,
     releases: Vec<MemberRelease>,
+    effects: Vec<Effect>,
     /// The start of the current [`Epoch`]; `None` if the records no longer account for all changes.
     epoch_start: Option<u64>,
     /// The start and, unless it failed, the end of the last step that replaced the cluster.
@@ -70,6 +71,7 @@ impl Precedents {
             processes: selection.processes(run),
             rosters: rosters.collect(),
             releases: selection.releases(run),
+            effects: known::select_effects(run, &selection),
             epoch_start: epoch.as_ref().map(Epoch::start),
             replacement: replacements.chunks(2).last().unwrap_or_default().to_vec(),
             rollbacks: Some(run.rollbacks()),
@@ -163,6 +165,7 @@ impl Carryover {
             processes: &precedents.processes,
             rosters: &precedents.rosters,
             releases: &precedents.releases,
+            effects: &precedents.effects,
             open_faults: self.faults.len(),
             epoch_start: precedents.epoch_start,
             replacement: &precedents.replacement,

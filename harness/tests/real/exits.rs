@@ -161,7 +161,7 @@ fn test_prints_json_for_a_store_that_panics_at_its_first_start() {
 #[test]
 fn test_shows_a_known_bug_of_an_earlier_run() {
     // The line is that of a known bug, and does not stop the member.
-    let known = r#"echo '{"level":"fatal","msg":"failed to get all reachable pages"}'"#;
+    let known = r#"echo '{"level":"fatal","msg":"etcdserver: key not found"}'"#;
     let gauntlet = prepare(
         &failing_at_start(1, known),
         1,
@@ -188,7 +188,7 @@ fn test_shows_a_known_bug_of_an_earlier_run() {
         &latest("report.html"),
         &latest("junit_gauntlet.xml"),
     ] {
-        assert!(shown.contains("18642"), "{shown}");
+        assert!(shown.contains("one-request-ends-all"), "{shown}");
     }
 }
 
@@ -308,7 +308,10 @@ fn commands_without_a_report_quote_a_crash() {
 fn an_audit_reports_a_store_that_panics_in_a_proof() {
     let (code, printed) = call(&prepare(PANIC, 1, ""), "audit ./etcd --prove");
     assert_eq!(code, 1, "{printed}");
-    assert!(printed.contains("not a known bug: m1 crashed"), "{printed}");
+    assert!(
+        printed.contains("matches no known bug: m1 crashed"),
+        "{printed}"
+    );
     assert!(!printed.contains("proven by"), "{printed}");
 }
 

@@ -68,7 +68,10 @@ fn a_rejected_read_only_transaction_does_not_make_a_hash_defect_known() {
     relabel(&run, "3.5.16");
     let (code, printed) = gauntlet(&run, "check .");
     assert_eq!(code, Some(1), "{printed}");
-    assert!(printed.contains("Not a known bug."), "{printed}");
+    assert!(
+        printed.contains("Treated as new: it resembles"),
+        "{printed}"
+    );
 }
 
 #[test]

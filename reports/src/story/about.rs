@@ -327,7 +327,8 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         some if judgement.new > 0 => {
             let some = list(some, "; ");
             text.push(format!(
-                "Not a known bug. Other violations in this run are known: {some}."
+                "{} Other violations in this run are known: {some}.",
+                describe_new(report, judgement)
             ));
         }
         [only] => text.push(format!("A known bug, {}: {}.", only.fixed(), only.name)),
@@ -341,8 +342,9 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     }
     match possible.as_slice() {
         _ if explained || planted.is_some() => {}
-        [] => text.push("Not a known bug.".into()),
+        [] => text.push(describe_new(report, judgement)),
         some => {
+            text.extend(describe_resemblance(judgement));
             let bugs = verb(some.len(), "bug", "bugs");
             text.push(format!(
                 "Known {bugs} can occasionally cause this: {}.",
@@ -362,6 +364,39 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     }
     let named = planted.into_iter().chain(known).chain(possible);
     (text.join(" "), named.collect())
+}
+
+fn describe_resemblance(judgement: &Judgement) -> Option<String> {
+    let resemblance = leading(judgement)?.1.resemblance()?;
+    Some(format!(
+        "Treated as new: it {resemblance}, but the run has no evidence of the cause."
+    ))
+}
+
+/// Says how the headline's violation compares with the known bugs. Those without a signature cannot be ruled out.
+fn describe_new(report: &Report<'_>, judgement: &Judgement) -> String {
+    if let Some(text) = describe_resemblance(judgement) {
+        return text;
+    }
+    let mut unchecked = bugs::of(report.plan);
+    unchecked.retain(|(bug, _)| bug.shows.is_empty());
+    if unchecked.is_empty() {
+        return "Not a known bug.".into();
+    }
+    let guarantee = leading(judgement).map(|(check, _)| check.guarantee);
+    let names: Vec<_> = unchecked
+        .iter()
+        .filter(|(bug, _)| guarantee.is_some_and(|guarantee| bug.breaks.contains(&guarantee)))
+        .map(|(bug, _)| bug.name().trim_start_matches("etcd ").to_owned())
+        .collect();
+    if names.is_empty() {
+        return "Matches no known bug's signature.".into();
+    }
+    let has = verb(names.len(), "has", "have");
+    format!(
+        "Matches no known bug's signature, but {} {has} none.",
+        and(&names)
+    )
 }
 
 /// Says why a run with only known bugs is inconclusive. The reason that most checks share is the likeliest cause.

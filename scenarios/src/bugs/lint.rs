@@ -92,6 +92,9 @@ fn unknown(key: &str, value: &str, allowed: &[&str]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use checker::known::Precondition;
+    use checker::verdict::Guarantee;
+
     use super::*;
 
     fn warnings(line: &str) -> Vec<String> {
@@ -101,6 +104,66 @@ mod tests {
         );
         let bugs = super::super::parse("my.toml", &row).unwrap();
         unknown_values(&bugs[0], &["KV/Range", "KV/Put"])
+    }
+
+    /// The kinds of finding that name the request that causes them.
+    const NAME_THEIR_CAUSE: [&str; 11] = [
+        "added-by-nested-txn",
+        "lease-keys",
+        "lock-without-key",
+        "nested-txn",
+        "previous-value-in-nested-txn",
+        "previous-value-in-txn",
+        "progress-ignored",
+        "unguarded",
+        "watched-to-the-end",
+        // The requests that cause these two are withheld until the bug is fixed.
+        "earlier-password",
+        "password-refused",
+    ];
+
+    /// Fatal messages that state their cause: an assertion that is itself the bug, and the error of a withheld request.
+    const STATE_THEIR_CAUSE: [&str; 2] =
+        ["isn't equal to snapshot index", "etcdserver: key not found"];
+
+    fn has_evidence(signature: &Signature) -> bool {
+        // `away` looks only at the names of steps.
+        let is_recorded = |name: &String| Precondition::from_name(name).is_some() && name != "away";
+        if !signature.after.is_empty() {
+            return signature.after.iter().all(is_recorded);
+        }
+        let is_exact = |kind: &String| NAME_THEIR_CAUSE.contains(&kind.as_str());
+        !signature.site.is_empty()
+            || !signature.request.is_empty()
+            || !signature.field.is_empty()
+            || STATE_THEIR_CAUSE.contains(&signature.says.as_str())
+            || signature.says.is_empty() && signature.what.iter().all(is_exact)
+    }
+
+    #[test]
+    fn every_built_in_signature_needs_evidence_of_its_cause() {
+        for bug in super::super::built_in() {
+            for signature in &bug.shows {
+                assert!(has_evidence(signature), "{bug}: {signature:?}");
+            }
+            let is_crash = bug.breaks.contains(&Guarantee::ProcessStaysUp)
+                && !bug.releases.ranges().is_empty();
+            assert!(
+                !is_crash || !bug.shows.is_empty(),
+                "{bug} needs a signature"
+            );
+        }
+        for lacking in [
+            r#"what = "lost""#,
+            r#"says = "failed to start""#,
+            r#"after = "away""#,
+            r#"after = ["killed", "defragment"]"#,
+        ] {
+            assert!(
+                !has_evidence(&toml::from_str(lacking).unwrap()),
+                "{lacking}"
+            );
+        }
     }
 
     #[test]

@@ -3,13 +3,25 @@
 
 use super::defragmentation::has_committed;
 use super::{SECOND_NS, Trigger, compaction_before};
+use crate::history::CrashWindow;
 use crate::history::words::moment;
 use crate::run::Run;
 use crate::verdict::Finding;
 
+pub(super) fn window<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a CrashWindow> {
+    finding.crash_window(run.crash_states()?)
+}
+
+/// Whether the window's reported crash, or the one before it, is more than a kill.
+pub(super) fn loses_power(window: &CrashWindow) -> bool {
+    let earlier = window.first_crash.iter().map(|(crash, _)| crash);
+    let mut crashes = window.crashes.first().into_iter().chain(earlier);
+    crashes.any(|crash| crash != "kill")
+}
+
 /// The finding's own crash, if it fulfils the precondition or action `name`.
 pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigger> {
-    let window = finding.crash_window(run.crash_states()?)?;
+    let window = window(run, finding)?;
     let (at, crash) = (window.at(), window.crashes.first()?);
     let began = window.first.at.min(at);
     let follows_compaction = |within| {
@@ -19,7 +31,7 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
     };
     let callers = || window.first.functions.iter().chain(&window.last.functions);
     let is_met = match name {
-        "killed" => true,
+        "killed" | "killed-under-load" => true,
         // A member that repeats writes has a higher revision at the same index, and not only other keys.
         "killed-before-commit"
             if window.problem.index.is_some() && window.problem.field == "keys" =>
@@ -27,13 +39,7 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
             false
         }
         "killed-before-commit" => !has_committed(run, &window.member, began),
-        "power_loss" => {
-            crash != "kill"
-                || window
-                    .first_crash
-                    .as_ref()
-                    .is_some_and(|(first, _)| first != "kill")
-        }
+        "power_loss" => loses_power(window),
         "killed-alone" => window
             .has_one_voter
             .unwrap_or_else(|| run.roster().voters.len() == 1),

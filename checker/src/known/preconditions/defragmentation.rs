@@ -1,9 +1,10 @@
 //! Preconditions about what happened during a defragmentation, or directly after it. A defragmentation at any other time
 //! causes nothing.
 
-use super::{Trigger, kills};
+use super::effects::of_kind;
+use super::{Trigger, concerned, crash_states, kills};
 use crate::history::words::moment;
-use crate::history::{MaintenanceRequest, ProcessEventKind, Request};
+use crate::history::{EffectKind, MaintenanceRequest, ProcessEventKind, Request};
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
@@ -20,15 +21,28 @@ fn defragmentations<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = &'r Op<'a>
 }
 
 /// The highest revision of these responses up to a time.
-fn revision_at<'r>(ops: impl Iterator<Item = &'r Op<'r>>, at: u64) -> Option<i64> {
+pub(super) fn revision_at<'r>(ops: impl Iterator<Item = &'r Op<'r>>, at: u64) -> Option<i64> {
     ops.filter(|op| op.latest() <= at)
         .filter_map(Op::revision)
         .max()
 }
 
-/// Whether a member has certainly committed its backend between its last defragmentation and `at`. It has if it applied a
-/// later write, and another one a batch interval after that.
+/// How long after applying an entry a healthy member has committed it to its backend.
+pub(super) fn commit_delay(run: &Run<'_>, member: &str) -> u64 {
+    let interval = u64::try_from(run.batch_interval(member).as_nanos());
+    interval.unwrap_or(u64::MAX).saturating_add(DELAY_MAX_NS)
+}
+
+/// Whether a member has certainly committed its backend between its last defragmentation and `at`.
 pub(super) fn has_committed(run: &Run<'_>, member: &str, at: u64) -> bool {
+    let earlier = defragmentations(run).filter(|op| op.member == member && op.call <= at);
+    let end = earlier.max_by_key(|op| op.call).map_or(0, Op::latest);
+    has_committed_after(run, member, end, at)
+}
+
+/// Whether a member has certainly committed a write from after `start` by `at`. It has if it applied such a write, and another
+/// one a batch interval after that.
+pub(super) fn has_committed_after(run: &Run<'_>, member: &str, start: u64, at: u64) -> bool {
     let own = || run.all_ops().filter(|op| op.member == member);
     let applied_write_after = |since: u64| {
         let writes = run
@@ -40,12 +54,7 @@ pub(super) fn has_committed(run: &Run<'_>, member: &str, at: u64) -> bool {
         later.map(Op::latest).min()
     };
     let committed_at = || {
-        let earlier = defragmentations(run).filter(|op| op.member == member && op.call <= at);
-        let end = earlier.max_by_key(|op| op.call).map_or(0, Op::latest);
-        let wait = u64::try_from(run.batch_interval(member).as_nanos())
-            .ok()?
-            .saturating_add(DELAY_MAX_NS);
-        applied_write_after(applied_write_after(end)?.saturating_add(wait))
+        applied_write_after(applied_write_after(start)?.saturating_add(commit_delay(run, member)))
     };
     committed_at().is_some_and(|committed| committed <= at)
 }
@@ -65,31 +74,44 @@ pub(super) fn killed_before_commit(
     Some(Trigger::of_kill(member, at))
 }
 
-pub(super) fn defragmented_behind(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let is_behind = |op: &&Op<'_>| {
+/// The defragmentations of members that lagged behind the others when they began.
+pub(super) fn defragmentations_behind<'r, 'a>(
+    run: &'r Run<'a>,
+) -> impl Iterator<Item = &'r Op<'a>> {
+    defragmentations(run).filter(|op| {
         let own = run.all_ops().filter(|other| other.member == op.member);
         revision_at(own, op.call) < revision_at(run.all_ops(), op.call.saturating_sub(DELAY_MAX_NS))
+    })
+}
+
+pub(super) fn defragmented_behind(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let meets_snapshot = |op: &&Op<'_>| {
+        let start = op.call.saturating_sub(DELAY_MAX_NS);
+        of_kind(run, EffectKind::ReceivedSnapshot, start)
+            .any(|effect| effect.member == op.member && effect.at <= op.latest())
     };
-    defragmentations(run)
-        .filter(|op| {
-            op.latest() >= since
-                && super::concerned(finding)
-                    .iter()
-                    .any(|member| member == op.member)
-        })
-        .filter(is_behind)
-        .find_map(|op| {
-            let exit = run.all_processes().find(|event| {
-                event.member == op.member
-                    && event.event != ProcessEventKind::Started
-                    && event.at >= op.call
-            })?;
+    let own = defragmentations_behind(run)
+        .chain(defragmentations(run).filter(meets_snapshot))
+        .filter(|op| op.latest() >= since)
+        .map(|op| (op.member, op.call));
+    // When those of earlier segments ended is forgotten.
+    let earlier = of_kind(run, EffectKind::DefragmentedBehind, 0)
+        .filter(|effect| effect.at < run.segment_start())
+        .map(|effect| (effect.member.as_str(), effect.at));
+    own.chain(earlier)
+        .filter(|(member, _)| concerned(finding).iter().any(|name| name == member))
+        .find_map(|(member, began)| {
+            let exits = run
+                .all_processes()
+                .filter(|event| event.member == member && event.event != ProcessEventKind::Started);
+            let crash = crash_states::window(run, finding).map(|window| window.at());
+            let stops = exits.map(|exit| exit.at).chain(crash);
+            let at = stops.filter(|at| *at >= began.max(since)).min()?;
             let text = format!(
-                "{} defragmented while it was behind ({}), and stopped at {}",
-                op.member,
-                op.id,
-                moment(exit.at)
+                "{member} defragmented while it was behind at {}, and stopped at {}",
+                moment(began),
+                moment(at)
             );
-            Some(Trigger { at: exit.at, text })
+            Some(Trigger { at, text })
         })
 }

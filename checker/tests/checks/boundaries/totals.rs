@@ -218,6 +218,25 @@ fn preconditions_of_earlier_segments_keep_their_order_and_member() {
 }
 
 #[test]
+fn effects_of_earlier_segments_are_evidence_and_without_them_a_finding_only_resembles() {
+    use checker::history::{Effect, EffectKind, MaintenanceRequest, ObservationRecord, Request};
+    for (member, exit) in [("m2", Exit::Known), ("m3", Exit::Violated)] {
+        let mut run = long_run();
+        run.options.bugs = vec![bug(Durable, &["received-snapshot", "defragmented"])];
+        let effect = Effect::new(0, "m2", EffectKind::ReceivedSnapshot);
+        run.sim.observations.push(ObservationRecord::Effect(effect));
+        let defragment = Request::Maintenance(MaintenanceRequest::Defragment);
+        run.sim.client(member, None, defragment, &[], End::Timeout);
+        run.seal(true);
+        run.pass_time();
+        let total = violate(&mut run, Durable, FindingKind::Content, false);
+        expect(&total, exit);
+        let resembles = total.summary.contains("resembles #1");
+        assert_eq!(resembles, exit == Exit::Violated, "{}", total.summary);
+    }
+}
+
+#[test]
 fn diverged_accounts_are_recognised_before_auth_is_probed() {
     for (healed, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
         let mut run = long_run();

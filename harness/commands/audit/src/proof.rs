@@ -185,7 +185,7 @@ fn describe_new_violation(run: &Outcome) -> Option<String> {
     let (scenario, sentence) = (&run.scenario, &run.sentence);
     (run.new > 0).then(|| {
         format!(
-            "{scenario} had a violation that is not a known bug: {sentence} See {}",
+            "{scenario} had a violation that matches no known bug: {sentence} See {}",
             report.display()
         )
     })

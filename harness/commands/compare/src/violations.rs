@@ -71,7 +71,10 @@ impl BaseViolations {
         let message = crash_message(&window.problem);
         self.recent_bugs.iter().copied().find(|bug| {
             bug.shows.iter().any(|signature| {
-                signature.after == ["power_loss"]
+                signature
+                    .after
+                    .iter()
+                    .any(|name| name == "lost-snapshot-name")
                     && !signature.says.is_empty()
                     && message.contains(&signature.says)
             })

@@ -40,6 +40,9 @@ pub struct HuntFinding {
     /// The known bug that the finding is attributed to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known: Option<String>,
+    /// For a new finding with the symptom of known bugs: a phrase such as `resembles #22340`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resemblance: Option<String>,
     /// Whether the member crashes again on every restart.
     pub(crate) ends_again: bool,
     /// The number of sessions in which the finding was seen.
@@ -80,6 +83,7 @@ impl HuntFinding {
         self.title = escape_controls(&seen.title);
         self.explanation.clone_from(&seen.explanation);
         self.known.clone_from(&seen.known);
+        self.resemblance.clone_from(&seen.resemblance);
         self.releases.clone_from(&seen.releases);
         self.ends_again |= ends_again;
     }

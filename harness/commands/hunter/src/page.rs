@@ -55,6 +55,9 @@ pub(crate) fn render(finding: &HuntFinding, reproduction: &str, expected: &str) 
     if let Some(known) = &finding.known {
         let _ = writeln!(text, "* **Known** as {known}.");
     }
+    if let Some(resemblance) = &finding.resemblance {
+        let _ = writeln!(text, "* It {resemblance}, without evidence of the cause.");
+    }
     let tried = finding.tried.iter();
     let tried = tried.map(|ReproductionRate { store, shown, runs }| {
         format!("{store} in {shown} of {runs} runs")

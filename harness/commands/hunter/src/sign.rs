@@ -14,6 +14,7 @@ pub struct Sighting {
     pub(crate) explanation: Vec<String>,
     /// The known bug that the finding is attributed to.
     pub known: Option<String>,
+    pub(crate) resemblance: Option<String>,
     /// Why the finding is intended behaviour of etcd, if it is.
     pub by_design: Option<&'static str>,
     /// The releases of the members that produced the finding; empty unless the cluster was mixed.
@@ -49,6 +50,7 @@ impl Sighting {
                 title: finding.title.clone(),
                 explanation: finding.explanation.clone(),
                 known: failure.known.first().cloned(),
+                resemblance: finding.resemblance(),
                 by_design: failure
                     .guarantee
                     .and_then(|guarantee| bugs::by_design(guarantee, finding)),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use api::pb::mvccpb::KeyValue;
-use checker::history::{FileChange, How};
+use checker::history::{EffectKind, FileChange, How};
 use datadir::{Database, Member};
 use prost::Message as _;
 use tempfile::NamedTempFile;
@@ -51,6 +51,9 @@ impl Cluster {
             damages.recover(name, recovery, process.as_deref()).await?;
         }
         let key = key.to_owned();
+        if corrupt {
+            self.record_effect(name, EffectKind::CorruptedValue).await?;
+        }
         tokio::task::spawn_blocking(move || set_corrupt_bit(&database, &key, corrupt)).await?
     }
 

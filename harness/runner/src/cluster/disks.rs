@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use checker::history::How;
+use checker::history::{EffectKind, How};
 use failpoints::disk::{Disk, DiskServer, Effect, Metadata, Options, PowerLoss, RuleId, Survival};
 use failpoints::process::SignalError;
 use scenarios::plan::DiskFault;
@@ -74,6 +74,26 @@ impl Disks {
             disk.heal().await?;
         }
         Ok(())
+    }
+}
+
+/// What a power loss took. Its report describes directory operations as `create PATH` or `rename OLD -> PATH`.
+fn effect_of(loss: &PowerLoss) -> EffectKind {
+    let unsynced = &loss.unsynced;
+    let names = unsynced
+        .changes
+        .iter()
+        .filter(|change| !loss.survived.contains(change))
+        .filter_map(|change| match change.split_once(' ')? {
+            ("create", path) => Some(path),
+            ("rename", paths) => Some(paths.split_once(" -> ")?.1),
+            _ => None,
+        });
+    let data = unsynced.files.iter().map(|file| file.path.clone());
+    let is_complete = unsynced.omitted == 0;
+    EffectKind::LostPower {
+        names: is_complete.then(|| names.map(str::to_owned).collect()),
+        data: is_complete.then(|| data.collect()),
     }
 }
 
@@ -154,6 +174,7 @@ impl Cluster {
         let mut lost = Vec::new();
         for ((name, disk), number) in off.into_iter().zip(0..) {
             let lost_here = disk.power_loss(survival, seed.wrapping_add(number)).await?;
+            self.record_effect(name, effect_of(&lost_here)).await?;
             lost.push((name.clone(), lost_here));
         }
         for (name, handle) in ends {

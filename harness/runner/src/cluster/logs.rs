@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::Path;
 
-use checker::history::{LogLine, is_panic_line};
+use checker::history::{Effect, EffectKind, LogLine, is_panic_line};
 use install::failure_cause::{UsageText, failure_cause};
 
 use crate::log_lines::{RACE, is_fatal, open_log, time as log_time, zone_of};
@@ -81,13 +81,15 @@ pub(super) struct LogSegment {
 }
 
 /// Returns the fatal lines in these parts of a member's log, given the run's start time, and the offset at which to
-/// continue. If a line has no timestamp, the timestamps before and after it bound its time.
+/// continue. If a line has no timestamp, the timestamps before and after it bound its time. Adds the effects that other
+/// lines report to `effects`.
 pub(super) fn fatal_lines(
     path: &Path,
     member: &str,
     started_unix_ns: u64,
     segments: &[LogSegment],
     is_growing: bool,
+    effects: &mut Vec<Effect>,
 ) -> std::io::Result<(Vec<LogLine>, u64)> {
     let mut found: Vec<LogLine> = Vec::new();
     let mut segments = segments.iter().peekable();
@@ -96,6 +98,7 @@ pub(super) fn fatal_lines(
     };
     let (mut segment_start, mut untimed) = (0, 0);
     let (mut before, mut zone) = (segment.started, None);
+    let mut has_info = false;
     let mut log = open_log(path, segment.from)?;
     let (mut at, length) = (log.stream_position()?, log.metadata()?.len());
     for line in BufReader::new(log.take(length.saturating_sub(at))).split(b'\n') {
@@ -131,6 +134,11 @@ pub(super) fn fatal_lines(
                 .for_each(|fatal| fatal.at = then);
             (before, untimed) = (then, found.len());
         }
+        if !has_info && line.contains(r#""level":"info""#) {
+            has_info = true;
+            effects.push(Effect::new(before, member, EffectKind::LoggedInfo));
+        }
+        effects.extend(effect_in(&line).map(|kind| Effect::new(before, member, kind)));
         if is_fatal(&line) && found.len() < ALL_FATAL_LINES_MAX.min(segment_start + FATAL_LINES_MAX)
         {
             found.push(LogLine {
@@ -143,6 +151,17 @@ pub(super) fn fatal_lines(
         }
     }
     Ok((found, at))
+}
+
+/// The quotes of a client's key are escaped in a log line, so a key cannot imitate these messages.
+fn effect_in(line: &str) -> Option<EffectKind> {
+    let (_, rest) = line.split_once(r#""msg":""#)?;
+    match rest.split('"').next()? {
+        "receiving database snapshot" => Some(EffectKind::ReceivedSnapshot),
+        "purged" if line.contains(r#".wal""#) => Some(EffectKind::PurgedWal),
+        "data-dir used by this member must be removed" => Some(EffectKind::LoggedRemoval),
+        _ => None,
+    }
 }
 
 /// At most `max` lines from the end of a process's log, which starts at `from`. They start at the last fatal line, if
@@ -273,6 +292,33 @@ mod tests {
     }
 
     #[test]
+    fn effects_are_read_from_messages_and_not_from_keys() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let lines = [
+            r#"{"level":"warn","ts":1.0,"msg":"slow","key":"\"msg\":\"receiving database snapshot\""}"#,
+            r#"{"level":"info","ts":2.0,"msg":"purged","path":"member/snap/01-02.snap"}"#,
+            r#"{"level":"info","ts":3.0,"msg":"receiving database snapshot"}"#,
+            r#"{"level":"info","ts":4.0,"msg":"purged","path":"member/wal/01-02.wal"}"#,
+        ];
+        std::fs::write(&log, lines.join("\n")).unwrap();
+        let segment = LogSegment {
+            from: 0,
+            pid: 1,
+            started: 0,
+            ended: u64::MAX,
+        };
+        let mut effects = Vec::new();
+        fatal_lines(log.path(), "m1", 0, &[segment], false, &mut effects).unwrap();
+        let expected = [
+            (2, EffectKind::LoggedInfo),
+            (3, EffectKind::ReceivedSnapshot),
+            (4, EffectKind::PurgedWal),
+        ];
+        let expected = expected.map(|(at, kind)| Effect::new(at * 1_000_000_000, "m1", kind));
+        assert_eq!(effects, expected);
+    }
+
+    #[test]
     fn a_growing_log_yields_each_fatal_line_once() {
         let log = tempfile::NamedTempFile::new().unwrap();
         let mut from = 0;
@@ -284,7 +330,8 @@ mod tests {
                 started: 0,
                 ended: 1,
             }];
-            let (found, end) = fatal_lines(log.path(), "m1", 0, &segments, is_growing).unwrap();
+            let (found, end) =
+                fatal_lines(log.path(), "m1", 0, &segments, is_growing, &mut Vec::new()).unwrap();
             from = end;
             Vec::from_iter(found.into_iter().map(|fatal| fatal.line))
         };
@@ -312,7 +359,15 @@ mod tests {
         };
         // The run began 10 s after the epoch, and the log's local time is UTC+2.
         let segments = [segment("", 1, 0, 5), segment(first, 2, 10, 15)];
-        let (found, _) = fatal_lines(&path, "m1", 10_000_000_000, &segments, false).unwrap();
+        let (found, _) = fatal_lines(
+            &path,
+            "m1",
+            10_000_000_000,
+            &segments,
+            false,
+            &mut Vec::new(),
+        )
+        .unwrap();
         let seconds = |ns| ns / 1_000_000_000;
         let found: Vec<_> = found
             .iter()

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use checker::history::{
-    Hang, HangStage, How, LogLine, ObservationRecord, ProcessEvent, ProcessEventKind,
+    Effect, EffectKind, Hang, HangStage, How, LogLine, ObservationRecord, ProcessEvent,
+    ProcessEventKind,
 };
 use failpoints::process::{Handle, SpawnSpec};
 use futures_util::future::join_all;
@@ -31,6 +32,8 @@ const STARVED_LIMITS_MAX: u32 = 4;
 
 /// How long it may take until the exit of a process is noticed.
 const EXIT_GRACE: Duration = Duration::from_secs(1);
+
+const FORCE_NEW_CLUSTER: &str = "--force-new-cluster";
 
 /// A member did not exit after SIGTERM, and neither a fault nor the machine explains it.
 #[derive(Debug, thiserror::Error)]
@@ -104,6 +107,20 @@ impl Cluster {
         let disks = inner.disks.iter().map(|disks| disks.namespace());
         spec.namespaces.extend(disks);
         ::tracing::debug!(member = name, binary = %binary.display(), args = ?spec.args, "starting a member");
+        if spec
+            .args
+            .iter()
+            .any(|argument| argument == FORCE_NEW_CLUSTER)
+            || flag == Some(FORCE_NEW_CLUSTER)
+        {
+            self.record_effect(name, EffectKind::ForcedNewCluster)
+                .await?;
+        }
+        let mut flipped = member.flipped.iter();
+        if flipped.any(|(path, _)| path.parent().is_some_and(|dir| dir.ends_with("wal"))) {
+            self.record_effect(name, EffectKind::StartedWithFlippedBit)
+                .await?;
+        }
         let started = Instant::now();
         let recording = self.prepare_recording(name, member).await;
         let mut pending = std::mem::take(&mut member.armed_at_start);
@@ -432,10 +449,21 @@ impl Cluster {
         (paused.map(|(name, _)| name.clone()).collect(), down)
     }
 
-    /// Records the fatal lines that were logged since the last call.
+    pub(super) async fn record_effect(&self, name: &str, kind: EffectKind) -> anyhow::Result<()> {
+        let recorder = &self.inner.recorder;
+        let effect = Effect::new(recorder.clock().now(), name, kind);
+        Ok(recorder.observe(ObservationRecord::Effect(effect)).await?)
+    }
+
+    /// Records the fatal lines and the effects that were logged since the last call.
     pub async fn record_fatal_lines(&self) -> anyhow::Result<()> {
         for name in self.names_where(|_| true).await {
-            let lines = self.take_fatal_lines(&name).await?;
+            let mut effects = Vec::new();
+            let lines = self.take_fatal_lines(&name, &mut effects).await?;
+            for effect in effects {
+                let effect = ObservationRecord::Effect(effect);
+                self.inner.recorder.observe(effect).await?;
+            }
             if !lines.is_empty() {
                 // If a fault explains the lines, the record of the exit says so. Both belong into one segment.
                 self.runs_on(&name).await?;
@@ -448,7 +476,11 @@ impl Cluster {
         Ok(())
     }
 
-    async fn take_fatal_lines(&self, name: &str) -> anyhow::Result<Vec<LogLine>> {
+    async fn take_fatal_lines(
+        &self,
+        name: &str,
+        effects: &mut Vec<Effect>,
+    ) -> anyhow::Result<Vec<LogLine>> {
         let mut members = self.inner.members.lock().await;
         let (member, clock) = (find_mut(&mut members, name)?, self.inner.recorder.clock());
         let (searched, now) = (member.searched, clock.now());
@@ -465,6 +497,7 @@ impl Cluster {
             clock.wall_start(),
             &segments,
             member.is_running(),
+            effects,
         );
         let (lines, offset) = found.unwrap_or((Vec::new(), searched.offset));
         // The lines of a remote member are fetched long after they were logged.

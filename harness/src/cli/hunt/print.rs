@@ -121,9 +121,12 @@ pub(super) fn describe(finding: &HuntFinding, out: &Path, stores: usize) {
     } else {
         String::new()
     };
-    let title = match &finding.known {
-        Some(bug) => rows::labelled("Known bug", &format!("{bug}: {}", finding.title)),
-        None => rows::labelled("New", &finding.title),
+    let title = match (&finding.known, &finding.resemblance) {
+        (Some(bug), _) => rows::labelled("Known bug", &format!("{bug}: {}", finding.title)),
+        (None, Some(resemblance)) => {
+            rows::labelled("New", &format!("{} ({resemblance})", finding.title))
+        }
+        (None, None) => rows::labelled("New", &finding.title),
     };
     let effect = rows::labelled("Effect", &format!("{}{store}; {rate}", finding.cost()));
     let page = out.join("finds").join(&finding.name).join("README.md");

@@ -1,0 +1,65 @@
+//! Events that can be the cause of a known bug.
+
+use serde::{Deserialize, Serialize};
+
+/// Something that happened to one member, or that it was asked to do.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Effect {
+    pub at: u64,
+    pub member: String,
+    pub effect: EffectKind,
+}
+
+impl Effect {
+    pub fn new(at: u64, member: &str, effect: EffectKind) -> Self {
+        let member = member.to_owned();
+        Self { at, member, effect }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum EffectKind {
+    // From the member's log.
+    /// The log has etcd's lines of the level `info`, so the next three effects were recorded if they occurred.
+    LoggedInfo,
+    ReceivedSnapshot,
+    PurgedWal,
+    LoggedRemoval,
+
+    // From the harness.
+    /// The paths are relative to the data directory. A list is `None` if it is unknown.
+    LostPower {
+        /// The files whose creation or rename was lost.
+        names: Option<Vec<String>>,
+        /// The files that had unsynced data.
+        data: Option<Vec<String>>,
+    },
+    StartedWithFlippedBit,
+    CorruptedValue,
+    ForcedNewCluster,
+
+    // Derived from other records. They are stored only in the state that a segment leaves for the next.
+    Partitioned,
+    TriggeredFault,
+    GotDiskFault,
+    Restored,
+    Compacted,
+    Defragmented,
+    DefragmentedBehind,
+    Emptied,
+    Promoted,
+    Removed,
+    RejectedUpdate,
+    ChangedAccounts,
+    DeniedWrite,
+    RejectedForSpace,
+    ListedAlarms,
+    LargeWrite,
+
+    /// An effect of a newer format.
+    #[serde(other)]
+    Other,
+}

@@ -1,0 +1,175 @@
+//! Collects a run's [`Effect`]s, and finds the preconditions that are a single effect.
+//!
+//! Effects come from the records of requests, logs and verified faults, so it makes no difference which step, client or hunt
+//! caused them. A long run carries them from segment to segment.
+
+use std::collections::HashMap;
+use std::mem::discriminant;
+
+use api::errors::{self, Stage};
+
+use super::defragmentation::defragmentations_behind;
+use super::emptied::first_emptying;
+use super::{Trigger, is_faulty, may_have_acted};
+use crate::history::words::moment;
+use crate::history::{
+    ClusterRequest, Effect, EffectKind, FaultAction, FaultPhase, FaultRecord, MaintenanceRequest,
+    ObservationRecord, Request,
+};
+use crate::run::{Class, Op, RECENT, Run, Selection, first_and_last, released, rule_of};
+use crate::verdict::Finding;
+
+/// The effects of this segment and the remembered ones of earlier segments, in order of time.
+pub(super) fn all<'r>(run: &'r Run<'_>) -> &'r [Effect] {
+    run.effects.get_or_init(|| {
+        let mut effects = run.earlier.effects.to_vec();
+        let observations = run.recorded.observations.list.iter();
+        effects.extend(observations.filter_map(|record| match record {
+            ObservationRecord::Effect(effect) => Some(effect.clone()),
+            _ => None,
+        }));
+        effects.extend(released::effects(run, &effects));
+        effects.extend(run.recorded.faults.list.iter().flat_map(of_fault));
+        let members = run.rosters().flat_map(|(_, members)| members);
+        let names = members
+            .map(|member| (member.id, member.name.as_str()))
+            .collect();
+        effects.extend(run.ops.iter().filter_map(|op| of_request(op, &names)));
+        let of = |op: &Op<'_>, kind| Effect::new(op.call, op.member, kind);
+        effects
+            .extend(defragmentations_behind(run).map(|op| of(op, EffectKind::DefragmentedBehind)));
+        effects.extend(first_emptying(run).map(|op| of(op, EffectKind::Emptied)));
+        effects.sort();
+        effects.dedup();
+        effects
+    })
+}
+
+/// The effects that later segments remember: each member's first and last ones of each kind.
+pub(crate) fn select_effects(run: &Run<'_>, selection: &Selection<'_>) -> Vec<Effect> {
+    let mut kinds = HashMap::new();
+    let keyed = all(run).iter().map(|effect| {
+        let next = kinds.len();
+        let kind = *kinds.entry(discriminant(&effect.effect)).or_insert(next);
+        let member = selection
+            .remembers(&effect.member)
+            .then_some(&effect.member);
+        ((kind, member), effect)
+    });
+    first_and_last(keyed, RECENT).into_iter().cloned().collect()
+}
+
+/// A fault's record ends only after the harness has verified its effect.
+fn of_fault(record: &FaultRecord) -> Vec<Effect> {
+    let FaultRecord::Fault {
+        at,
+        action,
+        targets,
+        phase: FaultPhase::End,
+        ..
+    } = record
+    else {
+        return Vec::new();
+    };
+    let kind = match record.action() {
+        Some(FaultAction::Cut) => EffectKind::Partitioned,
+        Some(FaultAction::Hit) => EffectKind::TriggeredFault,
+        Some(FaultAction::RestoreBackup) => EffectKind::Restored,
+        _ if action == "disk_fault" => EffectKind::GotDiskFault,
+        _ => return Vec::new(),
+    };
+    let on = |member: &String| Effect::new(*at, member, kind.clone());
+    targets.iter().map(on).collect()
+}
+
+/// A change of membership is an effect on the member that it names, and any other request on the member that received it.
+fn of_request(op: &Op<'_>, names: &HashMap<u64, &str>) -> Option<Effect> {
+    use ClusterRequest::{Promote, Remove, Update};
+    use MaintenanceRequest::{AlarmList, Defragment};
+    let (member, kind) = match op.request {
+        _ if op.failed_with(errors::is_no_space) => (op.member, EffectKind::RejectedForSpace),
+        Request::Cluster(Update { id, .. }) if op.class != Class::Ok => {
+            (*names.get(id)?, EffectKind::RejectedUpdate)
+        }
+        _ if is_denied_at_apply(op) => (op.member, EffectKind::DeniedWrite),
+        _ if !may_have_acted(op) => return None,
+        Request::Cluster(Promote { id }) => (*names.get(id)?, EffectKind::Promoted),
+        Request::Cluster(Remove { id }) => (*names.get(id)?, EffectKind::Removed),
+        Request::Maintenance(Defragment) => (op.member, EffectKind::Defragmented),
+        Request::Maintenance(AlarmList) => (op.member, EffectKind::ListedAlarms),
+        Request::Compact { .. } => (op.member, EffectKind::Compacted),
+        Request::Auth(_) => (op.member, EffectKind::ChangedAccounts),
+        _ if is_large_write(op) => (op.member, EffectKind::LargeWrite),
+        _ => return None,
+    };
+    let is_read = matches!(op.request, Request::Range(_) | Request::Watch(_));
+    (!is_read).then(|| Effect::new(op.call, member, kind))
+}
+
+fn is_denied_at_apply(op: &Op<'_>) -> bool {
+    let rule = || rule_of(op.request, op.outcome?);
+    op.class == Class::Refused && rule().is_some_and(|rule| rule.stage == Stage::AtApply)
+}
+
+fn is_large_write(op: &Op<'_>) -> bool {
+    // A WAL record of 10 MiB has a little less data.
+    const BYTES_MIN: usize = (10 << 20) / 100 * 99;
+    let sizes = op.request.puts().map(|put| put.value.len_max());
+    sizes.fold(0, usize::saturating_add) >= BYTES_MIN
+}
+
+/// The effects of one kind from `since` on.
+pub(super) fn of_kind<'r>(
+    run: &'r Run<'_>,
+    kind: EffectKind,
+    since: u64,
+) -> impl DoubleEndedIterator<Item = &'r Effect> {
+    all(run)
+        .iter()
+        .filter(move |effect| effect.effect == kind && effect.at >= since)
+}
+
+/// `verb` follows the member's name.
+pub(super) fn describe(effect: &Effect, verb: &str) -> Trigger {
+    Trigger {
+        at: effect.at,
+        text: format!("{} {verb} at {}", effect.member, moment(effect.at)),
+    }
+}
+
+/// Defines a precondition for each row: its function, whose effect counts, the effect, and the verb that describes it.
+macro_rules! single_effects {
+    ($($name:ident: $counts:ident $kind:ident $verb:literal;)+) => {$(
+        pub(super) fn $name(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+            let mut effects = of_kind(run, EffectKind::$kind, since);
+            let effect = effects.find(|effect| $counts(finding, &effect.member))?;
+            Some(describe(effect, $verb))
+        }
+    )+};
+}
+
+single_effects! {
+    compacted: is_anyone Compacted "was asked to compact";
+    corrupted_value: is_anyone CorruptedValue "had a value corrupted";
+    defragmented: is_faulty Defragmented "defragmented";
+    faulty_disk: is_concerned GotDiskFault "got a disk fault";
+    flipped_bit: is_faulty StartedWithFlippedBit "started with a flipped bit in its WAL";
+    forced_new_cluster: is_faulty ForcedNewCluster "started with --force-new-cluster";
+    large_write: is_anyone LargeWrite "was sent a write of 10 MiB";
+    once_empty: is_anyone Emptied "was left without permanent keys";
+    partitioned: is_concerned Partitioned "was partitioned";
+    rejected_update: is_anyone RejectedUpdate "had an update of its address rejected";
+    removed: is_faulty Removed "was removed";
+    restored: is_anyone Restored "was restored from a backup";
+    triggered_fault: is_concerned TriggeredFault "triggered a fault";
+}
+
+fn is_anyone(_: &Finding, _: &str) -> bool {
+    true
+}
+
+/// Whether the finding blames the member or, if it blames none, mentions it or mentions none.
+pub(super) fn is_concerned(finding: &Finding, member: &str) -> bool {
+    let members = super::concerned(finding);
+    members.is_empty() || members.iter().any(|name| name == member)
+}

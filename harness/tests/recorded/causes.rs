@@ -1,0 +1,456 @@
+//! The smallest records that meet each precondition. The cluster has m1, m2 and the faulty m3, whose logs were read.
+
+use checker::known::MemberRelease;
+use checker::run::{About, Recorded, Records};
+use checker::verdict::Finding;
+use serde_json::{Value, from_value, json};
+
+/// The time between two records.
+const TICK_NS: u64 = 100_000_000;
+
+#[derive(Default)]
+pub(super) struct Script {
+    now: u64,
+    revision: i64,
+    term: u64,
+    history: Vec<Value>,
+    observations: Vec<Value>,
+    faults: Vec<Value>,
+    about: About,
+    finding: Finding,
+}
+
+impl Script {
+    /// The causes in order, followed by the symptom.
+    pub(super) fn of(causes: &[String], symptom: &Finding) -> Self {
+        let mut script = Self {
+            now: 100 * TICK_NS,
+            revision: 1,
+            term: 2,
+            finding: symptom.clone(),
+            ..Self::default()
+        };
+        script.finding.odd = vec!["m3".into()];
+        script.finding.members = vec!["m1".into(), "m3".into()];
+        let has = |names: &[&str]| causes.iter().any(|cause| names.contains(&cause.as_str()));
+        if has(&["killed-alone"]) {
+            script.list(&[3], false);
+        } else if has(&["joined", "learner-with-auth", "newcomer-leads-with-auth"]) {
+            script.list(&[1, 2], false);
+        } else {
+            script.list(&[1, 2, 3], false);
+            script.process(json!({"kind": "started"}), json!([]));
+        }
+        for member in ["m1", "m2", "m3"] {
+            script.effect_on(member, json!({"kind": "logged_info"}));
+        }
+        script.release();
+        causes.iter().for_each(|cause| script.add(cause));
+        script
+    }
+
+    pub(super) fn finish(mut self) -> (Recorded, About, Finding) {
+        let at = self.now + TICK_NS;
+        self.finding.at.get_or_insert(at);
+        let recorded = Recorded {
+            history: Records::whole(from_value(self.history.into()).expect("a history")),
+            observations: Records::whole(from_value(self.observations.into()).expect("records")),
+            faults: Records::whole(from_value(self.faults.into()).expect("faults")),
+            started_unix_ns: None,
+        };
+        (recorded, self.about, self.finding)
+    }
+
+    fn add(&mut self, cause: &str) {
+        let maintenance = |call| json!({"op": "maintenance", "call": call});
+        let txn = |ops| json!({"op": "txn", "compare": [], "failure": [], "success": ops});
+        let read = json!({"op": "range", "key": "a", "revision": 1});
+        match cause {
+            "received-snapshot" | "leader-received-snapshot" => self.effect("received_snapshot"),
+            "received-two-snapshots" => (0..2).for_each(|_| self.effect("received_snapshot")),
+            "lost-snapshot-name" => self.lose_power("names", "member/snap/0a.snap.db"),
+            "lost-database-name" => self.lose_power("names", "member/snap/db"),
+            "lost-first-wal-name" => {
+                self.lose_power("names", "wal.tmp/0000000000000000-0000000000000000.wal");
+            }
+            "lost-wal-data" => self.lose_power("data", "member/wal/01-02.wal"),
+            "flipped-bit" => self.effect("started_with_flipped_bit"),
+            "corrupted-value" => self.effect("corrupted_value"),
+            "forced-new-cluster" => self.effect("forced_new_cluster"),
+            "partitioned" => self.fault("cut"),
+            "triggered-fault" => self.fault("hit"),
+            "faulty-disk" => self.fault("disk_fault"),
+            "restored" => self.fault("restore_backup"),
+            "damaged-database" => {
+                self.observe(
+                    json!({"type": "files", "member": "m3", "change": "damaged_database"}),
+                );
+            }
+            "tls" => self.about.tls = true,
+
+            "killed" | "killed-before-commit" => self.kill(),
+            "killed-under-load" | "killed-alone" => {
+                self.put("v");
+                self.cite();
+                self.kill();
+            }
+            "forced-after-write" => {
+                self.add("killed-under-load");
+                self.effect("forced_new_cluster");
+            }
+            "killed-in-compaction" | "interrupted-compaction" | "killed-compacting-delete" => {
+                self.compact();
+                self.kill();
+            }
+            "purged-in-shutdown" => {
+                self.effect("purged_wal");
+                let cause = json!({"at": self.now, "how": "stopped", "by": "terminate"});
+                self.process(json!({"kind": "exited", "code": 0}), json!([cause]));
+            }
+            "stopped-after-accounts" => {
+                self.add("changed-accounts");
+                self.kill();
+            }
+            "stopped-after-denial" => {
+                let put = json!({"op": "put", "key": "a", "value": "v"});
+                self.fail(put, 7, "etcdserver: permission denied");
+                self.kill();
+            }
+            "stopped-after-alarm-list" => {
+                self.ask(
+                    maintenance("alarm_list"),
+                    json!({"op": "alarms", "alarms": []}),
+                );
+                self.kill();
+            }
+            "stopped-after-no-space" => {
+                self.add("out-of-space");
+                self.kill();
+            }
+
+            "defragmented" => self.ask(maintenance("defragment"), json!({"op": "defragment"})),
+            "defragmented-behind" => {
+                self.ask_on(
+                    "m1",
+                    json!({"op": "lease_list"}),
+                    json!({"op": "leases", "leases": []}),
+                );
+                self.now += 3 * TICK_NS;
+                self.add("defragmented");
+                self.kill();
+            }
+            "failed-defragmentation" => self.fail(maintenance("defragment"), 2, "no space left"),
+            "failed-hash" => self.fail(maintenance("hash"), 14, "connection closed"),
+            "read-txn-given-up" => self.fail(txn(json!([read])), 4, "timeout"),
+            "refused-read-in-txn" => {
+                let message = "etcdserver: mvcc: required revision has been compacted";
+                self.fail(
+                    txn(json!([read, {"op": "delete", "key": "b"}])),
+                    11,
+                    message,
+                );
+                self.kill();
+            }
+            "in-transaction" => {
+                self.fail(txn(json!([read])), 2, "rejected");
+                self.cite();
+            }
+            "out-of-space" => {
+                let put = json!({"op": "put", "key": "a", "value": "v"});
+                self.fail(put, 8, "etcdserver: mvcc: database space exceeded");
+            }
+            "corrupt-cluster" => self.fail(read, 15, "etcdserver: corrupt cluster"),
+            "large-write" => self.put("#00000000000000ff:11000000"),
+            "large-responses" => {
+                self.fail(
+                    json!({"op": "range", "key": "a", "values_dropped": true}),
+                    4,
+                    "timeout",
+                );
+            }
+            "negative-stream" => {
+                self.fail(
+                    json!({"op": "range", "key": "a", "revision": -1, "stream": true}),
+                    4,
+                    "",
+                );
+                self.cite();
+            }
+            "emptied" | "once-empty" => {
+                self.put("v");
+                self.revision += 1;
+                self.ask(
+                    json!({"op": "delete", "key": "a"}),
+                    json!({"op": "delete", "deleted": 1}),
+                );
+            }
+            "compacted" => self.compact(),
+            "compacted-past" | "compacted-delete" => {
+                if cause == "compacted-delete" {
+                    self.add("emptied");
+                }
+                self.finding.revisions = vec![self.revision];
+                self.compact();
+            }
+            "compacted-rewrite" => {
+                self.revision += 1;
+                let header = self.header("m3");
+                let ops = json!([{"op": "delete", "key": "a", "range_end": "b"}, {"op": "put", "key": "a", "value": "v"}]);
+                let responses = json!([{"op": "delete", "header": header, "deleted": 1}, {"op": "put", "header": header}]);
+                self.ask(
+                    txn(ops),
+                    json!({"op": "txn", "succeeded": true, "responses": responses}),
+                );
+                self.compact();
+            }
+
+            "negative-lease" => {
+                let grant = json!({"op": "lease_grant", "id": "-1", "ttl": 9});
+                self.ask(grant.clone(), grant);
+            }
+            "renewed-at-deadline" => {
+                let grant = json!({"op": "lease_grant", "id": "1", "ttl": 1});
+                self.ask(grant.clone(), grant);
+                let response = json!({"op": "lease_keep_alive", "id": "1", "ttl": 1});
+                self.ask(json!({"op": "lease_keep_alive", "id": "1"}), response);
+                self.cite();
+                self.now += 10 * TICK_NS;
+                self.history.last_mut().expect("its response")["at"] = self.now.into();
+            }
+            "endless-ttl" => {
+                let response = json!({"op": "lease_time_to_live", "id": "1", "ttl": 9_223_372_036_i64, "granted_ttl": 9, "keys": []});
+                self.ask(json!({"op": "lease_time_to_live", "id": "1"}), response);
+                self.cite();
+            }
+            "leader-changed" => {
+                self.lead("m1");
+                self.term += 1;
+                self.lead("m2");
+            }
+            "lagging-leader" => {
+                self.lead("m1");
+                self.ask(
+                    json!({"op": "lease_revoke", "id": "1"}),
+                    json!({"op": "lease_revoke"}),
+                );
+                self.cite();
+            }
+
+            "changed-accounts" => self.ask(
+                json!({"op": "auth", "change": "enable"}),
+                json!({"op": "auth"}),
+            ),
+            "joined" => {
+                self.process(json!({"kind": "started"}), json!([]));
+                self.list(&[1, 2, 3], false);
+            }
+            "learner-with-auth" | "newcomer-leads-with-auth" => {
+                self.add("changed-accounts");
+                self.add("joined");
+                if cause == "learner-with-auth" {
+                    self.add("added-learner");
+                } else {
+                    self.lead("m3");
+                }
+            }
+            "added-learner" => self.list(&[1, 2, 3], true),
+            "learner-left" => {
+                self.add("added-learner");
+                self.effect("logged_removal");
+            }
+            "failed-forwarded-promotion" => {
+                self.fail(
+                    json!({"op": "cluster", "call": "promote", "id": "2"}),
+                    4,
+                    "timeout",
+                );
+            }
+            "removed" => self.change_member("remove"),
+            "promoted-and-removed" => ["promote", "remove"]
+                .into_iter()
+                .for_each(|call| self.change_member(call)),
+            "promoted-in-upgrade" => {
+                self.change_member("promote");
+                self.release();
+            }
+            "changed-release" => self.release(),
+            "rejected-update" => {
+                let update = json!({"op": "cluster", "call": "update", "id": "3", "peer_urls": []});
+                self.fail(update, 9, "etcdserver: Peer URLs already exists");
+            }
+
+            "negative-watch" => self.watch(json!({"start_revision": -1}), &[]),
+            "many-watches" => (0..512).for_each(|_| self.watch(json!({}), &[])),
+            "requested-progress" => {
+                self.watch(
+                    json!({"progress_notify": true}),
+                    &[json!({"meanwhile": {"asked_first": 1}})],
+                );
+                self.cite();
+            }
+            "first-events" | "last-events" => {
+                let kv = json!({"key": "a", "value": "v", "create_revision": 2, "mod_revision": 3, "version": 2});
+                let bare = json!({"events": [{"kind": "put", "kv": kv}]});
+                let whole = json!({"events": [{"kind": "put", "kv": kv, "prev_kv": kv}]});
+                if cause == "first-events" {
+                    self.watch(json!({}), &[bare]);
+                    self.finding.at = Some(self.now);
+                } else {
+                    self.watch(json!({}), &[whole, bare, json!({"canceled": true})]);
+                    self.finding.at = Some(self.now - TICK_NS);
+                }
+                self.cite();
+            }
+            "denied-on-stream" => {
+                self.watch(json!({}), &[json!({"created": true})]);
+                self.cite();
+                let denial =
+                    json!({"canceled": true, "cancel_reason": "etcdserver: permission denied"});
+                self.watch(json!({"stream": self.finding.operations[0]}), &[denial]);
+            }
+            _ => panic!("add the records that meet {cause}"),
+        }
+    }
+
+    fn tick(&mut self) -> u64 {
+        self.now += TICK_NS;
+        self.now
+    }
+
+    fn observe(&mut self, mut record: Value) {
+        record["at"] = self.tick().into();
+        self.observations.push(record);
+    }
+
+    /// If `has_learner`, it is m3.
+    fn list(&mut self, numbers: &[u8], has_learner: bool) {
+        let member = |number: &u8| json!({"name": format!("m{number}"), "id": number.to_string(), "learner": has_learner && *number == 3, "version": ""});
+        let members: Vec<_> = numbers.iter().map(member).collect();
+        self.observe(json!({"type": "membership", "members": members}));
+    }
+
+    fn release(&mut self) {
+        let release = MemberRelease {
+            member: "m3".into(),
+            since: self.tick(),
+            release: self.about.releases.len().to_string(),
+            ..MemberRelease::default()
+        };
+        self.about.releases.push(release);
+    }
+
+    fn process(&mut self, event: Value, causes: Value) {
+        self.observe(json!({"type": "process", "member": "m3", "pid": 1, "event": event, "planned": true, "causes": causes}));
+    }
+
+    fn kill(&mut self) {
+        self.process(json!({"kind": "signalled", "signal": 9}), json!([]));
+    }
+
+    fn effect_on(&mut self, member: &str, effect: Value) {
+        self.observe(json!({"type": "effect", "member": member, "effect": effect}));
+    }
+
+    fn effect(&mut self, kind: &str) {
+        self.effect_on("m3", json!({"kind": kind}));
+    }
+
+    fn lose_power(&mut self, list: &str, path: &str) {
+        let mut effect = json!({"kind": "lost_power", "names": [], "data": []});
+        effect[list] = json!([path]);
+        self.kill();
+        self.effect_on("m3", effect);
+    }
+
+    fn fault(&mut self, action: &str) {
+        let at = self.tick();
+        self.faults.push(json!({"type": "fault", "step": 0, "at": at, "action": action, "targets": ["m3"], "phase": "end"}));
+    }
+
+    fn header(&self, member: &str) -> Value {
+        json!({"cluster_id": "1", "member_id": member[1..], "revision": self.revision, "raft_term": self.term.to_string()})
+    }
+
+    fn invoke(&mut self, member: &str, request: Value) -> u64 {
+        let at = self.tick();
+        self.history.push(json!({"type": "invoke", "id": at, "at": at, "client": 1, "member": member, "request": request}));
+        at
+    }
+
+    fn send(&mut self, member: &str, request: Value, outcome: Value) {
+        let id = self.invoke(member, request);
+        self.history
+            .push(json!({"type": "return", "id": id, "at": id + 1, "outcome": outcome}));
+    }
+
+    fn ask_on(&mut self, member: &str, request: Value, mut response: Value) {
+        response["header"] = self.header(member);
+        self.send(
+            member,
+            request,
+            json!({"status": "ok", "response": response}),
+        );
+    }
+
+    fn ask(&mut self, request: Value, response: Value) {
+        self.ask_on("m3", request, response);
+    }
+
+    fn fail(&mut self, request: Value, code: i32, message: &str) {
+        self.send(
+            "m3",
+            request,
+            json!({"status": "error", "code": code, "origin": "server", "message": message}),
+        );
+    }
+
+    /// Makes the finding cite the last request.
+    fn cite(&mut self) {
+        let id = self.history.last().and_then(|record| record["id"].as_u64());
+        self.finding.operations.extend(id);
+    }
+
+    fn put(&mut self, value: &str) {
+        self.revision += 1;
+        self.ask(
+            json!({"op": "put", "key": "a", "value": value}),
+            json!({"op": "put"}),
+        );
+    }
+
+    fn compact(&mut self) {
+        self.ask(
+            json!({"op": "compact", "revision": self.revision, "physical": false}),
+            json!({"op": "compact"}),
+        );
+    }
+
+    fn lead(&mut self, member: &str) {
+        let status = json!({"op": "status", "version": "", "db_size": 1, "leader": member[1..], "raft_index": "1", "raft_applied_index": "1"});
+        self.ask_on(
+            member,
+            json!({"op": "maintenance", "call": "status"}),
+            status,
+        );
+    }
+
+    fn change_member(&mut self, call: &str) {
+        self.ask(
+            json!({"op": "cluster", "call": call, "id": "3"}),
+            json!({"op": "cluster", "members": []}),
+        );
+    }
+
+    fn watch(&mut self, mut request: Value, responses: &[Value]) {
+        request["op"] = "watch".into();
+        request["key"] = "a".into();
+        let id = self.invoke("m3", request);
+        for response in responses {
+            let mut response = response.clone();
+            response["header"] = self.header("m3");
+            let at = self.tick();
+            self.history
+                .push(json!({"type": "watch", "id": id, "at": at, "response": response}));
+        }
+    }
+}

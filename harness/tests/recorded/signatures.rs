@@ -1,0 +1,317 @@
+//! Tests all signatures at once. A violation matches its own bug and no other, and only if the records have its cause.
+
+use std::collections::BTreeSet;
+
+use checker::history::{
+    Effect, EffectKind, Meanwhile, MemberInfo, ObservationRecord, Record, Request,
+};
+use checker::known::{MemberRelease, Signature};
+use checker::run::{About, Recorded, Records, Run};
+use checker::verdict::{Finding, Guarantee, Kind};
+use scenarios::bugs::{self, Bug};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::causes::Script;
+use super::{runs, unpack};
+
+/// Pairs in which a violation of the first bug also matches the second, because its records have both causes. The first cause
+/// includes the second, such as a kill under load, or one request has both.
+const OVERLAPS: &[(&str, &str)] = &[
+    ("14685", "13766"),
+    ("17780", "13766"),
+    ("19179", "18089"),
+    ("20793", "19557"),
+    ("CVE-2026-33343", "CVE-2026-44283"),
+    ("CVE-2026-44283", "CVE-2026-33343"),
+    ("PR 13676", "13766"),
+    ("force-new-cluster-loses", "14370"),
+];
+
+/// The preconditions that any member can meet.
+const OF_ANY_MEMBER: &str = "added-learner changed-release compacted compacted-delete compacted-past compacted-rewrite \
+    corrupt-cluster corrupted-value denied-on-stream emptied endless-ttl first-events forced-after-write in-transaction \
+    interrupted-compaction lagging-leader large-write last-events leader-changed negative-lease negative-stream once-empty out-of-space \
+    promoted-and-removed promoted-in-upgrade rejected-update renewed-at-deadline requested-progress restored";
+
+/// The preconditions that describe the finding or the cluster, and not an earlier event.
+const TIMELESS: &str =
+    "endless-ttl in-transaction lagging-leader negative-stream requested-progress";
+
+fn share_a_release(one: &Bug, other: &Bug) -> bool {
+    let contains_a_start = |one: &Bug, other: &Bug| {
+        let mut ranges = other.releases.ranges().iter();
+        ranges.any(|range| one.releases.affects(&range.from))
+    };
+    contains_a_start(one, other) || contains_a_start(other, one)
+}
+
+fn matches(bug: &Bug, run: &Run<'_>, guarantee: Guarantee, finding: &Finding) -> bool {
+    bug.shows.iter().any(|signature| {
+        (!signature.what.is_empty() || bug.breaks.contains(&guarantee))
+            && signature.matches(run, guarantee, finding)
+    })
+}
+
+/// Adds a pair for each other bug of one of `own`'s releases that the violation matches.
+fn add_overlaps(
+    overlaps: &mut BTreeSet<(&'static str, &'static str)>,
+    own: &'static Bug,
+    is_matched: impl Fn(&Bug) -> bool,
+) {
+    let others = bugs::record()
+        .iter()
+        .filter(|other| *other != own && share_a_release(own, other) && is_matched(other));
+    overlaps.extend(others.map(|other| (own.id.as_str(), other.id.as_str())));
+}
+
+#[test]
+fn a_violation_matches_only_its_bug_and_only_with_its_cause() {
+    let mut overlaps = BTreeSet::new();
+    let mut problems = Vec::new();
+    for bug in bugs::record() {
+        for signature in &bug.shows {
+            let found = check_scripted(bug, signature, &mut overlaps);
+            problems.extend(found.map(|problem| format!("{bug} {problem}: {signature:?}")));
+        }
+    }
+    let mut recorded_bugs = BTreeSet::new();
+    for archive in runs() {
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(&archive, dir.path());
+        for (bug, problem) in check_recorded(dir.path(), &mut overlaps) {
+            recorded_bugs.insert(&bug.id);
+            let name = archive.display();
+            problems.extend(problem.map(|problem| format!("{name}: {bug} {problem}")));
+        }
+    }
+    for pair in overlaps.symmetric_difference(&OVERLAPS.iter().copied().collect()) {
+        problems.push(format!(
+            "overlap, or listed as one: {} and {}",
+            pair.0, pair.1
+        ));
+    }
+    assert!(problems.is_empty(), "{problems:#?}");
+    assert!(recorded_bugs.len() >= 25, "{recorded_bugs:?}");
+}
+
+/// Checks a signature on the smallest records that have its causes. Returns what is wrong.
+fn check_scripted(
+    bug: &'static Bug,
+    signature: &Signature,
+    overlaps: &mut BTreeSet<(&'static str, &'static str)>,
+) -> Option<&'static str> {
+    let kind = Kind {
+        what: signature.what.first().map_or("lost", |what| what).into(),
+        request: signature.request.clone(),
+        options: signature.options.clone(),
+        field: signature.field.clone(),
+    };
+    let guarantee = if kind.what == "exit" {
+        Guarantee::ProcessStaysUp
+    } else {
+        bug.breaks[0]
+    };
+    let mut symptom = Finding {
+        kind: Some(kind),
+        says: signature.says.clone(),
+        ..Finding::default()
+    };
+    symptom.facts.site.clone_from(&signature.site);
+    symptom.facts.missing = signature.missing.first().copied();
+
+    let is_matched = |causes: &[String], change: fn(&mut Finding)| {
+        let (recorded, about, mut finding) = Script::of(causes, &symptom).finish();
+        change(&mut finding);
+        signature.matches(&Run::of(&recorded, about), guarantee, &finding)
+    };
+    let causes = signature.after.as_slice();
+    let are_all_in = |names: &str| {
+        let is_listed = |cause: &String| names.split(' ').any(|name| name == cause);
+        causes.iter().all(is_listed)
+    };
+    if causes == ["unknown-cause"] {
+        return is_matched(&[], |_| {}).then_some("matches without a cause");
+    }
+    if !is_matched(causes, |_| {}) {
+        return Some("does not match with its causes");
+    }
+    let (recorded, about, finding) = Script::of(causes, &symptom).finish();
+    let run = Run::of(&recorded, about);
+    add_overlaps(overlaps, bug, |other| {
+        matches(other, &run, guarantee, &finding)
+    });
+    for index in 0..causes.len() {
+        // The cause after this one contains a kill too.
+        let is_implied = index == 0 && causes.len() > 1 && causes[0] == "killed";
+        let rest = [&causes[..index], &causes[index + 1..]].concat();
+        if !is_implied && is_matched(&rest, |_| {}) {
+            return Some("matches without one of its causes");
+        }
+    }
+    let blame_another = |finding: &mut Finding| {
+        finding.odd = vec!["m2".into()];
+        finding.members = vec!["m2".into()];
+    };
+    if !are_all_in(OF_ANY_MEMBER) && is_matched(causes, blame_another) {
+        return Some("matches on another member");
+    }
+    if !are_all_in(TIMELESS) && is_matched(causes, |finding| finding.at = Some(1)) {
+        return Some("matches before its cause");
+    }
+    None
+}
+
+/// Checks each violation of a recorded run that matches a signature of its bug. Returns the bug, and what is wrong.
+fn check_recorded(
+    dir: &std::path::Path,
+    overlaps: &mut BTreeSet<(&'static str, &'static str)>,
+) -> Vec<(&'static Bug, Option<String>)> {
+    let judgement = harness::judging::judgement(dir).expect("a run");
+    let recorded = Recorded::read(dir).expect("a run");
+    let run = Run::of(&recorded, about(&recorded));
+    let mut results = Vec::new();
+    for known in &judgement.known {
+        let mut listed = bugs::record().iter();
+        let bug = listed.find(|bug| bug.name() == known.issue).expect("a bug");
+        let own: Vec<_> = judgement
+            .checks
+            .iter()
+            .flat_map(|check| check.findings.iter().map(|found| (check.guarantee, found)))
+            .filter(|(guarantee, finding)| matches(bug, &run, *guarantee, finding))
+            .collect();
+        if own.is_empty() {
+            continue;
+        }
+        add_overlaps(overlaps, bug, |other| {
+            let mut own = own.iter();
+            own.any(|(guarantee, finding)| matches(other, &run, *guarantee, finding))
+        });
+        results.push((bug, None));
+        for signature in &bug.shows {
+            for cause in &signature.after {
+                let is_matched = |run: &Run<'_>| {
+                    let mut own = own.iter();
+                    own.any(|(guarantee, finding)| signature.matches(run, *guarantee, finding))
+                };
+                if !is_matched(&run) {
+                    continue;
+                }
+                let edited = without(&recorded, cause);
+                if is_matched(&Run::of(&edited, about(&recorded))) {
+                    results.push((bug, Some(format!("matches without {cause}"))));
+                }
+            }
+        }
+    }
+    results
+}
+
+/// A member's release is in the first list that has it.
+fn about(recorded: &Recorded) -> About {
+    let mut releases = Vec::new();
+    for record in &recorded.observations.list {
+        if let ObservationRecord::Membership { at, members } = record {
+            let release = |member: &MemberInfo| MemberRelease {
+                member: member.name.clone(),
+                since: *at,
+                release: member.version.clone(),
+                ..MemberRelease::default()
+            };
+            releases.extend(members.iter().map(release));
+        }
+    }
+    About {
+        releases,
+        ..About::default()
+    }
+}
+
+/// The run without the evidence of a precondition. All its steps stay.
+fn without(recorded: &Recorded, cause: &str) -> Recorded {
+    let mut run = recorded.clone();
+    match cause {
+        "defragmented" | "defragmented-behind" => remove(&mut run, r#""call":"defragment""#),
+        "promoted-in-upgrade" => remove(&mut run, r#""call":"promote""#),
+        "compacted-rewrite"
+        | "compacted-delete"
+        | "compacted-past"
+        | "killed-compacting-delete" => {
+            remove(&mut run, r#""op":"compact""#);
+        }
+        "changed-accounts" | "stopped-after-accounts" => remove(&mut run, r#""op":"auth""#),
+        "refused-read-in-txn" => remove(&mut run, r#""origin":"server""#),
+        "joined" => remove(&mut run, r#""kind":"started""#),
+        "endless-ttl" => remove(&mut run, r#""ttl":9223372036"#),
+        "killed" | "killed-alone" | "killed-before-commit" | "killed-under-load" => {
+            remove(&mut run, r#""signal":9"#);
+            remove(&mut run, r#""type":"crash_states""#);
+        }
+        "leader-changed" => {
+            run.observations.list.clear();
+            edit(&mut run.history, |text| {
+                Some(text.replace(r#""raft_term":""#, r#""raft_term":"7","was":""#))
+            });
+        }
+        "lagging-leader" => {
+            let on_one = |text: &str| {
+                Some(
+                    text.replace(r#""m2""#, r#""m1""#)
+                        .replace(r#""m3""#, r#""m1""#),
+                )
+            };
+            edit(&mut run.history, on_one);
+            edit(&mut run.observations, on_one);
+        }
+        // The notifications were periodic ones.
+        "requested-progress" => {
+            for record in &mut run.history.list {
+                if let Record::Watch(delivery) = record {
+                    delivery.response.meanwhile = Meanwhile {
+                        read_from: 1,
+                        ..Meanwhile::default()
+                    };
+                } else if let Record::Invoke(invoke) = record
+                    && let Request::Watch(watch) = &mut invoke.request
+                {
+                    watch.progress_notify = true;
+                }
+            }
+        }
+        // The effects were recorded, and there were none.
+        "forced-after-write" | "received-snapshot" => {
+            remove(&mut run, r#""type":"effect""#);
+            for number in 1..=5 {
+                let effect = Effect::new(0, &format!("m{number}"), EffectKind::LoggedInfo);
+                run.observations
+                    .list
+                    .push(ObservationRecord::Effect(effect));
+            }
+        }
+        _ => panic!("say here how to remove {cause} from a recorded run"),
+    }
+    run
+}
+
+/// Removes the requests, responses and observations whose JSON contains `pattern`.
+fn remove(run: &mut Recorded, pattern: &str) {
+    let keep = |text: &str| (!text.contains(pattern)).then(|| text.to_owned());
+    edit(&mut run.history, keep);
+    edit(&mut run.observations, keep);
+}
+
+fn edit<T: Serialize + DeserializeOwned>(
+    records: &mut Records<T>,
+    change: impl Fn(&str) -> Option<String>,
+) {
+    records.list.retain_mut(|record| {
+        let old = serde_json::to_string(record).expect("a record");
+        let Some(new) = change(&old) else {
+            return false;
+        };
+        if new != old {
+            *record = serde_json::from_str(&new).expect("a record");
+        }
+        true
+    });
+}
