@@ -95,6 +95,26 @@ pub enum DiskSymptom {
     StaleLearner,
     /// The database lists a member that was removed.
     StaleMember,
+    /// The WAL file ends inside a record.
+    PartialRecord,
+    /// The member has yet to install a snapshot that it received.
+    PendingSnapshot,
+    /// The newest snapshot file is after the WAL's commit index.
+    UncommittedSnapshot,
+    /// The WAL promotes or updates a member that has been removed since.
+    ChangeOfRemovedMember,
+    /// The WAL adds a learner between another member's promotion and its removal.
+    LearnerAfterSkippedPromotion,
+    /// The WAL has a request of the v2 API after the last snapshot.
+    V2Request,
+    /// The member starts with auth enabled.
+    AuthEnabled,
+    /// A new cluster would be forced from a member list that has a learner.
+    ForcedWithLearner,
+    /// A new cluster would be forced from a WAL that adds a learner.
+    ForcedAfterLearner,
+    /// A new cluster would be forced from a WAL that promotes a learner.
+    ForcedAfterPromotion,
 }
 
 #[cfg(test)]

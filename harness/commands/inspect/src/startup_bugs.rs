@@ -64,18 +64,18 @@ impl Trigger {
     ];
 
     pub(crate) fn bugs(self) -> Vec<&'static Bug> {
-        let id = match self {
-            Self::LargeRecord => return bugs_with(DiskSymptom::LargeRecord).collect(),
-            Self::NegativeLease => return bugs_with(DiskSymptom::NegativeLease).collect(),
-            Self::PartialRecord => "PR 15069",
-            Self::ReceivedSnapshot => "PR 13501",
-            Self::UncommittedSnapshot => "PR 11888",
-            Self::ChangeOfRemovedMember => "20009",
-            Self::LearnerAfterSkippedPromotion => "20340",
-            Self::V2Request => "v2-request-in-log",
-            Self::AuthEnabled => "PR 14409",
+        let symptom = match self {
+            Self::LargeRecord => DiskSymptom::LargeRecord,
+            Self::PartialRecord => DiskSymptom::PartialRecord,
+            Self::ReceivedSnapshot => DiskSymptom::PendingSnapshot,
+            Self::UncommittedSnapshot => DiskSymptom::UncommittedSnapshot,
+            Self::ChangeOfRemovedMember => DiskSymptom::ChangeOfRemovedMember,
+            Self::LearnerAfterSkippedPromotion => DiskSymptom::LearnerAfterSkippedPromotion,
+            Self::V2Request => DiskSymptom::V2Request,
+            Self::NegativeLease => DiskSymptom::NegativeLease,
+            Self::AuthEnabled => DiskSymptom::AuthEnabled,
         };
-        bugs::find(id).into_iter().collect()
+        bugs_with(symptom).collect()
     }
 
     fn effect(self) -> Effect {

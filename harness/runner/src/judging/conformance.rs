@@ -1,6 +1,8 @@
 //! Derives from a plan what the checks may assume about its store and its steps.
 
-use checker::history::FaultRecord;
+use std::collections::BTreeSet;
+
+use checker::history::ObservationRecord;
 use checker::run::{About, Conformance, Recorded};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
@@ -68,24 +70,26 @@ fn may_compact_itself(plan: &Plan) -> bool {
 
 /// The value of [`About::undelaying`].
 fn undelaying(plan: &Plan, recorded: &Recorded) -> Vec<usize> {
-    /// The first minor version that records how long an `arm` step held a thread.
-    const MEASURES_HOLDS: u32 = 12;
-    let measures_holds = matches!(
-        recorded.faults.list.first(),
-        Some(FaultRecord::Header(header)) if header.minor >= MEASURES_HOLDS
-    );
-    let is_undelaying = |action: &Action| match action {
+    // Runs before format 1.12 do not record how long an `arm` step held a thread.
+    let observations = recorded.observations.list.iter();
+    let measured: BTreeSet<_> = observations
+        .filter_map(|record| match record {
+            ObservationRecord::Held(held) => Some(held.step),
+            _ => None,
+        })
+        .collect();
+    let is_undelaying = |index, action: &Action| match action {
         Action::DelayThreads(_) => true,
         Action::Arm(arm) => match arm.act {
             Act::Skip { .. } | Act::Report | Act::Kill => true,
-            Act::Hold { .. } => measures_holds,
+            Act::Hold { .. } => measured.contains(&index),
             // A failed call can stall one connection.
             Act::Fail { .. } | Act::Short { .. } => false,
         },
         _ => false,
     };
     let steps = plan.steps.iter().enumerate();
-    let undelaying = steps.filter(|(_, step)| is_undelaying(&step.action));
+    let undelaying = steps.filter(|(index, step)| is_undelaying(*index, &step.action));
     undelaying.map(|(index, _)| index).collect()
 }
 

@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 
+use checker::known::DiskSymptom;
 use datadir::{Entry, ExclusiveData, MemberChange, Peer};
 use reports::inspection::{FindingKind, InputKind};
 
@@ -318,7 +319,9 @@ fn has_learner_bug(member: &InspectedMember, tools: &Tools) -> bool {
     let has_change = |kind| changes.iter().any(|(change, _)| *change == kind);
     let has_learner = member.membership.peers.values().any(|peer| peer.is_learner);
     // A learner that stays in the member list cannot be added again.
-    has_learner && tools.may_have_bug("PR 20896")
-        || has_change(MemberChange::AddLearner) && tools.may_have_bug("PR 12288")
-        || has_change(MemberChange::Promote) && tools.may_have_bug("20009")
+    has_learner && tools.may_have_bug(DiskSymptom::ForcedWithLearner)
+        || has_change(MemberChange::AddLearner)
+            && tools.may_have_bug(DiskSymptom::ForcedAfterLearner)
+        || has_change(MemberChange::Promote)
+            && tools.may_have_bug(DiskSymptom::ForcedAfterPromotion)
 }

@@ -3,14 +3,15 @@
 use std::path::Path;
 
 use checker::history::words::and;
+use checker::known::DiskSymptom;
 use reports::inspection::Advice;
-use scenarios::bugs;
 use semver::Version;
 
 use super::roster::Node;
 use super::steps::quoted_path;
 use crate::member::{Branch, InspectedMember, parse_branch};
 use crate::release::Target;
+use crate::startup_bugs::bugs_with;
 
 const KUBEADM_STOP: &str = "stop etcd by moving /etc/kubernetes/manifests/etcd.yaml out of its directory, and start it by moving the file back";
 const KUBEADM_ETCDCTL: &str = "etcdctl needs --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key";
@@ -59,10 +60,10 @@ impl Tools {
         }
     }
 
-    /// Whether the cluster's release may have this known bug.
-    pub(super) fn may_have_bug(&self, id: &str) -> bool {
+    /// Whether the cluster's release may have a known bug with this symptom.
+    pub(super) fn may_have_bug(&self, symptom: DiskSymptom) -> bool {
         let target = Target::new(self.release.as_ref(), self.branch);
-        bugs::find(id).is_some_and(|bug| target.range_of(bug).is_some())
+        bugs_with(symptom).any(|bug| target.range_of(bug).is_some())
     }
 
     /// The tool that works on the files of a stopped member.

@@ -89,23 +89,28 @@ fn installable(releases: impl Iterator<Item = Version>, tally: &Tally) -> Vec<St
     installed
 }
 
-#[test]
-fn every_fixed_startup_bug_has_a_trigger_or_leaves_files_that_no_release_starts_on() {
-    // These lose a database or a WAL file, or leave the consistent index before the last snapshot.
-    let damage_files = [
-        "22340",
-        "defrag-not-durable",
-        "PR 11308",
-        "PR 13946",
-        "PR 14429",
-        "21636",
-    ];
-    let mut triggered = Vec::new();
-    for trigger in Trigger::ALL {
-        assert!(!trigger.bugs().is_empty(), "{trigger:?} has no bug");
-        triggered.extend(trigger.bugs());
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_fixed_startup_bug_has_a_trigger_or_leaves_files_that_no_release_starts_on() {
+        // These lose a database or a WAL file, or leave the consistent index before the last snapshot.
+        let damage_files = [
+            "22340",
+            "defrag-not-durable",
+            "PR 11308",
+            "PR 13946",
+            "PR 14429",
+            "21636",
+        ];
+        let mut triggered = Vec::new();
+        for trigger in Trigger::ALL {
+            assert!(!trigger.bugs().is_empty(), "{trigger:?} has no bug");
+            triggered.extend(trigger.bugs());
+        }
+        let others = startup_bugs().filter(|bug| !triggered.contains(bug));
+        let others: BTreeSet<_> = others.map(|bug| bug.id.as_str()).collect();
+        assert_eq!(others, damage_files.into());
     }
-    let others = startup_bugs().filter(|bug| !triggered.contains(bug));
-    let others: BTreeSet<_> = others.map(|bug| bug.id.as_str()).collect();
-    assert_eq!(others, damage_files.into());
 }
