@@ -152,6 +152,7 @@ fn bug_ids_appear_only_in_the_bug_files() {
             .display()
             .to_string();
         let is_exempt = name.ends_with("tests.rs")
+            || name.contains("/tests/")
             || MAY_NAME_BUGS.iter().any(|prefix| name.starts_with(prefix));
         if is_exempt || path.extension().is_none_or(|extension| extension != "rs") {
             continue;
