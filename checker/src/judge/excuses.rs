@@ -164,14 +164,18 @@ fn of_flipped_bits(run: &Run<'_>, member: &str, since: u64) -> Vec<Excuse<Cause>
     }
     let mut excuses = vec![data, crashes, liveness];
     // Bits may have been flipped again after a repair.
-    let exits = run.processes().filter(|event| event.member == member);
-    for read in exits.flat_map(allowed::of_exit) {
-        if read.cause.how == How::Damaged {
+    let mut events = run
+        .processes()
+        .filter(|event| event.member == member)
+        .peekable();
+    while let Some(exit) = events.next() {
+        let next_start = events.peek().map(|start| start.at);
+        for read in allowed::of_exit(exit).filter(|read| read.cause.how == How::Damaged) {
             excuses.push(Excuse {
                 cause: cause.clone(),
                 members: read.members,
                 since: read.since,
-                until: read.until,
+                until: next_start.into_iter().chain(read.until).min(),
                 part: read.part,
             });
         }

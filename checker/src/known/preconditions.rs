@@ -9,6 +9,7 @@ mod effects;
 mod emptied;
 mod membership;
 mod power_loss;
+mod recovery;
 mod renewals;
 mod responses;
 mod snapshots;

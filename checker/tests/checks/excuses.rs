@@ -1,8 +1,8 @@
 //! No excuse covers an earlier time, an unaffected member or another part of the state.
 
 use checker::history::{
-    FaultPhase, FaultRecord, FileChange, FileEvent, MaintenanceRequest, ObservationRecord, Outcome,
-    ProcessEventKind, Record, Request, Response, Return,
+    FaultPhase, FaultRecord, FileChange, FileEvent, How, MaintenanceRequest, ObservationRecord,
+    Outcome, ProcessEventKind, Record, Request, Response, Return,
 };
 use checker::judge::{Options, judge_restored};
 use checker::known::{Frequency, KnownBug, Signature};
@@ -234,6 +234,42 @@ fn a_repair_ends_the_excuses_of_damage_on_its_own_member() {
 }
 
 #[test]
+fn damage_that_one_process_read_does_not_excuse_the_next() {
+    let mut sim = Sim::new();
+    let corrupted_at = sim.tick();
+    sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
+    let repaired_at = sim.tick();
+    sim.process("m1", ProcessEventKind::Started, true);
+    let seen = vec![(
+        G::ProcessStaysUp,
+        violation(K::Exit, "m1", sim.tick(), None),
+    )];
+    let mut records = sim.finish();
+    let kill = records
+        .observations
+        .list
+        .iter_mut()
+        .find_map(|record| match record {
+            ObservationRecord::Process(event) if event.at > corrupted_at => Some(event),
+            _ => None,
+        });
+    kill.unwrap().causes = [(How::Damaged, "corrupt_value"), (How::Killed, "kill")]
+        .map(|(how, by)| checker::history::Cause {
+            at: corrupted_at,
+            how,
+            by: by.into(),
+        })
+        .into();
+    step(&mut records, "corrupt_value", "m1", corrupted_at);
+    change_files(&mut records, "m1", repaired_at, FileChange::Repaired);
+    let about = About {
+        flips: vec![0],
+        ..About::default()
+    };
+    assert_eq!(judged(&records, about, seen, Vec::new()).new, 1);
+}
+
+#[test]
 fn a_mixed_restore_never_passes_and_excuses_only_later_violations() {
     let mut records = sound_run();
     change_files(&mut records, "m1", 10, FileChange::MixedRestore);
@@ -425,8 +461,28 @@ fn a_kill_during_a_compaction_explains_nothing_once_the_member_has_agreed_with_i
     for (recovered, is_cause) in [(2, true), (4, false)] {
         let mut sim = killed_compacting_delete(recovered);
         sim.client("m1", None, everything(false), &[], End::Ok);
-        sim.statuses();
+        (0..2).for_each(|_| sim.statuses());
         assert_eq!(divergence_meets(sim, "killed-compacting-delete"), is_cause);
+    }
+}
+
+#[test]
+fn a_kill_explains_only_a_member_that_restarted_with_a_wrong_revision() {
+    for precondition in ["killed-before-commit", "killed-under-load"] {
+        for (shift, is_cause) in [(0, false), (1, true), (-1, true)] {
+            let mut sim = Sim::new();
+            write(&mut sim, "m1", 2);
+            defragment(&mut sim, "m1");
+            sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
+            sim.process("m1", ProcessEventKind::Started, true);
+            sim.stores.get_mut("m1").unwrap().revision += shift;
+            (0..2).for_each(|_| sim.statuses());
+            assert_eq!(
+                divergence_meets(sim, precondition),
+                is_cause,
+                "{precondition}, {shift}"
+            );
+        }
     }
 }
 

@@ -1,12 +1,12 @@
 //! Preconditions about the revision at which a compaction ran, and about members that stopped during one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::{RangeBounds as _, RangeInclusive};
 
+use super::recovery::{Shift, has_recovered};
 use super::{SECOND_NS, Trigger, kills, may_have_acted};
 use crate::history::words::moment;
-use crate::history::{Bytes, ProcessEventKind, Request, Response, StartState};
-use crate::known::members;
+use crate::history::{Bytes, ProcessEventKind, Request, StartState};
 use crate::model::{bounds, in_range};
 use crate::run::{self, Class, Op, OperationId, Run, Write};
 use crate::verdict::Finding;
@@ -103,56 +103,8 @@ pub(super) fn killed_compacting_delete(
         let recovered = later.min_by_key(|op| op.latest()).and_then(Op::revision);
         !without_delete.contains(&revision)
             && !recovered.is_some_and(|recovered| has_live_put(run, recovered + 1..=revision, at))
-            && !has_kept_revision(run, member, at)
+            && !has_recovered(run, finding, member, at, Shift::Back)
     })
-}
-
-/// Whether a member has shown that it lost no revision when it was killed at `at`: the cluster's revision did not
-/// decrease, and the member has the revision of its peers.
-fn has_kept_revision(run: &Run<'_>, member: &str, at: u64) -> bool {
-    let revision_before = |op: &Op<'_>| match op.request {
-        Request::Put(_) => Some(op.revision()? - 1),
-        Request::Range(range) if !range.serializable => op.revision(),
-        _ => None,
-    };
-    let later = run.ops.iter().filter(|op| op.call > at);
-    let lowest = later.filter_map(revision_before).min();
-    let earlier = run.ops.iter().filter(|op| op.latest() <= at);
-    let highest = earlier.filter_map(Op::revision).max();
-    highest.is_some()
-        && lowest >= highest
-        && (members::every_member(run).len() == 1 || agrees_with_peers(run, member, at))
-}
-
-/// Whether a member reported the revision of its peers, the first times after `since` that they had the same applied index.
-fn agrees_with_peers(run: &Run<'_>, member: &str, since: u64) -> bool {
-    /// Status does not read its revision and its index atomically, so a few comparisons are needed.
-    const COMPARISONS: usize = 5;
-
-    let mut own = Vec::new();
-    let mut of_peers: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for op in run.ops.iter().filter(|op| op.call > since) {
-        let Some(Response::Status(status)) = op.response() else {
-            continue;
-        };
-        let revision = status.header.revision;
-        if op.member == member {
-            own.push((status.raft_applied_index, revision));
-        } else {
-            of_peers
-                .entry(status.raft_applied_index)
-                .or_default()
-                .push(revision);
-        }
-    }
-    let agreements = own
-        .into_iter()
-        .filter_map(|(index, revision)| {
-            Some(of_peers.get(&index)?.iter().all(|peer| *peer == revision))
-        })
-        .take(COMPARISONS)
-        .filter(|agrees| *agrees);
-    agreements.count() > COMPARISONS / 2
 }
 
 /// Whether one of these revisions is a put whose key cannot have been deleted before `at`. A compaction keeps such a key, so

@@ -2,6 +2,7 @@
 //! causes nothing.
 
 use super::effects::of_kind;
+use super::recovery::{Shift, has_recovered, may_diverge_later};
 use super::{Trigger, concerned, crash_states, kills};
 use crate::history::words::moment;
 use crate::history::{EffectKind, MaintenanceRequest, ProcessEventKind, Request};
@@ -69,8 +70,15 @@ pub(super) fn killed_before_commit(
     {
         return None;
     }
-    let (member, at) = kills(run, finding)
-        .find(|(member, at)| *at >= since && !has_committed(run, member, *at))?;
+    let was_harmless = |member: &str, at: u64| {
+        // The entries since the commit before the defragmentation are repeated.
+        let uncommitted_since = since.saturating_sub(commit_delay(run, member));
+        has_recovered(run, finding, member, at, Shift::Ahead)
+            && !may_diverge_later(run, uncommitted_since, at, Shift::Ahead)
+    };
+    let (member, at) = kills(run, finding).find(|(member, at)| {
+        *at >= since && !has_committed(run, member, *at) && !was_harmless(member, *at)
+    })?;
     Some(Trigger::of_kill(member, at))
 }
 

@@ -2,6 +2,7 @@
 
 use super::defragmentation::{commit_delay, has_committed_after, revision_at};
 use super::effects::{describe, of_kind};
+use super::recovery::{Shift, has_recovered, may_diverge_later};
 use super::{Trigger, crash_states, is_faulty, kills};
 use crate::history::words::moment;
 use crate::history::{EffectKind, How, MaintenanceRequest, ProcessEventKind, Request};
@@ -23,8 +24,13 @@ pub(super) fn killed_under_load(run: &Run<'_>, finding: &Finding, since: u64) ->
                 .all_ops()
                 .any(|op| op.request.writes() && super::may_have_acted(op) && is_recent(op))
     };
-    let (member, at) =
-        kills(run, finding).find(|(member, at)| *at >= since && was_busy(member, *at))?;
+    let was_harmless = |member: &str, at: u64| {
+        let settled_at = at.saturating_sub(commit_delay(run, member));
+        has_recovered(run, finding, member, at, Shift::Back)
+            && !may_diverge_later(run, settled_at, at, Shift::Back)
+    };
+    let (member, at) = kills(run, finding)
+        .find(|(member, at)| *at >= since && was_busy(member, *at) && !was_harmless(member, *at))?;
     let text = format!("{member} was killed under load at {}", moment(at));
     Some(Trigger { at, text })
 }

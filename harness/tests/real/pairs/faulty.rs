@@ -179,15 +179,14 @@ impl Features {
     /// Whether the fault is certain to do harm that a client can see, once it has recorded so.
     fn is_visible(&self) -> bool {
         let is_embedded = self.store.release().is_none();
-        let is_restored = matches!(self.outage, Outage::Restore | Outage::RestoreBackup);
         let loses_power = self.outage == Outage::PowerLoss;
         match self.fault {
             Fault::RecoveryExits => true,
-            // A command's member, or a restored one, may get its data back from its peers.
+            // A command's member, or one that starts together with its peers, may get its data back from them.
             Fault::RecoveryLosesData => {
                 self.crash_states
                     || self.shape == Shape::One
-                    || self.store.is_etcd_binary() && !is_restored
+                    || self.store.is_etcd_binary() && self.outage == Outage::Kill
             }
             // In a crash state, the edit may hit a page that was never committed. A command is not declared to list
             // accounts and leases as etcd does.
