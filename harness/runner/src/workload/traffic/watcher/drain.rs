@@ -38,14 +38,13 @@ impl StreamWatch {
         self.messages > 1 && !seen.has_progress.load(Ordering::Relaxed)
     }
 
-    /// Whether an event up to revision `reached` is outstanding. Compacted revisions do not count.
-    fn is_behind(&self, seen: &Seen, reached: i64) -> bool {
+    /// Whether an event after revision `after` and up to revision `reached` is outstanding.
+    fn is_behind(&self, seen: &Seen, after: i64, reached: i64) -> bool {
         let start = match self.request.start_revision {
             ..=0 => self.created_at + 1,
             start => start,
         };
-        let (_, compacted) = seen.revisions();
-        let outstanding = start.max(self.next).max(compacted + 1)..=reached;
+        let outstanding = start.max(self.next).max(after + 1)..=reached;
         self.watch_id.is_some() && seen.writes.last_for(&self.request, outstanding).is_some()
     }
 }
@@ -58,8 +57,11 @@ pub(super) async fn drain(
     requests_progress: bool,
 ) -> Result<Option<Outcome>, RecorderGone> {
     let (seen, recorder) = (watches.shared.seen.clone(), watches.recorder.clone());
+    // A watch that lacks compacted events is due to be canceled. If it stays silent, it may also lack later events.
     let is_behind = |watches: &mut Watches, reached| {
-        watches.open().any(|watch| watch.is_behind(&seen, reached))
+        watches
+            .open()
+            .any(|watch| watch.is_behind(&seen, 0, reached))
     };
     let awaits_progress = |watches: &mut Watches| {
         requests_progress && watches.open().any(|watch| watch.awaits_progress(&seen))
@@ -111,9 +113,10 @@ pub(super) async fn drain(
         }
     }
     let now = recorder.clock().now();
+    let (_, compacted) = seen.revisions();
     for watch in watches
         .open()
-        .filter(|watch| watch.is_behind(&seen, reached))
+        .filter(|watch| watch.is_behind(&seen, compacted, reached))
     {
         watch.meanwhile.gave_up = now;
     }
