@@ -343,22 +343,22 @@ after = "10 ms"
 #[ignore = "needs etcd releases"]
 fn delays_outlast_a_restart_and_do_not_pass_without_a_hold() {
     let gauntlet = Gauntlet::new();
-    let run = |function: &str| {
+    let run = |function: &str, within: &str| {
         let scenario = format!(
             "name = 'delayed'\ntitle = 'Delays'\ncluster.members = 1\ntraffic.time = '200 ms'\nstep = [
             {{ do = 'kill', target = 'm1' }},
             {{ do = 'delay_threads', target = 'm1', functions = '{function}' }},
             {{ do = 'restart', target = 'm1' }},
-            {{ do = 'sleep', after = '1500 ms', when = {{ writes = 20 }} }}]"
+            {{ do = 'sleep', after = '0 ms', when = {{ hit = 'delays', within = '{within}' }} }}]"
         );
         std::fs::write(gauntlet.out.path().join("delayed.toml"), scenario).unwrap();
         gauntlet.run(&["delayed.toml", "--store=etcd@3.7.4"])
     };
-    let (runs, code) = run("mvcc.(*store).Read");
+    let (runs, code) = run("mvcc.(*store).Read", "60 s");
     assert_eq!(code, 0);
     let observations = text(&dir_of(&runs[0]).join("observations.jsonl"));
     assert!(observations.contains(r#""function":"mvcc.(*store).Read","line":"kvstore_txn.go:"#));
-    assert_eq!(run("backend.defragdb").1, 2);
-    assert_eq!(run("mvcc.missing").1, 4);
-    assert_eq!(run("runtime.mallocgc").1, 4);
+    assert_eq!(run("backend.defragdb", "3 s").1, 2);
+    assert_eq!(run("mvcc.missing", "3 s").1, 4);
+    assert_eq!(run("runtime.mallocgc", "3 s").1, 4);
 }
