@@ -170,6 +170,10 @@ fn is_anyone(_: &Finding, _: &str) -> bool {
 
 /// Whether the finding blames the member or, if it blames none, mentions it or mentions none.
 pub(super) fn is_concerned(finding: &Finding, member: &str) -> bool {
+    // Without a majority, a finding mentions one side, but either can be wrong.
+    if finding.kinds().any(|kind| kind.field == "apart") {
+        return is_faulty(finding, member);
+    }
     let members = super::concerned(finding);
     members.is_empty() || members.iter().any(|name| name == member)
 }
