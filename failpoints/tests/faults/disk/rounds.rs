@@ -20,7 +20,7 @@ async fn synced_data_survives_200_rounds_of_faults_and_power_losses() {
     for round in 0..200_u64 {
         let rule = match round % 4 {
             0 => Rule::new("log", Effect::Eio { op: Op::Fsync }),
-            1 => Rule::new("log", Effect::Enospc { bytes: 0 }),
+            1 => Rule::new("tmp", Effect::Enospc { bytes: 0 }),
             2 => Rule::new("log", Effect::SlowFsync { for_ms: 1 }),
             _ => Rule::new(
                 "log",
