@@ -35,7 +35,8 @@ fn new_violation_is_not_attributed_to_a_known_bug_in_the_same_run() {
         issue: "etcd #15220".into(),
         ..Default::default()
     });
-    let (known, new) = ("A known bug, fixed in", "Matches no known bug's signature");
+    let known = "A known bug, fixed in";
+    let new = "Matches no known bug's signature";
     let text = made.text();
     assert!(text.contains(new) && text.contains("#15220"), "{text}");
     assert!(

@@ -23,8 +23,6 @@ impl Effect {
 #[non_exhaustive]
 pub enum EffectKind {
     // From the member's log.
-    /// The log has etcd's lines of the level `info`, so the next three effects were recorded if they occurred.
-    LoggedInfo,
     ReceivedSnapshot,
     PurgedWal,
     LoggedRemoval,
@@ -58,6 +56,8 @@ pub enum EffectKind {
     RejectedForSpace,
     ListedAlarms,
     LargeWrite,
+    OpenedManyWatches,
+    KilledUnderLoad,
 
     /// An effect of a newer format.
     #[serde(other)]

@@ -8,7 +8,7 @@ use crate::run::{Excuse, Members, Part, Run};
 use crate::verdict::FindingKind;
 
 /// The maximum skew between a member's log timestamps and the run's clock.
-const CLOCKS_NS: u64 = 100_000_000;
+pub(crate) const CLOCKS_NS: u64 = 100_000_000;
 
 /// A log line can get a time this long after the exit of its process.
 pub(super) const SHUTDOWN_NS: u64 = 5_000_000_000;

@@ -65,7 +65,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         .filter(|event| event.event != ProcessEventKind::Started)
     {
         ends += 1;
-        if let Some(cause) = find_cause(event) {
+        if let Some(cause) = event.excuse() {
             if let Some(remark) = excused(event, cause) {
                 if remark.is_allowed_exit() {
                     allowed_exits.push(remark.title.clone());
@@ -145,18 +145,6 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }];
     holds.extend(excused);
     findings.finish(holds.join("; "), &figures)
-}
-
-/// The cause whose excuse covers an exit, and fits the way in which the process exited.
-fn find_cause(exit: &ProcessEvent) -> Option<&Cause> {
-    let fitting = exit.excuse()?;
-    let mut excuses = allowed::of_exit(exit);
-    let excuse = excuses.find(|excuse| {
-        excuse.cause == fitting
-            && excuse.is_for(&exit.member, FindingKind::Exit)
-            && excuse.lasts_at(exit.at)
-    });
-    Some(excuse?.cause)
 }
 
 /// Reports members that kept running after their removal from the cluster. If a fault or a slow machine explains that,

@@ -76,15 +76,15 @@ pub(super) fn decide_check(evidence: &Evidence<'_>) -> CheckReport {
         _ => report.summary.clone(),
     };
     findings.extend(set_aside);
-    findings.extend(
-        report
-            .findings
-            .iter()
-            .filter(|finding| !report.is_violation(finding))
-            // The reason above repeats why the check did not run.
-            .filter(|_| !(evidence.is_required && report.verdict == Verdict::NotRun))
-            .cloned(),
-    );
+    // The reason above repeats why a required check did not run.
+    if !(evidence.is_required && report.verdict == Verdict::NotRun) {
+        let remarks = report.findings.iter();
+        findings.extend(
+            remarks
+                .filter(|finding| !report.is_violation(finding))
+                .cloned(),
+        );
+    }
     let mut decided = CheckReport {
         verdict,
         rest: if is_violated { rest } else { None },

@@ -160,7 +160,11 @@ fn of_flipped_bits(run: &Run<'_>, member: &str, since: u64) -> Vec<Excuse<Cause>
     crashes.until = run.repaired_at(member, since);
     if !may_have_lost_entries && !was_copied_before_repair(run, member, since) {
         data.until = run.repaired_at(member, last_corruption(run, member).unwrap_or(since));
-        liveness.until = data.until.filter(|_| !has_corruption_alarm(run));
+        liveness.until = if has_corruption_alarm(run) {
+            None
+        } else {
+            data.until
+        };
     }
     let mut excuses = vec![data, crashes, liveness];
     // Bits may have been flipped again after a repair.

@@ -312,12 +312,24 @@ fn step(name: &str, targets: &[String], at: u64) -> Trigger {
     }
 }
 
-/// The finding's faulty members or, if those are unknown, all members that it mentions.
-fn concerned(finding: &Finding) -> &[String] {
-    match finding.odd.as_slice() {
-        [] => &finding.members,
-        odd => odd,
+/// Whether the finding blames the member or, if it blames none, mentions it.
+fn is_named(finding: &Finding, member: &str) -> bool {
+    if !finding.odd.is_empty() {
+        return is_faulty(finding, member);
     }
+    // Without a majority, a finding mentions one side, but either can be wrong.
+    finding.kinds().any(|kind| kind.field == "apart")
+        || finding.members.iter().any(|name| name == member)
+}
+
+/// Whether the finding names the member, or names none.
+fn is_concerned(finding: &Finding, member: &str) -> bool {
+    finding.odd.is_empty() && finding.members.is_empty() || is_named(finding, member)
+}
+
+/// The operations that a finding cites, including those of earlier segments.
+fn cited<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> impl Iterator<Item = &'r Op<'a>> {
+    finding.cited().filter_map(|id| run.op_or_precedent(id))
 }
 
 /// Whether the finding blames this member, or blames none.
@@ -376,10 +388,9 @@ pub(super) const AWAY: &[&str] = &[
 ];
 
 fn away(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let members = concerned(finding);
     let mut steps = steps(run, AWAY, since);
     let (name, of, at) =
-        steps.find(|(_, targets, _)| members.iter().any(|member| targets.contains(member)))?;
+        steps.find(|(_, targets, _)| targets.iter().any(|member| is_named(finding, member)))?;
     Some(step(name, of, at))
 }
 
@@ -389,9 +400,7 @@ fn is_abandoned_read_txn(op: &Op<'_>) -> bool {
 
 fn read_txn_given_up(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let given_up = |op: &&Op<'_>| {
-        op.call >= since
-            && is_abandoned_read_txn(op)
-            && concerned(finding).iter().any(|member| member == op.member)
+        op.call >= since && is_abandoned_read_txn(op) && is_named(finding, op.member)
     };
     run.all_ops().find(given_up).map(|op| Trigger {
         at: op.call,
@@ -625,15 +634,16 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     })
 }
 
+/// Whether the plan killed a member in this event.
+fn is_kill(event: &ProcessEvent) -> bool {
+    event.planned && event.event == ProcessEventKind::Signalled { signal: 9 }
+}
+
 /// The events in which the plan killed one of the finding's faulty members.
 fn kills<'r>(run: &'r Run<'_>, finding: &'r Finding) -> impl Iterator<Item = (&'r str, u64)> {
-    let killed = ProcessEventKind::Signalled { signal: 9 };
-    let concerns = |member: &String| finding.odd.is_empty() || finding.odd.contains(member);
-    let kills = run
-        .all_processes()
-        .filter(move |event| event.planned && event.event == killed);
-    let kills = kills.filter(move |event| concerns(&event.member));
-    kills.map(|event| (event.member.as_str(), event.at))
+    run.all_processes()
+        .filter(move |event| is_kill(event) && is_faulty(finding, &event.member))
+        .map(|event| (event.member.as_str(), event.at))
 }
 
 fn killed(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
@@ -678,9 +688,9 @@ fn is_negative_grant(op: &Op<'_>) -> bool {
 }
 
 fn negative_watch(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let watch = run.all_ops().find(|op| {
-        op.call >= since && is_negative_watch(op) && effects::is_concerned(finding, op.member)
-    })?;
+    let watch = run
+        .all_ops()
+        .find(|op| op.call >= since && is_negative_watch(op) && is_concerned(finding, op.member))?;
     Some(Trigger {
         at: watch.call,
         text: format!("a watch from revision -1 ({})", watch.id),

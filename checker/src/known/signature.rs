@@ -248,7 +248,12 @@ impl Signature {
             .iter()
             .map(|trigger| trigger.text.as_str())
             .collect();
-        let Some(last) = triggers.last().filter(|_| self.has_trigger()) else {
+        let last = if self.has_trigger() {
+            triggers.last()
+        } else {
+            None
+        };
+        let Some(last) = last else {
             let parts = std::iter::once(evidence.as_str()).chain(texts);
             let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
             return Some(SignatureMatch {

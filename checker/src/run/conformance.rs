@@ -50,6 +50,9 @@ pub struct Conformance {
     /// Whether the history has every watch's creation response, watch ID and cancel request. Imported histories and old
     /// run directories do not.
     pub records_watch_protocol: bool,
+    /// The minor version of the run directory's format, if the run was read from one.
+    #[doc(hidden)]
+    pub format_minor: Option<u32>,
 }
 
 impl Conformance {

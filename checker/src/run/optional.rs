@@ -35,6 +35,8 @@ enum Need {
     RecordedCompactions,
     RecordedWatchProtocol,
     HashKv,
+    /// No restore or forced new cluster has replaced the cluster.
+    OneCluster,
 }
 
 /// Defines [`OptionalRule`]. A row is a variant, its guarantee, its description and its needs.
@@ -74,7 +76,7 @@ optional_rules! {
     MinimumTtl Lease "minimum TTL" [Etcd, OwnCluster, KnownFlags];
     LeaseExtension Lease "a new leader adds only the plan's election timeout" [KnownFlags];
     CurrentTimeToLive Lease "TimeToLive has the leader's current state" [NotBefore(V3_6)];
-    Checkpoints Lease "checkpointed TTLs" [Etcd, OwnCluster, KnownFlags,
+    Checkpoints Lease "checkpointed TTLs" [Etcd, OwnCluster, KnownFlags, OneCluster,
         Uniform(|flags| flags.checkpoints_leases(), "only some members checkpoint leases")];
     AuthDetails Permitted "auth errors and lists of accounts" [Area(A::Accounts)];
     AuthCalls Permitted "logins and changes of accounts" [EmptyAtStart, OwnCluster];
@@ -163,6 +165,10 @@ impl Need {
                 "the history does not record them",
             ),
             Self::HashKv => (!about.no_hashes, "the store has no HashKV"),
+            Self::OneCluster => (
+                run.replacements().is_empty(),
+                "the cluster was rebuilt from data that may lack the end of its WAL",
+            ),
         };
         (!is_met).then_some(why.into())
     }

@@ -45,13 +45,15 @@ pub(super) fn file_events(faults: &[FaultRecord]) -> Vec<FileEvent> {
     events
 }
 
+/// Whether the run's format has records of effects.
+pub(crate) fn has_effects(run: &Run<'_>) -> bool {
+    run.conformance.format_minor >= Some(12)
+}
+
 /// The effects that only the steps show before format 1.12. `recorded` are the run's records of effects.
 pub(crate) fn effects(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
     let mut effects = Vec::new();
-    if recorded
-        .iter()
-        .any(|effect| effect.effect == EffectKind::LoggedInfo)
-    {
+    if has_effects(run) {
         return effects;
     }
     for record in run.all_faults() {

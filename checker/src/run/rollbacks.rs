@@ -25,7 +25,8 @@ impl Run<'_> {
         let mut rollbacks = self.earlier.rollbacks;
         let mut backup = 0..=u64::MAX;
         for (action, step) in self.own_steps() {
-            let (began, ended) = (*step.start(), *step.end());
+            let began = *step.start();
+            let ended = *step.end();
             let in_doubt = match action {
                 FaultAction::Backup => {
                     backup = step;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::history::{FaultAction, FaultPhase, FaultRecord, Phase, Record, Request};
+use crate::history::{FaultAction, FaultPhase, FaultRecord, Phase, Request};
 use crate::run::{Op, OptionalRule, Run};
 
 /// The first minor version of the run directory in which hunts and `gauntlet test` record Cluster and Alarm calls.
@@ -77,7 +77,10 @@ fn recorded_until(run: &Run<'_>) -> u64 {
     }
     let traffic = run.phase_at(Phase::Traffic).unwrap_or(0);
     let may_be_hunt = run.phase_at(Phase::Liveness).is_none() && !run.is_segment();
-    let is_old = matches!(run.recorded.history.list.first(), Some(Record::Header(header)) if header.minor < RECORDED_SINCE);
+    let is_old = run
+        .conformance
+        .format_minor
+        .is_some_and(|minor| minor < RECORDED_SINCE);
     if is_old && (may_be_hunt || run.has_external_clients()) {
         return traffic;
     }

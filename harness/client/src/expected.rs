@@ -78,7 +78,8 @@ impl Difference {
         if let (Some(Field::List(wanted)), Some(Field::List(found))) =
             (&self.expected, &self.actual)
         {
-            let (wanted, found) = (count(wanted.len(), "item"), found.len());
+            let wanted = count(wanted.len(), "item");
+            let found = found.len();
             return format!(
                 "{path}: expected {wanted}, got {found}: {}",
                 excerpt(&actual, 0)

@@ -41,9 +41,6 @@ impl Script {
             script.list(&[1, 2, 3], false);
             script.process(json!({"kind": "started"}), json!([]));
         }
-        for member in ["m1", "m2", "m3"] {
-            script.effect_on(member, json!({"kind": "logged_info"}));
-        }
         script.release();
         causes.iter().for_each(|cause| script.add(cause));
         script

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use checker::history::{
-    Effect, EffectKind, Meanwhile, MemberInfo, ObservationRecord, Record, Request,
-};
+use checker::history::{Meanwhile, MemberInfo, ObservationRecord, Record, Request};
 use checker::known::{MemberRelease, Signature};
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{Finding, Guarantee, Kind};
@@ -123,7 +121,7 @@ fn check_scripted(
     let is_matched = |causes: &[String], change: fn(&mut Finding)| {
         let (recorded, about, mut finding) = Script::of(causes, &symptom).finish();
         change(&mut finding);
-        signature.matches(&Run::of(&recorded, about), guarantee, &finding)
+        signature.matches(&in_current_format(&recorded, about), guarantee, &finding)
     };
     let causes = signature.after.as_slice();
     let are_all_in = |names: &str| {
@@ -137,7 +135,7 @@ fn check_scripted(
         return Some("does not match with its causes");
     }
     let (recorded, about, finding) = Script::of(causes, &symptom).finish();
-    let run = Run::of(&recorded, about);
+    let run = in_current_format(&recorded, about);
     add_overlaps(overlaps, bug, |other| {
         matches(other, &run, guarantee, &finding)
     });
@@ -198,13 +196,20 @@ fn check_recorded(
                     continue;
                 }
                 let edited = without(&recorded, cause);
-                if is_matched(&Run::of(&edited, about(&recorded))) {
+                if is_matched(&in_current_format(&edited, about(&recorded))) {
                     results.push((bug, Some(format!("matches without {cause}"))));
                 }
             }
         }
     }
     results
+}
+
+/// In this format, an effect without a record did not occur.
+fn in_current_format(recorded: &Recorded, about: About) -> Run<'_> {
+    let mut run = Run::of(recorded, about);
+    run.conformance.format_minor = Some(checker::history::SCHEMA_MINOR);
+    run
 }
 
 /// A member's release is in the first list that has it.
@@ -278,16 +283,7 @@ fn without(recorded: &Recorded, cause: &str) -> Recorded {
                 }
             }
         }
-        // The effects were recorded, and there were none.
-        "forced-after-write" | "received-snapshot" => {
-            remove(&mut run, r#""type":"effect""#);
-            for number in 1..=5 {
-                let effect = Effect::new(0, &format!("m{number}"), EffectKind::LoggedInfo);
-                run.observations
-                    .list
-                    .push(ObservationRecord::Effect(effect));
-            }
-        }
+        "forced-after-write" | "received-snapshot" => remove(&mut run, r#""type":"effect""#),
         _ => panic!("say here how to remove {cause} from a recorded run"),
     }
     run

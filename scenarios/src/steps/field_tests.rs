@@ -225,7 +225,10 @@ fn every_field_changes_the_plan_or_is_reported() {
                 effective.retain(|field, _| !SELECTORS.contains(&field.as_str()));
                 effective_by_word.push((value, effective));
             }
-            for (word, effective) in effective_by_word.iter().filter(|_| is_selector) {
+            if !is_selector {
+                continue;
+            }
+            for (word, effective) in &effective_by_word {
                 let mut own: Vec<_> = effective.keys().map(String::as_str).collect();
                 own.retain(|field| !COMMON.contains(field));
                 table += &format!("{} {name} = {word}: {}\n", action.name, own.join(" "));

@@ -42,9 +42,7 @@ pub(super) fn judge<'a>(
     deadlines: &Deadlines,
     wrong: &mut Vec<WrongResponse<'a>>,
 ) {
-    // A snapshot may lack a checkpoint that was only in the Raft log.
-    let is_replaced = !run.replacements().is_empty();
-    if !run.flags().checkpoints_leases() || !run.applies(OptionalRule::Checkpoints) || is_replaced {
+    if !run.flags().checkpoints_leases() || !run.applies(OptionalRule::Checkpoints) {
         return;
     }
     let quiet_since = earlier.quiet_since.unwrap_or(run.segment_start());

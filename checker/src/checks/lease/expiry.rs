@@ -368,9 +368,11 @@ impl ExpiryClock {
 
     /// The members that may have had to expire a lease. `None` if one of them is not known.
     fn leaders(&self) -> Option<BTreeSet<&str>> {
+        if !self.has_terms() {
+            return None;
+        }
         let terms = self.terms.values().filter(|term| term.last_write > 0);
-        let leaders: Option<_> = terms.map(|term| term.leader.as_deref()).collect();
-        leaders.filter(|_| self.has_terms())
+        terms.map(|term| term.leader.as_deref()).collect()
     }
 
     fn has_terms(&self) -> bool {

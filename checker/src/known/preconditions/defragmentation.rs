@@ -3,7 +3,7 @@
 
 use super::effects::of_kind;
 use super::recovery::{Shift, has_recovered, may_diverge_later};
-use super::{Trigger, concerned, crash_states, kills};
+use super::{Trigger, crash_states, is_named, kills};
 use crate::history::words::moment;
 use crate::history::{EffectKind, MaintenanceRequest, ProcessEventKind, Request};
 use crate::run::{Class, Op, Run};
@@ -107,7 +107,7 @@ pub(super) fn defragmented_behind(run: &Run<'_>, finding: &Finding, since: u64) 
         .filter(|effect| effect.at < run.segment_start())
         .map(|effect| (effect.member.as_str(), effect.at));
     own.chain(earlier)
-        .filter(|(member, _)| concerned(finding).iter().any(|name| name == member))
+        .filter(|(member, _)| is_named(finding, member))
         .find_map(|(member, began)| {
             let exits = run
                 .all_processes()

@@ -10,7 +10,9 @@ use api::errors::{self, Stage};
 
 use super::defragmentation::defragmentations_behind;
 use super::emptied::first_emptying;
-use super::{Trigger, is_faulty, may_have_acted};
+use super::responses::many_watches_opened;
+use super::stops::kills_under_load;
+use super::{Trigger, is_concerned, is_faulty, may_have_acted};
 use crate::history::words::moment;
 use crate::history::{
     ClusterRequest, Effect, EffectKind, FaultAction, FaultPhase, FaultRecord, MaintenanceRequest,
@@ -39,6 +41,11 @@ pub(super) fn all<'r>(run: &'r Run<'_>) -> &'r [Effect] {
         effects
             .extend(defragmentations_behind(run).map(|op| of(op, EffectKind::DefragmentedBehind)));
         effects.extend(first_emptying(run).map(|op| of(op, EffectKind::Emptied)));
+        effects.extend(many_watches_opened(run).map(|op| of(op, EffectKind::OpenedManyWatches)));
+        effects.extend(
+            kills_under_load(run)
+                .map(|kill| Effect::new(kill.at, &kill.member, EffectKind::KilledUnderLoad)),
+        );
         effects.sort();
         effects.dedup();
         effects
@@ -166,14 +173,4 @@ single_effects! {
 
 fn is_anyone(_: &Finding, _: &str) -> bool {
     true
-}
-
-/// Whether the finding blames the member or, if it blames none, mentions it or mentions none.
-pub(super) fn is_concerned(finding: &Finding, member: &str) -> bool {
-    // Without a majority, a finding mentions one side, but either can be wrong.
-    if finding.kinds().any(|kind| kind.field == "apart") {
-        return is_faulty(finding, member);
-    }
-    let members = super::concerned(finding);
-    members.is_empty() || members.iter().any(|name| name == member)
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::effects::{describe, is_concerned, of_kind};
-use super::{Trigger, is_faulty};
+use super::effects::{describe, of_kind};
+use super::{Trigger, is_concerned, is_faulty};
 use crate::history::words::moment;
 use crate::history::{ClusterRequest, EffectKind, ProcessEvent, ProcessEventKind, Request};
 use crate::known::members;

@@ -1,6 +1,6 @@
 //! The precondition of races between a lease's renewal and its expiry.
 
-use super::Trigger;
+use super::{Trigger, cited};
 use crate::history::words::moment;
 use crate::history::{Request, Response};
 use crate::run::{Op, Run};
@@ -9,8 +9,7 @@ use crate::verdict::Finding;
 
 /// The finding cites a successful renewal that was sent before its lease's deadline, and returned after it.
 pub(super) fn renewed_at_deadline(run: &Run<'_>, finding: &Finding, _: u64) -> Option<Trigger> {
-    let mut cited = finding.cited().filter_map(|id| run.op_or_precedent(id));
-    let (renewal, lease) = cited.find_map(|op| match op.request {
+    let (renewal, lease) = cited(run, finding).find_map(|op| match op.request {
         Request::LeaseKeepAlive { .. } => Some((op, refreshed_lease(op)?)),
         _ => None,
     })?;

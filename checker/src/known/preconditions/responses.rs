@@ -1,9 +1,11 @@
 //! Preconditions about the wrong response itself, and about what the cluster was doing while it was produced.
 
-use super::effects::is_concerned;
-use super::{SECOND_NS, Trigger};
+use std::collections::HashMap;
+
+use super::effects::of_kind;
+use super::{SECOND_NS, Trigger, cited, is_concerned};
 use crate::history::words::moment;
-use crate::history::{Meanwhile, OperationId, Phase, Request, Response};
+use crate::history::{EffectKind, Meanwhile, OperationId, Phase, Request, Response};
 use crate::known::members;
 use crate::run::{Op, Run, Watch};
 use crate::verdict::Finding;
@@ -16,10 +18,6 @@ const RECENT_NS: u64 = 10 * SECOND_NS;
 
 /// etcd synchronizes this many watchers at a time.
 const WATCHERS_PER_SYNC: usize = 512;
-
-fn cited<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> impl Iterator<Item = &'r Op<'a>> {
-    finding.cited().filter_map(|id| run.op_or_precedent(id))
-}
 
 fn now(since: u64, text: impl Into<String>) -> Trigger {
     let text = text.into();
@@ -131,14 +129,21 @@ fn records_progress_requests(watch: &Watch<'_>) -> bool {
     messages.any(|message| message.response.meanwhile != Meanwhile::default())
 }
 
+/// For each member, the watch with which it has had as many watches in this segment as it synchronizes at a time.
+pub(super) fn many_watches_opened<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = &'r Op<'a>> {
+    let mut counts = HashMap::new();
+    let watches = run.watches.iter().map(|watch| &watch.op);
+    watches.filter(move |op| {
+        let count = counts.entry(op.member).or_insert(0);
+        *count += 1;
+        *count == WATCHERS_PER_SYNC
+    })
+}
+
 pub(super) fn many_watches(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let watches = run.all_ops().filter(|op| {
-        matches!(op.request, Request::Watch(_))
-            && is_concerned(finding, op.member)
-            && finding.at.is_none_or(|at| op.call <= at)
+    let is_met = of_kind(run, EffectKind::OpenedManyWatches, 0).any(|effect| {
+        is_concerned(finding, &effect.member) && finding.at.is_none_or(|at| effect.at <= at)
     });
-    // The watches that ended in an earlier segment are forgotten.
-    let is_met = watches.count() >= WATCHERS_PER_SYNC || run.earlier.end.is_some();
     is_met.then(|| now(since, format!("{WATCHERS_PER_SYNC} or more watches")))
 }
 

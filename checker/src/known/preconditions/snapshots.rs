@@ -1,11 +1,11 @@
 //! Preconditions about the snapshots that members received from their leader.
 
-use super::effects::{describe, is_concerned, of_kind};
+use super::effects::{describe, of_kind};
 use super::membership::{describe_join, joins};
-use super::{AWAY, Trigger, is_faulty, step, steps};
+use super::{AWAY, Trigger, is_concerned, is_faulty, step, steps};
 use crate::history::{EffectKind, ProcessEventKind};
 use crate::known::members;
-use crate::run::Run;
+use crate::run::{Run, released};
 use crate::verdict::Finding;
 
 pub(super) fn received_snapshot(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
@@ -29,20 +29,16 @@ fn received_by(run: &Run<'_>, since: u64, counts: impl Fn(&str) -> bool) -> Opti
     }
 }
 
-/// A member whose log was not read, as in older runs, may have received a snapshot if it joined or fell behind its peers.
+/// Older runs have no record of snapshots. There, a member may have received one if it joined or fell behind its peers.
 fn may_have_received(run: &Run<'_>, since: u64, counts: impl Fn(&str) -> bool) -> Option<Trigger> {
-    if members::every_member(run).len() < 2 {
+    if released::has_effects(run) || members::every_member(run).len() < 2 {
         return None;
     }
-    let is_unread = |member: &str| {
-        counts(member)
-            && !of_kind(run, EffectKind::LoggedInfo, 0).any(|effect| effect.member == member)
-    };
     let joined = joins(run)
-        .find(|start| is_unread(&start.member))
+        .find(|start| counts(&start.member))
         .map(describe_join);
     let left = steps(run, AWAY, 0)
-        .find(|(_, targets, _)| targets.iter().any(|target| is_unread(target)))
+        .find(|(_, targets, _)| targets.iter().any(|target| counts(target)))
         .map(|(name, targets, at)| step(name, targets, at));
     let cause = joined.or(left)?;
     Some(Trigger {

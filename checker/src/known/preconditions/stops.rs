@@ -3,36 +3,44 @@
 use super::defragmentation::{commit_delay, has_committed_after, revision_at};
 use super::effects::{describe, of_kind};
 use super::recovery::{Shift, has_recovered, may_diverge_later};
-use super::{Trigger, crash_states, is_faulty, kills};
+use super::{Trigger, crash_states, is_faulty, is_kill, may_have_acted};
+use crate::checks::allowed::CLOCKS_NS;
 use crate::history::words::moment;
-use crate::history::{EffectKind, How, MaintenanceRequest, ProcessEventKind, Request};
+use crate::history::{
+    EffectKind, How, MaintenanceRequest, ProcessEvent, ProcessEventKind, Request,
+};
 use crate::run::{Class, Op, Run};
 use crate::verdict::Finding;
 
-/// The maximum skew between a member's log timestamps and the run's clock.
-const CLOCKS_NS: u64 = 100_000_000;
+/// The time before which a member that stops at `at` has committed all that it applied.
+fn settled_at(run: &Run<'_>, member: &str, at: u64) -> u64 {
+    at.saturating_sub(commit_delay(run, member))
+}
 
-pub(super) fn killed_under_load(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let was_busy = |member: &str, at: u64| {
-        let settled_at = at.saturating_sub(commit_delay(run, member));
-        let own = run.all_ops().filter(|op| op.member == member);
-        let is_recent = |op: &Op<'_>| op.call <= at && op.latest() >= settled_at;
-        // The requests of earlier segments are forgotten.
+/// This segment's kills of members that may have been applying or committing a write.
+pub(super) fn kills_under_load<'r>(run: &'r Run<'_>) -> impl Iterator<Item = &'r ProcessEvent> {
+    let kills = run.new_processes().filter(|event| is_kill(event));
+    kills.filter(|kill| {
+        let settled_at = settled_at(run, &kill.member, kill.at);
+        let own = run.all_ops().filter(|op| op.member == kill.member);
+        let is_recent = |op: &Op<'_>| op.call <= kill.at && op.latest() >= settled_at;
+        // A segment ends under load, and its last requests are forgotten.
         settled_at < run.segment_start()
-            || revision_at(own, settled_at) < revision_at(run.all_ops(), at)
+            || revision_at(own, settled_at) < revision_at(run.all_ops(), kill.at)
             || run
                 .all_ops()
-                .any(|op| op.request.writes() && super::may_have_acted(op) && is_recent(op))
-    };
+                .any(|op| op.request.writes() && may_have_acted(op) && is_recent(op))
+    })
+}
+
+pub(super) fn killed_under_load(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let was_harmless = |member: &str, at: u64| {
-        let settled_at = at.saturating_sub(commit_delay(run, member));
         has_recovered(run, finding, member, at, Shift::Back)
-            && !may_diverge_later(run, settled_at, at, Shift::Back)
+            && !may_diverge_later(run, settled_at(run, member, at), at, Shift::Back)
     };
-    let (member, at) = kills(run, finding)
-        .find(|(member, at)| *at >= since && was_busy(member, *at) && !was_harmless(member, *at))?;
-    let text = format!("{member} was killed under load at {}", moment(at));
-    Some(Trigger { at, text })
+    let kill = of_kind(run, EffectKind::KilledUnderLoad, since)
+        .find(|kill| is_faulty(finding, &kill.member) && !was_harmless(&kill.member, kill.at))?;
+    Some(describe(kill, "was killed under load"))
 }
 
 /// Defines a precondition for each row: its function, an effect, and the words for it.

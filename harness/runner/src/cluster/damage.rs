@@ -13,10 +13,8 @@ use super::ends::{InjectedDiskFault, InjectedFaults};
 pub(super) const DATABASE: &str = "member/snap/db";
 
 /// What etcd logs once it runs on a database from the leader (`applySnapshot`): with zap, and with 3.4's default logger.
+/// The embedded store logs the first line too.
 const SNAPSHOT_LINES: [&str; 2] = ["restored mvcc store", "finished restoring mvcc store"];
-
-/// The same for the embedded store. etcd also logs this if it panics halfway.
-const EMBEDDED_SNAPSHOT_LINE: &str = "applied snapshot";
 
 const DEFRAGMENTED_LINE: &str = "finished defragment";
 
@@ -178,15 +176,13 @@ fn has_lasting(list: &[Damage]) -> bool {
 pub(super) struct Damages {
     table: Arc<Mutex<Table>>,
     recorder: Recorder,
-    is_embedded: bool,
 }
 
 impl Damages {
-    pub(super) fn new(recorder: Recorder, is_embedded: bool) -> Self {
+    pub(super) fn new(recorder: Recorder) -> Self {
         Self {
             table: Arc::default(),
             recorder,
-            is_embedded,
         }
     }
 
@@ -277,17 +273,6 @@ impl Damages {
         Ok(())
     }
 
-    /// The event that a line of a member's log reports, if any.
-    pub(super) fn recovery_in(&self, line: &str) -> Option<Recovery<'static>> {
-        if SNAPSHOT_LINES.iter().any(|text| line.contains(text))
-            || self.is_embedded && line.contains(EMBEDDED_SNAPSHOT_LINE)
-        {
-            return Some(Recovery::Snapshot);
-        }
-        line.contains(DEFRAGMENTED_LINE)
-            .then_some(Recovery::Defragmented)
-    }
-
     async fn record(&self, at: u64, member: &str, change: FileChange) -> anyhow::Result<()> {
         let event = FileEvent::new(at, member, change);
         Ok(self
@@ -295,6 +280,15 @@ impl Damages {
             .observe(ObservationRecord::Files(event))
             .await?)
     }
+}
+
+/// The event that a line of a member's log reports, if any.
+pub(super) fn recovery_in(line: &str) -> Option<Recovery<'static>> {
+    if SNAPSHOT_LINES.iter().any(|text| line.contains(text)) {
+        return Some(Recovery::Snapshot);
+    }
+    line.contains(DEFRAGMENTED_LINE)
+        .then_some(Recovery::Defragmented)
 }
 
 /// Whether any of this damage is the cause that `how` and `by` describe.

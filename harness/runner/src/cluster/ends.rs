@@ -302,7 +302,7 @@ impl InjectedFaults {
             if damages.has(member, |_| true) {
                 // If the log cannot be read, the damage lasts.
                 if let Ok(mut log) = LogTail::open(&watched.log, offset) {
-                    let _ = log.each_line(|line| recoveries.extend(damages.recovery_in(line)));
+                    let _ = log.each_line(|line| recoveries.extend(damage::recovery_in(line)));
                     offset = log.offset().unwrap_or(offset);
                 }
             } else {

@@ -98,7 +98,6 @@ pub(super) fn fatal_lines(
     };
     let (mut segment_start, mut untimed) = (0, 0);
     let (mut before, mut zone) = (segment.started, None);
-    let mut has_info = false;
     let mut log = open_log(path, segment.from)?;
     let (mut at, length) = (log.stream_position()?, log.metadata()?.len());
     for line in BufReader::new(log.take(length.saturating_sub(at))).split(b'\n') {
@@ -133,10 +132,6 @@ pub(super) fn fatal_lines(
                 .filter(|fatal| fatal.since.is_some())
                 .for_each(|fatal| fatal.at = then);
             (before, untimed) = (then, found.len());
-        }
-        if !has_info && line.contains(r#""level":"info""#) {
-            has_info = true;
-            effects.push(Effect::new(before, member, EffectKind::LoggedInfo));
         }
         effects.extend(effect_in(&line).map(|kind| Effect::new(before, member, kind)));
         if is_fatal(&line) && found.len() < ALL_FATAL_LINES_MAX.min(segment_start + FATAL_LINES_MAX)
@@ -310,7 +305,6 @@ mod tests {
         let mut effects = Vec::new();
         fatal_lines(log.path(), "m1", 0, &[segment], false, &mut effects).unwrap();
         let expected = [
-            (2, EffectKind::LoggedInfo),
             (3, EffectKind::ReceivedSnapshot),
             (4, EffectKind::PurgedWal),
         ];

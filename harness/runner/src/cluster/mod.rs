@@ -65,7 +65,7 @@ use failpoints::network::{Observer, PeerProxies};
 use failpoints::ports::{PortError, PortLease};
 use failpoints::process::{Handle, Spawner};
 use failpoints::trace::ReleasedBy;
-use scenarios::plan::{ClusterPlan, Network, Planted, StoreKind, StorePin};
+use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
@@ -266,10 +266,7 @@ impl Cluster {
                 shrinker: shrink::Shrinker::default(),
                 data_bytes: AtomicU64::new(0),
                 restores: Arc::default(),
-                damages: damage::Damages::new(
-                    recorder.clone(),
-                    options.store.kind == StoreKind::Embedded,
-                ),
+                damages: damage::Damages::new(recorder.clone()),
                 options,
                 environment,
                 token,

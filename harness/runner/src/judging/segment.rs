@@ -153,6 +153,7 @@ impl Segment {
             8
         };
         run.conformance.records_watch_protocol = self.minor >= Some(since);
+        run.conformance.format_minor = self.minor;
         run
     }
 

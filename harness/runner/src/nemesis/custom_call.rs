@@ -79,7 +79,11 @@ fn check_call(step: &RequestStep, members: u32) -> (Vec<Mistake>, Vec<Mistake>) 
         Ok(prepared) => prepared,
         Err(errors) => return (errors, warnings),
     };
-    let action = tracking_action(&prepared.request, &examples).filter(|_| step.expects_success());
+    let action = if step.expects_success() {
+        tracking_action(&prepared.request, &examples)
+    } else {
+        None
+    };
     let error = action.map(|action| {
         let method = &custom.method;
         let why = format!(

@@ -216,8 +216,6 @@ impl Features {
             self.excuse == Excuse::KnownBug && !has_known_bug,
             self.crash_states && self.outage != Outage::Kill,
             self.crash_states && self.excuse == Excuse::ReplacedDamage,
-            // Without `{etcd_flags}`, the store does not get `snapshot_count`, and sends no snapshot.
-            self.excuse == Excuse::ReplacedDamage && matches!(self.store, Store::EmbeddedCommand),
             // Such a run is never split.
             self.segments && self.outage == Outage::RestoreBackup,
         ];

@@ -15,7 +15,8 @@ const OWN_FLAGS: &str = "--name={name} --data-dir={data_dir} --listen-client-url
     --advertise-client-urls={advertised_client_url} --listen-peer-urls={peer_url} \
     --initial-advertise-peer-urls={advertised_peer_url} --initial-cluster={initial_cluster} \
     --initial-cluster-state={initial_cluster_state} --initial-cluster-token={token} \
-    --heartbeat-interval={heartbeat_ms} --election-timeout={election_ms} --bcrypt-cost=4";
+    --heartbeat-interval={heartbeat_ms} --election-timeout={election_ms} --bcrypt-cost=4 \
+    --snapshot-count={snapshot_count}";
 
 const OWN_TLS_FLAGS: &str = "--cert-file={cert_file} --key-file={key_file} --peer-cert-file={cert_file} \
     --peer-key-file={key_file} --peer-trusted-ca-file={ca_file}";

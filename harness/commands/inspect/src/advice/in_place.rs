@@ -124,7 +124,7 @@ fn shrink_learner(
     let member = node.map(|node| node.member);
     let name = member.map_or_else(|| peer_name(learner), |member| member.name().to_owned());
     let dir = member.map_or(Path::new("DATA_DIR"), InspectedMember::data_dir);
-    let kept = member.filter(|_| !repaired.has_new_data);
+    let kept = if repaired.has_new_data { None } else { member };
     let size = kept.map(|member| member.report.size);
     let wal_dir = member.map(wal_dir_flag).unwrap_or_default();
     [

@@ -94,7 +94,11 @@ pub(super) fn explain(
         }
     }
     let is_first = has_matched_before(member, replay, first);
-    let first_revision = replay.mismatched_revision.filter(|_| is_first);
+    let first_revision = if is_first {
+        replay.mismatched_revision
+    } else {
+        None
+    };
     let text = match &found {
         Some(Wrong::Lost { entry }) => {
             return Ok(Some(Divergence {

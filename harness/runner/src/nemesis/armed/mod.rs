@@ -391,7 +391,8 @@ impl FaultWatcher {
                         (false, true) => "until its process exited",
                         (false, false) => "while no other thread ran",
                     };
-                    let (fault, length) = (&self.fault, length.as_millis());
+                    let fault = &self.fault;
+                    let length = length.as_millis();
                     Some(format!("{fault}: held for {length} ms {others}"))
                 }
             };
