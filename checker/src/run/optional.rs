@@ -205,6 +205,11 @@ impl Run<'_> {
             .collect()
     }
 
+    /// The minor version of the run directory's format, if the run was read from one.
+    pub(crate) fn format_minor(&self) -> Option<u32> {
+        self.conformance.format_minor
+    }
+
     /// The flags of the members that have none of their own.
     pub(crate) fn flags(&self) -> Flags<'_> {
         Flags::parse(&self.conformance.flags)

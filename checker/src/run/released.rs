@@ -47,7 +47,7 @@ pub(super) fn file_events(faults: &[FaultRecord]) -> Vec<FileEvent> {
 
 /// Whether the run's format has records of effects.
 pub(crate) fn has_effects(run: &Run<'_>) -> bool {
-    run.conformance.format_minor >= Some(12)
+    run.format_minor() >= Some(12)
 }
 
 /// The effects that only the steps show before format 1.12. `recorded` are the run's records of effects.

@@ -78,8 +78,7 @@ fn recorded_until(run: &Run<'_>) -> u64 {
     let traffic = run.phase_at(Phase::Traffic).unwrap_or(0);
     let may_be_hunt = run.phase_at(Phase::Liveness).is_none() && !run.is_segment();
     let is_old = run
-        .conformance
-        .format_minor
+        .format_minor()
         .is_some_and(|minor| minor < RECORDED_SINCE);
     if is_old && (may_be_hunt || run.has_external_clients()) {
         return traffic;
