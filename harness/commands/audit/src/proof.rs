@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use checker::verdict::Known;
 use runner::campaign::{Cell, Jobs, Outcome, create_output_dir, run};
-use runner::run::judging;
+use runner::run::{Interrupted, judging};
 use runner::subject::Subject;
-use runner::system::console::errln;
+use runner::system::console::{causes, errln};
 use scenarios::Scenario;
 use scenarios::bugs::Bug;
 use serde::Serialize;
@@ -113,7 +113,14 @@ pub fn prove(
             return Ok(None);
         }
         task.runs += 1;
-        let outcome = Cell::new(&task.scenario, subject, task.runs, &out).run()?;
+        let outcome = match Cell::new(&task.scenario, subject, task.runs, &out).run() {
+            // A scenario may need another release that cannot be installed. The other proofs still stand.
+            Err(error) if !error.is::<Interrupted>() => Outcome {
+                why: Some(causes(&error)),
+                ..Outcome::default()
+            },
+            outcome => outcome?,
+        };
         task.takes = start.elapsed();
         Ok(Some(outcome))
     };
