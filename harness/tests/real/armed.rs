@@ -362,3 +362,32 @@ fn delays_outlast_a_restart_and_do_not_pass_without_a_hold() {
     assert_eq!(run("mvcc.missing", "3 s").1, 4);
     assert_eq!(run("runtime.mallocgc", "3 s").1, 4);
 }
+
+#[test]
+#[ignore = "needs etcd 3.5.16"]
+fn a_watch_that_misses_only_the_last_write_is_a_violation() {
+    let scenario = r#"name = "s"
+        title = "S"
+        cluster.members = 1
+        traffic = { profile = "writes", clients = 1, rate = 30, time = "1 s", watchers = [{ of = "all", start = "now" }] }
+        step = [
+          { do = "clients_pause", after = "1 s" },
+          { do = "arm", target = "m1", fault = "stall", symbol = "mvcc.(*watchableStore).notify", act = "skip", returns = "nothing" },
+          { do = "puts", count = 1, prefix = "k/last/" },
+        ]"#;
+    let gauntlet = Gauntlet::new();
+    let file = gauntlet.out.path().join("s.toml");
+    std::fs::write(&file, scenario).unwrap();
+    let (lines, code) = gauntlet.run(&[
+        file.to_str().unwrap(),
+        "--store",
+        "etcd@3.5.16",
+        "--seed",
+        "1",
+    ]);
+    assert_eq!(
+        (code, &lines[0]["guarantee"]),
+        (1, &"watch".into()),
+        "{lines:?}"
+    );
+}

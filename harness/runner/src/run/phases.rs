@@ -157,6 +157,7 @@ impl<'a> Traffic<'a> {
             revoked: watch::Sender::default(),
             seen: Arc::new(
                 Seen::after_preload(admin.preloaded().revision)
+                    .with_writes(admin.recent_writes())
                     .with_restores(admin.cluster().restores().clone()),
             ),
             streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),

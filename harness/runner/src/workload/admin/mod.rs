@@ -28,6 +28,7 @@ use self::leftovers::Leftovers;
 pub(crate) use self::responsiveness::Responsiveness;
 use crate::cluster::Cluster;
 use crate::workload::preload::Preloaded;
+use crate::workload::traffic::recent_writes::RecentWrites;
 
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 
@@ -52,6 +53,7 @@ pub struct Admin {
     sessions: Sessions,
     permissions: Arc<Mutex<Permissions>>,
     left: Leftovers,
+    recent_writes: Arc<RecentWrites>,
     last_leader: Arc<AtomicU64>,
     /// The running voters that failed the liveness probes, if any did.
     failed_liveness: Arc<OnceLock<BTreeMap<String, Responsiveness>>>,
@@ -108,6 +110,7 @@ impl Admin {
             sessions: Arc::default(),
             permissions: Arc::default(),
             left: Leftovers::default(),
+            recent_writes: Arc::default(),
             last_leader: Arc::default(),
             failed_liveness: Arc::default(),
             preloaded: Arc::default(),
@@ -463,8 +466,16 @@ impl Admin {
         }
         if let Some(changed) = changed {
             self.left.note(&changed, &outcome);
+            if let Some(response) = outcome.response() {
+                self.recent_writes.add(&changed, response);
+            }
         }
         Ok(outcome)
+    }
+
+    /// The list to which the writes of steps are added.
+    pub(crate) fn recent_writes(&self) -> Arc<RecentWrites> {
+        self.recent_writes.clone()
     }
 
     pub(crate) fn time_limit(&self, request: &Request) -> Duration {

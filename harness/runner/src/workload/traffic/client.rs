@@ -95,6 +95,7 @@ impl Client {
 
     /// Runs until traffic stops, then waits for the request in flight.
     pub async fn run(mut self) -> ClientEnd {
+        let _running = self.shared.seen.running_clients.subscribe();
         let mut restores_seen = 0;
         let mut watches = JoinSet::new();
         let mut pace = (self.plan.rate > 0).then(|| {

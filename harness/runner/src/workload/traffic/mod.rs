@@ -15,7 +15,7 @@ mod kubernetes;
 mod lister;
 mod lists;
 mod pool;
-mod recent_writes;
+pub(crate) mod recent_writes;
 mod tombstone;
 mod watcher;
 mod watchers;
@@ -57,7 +57,10 @@ pub struct Seen {
     preloaded: i64,
     /// Whether any watch has received a progress notification.
     has_progress: AtomicBool,
-    writes: recent_writes::RecentWrites,
+    /// Those of clients and of steps.
+    writes: Arc<recent_writes::RecentWrites>,
+    /// Each client holds a receiver until it has its last response.
+    running_clients: watch::Sender<()>,
     lists: Arc<lists::Generations>,
     /// How often members were restored. Each time, clients log in again.
     restores: Arc<std::sync::atomic::AtomicU64>,
@@ -66,6 +69,10 @@ pub struct Seen {
 impl Seen {
     pub(crate) fn with_restores(self, restores: Arc<std::sync::atomic::AtomicU64>) -> Self {
         Self { restores, ..self }
+    }
+
+    pub(crate) fn with_writes(self, writes: Arc<recent_writes::RecentWrites>) -> Self {
+        Self { writes, ..self }
     }
 
     pub(crate) fn after_preload(revision: i64) -> Self {

@@ -12,10 +12,10 @@ const EVENTS_MAX: usize = 4_096;
 /// The revision, kind and key of events that certainly occurred. Deletes are left out if they were part of a range
 /// delete or a transaction, or were caused by a lease.
 #[derive(Debug, Default)]
-pub(super) struct RecentWrites(Mutex<VecDeque<(i64, EventKind, Bytes)>>);
+pub(crate) struct RecentWrites(Mutex<VecDeque<(i64, EventKind, Bytes)>>);
 
 impl RecentWrites {
-    pub(super) fn add(&self, request: &Request, response: &Response) {
+    pub(crate) fn add(&self, request: &Request, response: &Response) {
         let add = |revision, kind, key: &Bytes| {
             if let Ok(mut events) = self.0.lock() {
                 if events.len() == EVENTS_MAX {

@@ -13,7 +13,7 @@ use api::pb::etcdserverpb as pb;
 use checker::history::{Bytes, Outcome, RangeRequest, Request, Response};
 use client::recorder::{Recorder, RecorderGone};
 use client::rpc::Session;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{StreamWatch, WatchClient, Watches, login_request, rejects_token};
 use crate::workload::traffic::Seen;
@@ -24,6 +24,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// The longest wait for a watch stream that keeps delivering a backlog.
 const WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// The longest wait for the clients' last responses. It is well below the silence that the checker reports.
+const LAST_WRITES_LIMIT: Duration = Duration::from_secs(2);
 
 /// The delay before each read that proves that the member is serving. A correct watch usually catches up sooner.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -57,6 +60,7 @@ pub(super) async fn drain(
     requests_progress: bool,
 ) -> Result<Option<Outcome>, RecorderGone> {
     let (seen, recorder) = (watches.shared.seen.clone(), watches.recorder.clone());
+    let _ = timeout(LAST_WRITES_LIMIT, seen.running_clients.closed()).await;
     // A watch that lacks compacted events is due to be canceled. If it stays silent, it may also lack later events.
     let is_behind = |watches: &mut Watches, reached| {
         watches
