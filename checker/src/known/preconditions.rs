@@ -133,7 +133,7 @@ preconditions! {
         = killed_compacting_delete;
     NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
         = membership::newcomer_leads_with_auth;
-    LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is still a learner"
+    LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is a learner or was removed, so that it got no auth probes"
         = membership::learner_with_auth;
     DeniedOnStream "denied-on-stream" "a watch on the same stream was denied permission, by a response with the ID of the finding's watch"
         = denied_on_stream;
