@@ -197,7 +197,7 @@ fn expected_verdicts_match_the_measurements_on_each_release() {
     let in_early_3_5 = format!(
         "{in_3_4_23} corrupt-compacted auth-member-add auth-stale-permissions defrag-crash rolling-restore"
     );
-    let in_3_5_5 = format!("{in_early_3_5} compact-hash-resume");
+    let in_3_5_5 = format!("{in_early_3_5} compact-hash-resume corrupt-alarm");
     let in_3_5_1 =
         format!("{in_early_3_5} apply-crash lease-negative lease-revoked reads-given-up wal-crash");
     let in_3_4_23 = format!("{in_3_4_23} corrupt-compacted isolated-member locks rolling-restore");
