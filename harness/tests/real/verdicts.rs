@@ -215,3 +215,39 @@ fn a_learner_that_skips_the_writes_of_users_has_the_known_bug() {
     let (runs, code) = gauntlet.run(&["own.toml", "--store=etcd@3.5.5"]);
     assert_eq!((code, &runs[0]["known"][0]), (5, &"etcd #14571".into()));
 }
+
+#[test]
+#[ignore = "needs etcd 3.7.4"]
+fn leases_and_certificates_hold_beside_alarms_restores_and_accounts() {
+    let leases = "weights = { lease_grant = 20, lease_time_to_live = 40, lease_revoke = 0, lease_keep_alive = 0 }";
+    for fields in [
+        format!(
+            "cluster.members = 1
+            traffic = {{ clients = 2, rate = 30, time = '9 s', lease_ttl = '1 s', {leases} }}
+            step = [{{ do = 'corrupt_alarm', after = '1500 ms', target = 'm1', for = '1 s' }}]"
+        ),
+        format!(
+            "traffic = {{ clients = 1, rate = 30, {leases} }}
+            step = [
+              {{ do = 'move_leader', after = '4 s', target = 'follower' }},
+              {{ do = 'backup', after = '1 s', target = 'leader' }},
+              {{ do = 'kill', target = 'all' }},
+              {{ do = 'restore_backup', target = 'all' }},
+              {{ do = 'restart', target = 'all' }},
+              {{ do = 'sleep', after = '1 s' }},
+            ]"
+        ),
+        "cluster = { members = 1, tls = true, flags = ['--client-cert-auth=true', '--trusted-ca-file=authority'] }
+        traffic = { clients = 4, rate = 200, time = '1 s' }
+        step = [{ do = 'accounts', count = 3 }]"
+            .to_owned(),
+    ] {
+        let gauntlet = Gauntlet::new();
+        let file = gauntlet.out.path().join("s.toml");
+        std::fs::write(&file, format!("name = 's'\ntitle = 'S'\n{fields}")).unwrap();
+        let (lines, _) = gauntlet.run(&[file.to_str().unwrap(), "--store", "etcd@3.7.4"]);
+        // The release has known bugs that these requests can meet.
+        assert_eq!(lines[0]["new"], 0, "{fields}: {lines:?}");
+        assert!(lines[0]["ops"].as_u64() > Some(50), "{fields}: {lines:?}");
+    }
+}

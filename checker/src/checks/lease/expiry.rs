@@ -19,8 +19,11 @@ use crate::state::leases::Sighting;
 use crate::verdict::{Finding, FindingKind, Gap};
 
 /// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
-/// looks for expired leases twice a second, and retries a failed revocation after three seconds.
+/// looks for expired leases twice a second.
 const LATE_MAX: u64 = 5;
+
+/// etcd retries a failed revocation after this many seconds and two election timeouts (`ReqTimeout`).
+const RETRY_SECONDS: u64 = 5;
 
 /// etcd's `maxPendingRevokes`. If a list is this much shorter than the previous one, revocations were queued.
 const BACKLOG_MIN: usize = 16;
@@ -108,6 +111,24 @@ fn backlogs(run: &Run<'_>) -> Vec<(u64, u64)> {
     spans
 }
 
+/// The times at which a CORRUPT alarm may have made a revocation fail.
+fn corrupt_alarms(run: &Run<'_>) -> impl Iterator<Item = u64> {
+    let rejected = run
+        .ops
+        .iter()
+        .filter(|op| op.failed_with(api::errors::is_corrupt));
+    let raised = run
+        .recorded
+        .faults
+        .list
+        .iter()
+        .filter_map(|record| match record {
+            FaultRecord::Fault { at, action, .. } if action == "corrupt_alarm" => Some(*at),
+            _ => None,
+        });
+    rejected.filter_map(|op| op.ret).chain(raised)
+}
+
 impl Deadlines {
     pub(super) fn of(run: &Run<'_>, earlier: &ExpiryClock, leases: usize) -> Self {
         let mut clock = earlier.clone();
@@ -125,6 +146,14 @@ impl Deadlines {
         for (from, until) in backlogs(run) {
             clock.served.remove(from, until);
         }
+        let extension = election_seconds_max(run);
+        let retry = extension
+            .saturating_mul(2)
+            .saturating_add(RETRY_SECONDS)
+            .saturating_mul(SECOND);
+        for at in corrupt_alarms(run) {
+            clock.served.remove(at, at.saturating_add(retry));
+        }
         clock.leases = clock.leases.max(leases);
         let periods = clock.stable_periods(open);
         clock.longest_period = periods
@@ -135,7 +164,7 @@ impl Deadlines {
         Self {
             periods,
             segment_start: run.is_segment().then(|| run.segment_start()),
-            extension: election_seconds_max(run),
+            extension,
             late_max: LATE_MAX + spread(clock.leases),
             clock,
         }
@@ -337,11 +366,18 @@ impl Term {
 
 impl ExpiryClock {
     fn add_terms(&mut self, run: &Run<'_>) {
+        let replacements = run.replacements();
         for op in &run.ops {
             let Some(header) = op.response().and_then(Response::header) else {
                 continue;
             };
-            let term = self.terms.entry(header.raft_term).or_default();
+            // Terms start anew in a restored cluster, so later ones are numbered from the time of the restore.
+            let replaced_at = replacements.iter().step_by(2).rfind(|at| **at < op.call);
+            let number = match header.raft_term {
+                0 => 0,
+                term => term.saturating_add(replaced_at.copied().unwrap_or(0)),
+            };
+            let term = self.terms.entry(number).or_default();
             match term.first_response.get_mut(op.member) {
                 Some(first) => *first = response_time(op).min(*first),
                 None => {
