@@ -395,7 +395,8 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
 }
 
 /// The two innermost etcd functions of the first stack trace in these lines.
-pub(super) fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
+#[doc(hidden)]
+pub fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     let mut frames = Vec::new();
     let mut in_stack = false;
     for line in lines {
@@ -444,7 +445,8 @@ pub(super) fn quote_message(message: &str) -> String {
 }
 
 /// The message of a log line. For a JSON line, only the `msg`, `error` and `panic` fields.
-pub(super) fn fatal_message(line: &str) -> String {
+#[doc(hidden)]
+pub fn fatal_message(line: &str) -> String {
     let Ok(fields) = serde_json::from_str::<serde_json::Value>(line) else {
         return line.to_owned();
     };

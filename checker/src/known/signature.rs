@@ -128,7 +128,13 @@ impl Signature {
                     .missing
                     .is_some_and(|kind| self.missing.contains(&kind)))
             && finding.says.contains(&self.says)
-            && (site.contains(&self.site) || fingerprint(site) == self.site)
+            && self.has_site(site)
+    }
+
+    /// Whether the signature allows a crash in these functions.
+    #[doc(hidden)]
+    pub fn has_site(&self, site: &str) -> bool {
+        site.contains(&self.site) || fingerprint(site) == self.site
     }
 
     /// Narrows this signature for a minor bug, so that the bug cannot explain a harmful finding. A finding kind that

@@ -65,6 +65,31 @@ fn only_a_crash_after_sigterm_is_a_violation() {
 }
 
 #[test]
+fn a_new_crash_ends_the_run_without_its_remaining_steps() {
+    let store = embedded_store();
+    let body =
+        format!("end() {{ kill -9 $!; {PANIC}; }}\ntrap end USR1\necho $$ >PID\n{store} &\nwait");
+    let pid_file = tempfile::NamedTempFile::new().unwrap();
+    let body = body.replace("PID", pid_file.path().to_str().unwrap());
+    let gauntlet = prepare(&body, 1, r#"{ do = "sleep", after = "1 h" }"#);
+    let latest = gauntlet.out.path().join("runs/latest");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let has_traffic = || {
+                let observations = std::fs::read_to_string(latest.join("observations.jsonl"));
+                observations.is_ok_and(|text| text.contains(r#""phase":"traffic""#))
+            };
+            wait_until("traffic has begun", has_traffic);
+            let pid = text(pid_file.path()).trim().parse().unwrap();
+            kill(Pid::from_raw(pid), Signal::SIGUSR1).unwrap();
+        });
+        expect(&gauntlet, RUN, 1, "out of luck");
+    });
+    let faults = text(&latest.join("faults.jsonl"));
+    assert!(faults.contains("ended early, since m1 crashed"), "{faults}");
+}
+
+#[test]
 fn a_crash_after_a_removal_is_a_violation() {
     let body = format!("({})\n{PANIC}", embedded_store());
     let steps = r#"{ do = "member_remove", target = "leader" }"#;

@@ -56,6 +56,11 @@ impl MemberExit {
         cause
     }
 
+    /// At most `max` lines of the member's log, from the last fatal line on.
+    pub(crate) fn final_lines(&self, max: usize) -> Vec<String> {
+        logs::final_lines(&self.log, self.log_from, max)
+    }
+
     /// `None` if the plan explains the exit. `flags` are those from the scenario or the user.
     fn unexpected(&self, flags: &[String]) -> Option<MemberEnded> {
         let member = self.event.member.clone();

@@ -3,6 +3,7 @@
 
 pub mod archive;
 pub mod capabilities;
+mod decided;
 mod failure;
 pub(crate) mod footprint;
 mod kept_state;

@@ -10,6 +10,7 @@ use scenarios::plan::{Action, Plan, StepPhase, about};
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 
+use super::decided::wait_for_deciding_crash;
 use super::failure::{retry_after_healing, unless_store_fails};
 use super::progress::Progress;
 use crate::nemesis::{Nemesis, Schedule, Tally};
@@ -61,19 +62,33 @@ async fn run_phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         nemesis.with_sealer(sealer.clone(), Cleanup::new(traffic.shared.clone()))
     };
     let mut schedule = Schedule::new(plan, admin.cluster(), Some(clients.clone()));
+    let mut crashed = None;
     let walked = tokio::select! {
+        member = wait_for_deciding_crash(admin.cluster(), plan) => {
+            crashed = Some(member);
+            Ok(())
+        }
         failed = sealer.wait_for_failure() => failed,
         walked = Box::pin(traffic.inject_faults(&nemesis, &mut schedule, &sampler, &sealer)) => walked,
     };
     traffic.stop.send_replace(true);
     progress.long_run().set_traffic_end(None);
     faults += schedule.tally;
-    if sealer.has_failed().await? {
+    if sealer.has_failed().await? || crashed.is_some() {
         drop((clients, schedule));
         admin.cluster().end_traffic();
         // This only completes the members' files. An error must not hide the violation.
         let _ = nemesis.disarm_all().await;
         let _ = admin.cluster().heal_disks().await;
+        if let Some(member) = crashed {
+            let why = format!("the run ended early, since {member} crashed");
+            let step = plan.first_unplanned_step();
+            admin
+                .recorder()
+                .fault(step, "run", &[], FaultPhase::Skipped, why)
+                .await?;
+            wind_down::enter(admin, Phase::Stop).await?;
+        }
         return Ok(faults);
     }
     nemesis.end_delays().await?;
