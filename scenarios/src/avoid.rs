@@ -56,7 +56,8 @@ impl Plan {
         let weights = &self.traffic.profile.weights;
         let reads_keys_only = weights.count > 0 || weights.kube_count > 0;
         let attaches_leases = weights.put_lease > 0 || weights.kube_event > 0;
-        let churns = self.steps.iter().any(|step| self.leases_traffic_keys(step));
+        let locks = weights.lock > 0 || weights.campaign > 0;
+        let churns = locks || self.steps.iter().any(|step| self.leases_traffic_keys(step));
         if reads_keys_only && (attaches_leases || churns) && self.avoid(Trigger::KeysOnlyWithLease)
         {
             let profile = &mut self.traffic.profile;

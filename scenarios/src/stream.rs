@@ -67,6 +67,19 @@ impl Stream {
         }
     }
 
+    /// Samples uniformly from `0.0..1.0`.
+    #[doc(hidden)]
+    pub fn fraction(&mut self) -> f64 {
+        const STEPS: u64 = 1 << f64::MANTISSA_DIGITS;
+        self.below(STEPS) as f64 / STEPS as f64
+    }
+
+    /// Returns true with this probability.
+    #[doc(hidden)]
+    pub fn chance(&mut self, probability: f64) -> bool {
+        self.fraction() < probability
+    }
+
     /// The underlying generator, for code that needs a `rand` RNG.
     pub fn into_rng(self) -> ChaCha20Rng {
         self.0

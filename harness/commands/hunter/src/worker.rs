@@ -1,8 +1,8 @@
 //! Runs one session of a hunt: a generated request sequence, or a scenario.
 //!
 //! A quarter of the sequences have a twin. Half of the sessions avoid the request that triggers a shrunk finding, and
-//! nearly all do if it crashes a member at once. One plan in three is a workload of overlapping requests. Of the composed
-//! plans, a quarter have a power loss, and on etcd a third kill a member in a function that changes its files.
+//! nearly all do if it crashes a member at once. On etcd, a third of the composed plans kill a member in a function that
+//! changes its files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -127,21 +127,12 @@ pub(crate) fn run_session(
 /// A request that triggers a finding, and the percentage of sessions that avoid it.
 pub type Avoided = (RequestShape, u64);
 
-/// Composes a scenario at random or, in one case of three, takes a workload of overlapping requests. Applies each
-/// variation that the store supports with a probability of 1 in 8.
+/// Composes a scenario at random. Applies each variation that the store supports with a probability of 1 in 8.
 pub(crate) fn compose_scenario(runner: &HuntRunner, seed: u64) -> anyhow::Result<Reproducer> {
     let mut stream = Stream::new(seed, "hunt/variations");
     let mut text = scenarios::compose(seed);
     if runner.subject.pin.kind == StoreKind::Etcd && stream.below(3) == 0 {
         text = scenarios::with_function_kill(&text, seed);
-    }
-    let overlaps: Vec<_> = scenarios::library()
-        .iter()
-        .filter(|scenario| scenarios::overlaps::is_overlap(scenario))
-        .collect();
-    let index = Stream::new(seed, "hunt/overlaps").below(3 * overlaps.len() as u64);
-    if let Some(workload) = overlaps.get(index as usize) {
-        text.clone_from(&workload.text);
     }
     let composed = Scenario::parse("scenario.toml", &text)?;
     let supported = runner::subject::variations(&[&runner.subject]);
@@ -162,11 +153,10 @@ pub(crate) fn states_scenario(seed: u64) -> Reproducer {
     let workload =
         workloads.get(Stream::new(seed, "hunt/states").below(2 * workloads.len() as u64) as usize);
     let composed = || {
-        scenarios::compose(seed).replacen(
-            "[cluster]\n",
-            "[cluster]\ncrash_states = 150\nbrief_holds = true\nshrink = true\n",
-            1,
-        )
+        let name = format!("composed-{seed}");
+        scenarios::compose_with(&name, seed, scenarios::CRASH_STATES, |row| row.probability)
+            .scenario
+            .text
     };
     Reproducer::Scenario(workload.map_or_else(composed, |workload| workload.text.clone()))
 }

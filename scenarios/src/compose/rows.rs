@@ -1,0 +1,180 @@
+//! The rows from which scenarios are composed: settings, watchers, operations and steps.
+
+use std::sync::LazyLock;
+
+use super::episodes::{self, Episode, Placement};
+use crate::plan::Operation;
+
+/// One thing that a composed scenario may have.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Row {
+    /// Its table and its name there, such as `step:defragment`.
+    pub name: String,
+    /// The share of the scenarios that have it, unless the caller steers them.
+    pub probability: f64,
+    pub(super) content: Content,
+}
+
+#[derive(Debug)]
+pub(super) enum Content {
+    /// TOML to merge into the file.
+    Fields(String),
+    Operation(Operation),
+    Episode(Episode),
+}
+
+/// The fields of every scenario: one member, whose clients meet on a few keys.
+pub(super) const COMMON_FIELDS: &str = "
+    cluster = { members = 1, heartbeat = '50 ms', election = '500 ms', snapshot_count = 10000 }
+    [traffic]
+    time = '2 s'
+    request_timeout = '2 s'
+    clients = 4
+    rate = 50
+    readers = 4
+    reader_rate = 100
+    keys = [2, 3, 6]
+    value_bytes = 0
+    watch = ['30 ms', '200 ms']
+    watches_max = 2";
+
+/// The fields of a cluster. Every member applies every write, so each gets far fewer requests than a single one.
+const CLUSTER_FIELDS: &str = "
+    cluster.peer_proxies = true
+    traffic = { clients = 2, rate = 15, readers = 1, reader_rate = 60 }";
+
+/// Numbers of members, each with its probability. If several are chosen, the last applies.
+const CLUSTER_SIZES: [(u32, f64); 3] = [(2, 0.03), (5, 0.03), (3, 0.3)];
+
+/// Names, probabilities and fields. A later row overrides an earlier one.
+const SETTINGS: [(&str, f64, &str); 13] = [
+    (
+        "auth",
+        0.35,
+        "auth.users = { alice = ['k/'], bob = ['k/'] }\ntraffic.users = ['alice', 'root']",
+    ),
+    ("short-leases", 0.5, "traffic.lease_ttl = '1 s'"),
+    ("sparse-writes", 0.15, "traffic = { clients = 1, rate = 8 }"),
+    ("more-keys", 0.2, "traffic = { keys = 40, preload = 200 }"),
+    (
+        "frequent-commits",
+        0.5,
+        "cluster.flags = [['--backend-batch-interval=10ms', '--backend-batch-limit=1']]",
+    ),
+    (
+        "slow-compaction",
+        0.3,
+        "cluster.flags = ['--compaction-batch-limit=5']",
+    ),
+    (
+        "frequent-snapshots",
+        0.4,
+        "cluster = { snapshot_count = 25, shrink = true, flags = ['--snapshot-catchup-entries=30'] }",
+    ),
+    (
+        "small-wal-files",
+        0.25,
+        "cluster = { shrink = true, flags = ['--max-wals=1', '--max-snapshots=3'] }\ntraffic.value_bytes = 1000",
+    ),
+    // Otherwise etcd adds no member until all others have been connected for five seconds.
+    (
+        "prompt-joins",
+        0.9,
+        "cluster.flags = ['--strict-reconfig-check=false']",
+    ),
+    // Assertions take locks and time, which can hide a race.
+    ("no-assertions", 0.6, "cluster.env = ['ETCD_VERIFY=']"),
+    ("one-processor", 0.05, "cluster.env = ['GOMAXPROCS=1']"),
+    ("simulated-disk", 0.1, "cluster.disk = 'ordered'"),
+    ("tls", 0.05, "cluster.tls = true"),
+];
+
+const WATCHERS: [(&str, &str); 6] = [
+    ("short", "each = 2, lives = '10..60 ms', together = '1..3'"),
+    (
+        "progress",
+        "lives = '30..300 ms', progress = '2..10 ms', together = '1..3'",
+    ),
+    ("crowded", "of = 'all', start = 'now', together = '16..64'"),
+    ("slow", "of = 'all', slow = '1 s', pause = '20..100 ms'"),
+    ("compacted", "start = 'compacted', lives = '30..200 ms'"),
+    ("listed", "start = 'listed', lives = '100..400 ms'"),
+];
+
+/// These operations exist to reproduce bugs that every release has, and those bugs would hide others.
+const TRIGGERS_OF_OPEN_BUGS: [Operation; 2] =
+    [Operation::CompactRewrite, Operation::LeaseGrantNegative];
+
+const WATCHER_PROBABILITY: f64 = 0.15;
+const OPERATION_PROBABILITY: f64 = 0.3;
+
+/// Every row, in the order in which they are applied.
+pub fn rows() -> &'static [Row] {
+    static ROWS: LazyLock<Vec<Row>> = LazyLock::new(|| {
+        let sizes = CLUSTER_SIZES.iter().map(|(members, probability)| Row {
+            name: format!("members:{members}"),
+            probability: *probability,
+            content: Content::Fields(format!("cluster.members = {members}{CLUSTER_FIELDS}")),
+        });
+        let settings = SETTINGS.iter().map(|(name, probability, fields)| Row {
+            name: format!("setting:{name}"),
+            probability: *probability,
+            content: Content::Fields((*fields).to_owned()),
+        });
+        let watchers = WATCHERS.iter().map(|(name, fields)| Row {
+            name: format!("watchers:{name}"),
+            probability: WATCHER_PROBABILITY,
+            content: Content::Fields(format!("traffic.watchers = [{{ {fields} }}]")),
+        });
+        let operations = Operation::ALL
+            .iter()
+            .filter(|operation| !TRIGGERS_OF_OPEN_BUGS.contains(operation));
+        let operations = operations.map(|operation| Row {
+            name: format!("operation:{}", operation.name()),
+            probability: OPERATION_PROBABILITY,
+            content: Content::Operation(*operation),
+        });
+        let steps = episodes::all().map(|episode| Row {
+            name: format!("step:{}", episode.name),
+            probability: match episode.placement {
+                Placement::Repeated => 0.25,
+                Placement::Once => 0.1,
+                Placement::Last => 0.02,
+            },
+            content: Content::Episode(episode),
+        });
+        sizes
+            .chain(settings)
+            .chain(watchers)
+            .chain(operations)
+            .chain(steps)
+            .collect()
+    });
+    &ROWS
+}
+
+/// Whether readers send an operation. A client that also writes soon waits for the apply loop, and so rarely races with it.
+pub(super) fn is_for_readers(operation: Operation) -> bool {
+    use Operation as O;
+    matches!(
+        operation,
+        O::Get
+            | O::GetSerializable
+            | O::GetAtRevision
+            | O::List
+            | O::ListLimit
+            | O::Count
+            | O::ListSerializable
+            | O::ListStream
+            | O::ListOrdered
+            | O::TxnOptions
+            | O::LeaseKeepAliveAny
+            | O::LeaseTimeToLiveAny
+            | O::LeaseList
+            | O::Watch
+            | O::KubeGet
+            | O::KubeList
+            | O::Login
+    )
+}
