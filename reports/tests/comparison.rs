@@ -276,3 +276,23 @@ fn the_log_is_short_however_much_differs() {
         assert!(log.contains("Covered: 100 of 300 changed lines"), "{log}");
     }
 }
+
+#[test]
+fn the_page_shows_where_the_time_went_and_how_often_lines_ran() {
+    use reports::suite::comparison::record::{LineCount, TimeUse};
+    let time_use = |activity: &str, runs, processor_seconds| TimeUse {
+        activity: activity.into(),
+        runs,
+        processor_seconds,
+    };
+    let mut results = results(Vec::new(), None);
+    results.comparison.time_uses = vec![time_use("Retests", 8, 30.0), time_use("Other", 1, 10.0)];
+    results.comparison.line_counts = vec![LineCount {
+        file: "<a>.go".into(),
+        line: 7,
+        count: 42,
+    }];
+    let page = reports::suite::comparison::html(&results);
+    assert!(page.contains("<li>Retests: 75 % in 8 runs</li>"), "{page}");
+    assert!(page.contains("<li>&lt;a&gt;.go:7: 42 times</li>"), "{page}");
+}

@@ -138,6 +138,22 @@ impl<'a> Listing<'a> {
         )
     }
 
+    /// All lines of the inlined functions whose names are `is_wanted`.
+    #[doc(hidden)]
+    pub fn inlined_lines(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ChangedLine<'a>> {
+        let mut found = Vec::new();
+        let mut callers: Vec<_> = self.lines.values().collect();
+        while let Some(caller) = callers.pop() {
+            for (source, line) in &caller.inlined {
+                if is_wanted(source.function) {
+                    found.push(self.changed_line(*source, line, &[]));
+                }
+                callers.push(line);
+            }
+        }
+        found
+    }
+
     fn diff(&self, lines: &Lines<'a>, others: &Lines<'a>) -> Vec<ChangedLine<'a>> {
         let (prints, other_prints) = (fingerprints(lines), fingerprints(others));
         let (lines, others) = (Vec::from_iter(lines), Vec::from_iter(others.values()));

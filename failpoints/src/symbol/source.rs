@@ -109,6 +109,20 @@ impl<'a> SourceMap<'a> {
             .find(Self::has_valid_trees)
     }
 
+    /// The names of all functions, including those that exist only inlined.
+    #[doc(hidden)]
+    pub fn function_names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let length = self.units.saturating_sub(self.names) as usize;
+        let names = self
+            .symbols
+            .image
+            .at(self.names, length)
+            .unwrap_or_default();
+        names
+            .split(|byte| *byte == 0)
+            .filter_map(|name| str::from_utf8(name).ok())
+    }
+
     fn has_valid_trees(&self) -> bool {
         let entries = self.symbols.table.entries.iter();
         entries

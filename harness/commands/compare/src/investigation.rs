@@ -179,7 +179,7 @@ impl Investigation {
     /// A rehearsal of the base build restarts the kept state, and succeeds if the base recovers.
     pub(crate) fn record_rehearsal(&mut self, attempt: &Attempt, build: usize, run: &Observation) {
         if build == BASE {
-            return self.record_attempt(attempt, run.has_verdict() && !run.has_deviated());
+            return self.record_attempt(attempt, run.has_verdict() && !run.has_deviated(), run);
         }
         let mut has_repeated = false;
         for suspect in self
@@ -195,12 +195,12 @@ impl Investigation {
         // The first test gets the largest share of the false-alarm rate.
         self.suspects
             .sort_by_key(|suspect| std::cmp::Reverse(suspect.rehearsal_hits));
-        self.record_attempt(attempt, has_repeated);
+        self.record_attempt(attempt, has_repeated, run);
     }
 
-    fn record_attempt(&mut self, attempt: &Attempt, has_repeated: bool) {
+    fn record_attempt(&mut self, attempt: &Attempt, has_repeated: bool, run: &Observation) {
         if let Some(pursuit) = self.pursuits.get_mut(&attempt.window) {
-            pursuit.record(attempt.variant, has_repeated);
+            pursuit.record(attempt.variant, has_repeated, run.took);
         }
     }
 
@@ -251,7 +251,7 @@ impl Investigation {
                 has_repeated |= is_aimed_at && suspect.matches > matches;
             }
             if let Some(attempt) = &attempt {
-                self.record_attempt(attempt, has_repeated);
+                self.record_attempt(attempt, has_repeated, &pair[NEW]);
             }
             let is_decided = |suspect: &mut Suspect| {
                 suspect.is_confirmed()

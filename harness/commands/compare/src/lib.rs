@@ -1,7 +1,7 @@
 //! Compares two builds of a store, and reports only what differs between them.
 //!
 //! - `changes` finds the functions and lines that differ, and `reach` ranks scenarios by them.
-//! - `agenda` chooses each `trial`: a scenario or a request sequence with a seed, which runs once on each build.
+//! - `agenda` chooses each `trial`: a listed or generated scenario, or a request sequence, with a seed.
 //! - `observation` reduces a run to values, each with an `id`. `comparable` decides which of them a pair of runs can
 //!   compare, and `suspect` finds those that differ.
 //! - `harm`, `noise` and `violations` say how serious and how credible a suspect is.
@@ -142,6 +142,7 @@ pub fn compare(
 
 fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     let (start, breakpoints) = (Instant::now(), job.breakpoints.take());
+    let counted = std::mem::take(&mut job.counted);
     let run = || match job
         .deadline
         .limit(|| job.trial.run(builds, job.build, &job.aim))
@@ -162,7 +163,7 @@ fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     };
     let (observation, reached) = match breakpoints {
         Some((symbols, addresses)) => {
-            let (observation, reached) = ReachProbe::observe(symbols, addresses, run);
+            let (observation, reached) = ReachProbe::count(symbols, addresses, counted, run);
             (observation, Some(reached))
         }
         None => (run(), None),
@@ -181,7 +182,7 @@ fn tidy(out: &Path) {
     for name in library
         .map(|scenario| scenario.name.as_str())
         .chain(scenarios::SURVEYS.iter().copied())
-        .chain(["hunt"])
+        .chain(["hunt", trial::GENERATED])
     {
         for suffix in ["", "-hold", "-kill", "-fail"] {
             // Fails, as intended, if the directory contains a run.

@@ -124,8 +124,9 @@ pub(crate) struct Observation {
     /// Whether members had to wait for a processor.
     pub(crate) starved: bool,
     pub(crate) dir: Option<PathBuf>,
-    /// The addresses of the changed code that ran, or why tracing failed. `None` if no breakpoints were set.
-    pub(crate) reached: Option<Result<BTreeSet<u64>, String>>,
+    /// The number of hits at each address of the changed code that ran, or why tracing failed. `None` if no breakpoints
+    /// were set.
+    pub(crate) reached: Option<Result<BTreeMap<u64, u64>, String>>,
 }
 
 impl Observation {
@@ -442,6 +443,11 @@ impl Observation {
             };
             skips_steps && signal.origin.step < origin.step
         })
+    }
+
+    pub(crate) fn hit_counts(&self) -> &BTreeMap<u64, u64> {
+        static NONE: BTreeMap<u64, u64> = BTreeMap::new();
+        self.reached.iter().flatten().next().unwrap_or(&NONE)
     }
 
     pub(crate) fn has_verdict(&self) -> bool {

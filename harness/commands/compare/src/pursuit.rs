@@ -2,17 +2,21 @@
 //!
 //! The test in `evidence` needs five pairs of runs for a violation that always repeats, and about ten appearances of any
 //! other. So a pursuit has several *variants* of the trial, each of which may make the violation more likely. *Rehearsals*,
-//! which run one build and are not evidence, look for a variant that works. Pairs then use the best one so far.
+//! which run one build and are not evidence, look for a variant that works. Pairs then use the one that would confirm
+//! the violation soonest.
 //!
 //! A pair's variant depends only on earlier runs and is the same for both builds, so the test keeps its error rate.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use checker::history::{CrashWindow, Loss};
 use checker::known::Failure;
 use runner::crash::KEPT_STATE;
-use scenarios::plan::{Action, Plan};
+use scenarios::plan::{Action, Plan, Step};
+use scenarios::stores::Feature;
 
 use crate::changes::{Changes, DelayAim};
 use crate::function_fault::with_delays;
@@ -40,6 +44,8 @@ pub(crate) struct Variant {
     rehearsals: u32,
     runs: u32,
     hits: u32,
+    /// The time that those runs took together.
+    took: Duration,
 }
 
 impl Variant {
@@ -50,6 +56,7 @@ impl Variant {
             rehearsals: 0,
             runs: 0,
             hits: 0,
+            took: Duration::ZERO,
         }
     }
 
@@ -61,6 +68,13 @@ impl Variant {
     /// Laplace's estimate of the chance that the violation repeats.
     fn rate(&self) -> f64 {
         f64::from(self.hits + 1) / f64::from(self.runs + 2)
+    }
+
+    /// Proportional to the time that a confirmation would take. A rarer violation also has to appear more often. `usual` is the
+    /// time of a run, if none was measured.
+    fn cost(&self, usual: Duration) -> f64 {
+        let time = self.took.checked_div(self.runs).unwrap_or(usual);
+        time.max(Duration::from_secs(1)).as_secs_f64() / self.rate().powi(2)
     }
 }
 
@@ -100,7 +114,18 @@ impl Pursuit {
         } else {
             None
         };
-        let mut trials: Vec<_> = alone.into_iter().chain([looped.clone(), plain]).collect();
+        // The cheapest variants come first.
+        let single = short.derive(with_one_member);
+        let bare = if suspect.id.is_window() {
+            None
+        } else {
+            single.as_ref().unwrap_or(&short).derive(with_only_delays)
+        };
+        let mut trials: Vec<_> = [bare, single, alone]
+            .into_iter()
+            .flatten()
+            .chain([looped.clone(), plain])
+            .collect();
         trials.dedup_by_key(|trial| Arc::as_ptr(trial));
         variants.extend(
             trials
@@ -155,17 +180,52 @@ impl Pursuit {
     }
 
     pub(crate) fn best(&self) -> usize {
+        let runs = self.variants.iter().map(|variant| variant.runs).sum();
+        let took: Duration = self.variants.iter().map(|variant| variant.took).sum();
+        let usual = took.checked_div(runs).unwrap_or_default();
         let best = self
             .useful()
-            .rev()
-            .max_by(|(_, left), (_, right)| left.rate().total_cmp(&right.rate()));
+            .min_by(|(_, left), (_, right)| left.cost(usual).total_cmp(&right.cost(usual)));
         best.map_or(0, |(index, _)| index)
     }
 
-    pub(crate) fn record(&mut self, variant: usize, has_repeated: bool) {
+    pub(crate) fn record(&mut self, variant: usize, has_repeated: bool, took: Duration) {
+        self.variants[variant].took += took;
         self.variants[variant].runs += 1;
         self.variants[variant].hits += u32::from(has_repeated);
     }
+}
+
+/// A single member starts sooner and costs a third, and many violations need no other.
+fn with_one_member(plan: &Plan) -> Option<Plan> {
+    let needs_peers = |step: &Step| {
+        let action = step.action.about();
+        action.needs.contains(&Feature::Clusters)
+            || matches!(
+                step.action,
+                Action::Cut(_) | Action::SlowLink(_) | Action::DropConnections(_)
+            )
+    };
+    let steps = plan.steps.iter().enumerate();
+    let removed: BTreeSet<_> = steps
+        .filter(|(_, step)| needs_peers(step))
+        .map(|(index, _)| index)
+        .collect();
+    // The steps of a written scenario depend on each other.
+    if plan.cluster.members == 1 || !(removed.is_empty() || plan.is_composed()) {
+        return None;
+    }
+    plan.without_steps(&removed)?.with_members(1)
+}
+
+/// A race between requests needs none of the steps that a generated trial happens to have.
+fn with_only_delays(plan: &Plan) -> Option<Plan> {
+    let steps = plan.steps.iter().enumerate();
+    let others = steps.filter(|(_, step)| !matches!(step.action, Action::DelayThreads(_)));
+    if !plan.is_composed() {
+        return None;
+    }
+    plan.without_steps(&others.map(|(index, _)| index).collect())
 }
 
 /// Watchers take much of a run's time, and wrong data does not depend on them.
@@ -232,7 +292,7 @@ mod tests {
             let mut pursuit = Pursuit { variants, plain: 0 };
             let mut rehearsed = Vec::new();
             while let Some(variant) = pursuit.start_rehearsal() {
-                pursuit.record(variant, Some(variant) == repeating);
+                pursuit.record(variant, Some(variant) == repeating, Duration::ZERO);
                 rehearsed.push(variant);
             }
             assert_eq!(rehearsed, expected);

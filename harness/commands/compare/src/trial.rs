@@ -22,15 +22,19 @@ use runner::system::console::causes;
 use scenarios::Scenario;
 use scenarios::plan::{Action, Plan, StoreKind};
 
+use crate::agenda::Source;
 use crate::observation::Observation;
 use crate::origin::Origin;
 use crate::suspect::{BASE, NEW, Suspect};
 
 /// The name that reports show, instead of a scenario's name, for a sequence of generated requests.
 pub(crate) const REQUESTS: &str = "generated requests";
+/// The name of a generated scenario.
+pub(crate) const GENERATED: &str = "generated";
 /// Typical times to start and check a cluster, and to execute a step.
 const SETUP_TIME: Duration = Duration::from_secs(3);
 const STEP_TIME: Duration = Duration::from_millis(300);
+const COMPOSED_STEP_TIME: Duration = Duration::from_millis(50);
 const STATE_TIME: Duration = Duration::from_millis(30);
 
 #[derive(Clone, Debug)]
@@ -41,6 +45,8 @@ pub(crate) enum Workload {
     FunctionFault(Scenario),
     /// The same, with a call that fails in order to reach a changed error path.
     ErrorFault(Scenario),
+    /// A scenario that was composed at random. Its steps may fail, so only violations are compared.
+    Generated(Scenario),
     Requests(Sequence),
 }
 
@@ -49,7 +55,8 @@ impl Workload {
         match self {
             Self::Scenario(scenario)
             | Self::FunctionFault(scenario)
-            | Self::ErrorFault(scenario) => Some(scenario),
+            | Self::ErrorFault(scenario)
+            | Self::Generated(scenario) => Some(scenario),
             Self::Requests(_) => None,
         }
     }
@@ -86,11 +93,15 @@ pub(crate) struct Trial {
     pub(crate) seed: u64,
     /// The names of the variations that were applied to the scenario.
     pub(crate) variations: Vec<String>,
+    /// `None` for a trial that runs only because it is required.
+    pub(crate) source: Option<Source>,
+    /// The rows of a generator that it has.
+    pub(crate) rows: Vec<String>,
     /// The name under which the changed code that this trial reaches is recorded.
     pub(crate) label: String,
     /// Whether the builds must be compared on this workload, however little time there is.
     pub(crate) is_required: bool,
-    /// Whether the base build runs only if the new build reaches a changed function.
+    /// Whether the base build runs only if the new build fails, or reaches changed code that is worth comparing.
     pub(crate) is_probe: bool,
     /// Whether the strict model of the disk replaces the scenario's.
     pub(crate) is_strict: bool,
@@ -193,6 +204,8 @@ impl Trial {
         Self {
             label: workload.name().to_owned(),
             variations: Vec::new(),
+            source: None,
+            rows: Vec::new(),
             workload,
             seed,
             is_required: false,
@@ -248,7 +261,7 @@ impl Trial {
     fn has_added_step(&self) -> bool {
         matches!(
             self.workload,
-            Workload::FunctionFault(_) | Workload::ErrorFault(_)
+            Workload::FunctionFault(_) | Workload::ErrorFault(_) | Workload::Generated(_)
         )
     }
 
@@ -267,13 +280,30 @@ impl Trial {
         self.outline.get_or_init(generate).as_ref()
     }
 
-    /// About how many processors a run keeps busy, if it is a search.
-    pub(crate) fn load(&self) -> f64 {
-        if self.outline().is_some_and(|plan| plan.cluster.members == 1) {
-            0.5
-        } else {
-            1.0
-        }
+    /// What the trial does: its calls, or its operations, steps and settings.
+    pub(crate) fn features(&self) -> Vec<String> {
+        let Some(plan) = self.outline() else {
+            return self
+                .rows
+                .iter()
+                .cloned()
+                .chain([self.label.clone()])
+                .collect();
+        };
+        let weights = plan.traffic.profile.weights.entries().into_iter();
+        let operations = weights
+            .filter(|(_, weight)| *weight > 0 && !plan.traffic.clients.is_empty())
+            .map(|(operation, _)| format!("operation {}", operation.name()));
+        let steps = plan.steps.iter().map(|step| step.action.name().to_owned());
+        let mut features: BTreeSet<_> = operations.chain(steps).collect();
+        features.extend(self.variations.iter().chain(&plan.cluster.flags).cloned());
+        features.insert(format!("members {}", plan.cluster.members));
+        features.insert(format!("auth {}", plan.auth.is_some()));
+        features.into_iter().collect()
+    }
+
+    pub(crate) fn is_survey(&self) -> bool {
+        self.outline().is_some_and(Plan::has_survey)
     }
 
     pub(crate) fn has_power_loss(&self) -> bool {
@@ -333,7 +363,8 @@ impl Trial {
         let result = match &self.workload {
             Workload::Scenario(scenario)
             | Workload::FunctionFault(scenario)
-            | Workload::ErrorFault(scenario) => self.run_scenario(scenario, builds, build, aim),
+            | Workload::ErrorFault(scenario)
+            | Workload::Generated(scenario) => self.run_scenario(scenario, builds, build, aim),
             Workload::Requests(sequence) => self.run_requests(sequence, builds, build),
         };
         match result {
@@ -460,10 +491,15 @@ pub(crate) fn planned_time(scenario: &Scenario, seed: u64) -> Duration {
 }
 
 fn time_of_plan(plan: &Plan) -> Duration {
+    let step_time = if plan.is_composed() {
+        COMPOSED_STEP_TIME
+    } else {
+        STEP_TIME
+    };
     let steps = plan
         .steps
         .iter()
-        .map(|step| Duration::from_micros(step.after_us) + STEP_TIME);
+        .map(|step| Duration::from_micros(step.after_us) + step_time);
     SETUP_TIME
         + STATE_TIME * plan.cluster.crash_states
         + Duration::from_millis(plan.traffic.time_ms).max(steps.sum())

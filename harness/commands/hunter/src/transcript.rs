@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use checker::known::Symptom;
+#[doc(hidden)]
+pub use client::calls::names as call_names;
 use client::calls::{Call, GrpcService};
 use runner::subject::Subject;
 use scenarios::bugs;
@@ -56,6 +58,12 @@ pub struct ResponseDifference {
 /// Generates requests for one member and one client. Even seeds use default flags and only calls whose responses are
 /// deterministic. Odd seeds use all calls, optional flags and restarts.
 pub fn generate(seed: u64, stores: [&Subject; 2]) -> Sequence {
+    generate_without(seed, stores, &[])
+}
+
+/// Like [`generate`], but without the calls that have these names.
+#[doc(hidden)]
+pub fn generate_without(seed: u64, stores: [&Subject; 2], omitted: &[&str]) -> Sequence {
     let is_deterministic = seed.is_multiple_of(2);
     let mut setup = Setup::of(1, 1);
     if !is_deterministic {
@@ -83,7 +91,13 @@ pub fn generate(seed: u64, stores: [&Subject; 2]) -> Sequence {
                 || masking.iter().any(|avoided| is_among(line, *avoided))
         }
     };
-    let mut sequence = draw::sequence(&support, seed, setup, REQUESTS, unwanted);
+    let is_omitted = |line: &Line| {
+        line.call()
+            .is_some_and(|call| omitted.contains(&call.name()))
+    };
+    let mut sequence = draw::sequence(&support, seed, setup, REQUESTS, |line| {
+        unwanted(line) || is_omitted(line)
+    });
     let queries = state::queries().map(|(call, request)| Line::new(call, request));
     let queries = queries.into_iter().filter(|line| !unwanted(line));
     sequence

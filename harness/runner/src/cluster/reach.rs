@@ -1,16 +1,27 @@
 //! Records which of a set of instructions the members of a run execute, with a one-shot breakpoint on each.
+//!
+//! To count executions, some breakpoints are set again at intervals. The count is then a lower bound, and costs the member
+//! little however hot the code is.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
 use failpoints::process::Handle;
 use failpoints::symbol::Symbols;
-use failpoints::trace::{Act, Arm, Event, Point, Tracer, Tracers};
+use failpoints::trace::{Act, Arm, ArmId, Event, Point, Tracer, Tracers};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
+use tokio::time::MissedTickBehavior;
 
 /// The number of breakpoint addresses per request to the tracer.
 const ADDRESSES_PER_ARM: usize = 1_000;
+
+/// How often the counting breakpoints that were hit are set again.
+const COUNT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The number of hits at each address that had any, or why a process could not be traced.
+type HitCounts = Result<BTreeMap<u64, u64>, String>;
 
 tokio::task_local! {
     static CURRENT: Arc<ReachProbe>;
@@ -22,8 +33,9 @@ pub struct ReachProbe {
     symbols: Arc<Symbols>,
     /// The addresses, as they appear in the binary file.
     entries: Vec<u64>,
-    /// The addresses that were executed, or why a process could not be traced.
-    reached: Mutex<Result<BTreeSet<u64>, String>>,
+    /// The entries whose breakpoints are set again after a hit.
+    counted: BTreeSet<u64>,
+    reached: Mutex<HitCounts>,
 }
 
 impl ReachProbe {
@@ -34,10 +46,24 @@ impl ReachProbe {
         entries: Vec<u64>,
         run: impl FnOnce() -> T,
     ) -> (T, Result<BTreeSet<u64>, String>) {
+        let (result, counts) = Self::count(symbols, entries, BTreeSet::new(), run);
+        (result, counts.map(|counts| counts.into_keys().collect()))
+    }
+
+    /// Like [`observe`](Self::observe), but returns the number of hits at each address. It is 1 unless the address is one of
+    /// `counted`.
+    #[doc(hidden)]
+    pub fn count<T>(
+        symbols: Arc<Symbols>,
+        entries: Vec<u64>,
+        counted: BTreeSet<u64>,
+        run: impl FnOnce() -> T,
+    ) -> (T, HitCounts) {
         let probe = Arc::new(Self {
             symbols,
             entries,
-            reached: Mutex::new(Ok(BTreeSet::new())),
+            counted,
+            reached: Mutex::new(Ok(BTreeMap::new())),
         });
         let result = CURRENT.sync_scope(probe.clone(), run);
         (result, probe.update(|reached| reached.clone()))
@@ -48,7 +74,7 @@ impl ReachProbe {
         CURRENT.try_with(Arc::clone).ok()
     }
 
-    fn update<T>(&self, change: impl FnOnce(&mut Result<BTreeSet<u64>, String>) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut HitCounts) -> T) -> T {
         change(&mut self.reached.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -62,7 +88,9 @@ impl ReachProbe {
         let remaining = self.update(|reached| match reached {
             Ok(reached) => {
                 let entries = self.entries.iter().copied();
-                entries.filter(|entry| !reached.contains(entry)).collect()
+                entries
+                    .filter(|entry| !reached.contains_key(entry) || self.counted.contains(entry))
+                    .collect()
             }
             Err(_) => Vec::new(),
         });
@@ -86,53 +114,84 @@ impl ReachProbe {
         let bias = self.symbols.bias_in(process.pid())?;
         let tracer = tracers.of(process).await?;
         let events = tracer.events();
-        let mut arms = HashMap::new();
-        for chunk in entries.chunks(ADDRESSES_PER_ARM) {
-            let point = Point::Code {
-                addresses: chunk.iter().map(|entry| entry + bias).collect(),
-                entry: false,
-            };
-            let arm = Arm {
-                once: true,
-                ..Arm::new("reach", point, Act::Report)
-            };
-            arms.insert(tracer.arm(arm).await?, chunk.len());
-        }
-        let (probe, tracer) = (self.clone(), Arc::downgrade(&tracer));
-        tokio::spawn(async move { probe.collect(events, bias, arms, tracer).await });
+        let mut breakpoints = Breakpoints {
+            tracer: Arc::downgrade(&tracer),
+            bias,
+            batches: HashMap::new(),
+            to_set: entries.to_vec(),
+        };
+        breakpoints.renew().await?;
+        let probe = self.clone();
+        tokio::spawn(async move { probe.collect(events, breakpoints).await });
         Ok(())
     }
 
-    /// Records breakpoint hits until the process exits. `arms` counts the remaining breakpoints of each batch. An empty
-    /// batch is removed, so that the tracer can detach.
-    async fn collect(
-        &self,
-        mut events: Receiver<Event>,
-        bias: u64,
-        mut arms: HashMap<failpoints::trace::ArmId, usize>,
-        tracer: std::sync::Weak<Tracer>,
-    ) {
+    /// Records breakpoint hits until the process exits.
+    async fn collect(&self, mut events: Receiver<Event>, mut breakpoints: Breakpoints) {
+        let mut interval = tokio::time::interval(COUNT_INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            match events.recv().await {
+            let event = tokio::select! {
+                event = events.recv() => event,
+                _ = interval.tick() => {
+                    // This fails only if the process has exited, and its last hits may still be queued.
+                    let _ = breakpoints.renew().await;
+                    continue;
+                }
+            };
+            match event {
                 Ok(Event::Reached { arm, address }) => {
-                    let Some(remaining) = arms.get_mut(&arm) else {
+                    let Some(remaining) = breakpoints.batches.get_mut(&arm) else {
                         continue;
                     };
+                    *remaining = remaining.saturating_sub(1);
+                    let entry = address - breakpoints.bias;
                     self.update(|reached| {
                         if let Ok(reached) = reached {
-                            reached.insert(address - bias);
+                            *reached.entry(entry).or_default() += 1;
                         }
                     });
-                    *remaining = remaining.saturating_sub(1);
-                    if let (0, Some(tracer)) = (*remaining, tracer.upgrade()) {
-                        // This fails only if the process has exited.
-                        let _ = tracer.disarm(arm).await;
-                    }
+                    breakpoints.to_set.extend(self.counted.get(&entry));
                 }
                 Ok(Event::Ended { .. } | Event::Exec | Event::TracerEnded)
                 | Err(RecvError::Closed) => return,
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
             }
         }
+    }
+}
+
+/// The one-shot breakpoints in one process.
+struct Breakpoints {
+    tracer: Weak<Tracer>,
+    /// The difference between an address in the process and in the file.
+    bias: u64,
+    /// The number of breakpoints in each batch that were not hit yet.
+    batches: HashMap<ArmId, usize>,
+    to_set: Vec<u64>,
+}
+
+impl Breakpoints {
+    /// Sets the breakpoints that are due. Then removes the empty batches, so that the tracer can detach.
+    async fn renew(&mut self) -> anyhow::Result<()> {
+        let Some(tracer) = self.tracer.upgrade() else {
+            return Ok(());
+        };
+        for batch in std::mem::take(&mut self.to_set).chunks(ADDRESSES_PER_ARM) {
+            let point = Point::Code {
+                addresses: batch.iter().map(|entry| entry + self.bias).collect(),
+                entry: false,
+            };
+            let arm = Arm {
+                once: true,
+                ..Arm::new("reach", point, Act::Report)
+            };
+            self.batches.insert(tracer.arm(arm).await?, batch.len());
+        }
+        let empty = self.batches.extract_if(|_, remaining| *remaining == 0);
+        for (arm, _) in empty.collect::<Vec<_>>() {
+            tracer.disarm(arm).await?;
+        }
+        Ok(())
     }
 }

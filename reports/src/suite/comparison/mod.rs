@@ -56,6 +56,11 @@ pub struct Comparison {
     pub runs: Vec<record::RunRecord>,
     #[doc(hidden)]
     pub failures: Vec<record::LedgerEntry>,
+    /// Where the time went, and how often the changed lines ran. From results 1.5 on.
+    #[doc(hidden)]
+    pub time_uses: Vec<record::TimeUse>,
+    #[doc(hidden)]
+    pub line_counts: Vec<record::LineCount>,
 }
 
 /// A behaviour that one of the two compared builds showed and the other did not.

@@ -1,8 +1,10 @@
 //! Renders a comparison's `index.html`: the differences, then the changed code and the coverage.
 
+use checker::history::words::count;
 use maud::{Markup, html};
 
 use super::outline::Outline;
+use super::record::{LineCount, TimeUse};
 use super::{ACCEPT_HINT, ChangedLines, Difference, Results};
 use crate::document::{self, Document, report};
 use crate::suite::page::{SCRIPT, STYLE};
@@ -58,6 +60,7 @@ pub fn html(results: &Results) -> String {
                 p { (comparison.reach_summary()) }
                 (list("Lines not reached", &lines(false)))
                 (list("Lines reached", &lines(true)))
+                (list("How often each line ran, at least", &line_counts(&comparison.line_counts)))
                 @for (label, functions) in comparison.functions.lists() {
                     (list(&format!("Functions {}", label.to_lowercase()), functions))
                 }
@@ -65,6 +68,7 @@ pub fn html(results: &Results) -> String {
             section.surprise {
                 h2 { "Coverage" }
                 @for sentence in results.coverage_details() { p { (sentence) } }
+                (list("Where the time went", &time_uses(&comparison.time_uses)))
                 (list("Scenarios", &coverage.scenarios))
                 (list("Variations", &coverage.variations))
                 (list("Reached no changed function", &coverage.probed))
@@ -74,6 +78,34 @@ pub fn html(results: &Results) -> String {
             }
         }
     })
+}
+
+/// The least tested lines come first.
+fn line_counts(lines: &[LineCount]) -> Vec<String> {
+    let mut lines: Vec<_> = lines.iter().collect();
+    lines.sort_by_key(|line| line.count);
+    let describe = |line: &LineCount| {
+        format!(
+            "{}:{}: {}",
+            line.file,
+            line.line,
+            count(line.count as usize, "time")
+        )
+    };
+    lines.into_iter().map(describe).collect()
+}
+
+fn time_uses(uses: &[TimeUse]) -> Vec<String> {
+    let total: f64 = uses.iter().map(|part| part.processor_seconds).sum();
+    let describe = |part: &TimeUse| {
+        let percent = 100.0 * part.processor_seconds / total.max(f64::EPSILON);
+        format!(
+            "{}: {percent:.0} % in {}",
+            part.activity,
+            count(part.runs as usize, "run")
+        )
+    };
+    uses.iter().map(describe).collect()
 }
 
 /// A difference's values, reports, commands and `[[accept]]` entry.

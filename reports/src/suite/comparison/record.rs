@@ -97,3 +97,21 @@ pub enum Resolution {
     /// Retests showed that the new build is no worse.
     Cleared,
 }
+
+/// The runs of one activity, such as retests.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TimeUse {
+    pub activity: String,
+    pub runs: u64,
+    /// Runs share the machine's processors equally while they overlap.
+    pub processor_seconds: f64,
+}
+
+/// A changed line of the new build that ran.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LineCount {
+    pub file: String,
+    pub line: u32,
+    /// A lower bound of the number of executions.
+    pub count: u64,
+}

@@ -1,12 +1,13 @@
 //! Finds the source lines that only one build has, and the breakpoints that show whether they run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use failpoints::symbol::{
     ChangedLine, Function, FunctionChanges, Listing, Precision, SourceLine, SourceMap, Symbols,
     import_root, unnumbered,
 };
 use reports::suite::comparison::ChangedLines;
+use reports::suite::comparison::record::LineCount;
 
 use super::error_paths::ErrorPaths;
 use super::hits::{Breakpoint, Hits};
@@ -81,6 +82,20 @@ fn diff<'a>(
     diffs
 }
 
+/// Adds the lines of functions that only one build has, wherever they were inlined. Such a function may have no code of
+/// its own, or a copy that nothing calls.
+fn add_inlined_lines<'a>(diffs: &mut [FunctionDiff<'a>], sources: [SourceMap<'a>; 2]) {
+    let names: [HashSet<_>; 2] =
+        sources.map(|source| source.function_names().map(unnumbered).collect());
+    for diff in diffs {
+        let others = &names[if diff.build == NEW { BASE } else { NEW }];
+        let lines = diff
+            .listing
+            .inlined_lines(|function| !others.contains(unnumbered(function)));
+        diff.lines.extend(lines);
+    }
+}
+
 /// A line's file: relative to etcd's repository if it is in there, and otherwise as the compiler recorded it.
 fn repository_path(source: SourceLine<'_>) -> String {
     let Some(name) = source.function.strip_prefix(ETCD_REPOSITORY) else {
@@ -137,6 +152,7 @@ impl LineChanges {
                     .flat_map(|group| diff(sources, group, Precision::Fine)),
             );
         }
+        add_inlined_lines(&mut diffs, sources);
         let mut changes = Self::default();
         diffs.iter().for_each(|diff| changes.insert(diff));
         diffs.retain(|diff| names.modified.contains(diff.name));
@@ -157,7 +173,7 @@ impl LineChanges {
         }
     }
 
-    fn guards_of_unreached(&self, hits: &Hits) -> BTreeSet<Breakpoint> {
+    pub(super) fn guards_of_unreached(&self, hits: &Hits) -> BTreeSet<Breakpoint> {
         let unreached = self
             .lines
             .values()
@@ -185,6 +201,17 @@ impl LineChanges {
         lines
             .chain(guards.map(|guard| GUARD_WEIGHT * hits.share(&[guard], workload)))
             .sum()
+    }
+
+    /// The lines of the new build that ran.
+    pub(super) fn counts(&self, hits: &Hits) -> Vec<LineCount> {
+        let own = self.lines.iter().filter(|((_, build, _), _)| *build == NEW);
+        let counts = own.map(|((file, _, number), line)| LineCount {
+            file: file.clone(),
+            line: *number,
+            count: hits.count(&line.blocks),
+        });
+        counts.filter(|line| line.count > 0).collect()
     }
 
     pub(super) fn report(&self, hits: &Hits) -> Vec<ChangedLines> {

@@ -2,6 +2,7 @@
 
 mod delays;
 mod error_paths;
+mod exposure;
 mod hits;
 mod lines;
 #[cfg(test)]
@@ -11,12 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use failpoints::symbol::{Function, FunctionChanges, Symbols, is_standard};
+use reports::suite::comparison::record::LineCount;
 use reports::suite::comparison::{ChangedFunctions, ChangedLines};
 use runner::subject::Subject;
 use scenarios::plan::StoreKind;
 
 pub(crate) use self::delays::DelayAim;
 pub(crate) use self::error_paths::ErrorFault;
+pub(crate) use self::exposure::Exposure;
 use self::hits::{Breakpoint, Hits};
 use self::lines::LineChanges;
 use crate::reach::ExpectedReach;
@@ -26,7 +29,7 @@ use crate::suspect::{BASE, NEW};
 const PATCH_MAX: usize = 200;
 /// With more changed functions than this, only those in etcd's own modules get breakpoints.
 const WATCHED_MAX: usize = 2_000;
-/// With more line starts in the changed functions than this, the depth of searches is not measured.
+/// With more line starts in the changed functions than this, only their entries get breakpoints.
 const BODY_MAX: usize = 2_000;
 const ETCD_MODULES: &str = "go.etcd.io/";
 /// The weight of a changed function's entry in a workload's score, relative to a changed line.
@@ -43,9 +46,10 @@ pub(crate) struct Changes {
     watched: BTreeMap<Breakpoint, String>,
     lines: LineChanges,
     hits: Hits,
-    /// The start of every line of the changed functions in the new build, and the most that a run of each search reached.
+    /// The start of every line of the changed functions in the new build.
     body: BTreeSet<u64>,
-    depths: BTreeMap<String, usize>,
+    /// The workloads that have run with breakpoints.
+    traced: BTreeSet<String>,
     /// The scenarios that reached each function in the new build.
     reached_by: BTreeMap<String, BTreeSet<String>>,
     pub(crate) expected: ExpectedReach,
@@ -126,17 +130,20 @@ impl Changes {
             .collect()
     }
 
-    pub(crate) fn record_depth(&mut self, search: &str, reached: &BTreeSet<u64>) {
-        if !self.body.is_empty() {
-            let depth = self.depths.entry(search.to_owned()).or_default();
-            *depth = self.body.intersection(reached).count().max(*depth);
-        }
-    }
-
-    /// How much of the changed functions a search has executed, relative to the best search. `None` if that is unknown.
-    pub(crate) fn depth(&self, search: &str) -> Option<f64> {
-        let best = self.depths.values().copied().fold(1, usize::max);
-        Some(*self.depths.get(search)? as f64 / best as f64)
+    /// A warning if the builds were compiled by different versions of Go.
+    pub(crate) fn describe_compilers(&self) -> Option<String> {
+        let [new, base] = self
+            .symbols
+            .as_ref()?
+            .each_ref()
+            .map(|symbols| symbols.go_version());
+        let [new, base] = [new?, base?];
+        (new != base).then(|| {
+            format!(
+                "The new build was compiled by {new}, and the base build by {base}. Most functions differ for that reason alone, \
+                 so the search cannot aim at the change. Compile both with one version."
+            )
+        })
     }
 
     /// The functions that get breakpoints in the new build.
@@ -183,12 +190,14 @@ impl Changes {
         &mut self,
         workload: &str,
         build: usize,
-        reached: &Result<BTreeSet<u64>, String>,
+        reached: &Result<BTreeMap<u64, u64>, String>,
     ) {
         match reached {
-            Ok(addresses) => {
-                for breakpoint in addresses.iter().map(|address| (build, *address)) {
-                    self.hits.insert(breakpoint, workload);
+            Ok(counts) => {
+                self.traced.insert(workload.to_owned());
+                for (address, count) in counts {
+                    let breakpoint = (build, *address);
+                    self.hits.insert(breakpoint, workload, *count);
                     if let (NEW, Some(name)) = (build, self.watched.get(&breakpoint)) {
                         let workloads = self.reached_by.entry(name.clone()).or_default();
                         workloads.insert(workload.to_owned());
@@ -212,13 +221,14 @@ impl Changes {
     }
 
     /// Scores how close a workload comes to the change. Changed lines weigh most, then branches that lead to unreached
-    /// lines, then function entries. Each weighs more if few other workloads reach it.
-    pub(crate) fn reach_score(&self, workload: &str) -> f64 {
+    /// lines, then function entries. Each weighs more if few other workloads reach it. `None` until the workload has run.
+    pub(crate) fn reach_score(&self, workload: &str) -> Option<f64> {
+        self.traced.get(workload)?;
         let entries = self
             .watched
             .keys()
             .map(|entry| self.hits.share(&[*entry], workload));
-        self.lines.score(&self.hits, workload) + ENTRY_WEIGHT * entries.sum::<f64>()
+        Some(self.lines.score(&self.hits, workload) + ENTRY_WEIGHT * entries.sum::<f64>())
     }
 
     /// Faults that lead into the error paths of changed functions, the most promising first.
@@ -226,13 +236,15 @@ impl Changes {
         self.lines.error_paths.faults(&self.hits)
     }
 
-    /// The workloads that executed a changed function, the closest to the change first.
-    pub(crate) fn workloads_reaching(&self, function: &str) -> Vec<&str> {
-        let workloads = self.reached_by.get(function).into_iter().flatten();
-        let mut scored =
-            Vec::from_iter(workloads.map(|name| (self.reach_score(name), name.as_str())));
-        scored.sort_by(|left, right| right.0.total_cmp(&left.0));
-        scored.into_iter().map(|(_, name)| name).collect()
+    /// Whether a workload has executed this changed function.
+    pub(crate) fn has_reached(&self, workload: &str, function: &str) -> bool {
+        let workloads = self.reached_by.get(function);
+        workloads.is_some_and(|workloads| workloads.contains(workload))
+    }
+
+    /// How often each changed line ran, at least.
+    pub(crate) fn line_counts(&self) -> Vec<LineCount> {
+        self.lines.counts(&self.hits)
     }
 
     /// The changed lines. Empty if only functions are tracked, or members cannot be traced.
@@ -243,10 +255,10 @@ impl Changes {
         self.lines.report(&self.hits)
     }
 
-    /// The changed functions that exist in both builds and were executed, each with the scenarios that executed it.
-    pub(crate) fn fault_sites(&self) -> impl Iterator<Item = (&String, &BTreeSet<String>)> {
-        let reached = self.reached_by.iter();
-        reached.filter(|(name, _)| self.names.modified.contains(*name) && !is_initializer(name))
+    /// The changed functions that exist in both builds and were executed.
+    pub(crate) fn fault_sites(&self) -> impl Iterator<Item = &String> {
+        let reached = self.reached_by.keys();
+        reached.filter(|name| self.names.modified.contains(*name) && !is_initializer(name))
     }
 
     pub(crate) fn report(&self) -> ChangedFunctions {

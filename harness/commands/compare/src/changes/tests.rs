@@ -71,13 +71,17 @@ fn inlined_edits_and_deleted_error_paths_are_found_although_lines_shift() {
 
     let (symbols, addresses) = changes.breakpoints(NEW, false).unwrap();
     let entry = symbols.find("main.save").unwrap().entry;
-    changes.record("entry", NEW, &Ok([entry].into()));
-    changes.record("lines", NEW, &Ok(BTreeSet::from_iter(addresses)));
+    changes.record("entry", NEW, &Ok([(entry, 1)].into()));
+    let counts = addresses.into_iter().map(|address| (address, 3));
+    changes.record("lines", NEW, &Ok(counts.collect()));
     assert_eq!(
         lines(&changes)[..2],
         [(6, 6, false, true), (4, 4, true, false)]
     );
-    assert_eq!(changes.workloads_reaching("main.save"), ["lines", "entry"]);
+    assert!(changes.has_reached("entry", "main.save"));
+    assert!(changes.reach_score("lines") > changes.reach_score("entry"));
+    assert_eq!(changes.line_counts()[0].count, 3);
+    assert_eq!(changes.describe_compilers(), None);
 
     let [fault] = &changes.error_faults()[..] else {
         panic!("{:?}", changes.error_faults())
@@ -90,4 +94,24 @@ fn inlined_edits_and_deleted_error_paths_are_found_although_lines_shift() {
     );
     let scenario = scenarios::Scenario::parse("scenario.toml", &text).unwrap();
     scenarios::plan(&scenario, 1, &Default::default()).unwrap();
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn the_lines_of_a_new_function_count_where_it_is_inlined() {
+    let added = "func odd(n int) bool {\n    return n%7 == 3\n}\n";
+    let edited = PROGRAM.replace("limit(len(path))", "limit(len(path)), odd(len(path))") + added;
+    let mut changes = Changes::between_binaries([compile(&edited), compile(PROGRAM)]);
+    let (symbols, addresses) = changes.breakpoints(NEW, false).unwrap();
+    let caller = symbols.find("main.save").unwrap();
+    let in_caller = addresses
+        .into_iter()
+        .filter(|address| (caller.entry..caller.end).contains(address));
+    changes.record(
+        "lines",
+        NEW,
+        &Ok(in_caller.map(|address| (address, 1)).collect()),
+    );
+    let lines: Vec<_> = changes.line_counts().iter().map(|line| line.line).collect();
+    assert_eq!(lines, [8, 17]);
 }

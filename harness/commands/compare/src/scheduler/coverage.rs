@@ -152,17 +152,7 @@ impl Scheduler<'_> {
         if let Some(reached) = &run.reached {
             self.changes.record(&job.trial.label, job.build, reached);
         }
-        if let Some(Ok(reached)) = &run.reached
-            && job.build == NEW
-            && job.trial.is_search()
-        {
-            self.changes.record_depth(&job.trial.label, reached);
-        }
-        if job.build == NEW
-            && self
-                .changes
-                .has_reached_change(run.reached.iter().flatten().flatten())
-        {
+        if job.build == NEW && self.changes.has_reached_change(run.hit_counts().keys()) {
             self.search_reaches_change |= job.trial.is_search();
             let coverage = &mut self.coverage;
             coverage.crash_states += run.crash_states;
@@ -181,6 +171,9 @@ impl Scheduler<'_> {
             Workload::ErrorFault(_) => coverage.error_faults += 1,
             Workload::FunctionFault(_) => coverage.function_faults += 1,
             _ if trial.is_strict => coverage.strict_searches += 1,
+            Workload::Generated(_) => {
+                coverage.function_faults += u64::from(trial.has_added_delays())
+            }
             _ => {
                 self.gaps.add(&name, run.not_checked.clone());
                 coverage
@@ -246,6 +239,9 @@ impl Scheduler<'_> {
             }
             (Workload::FunctionFault(_), reason) => {
                 coverage.function_faults += u64::from(reason.is_none())
+            }
+            (Workload::Generated(_), reason) => {
+                coverage.function_faults += u64::from(reason.is_none() && trial.has_added_delays())
             }
             (Workload::Requests(sequence), None) => {
                 let [compared, left_out] = comparable::count_responses(pair, sequence);

@@ -2,13 +2,14 @@
 
 mod clock;
 mod coverage;
+mod effort;
 mod pairs;
 mod record;
 mod retests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use reports::quoted;
 use reports::suite::comparison::record::Resolution;
@@ -17,6 +18,7 @@ use scenarios::stream::Stream;
 
 use self::clock::Clock;
 use self::coverage::Gaps;
+use self::effort::Effort;
 pub(crate) use self::pairs::Job;
 use self::pairs::PendingPair;
 use crate::Options;
@@ -56,8 +58,9 @@ pub(crate) struct Scheduler<'a> {
     jobs: VecDeque<Job>,
     pairs: BTreeMap<u64, PendingPair>,
     next_pair: u64,
-    /// The start and the load of each search that is running, by pair and build.
-    running_searches: BTreeMap<(u64, usize), (Duration, f64)>,
+    effort: Effort,
+    /// For each place in the new build, the number of scenarios of the suite that reached it.
+    comparisons: BTreeMap<u64, u32>,
     /// The differences that are being retested, by the ID of the pair of runs that first showed them.
     investigations: BTreeMap<u64, Investigation>,
     ledger: Ledger,
@@ -91,7 +94,8 @@ impl<'a> Scheduler<'a> {
             jobs: VecDeque::new(),
             pairs: BTreeMap::new(),
             next_pair: 0,
-            running_searches: BTreeMap::new(),
+            effort: Effort::new(),
+            comparisons: BTreeMap::new(),
             investigations: BTreeMap::new(),
             ledger: Ledger::default(),
             budget: ErrorBudget::default(),
@@ -554,6 +558,7 @@ impl<'a> Scheduler<'a> {
         coverage
             .warnings
             .extend(self.base_violations.describe_windows());
+        coverage.warnings.extend(self.changes.describe_compilers());
         let (runs, failures) = self.ledger.into_parts();
         coverage.warnings.extend(describe_cleared(&failures));
 
@@ -568,7 +573,11 @@ impl<'a> Scheduler<'a> {
             differences,
             functions: self.changes.report(),
             lines: self.changes.lines(),
-            coverage, runs, failures,
+            line_counts: self.changes.line_counts(),
+            time_uses: self.effort.into_uses(),
+            coverage,
+            runs,
+            failures,
         };
         Ok((comparison, unresolved))
     }

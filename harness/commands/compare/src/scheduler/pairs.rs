@@ -1,22 +1,24 @@
 //! Queues the runs of a pair, and decides after the first whether the second is needed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use failpoints::symbol::Symbols;
 use reports::suite::comparison::record::{Resolution, RunPurpose};
-use runner::campaign::Jobs;
 use runner::system::deadline::Deadline;
 
 use super::Scheduler;
+use crate::agenda::Source;
 use crate::id::DifferenceId;
 use crate::investigation::{Attempt, Retest, Standing};
 use crate::observation::{Observation, RunStatus, Signal};
 use crate::suspect::{BASE, NEW};
 use crate::trial::{Aim, Trial};
 
-/// A search that takes longer than this is probably waiting for a member that hangs.
-const BUSY_MAX: Duration = Duration::from_secs(25);
+/// A scenario of the suite runs on the new build alone if this many others have compared the builds at each place that it
+/// reaches.
+const COMPARISONS_PER_PLACE: u32 = 3;
 
 /// One run to execute.
 pub(crate) struct Job {
@@ -27,6 +29,8 @@ pub(crate) struct Job {
     pub(crate) trial: Arc<Trial>,
     /// The symbol table and the addresses of the changed code on which this run sets breakpoints.
     pub(crate) breakpoints: Option<(Arc<Symbols>, Vec<u64>)>,
+    /// The addresses among them whose hits are counted.
+    pub(crate) counted: BTreeSet<u64>,
     pub(crate) aim: Aim,
     pub(crate) deadline: Deadline,
 }
@@ -79,23 +83,11 @@ pub(super) struct PendingPair {
 }
 
 impl Scheduler<'_> {
-    /// Takes the next run, unless it is a search and each processor has one. Searches wait at first, so `--jobs auto` would
-    /// start too many. Their traffic lasts as long as their steps, so each would then also do more work.
     pub(super) fn take_job(&mut self) -> Option<Job> {
-        let job = self.jobs.front()?;
-        if job.trial.is_search() && !job.aim.is_kept_state() && self.options.jobs == Jobs::AsFit {
-            let now = self.clock.elapsed;
-            self.running_searches
-                .retain(|_, (start, _)| *start + BUSY_MAX > now);
-            let load: f64 = self.running_searches.values().map(|(_, load)| load).sum();
-            if load >= std::thread::available_parallelism().map_or(1, usize::from) as f64 {
-                return None;
-            }
-            self.running_searches
-                .insert((job.pair, job.build), (now, job.trial.load()));
-        }
+        let job = self.jobs.pop_front()?;
         let start = self.clock.elapsed;
-        self.jobs.pop_front().map(|job| Job { start, ..job })
+        self.effort.start((job.pair, job.build), start);
+        Some(Job { start, ..job })
     }
 
     /// Whether a search has found a violation that the base build probably lacks, and the base's run has not finished. Stock
@@ -187,6 +179,12 @@ impl Scheduler<'_> {
         } else {
             None
         };
+        // Counting would distort measurements.
+        let counted = if build == NEW && (trial.is_search() || trial.sequence().is_some()) {
+            self.changes.counted_addresses()
+        } else {
+            BTreeSet::new()
+        };
         let deadline = match purpose {
             Purpose::Probe | Purpose::LearnSyncs if !trial.is_required => {
                 self.clock.searches_end.clone()
@@ -205,6 +203,7 @@ impl Scheduler<'_> {
             build,
             trial,
             breakpoints,
+            counted,
             aim,
             deadline,
         });
@@ -212,13 +211,13 @@ impl Scheduler<'_> {
 
     /// Records a finished run.
     pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
-        self.running_searches.remove(&(job.pair, job.build));
         let pending = self
             .pairs
             .remove(&job.pair)
             .expect("a pair is pending until its last run is recorded");
         let violations: Vec<_> = run.violations().collect();
         tracing::debug!(job.pair, job.build, ?run.took, ?run.status, ?violations, "finished a run");
+        self.count_effort(&job, &pending.purpose, &run);
         let is_required = pending.trial.is_required && pending.purpose.is_search();
         if run.status == RunStatus::OutOfTime {
             self.coverage.retests -= u64::from(!pending.purpose.is_search());
@@ -248,6 +247,22 @@ impl Scheduler<'_> {
         self.drop_closed_windows()?;
         self.update_deadlines();
         Ok(())
+    }
+
+    /// Records what a run has cost and, if it is part of the search, what it has gained.
+    fn count_effort(&mut self, job: &Job, purpose: &Purpose, run: &Observation) {
+        let activity = match job.trial.source {
+            _ if !purpose.is_search() => "Retests".to_owned(),
+            _ if job.trial.is_required => "The suite and the surveys".to_owned(),
+            source => source.map(Source::describe).unwrap_or_default(),
+        };
+        let end = self.clock.elapsed.max(job.start + run.took);
+        let seconds = self.effort.finish((job.pair, job.build), end, activity);
+        if purpose.is_search() {
+            let exposures = (job.build == NEW).then(|| self.changes.exposures(run.hit_counts()));
+            self.agenda
+                .record(&job.trial, seconds, exposures.as_deref());
+        }
     }
 
     fn advance(
@@ -334,6 +349,19 @@ impl Scheduler<'_> {
         if trial.is_search() {
             self.count_search(trial, run);
             return true;
+        }
+        if trial.is_required {
+            let places = self.changes.exposures(run.hit_counts()).into_iter();
+            let comparisons = places.map(|exposure| {
+                let count = self.comparisons.entry(exposure.place).or_default();
+                *count += 1;
+                *count
+            });
+            let is_enough = comparisons.min() > Some(COMPARISONS_PER_PLACE);
+            if is_enough {
+                self.count_search(trial, run);
+            }
+            return is_enough;
         }
         let reached_nothing = matches!(&run.reached, Some(Ok(entries)) if entries.is_empty());
         if reached_nothing && trial.sequence().is_none() {

@@ -1,0 +1,122 @@
+//! Generates scenarios and request sequences, steered towards the changed code.
+
+use runner::subject::Subject;
+use scenarios::stream::Stream;
+use scenarios::variation::{self, Variation};
+
+use super::sources::{Source, Treatment};
+use super::steering::Steering;
+use crate::changes::{Changes, DelayAim, Exposure};
+use crate::function_fault::add_delays;
+use crate::trial::{GENERATED, Trial, Workload};
+
+/// The shares of the generated scenarios that have a variation, and of the sequences that may have a call, if unsteered.
+const VARIATION_PROBABILITY: f64 = 0.03;
+const CALL_PROBABILITY: f64 = 0.8;
+
+pub(super) struct Generator<'a> {
+    subjects: &'a [Subject; 2],
+    variations: Vec<Variation>,
+    scenarios: Steering,
+    sequences: Steering,
+    stream: Stream,
+    /// Counts up, since the kind of a sequence alternates with its seed.
+    sequence_seed: u64,
+}
+
+impl<'a> Generator<'a> {
+    pub(super) fn new(subjects: &'a [Subject; 2], variations: Vec<Variation>, seed: u64) -> Self {
+        Self {
+            subjects,
+            variations,
+            scenarios: Steering::default(),
+            sequences: Steering::default(),
+            stream: Stream::new(seed, "compare/generated"),
+            sequence_seed: seed,
+        }
+    }
+
+    /// `None` if the treatment has nothing to act on.
+    pub(super) fn scenario(&mut self, treatment: Treatment, changes: &Changes) -> Option<Trial> {
+        let seed = self.stream.bits();
+        let delayed = treatment
+            .delay_aim()
+            .map(|aim| changes.functions_to_delay(aim, seed));
+        if delayed.as_ref().is_some_and(Vec::is_empty) {
+            return None;
+        }
+        let fields = if treatment.has_crash_states() {
+            scenarios::CRASH_STATES
+        } else {
+            ""
+        };
+        let aim = self.scenarios.sample_aim(&mut self.stream);
+        let probability = |row: &str, usual| self.scenarios.probability(aim, row, usual);
+        let composed = scenarios::compose_with(GENERATED, seed, fields, |row| {
+            probability(&row.name, row.probability)
+        });
+        let wanted: Vec<_> = self
+            .variations
+            .iter()
+            .filter(|row| {
+                self.stream
+                    .chance(probability(&row.name, VARIATION_PROBABILITY))
+            })
+            .collect();
+        let (mut scenario, variations) = variation::apply(&composed.scenario, &wanted)
+            .unwrap_or((composed.scenario, Vec::new()));
+        if let Some(functions) = delayed {
+            scenario = add_delays(&scenario, &functions)?;
+        }
+        let mut trial = Trial::new(Workload::Generated(scenario), seed);
+        trial.label = GENERATED.to_owned();
+        trial.rows = composed.rows.into_iter().map(str::to_owned).collect();
+        trial.rows.extend_from_slice(&variations);
+        trial.variations = variations;
+        Some(trial)
+    }
+
+    /// A required sequence may have any call.
+    pub(super) fn sequence(&mut self, is_required: bool) -> Trial {
+        let seed = self.sequence_seed;
+        self.sequence_seed = seed.wrapping_add(1);
+        let aim = self.sequences.sample_aim(&mut self.stream);
+        let (allowed, omitted): (Vec<_>, Vec<_>) = hunter::transcript::call_names()
+            .into_iter()
+            .partition(|call| {
+                is_required
+                    || self
+                        .stream
+                        .chance(self.sequences.probability(aim, call, CALL_PROBABILITY))
+            });
+        let sequence =
+            hunter::transcript::generate_without(seed, self.subjects.each_ref(), &omitted);
+        let mut trial = Trial::new(Workload::Requests(sequence), seed);
+        trial.rows = allowed.into_iter().map(str::to_owned).collect();
+        trial.is_required = is_required;
+        trial
+    }
+
+    /// Learns from a run of the new build that took this many processor seconds.
+    pub(super) fn record(&mut self, trial: &Trial, exposures: &[Exposure], seconds: f64) {
+        match trial.source {
+            Some(Source::Generated(_)) => self.scenarios.record(&trial.rows, exposures, seconds),
+            Some(Source::Requests) => self.sequences.record(&trial.rows, exposures, seconds),
+            Some(Source::Listed(_)) | None => {}
+        }
+    }
+}
+
+impl Treatment {
+    pub(super) fn delay_aim(self) -> Option<DelayAim<'static>> {
+        match self {
+            Self::DelayChanged => Some(DelayAim::Changed),
+            Self::DelayNeighbours => Some(DelayAim::Neighbours),
+            _ => None,
+        }
+    }
+
+    pub(super) fn has_crash_states(self) -> bool {
+        matches!(self, Self::CrashStates | Self::MissingSyncs)
+    }
+}
