@@ -220,11 +220,11 @@ fn with_one_member(plan: &Plan) -> Option<Plan> {
 
 /// A race between requests needs none of the steps that a generated trial happens to have.
 fn with_only_delays(plan: &Plan) -> Option<Plan> {
-    let steps = plan.steps.iter().enumerate();
-    let others = steps.filter(|(_, step)| !matches!(step.action, Action::DelayThreads(_)));
     if !plan.is_composed() {
         return None;
     }
+    let steps = plan.steps.iter().enumerate();
+    let others = steps.filter(|(_, step)| !matches!(step.action, Action::DelayThreads(_)));
     plan.without_steps(&others.map(|(index, _)| index).collect())
 }
 
@@ -278,6 +278,19 @@ fn kills_near(origin: &Origin, changes: &Changes) -> Aim {
 mod tests {
     use super::*;
     use crate::trial::Workload;
+
+    #[test]
+    fn a_generated_trial_is_cut_down_to_one_member_and_its_traffic() {
+        let rows = ["members:3", "step:cut", "step:defragment"];
+        let probability = |row: &scenarios::Row| u8::from(rows.contains(&&*row.name)).into();
+        let scenario = scenarios::compose_with("s", 1, "", probability).scenario;
+        let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
+        let single = with_one_member(&plan).unwrap();
+        let actions: BTreeSet<_> = single.steps.iter().map(|step| step.action.name()).collect();
+        assert_eq!(single.cluster.members, 1);
+        assert_eq!(actions, ["defragment", "heal"].into());
+        assert_eq!(with_only_delays(&single).unwrap().steps, []);
+    }
 
     #[test]
     fn rehearsals_end_at_the_first_variant_that_repeats_or_after_a_few_each() {

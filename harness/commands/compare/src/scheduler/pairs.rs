@@ -259,7 +259,12 @@ impl Scheduler<'_> {
         let end = self.clock.elapsed.max(job.start + run.took);
         let seconds = self.effort.finish((job.pair, job.build), end, activity);
         if purpose.is_search() {
-            let exposures = (job.build == NEW).then(|| self.changes.exposures(run.hit_counts()));
+            let exposures = match job.build {
+                BASE => None,
+                // A trial that cannot run here must not look like a cheap one.
+                _ if !run.has_verdict() => Some(Vec::new()),
+                _ => Some(self.changes.exposures(run.hit_counts())),
+            };
             self.agenda
                 .record(&job.trial, seconds, exposures.as_deref());
         }
