@@ -141,7 +141,7 @@ fn a_cluster_of_two_that_is_stuck_says_which_quorum_it_lacks() {
             "commit_index",
         ],
         "3.7.4",
-        "cluster.members = 2",
+        "tests = ['live']\ncluster.members = 2",
         steps,
     );
 }

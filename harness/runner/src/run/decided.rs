@@ -22,6 +22,7 @@ const LINES_MAX: usize = 200;
 pub(super) async fn wait_for_deciding_crash(cluster: &Cluster, plan: &Plan) -> String {
     // These runs are about a particular guarantee.
     if plan.planted.is_some()
+        || plan.tests.contains(&Guarantee::Live)
         || plan
             .expected()
             .is_some_and(|row| row.verdict != ExpectedVerdict::Holds)
