@@ -24,7 +24,8 @@ fn junit_says_what_a_pass_did_not_check() {
         name = "other-release"
         title = "A limit for etcd only"
         cluster.members = 1
-        traffic.time = "1 s"
+        # No request of this profile can fail, which would add to the list.
+        traffic = { profile = "writes", time = "1 s", request_timeout = "30 s" }
         [[limit]]
         measure = "elections"
         max = 9
