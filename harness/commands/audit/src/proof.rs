@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use checker::verdict::Known;
 use runner::campaign::{Cell, Jobs, Outcome, create_output_dir, run};
+use runner::run::progress::Progress;
 use runner::run::{Interrupted, judging};
 use runner::subject::Subject;
 use runner::system::console::{causes, errln};
@@ -113,13 +114,13 @@ pub fn prove(
             return Ok(None);
         }
         task.runs += 1;
-        let outcome = match Cell::new(&task.scenario, subject, task.runs, &out).run() {
+        let outcome = match Cell::new(&task.scenario, subject, task.runs, &out).prepare() {
             // A scenario may need another release that cannot be installed. The other proofs still stand.
             Err(error) if !error.is::<Interrupted>() => Outcome {
                 why: Some(causes(&error)),
                 ..Outcome::default()
             },
-            outcome => outcome?,
+            prepared => prepared?.run(&Progress::new("", true))?,
         };
         task.takes = start.elapsed();
         Ok(Some(outcome))
