@@ -506,3 +506,22 @@ fn an_anonymous_lease_query_may_be_overtaken_by_enabling_auth() {
         assert_eq!(found, expected);
     }
 }
+
+#[test]
+fn a_certificate_is_outdated_only_by_a_concurrent_change() {
+    let outdated = End::Error((3, "etcdserver: revision of auth store is old"));
+    for (is_concurrent, expected) in [(true, ""), (false, "auth-rejected")] {
+        let mut sim = Sim::new();
+        change(&mut sim, add_user("alice"));
+        sim.put("m1", "a", "v");
+        let request = Request::Range(read("a"));
+        let id = sim.invoke("m1", None, request.clone());
+        if is_concurrent {
+            change(&mut sim, add_user("bob"));
+        }
+        sim.end(id, "m1", &request, outdated);
+        let mut conformance = Conformance::full();
+        conformance.flags.push("--client-cert-auth=true".into());
+        assert_eq!(kinds_in(&sim.records(), conformance), expected);
+    }
+}

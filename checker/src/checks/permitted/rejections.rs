@@ -91,8 +91,13 @@ fn may_reject_caller(context: &Context<'_>, op: &Op<'_>, error: AuthError) -> bo
         // Tokens expire, and 3.4 validates them even if auth is disabled.
         AuthError::InvalidToken => may_have_token,
         _ if matches!(op.request, Request::Authenticate { .. }) => false,
-        // A certificate carries the auth revision even while auth is disabled (`AuthInfoFromTLS`).
-        AuthError::OldRevision if context.has_certificate_users => true,
+        // A certificate carries the auth revision even while auth is disabled (`AuthInfoFromTLS`), so any concurrent
+        // change of accounts outdates it.
+        AuthError::OldRevision
+            if context.has_certificate_users && local.revisions().count() > 1 =>
+        {
+            true
+        }
         AuthError::OldRevision => {
             // `LeaseTimeToLive` in `v3_server.go` withholds the keys from any caller if auth was enabled meanwhile.
             let may_precede_auth = matches!(
