@@ -347,7 +347,16 @@ fn matched_earlier<'b>(run: &Run<'_>, bugs: &[&'b KnownBug]) -> Vec<BugExcuse<'b
             .clone();
         let findings = totals.checks.iter().flat_map(|check| &check.findings);
         let own = findings.filter(|finding| finding.issue.as_ref() == Some(&bug.name));
-        let members = own.flat_map(|finding| finding.members.clone()).collect();
+        // A contradiction also mentions the member that was right.
+        let damaged = |finding: &Finding| match bug.signatures().find(|own| own.describes(finding))
+        {
+            Some(signature) => faulty_members(run, signature, finding),
+            None => finding.odd.iter().cloned().collect(),
+        };
+        let mut members: Names = own.clone().flat_map(damaged).collect();
+        if members.is_empty() {
+            members.extend(own.flat_map(|finding| finding.members.clone()));
+        }
         Some(BugExcuse::of(
             BugCause { bug, known },
             Members::Only(members),

@@ -1,6 +1,6 @@
 //! Which members a finding suspects, and which members a cause affects.
 
-use super::preconditions::{AWAY, steps};
+use super::preconditions::{AWAY, snapshot_receivers, steps};
 use crate::history::{Request, Response};
 use crate::run::{Class, Op, Run, Write};
 pub(crate) use crate::run::{Members, Names};
@@ -31,14 +31,16 @@ impl Members {
     }
 }
 
-/// Adds the members that may have got the state of a faulty one, from its backup or as its follower.
+/// Adds the members that may have got the state of a faulty one, from its backup or from its snapshot as the leader.
 pub(super) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names {
     let is_of_faulty = |targets: &[String]| targets.iter().any(|target| faulty.contains(target));
     if steps(run, &["backup", "restore"], since).any(|(_, targets, _)| is_of_faulty(targets)) {
         faulty.extend(every_member(run));
     } else if leaders(run).any(|status| status.call >= since && faulty.contains(status.member)) {
         let behind = steps(run, AWAY, since).chain(steps(run, &["member_add"], since));
-        faulty.extend(behind.flat_map(|(_, targets, _)| targets).cloned());
+        let behind = behind.flat_map(|(_, targets, _)| targets);
+        faulty.extend(behind.filter(|name| !run.records_snapshots(name)).cloned());
+        faulty.extend(snapshot_receivers(run, since));
     }
     faulty
 }

@@ -28,6 +28,7 @@ use self::defragmentation::{defragmented_behind, killed_before_commit};
 pub(crate) use self::effects::select_effects;
 use self::emptied::emptied;
 use self::renewals::renewed_at_deadline;
+pub(super) use self::snapshots::snapshot_receivers;
 use super::{members, releases};
 use crate::checks::CarriedWatches;
 use crate::checks::may_forbid_only_reads;

@@ -210,6 +210,17 @@ impl Run<'_> {
         self.conformance.format_minor
     }
 
+    /// Whether every snapshot that a member receives is recorded. That needs the `info` lines of etcd's own log.
+    pub(crate) fn records_snapshots(&self, member: &str) -> bool {
+        let flags = self.flags_of(member);
+        super::released::has_effects(self)
+            && !self.conformance.release.is_empty()
+            && !self.conformance.has_own_command
+            && ["log-level", "log-outputs", "log-format", "logger"]
+                .iter()
+                .all(|name| flags.get(name).is_none())
+    }
+
     /// The flags of the members that have none of their own.
     pub(crate) fn flags(&self) -> Flags<'_> {
         Flags::parse(&self.conformance.flags)

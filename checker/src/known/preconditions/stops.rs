@@ -10,7 +10,7 @@ use crate::history::{
     EffectKind, How, MaintenanceRequest, ProcessEvent, ProcessEventKind, Request,
 };
 use crate::run::{Class, Op, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 /// The time before which a member that stops at `at` has committed all that it applied.
 fn settled_at(run: &Run<'_>, member: &str, at: u64) -> u64 {
@@ -34,11 +34,17 @@ pub(super) fn kills_under_load<'r>(run: &'r Run<'_>) -> impl Iterator<Item = &'r
 }
 
 pub(super) fn killed_under_load(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    // A skipped entry sets one member against the others. A revision from before the kill is used again after any loss.
+    let may_be_other_loss = |at: u64| {
+        finding.finding_kind() == Some(FindingKind::DuplicateRevision)
+            && run.start_of_proof(finding) < at
+    };
     let was_harmless = |member: &str, at: u64| {
         has_recovered(run, finding, member, at, Shift::Back)
             && !may_diverge_later(run, settled_at(run, member, at), at, Shift::Back)
     };
     let kill = of_kind(run, EffectKind::KilledUnderLoad, since)
+        .filter(|kill| !may_be_other_loss(kill.at))
         .find(|kill| is_faulty(finding, &kill.member) && !was_harmless(&kill.member, kill.at))?;
     Some(describe(kill, "was killed under load"))
 }
