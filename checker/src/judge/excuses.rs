@@ -252,10 +252,11 @@ pub(super) fn of_bug(violation: &Violation<'_>, excuse: &BugExcuse<'_>) -> Vec<E
         parts.push((Cause::WrongData(by), Part::Assumed(Assumption::IntactData)));
     }
     if has_wrong_data && bug.can_break(Guarantee::Durable) {
-        parts.push((
-            Cause::WrongData(by),
-            Part::Kinds(EVENTS_AND_LEASES.to_vec()),
-        ));
+        let mut kinds = EVENTS_AND_LEASES.to_vec();
+        if bug.can_outvote() {
+            kinds.retain(|kind| !matches!(kind, FindingKind::Reliable | FindingKind::Resumable));
+        }
+        parts.push((Cause::WrongData(by), Part::Kinds(kinds)));
     }
     if (has_wrong_data || disproved.is_some()) && breaks(Guarantee::AuthConsistent) {
         parts.push((

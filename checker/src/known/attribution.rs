@@ -53,6 +53,12 @@ impl KnownBug {
         self.breaks.iter().any(|guarantee| guarantee.is_of_state())
     }
 
+    /// Whether any member may be blamed for the bug. That does not make a watch skip an event, so each such finding must meet the
+    /// preconditions itself.
+    pub(crate) fn can_outvote(&self) -> bool {
+        self.signatures().any(Signature::can_outvote)
+    }
+
     /// The kinds of finding that the bug is declared to cause, but that do not identify it.
     pub(crate) fn caused_kinds(&self) -> Vec<FindingKind> {
         let declared = self
@@ -186,6 +192,10 @@ impl<'b> BugExcuse<'b> {
         let bug = self.cause.bug;
         if !self.covers(violation) {
             return false;
+        }
+        if bug.can_outvote() && finding.facts.missing.is_some() {
+            let mut signatures = bug.signatures();
+            return signatures.any(|signature| signature.triggers(run, finding).is_some());
         }
         if bug.damages_state() {
             // A member recovers the wrong state that it already has.

@@ -10,6 +10,7 @@ mod emptied;
 mod membership;
 mod power_loss;
 mod recovery;
+mod rejected_reads;
 mod renewals;
 mod responses;
 mod snapshots;
@@ -17,7 +18,7 @@ mod stops;
 
 use std::collections::BTreeSet;
 
-use api::errors::{self, Stage};
+use api::errors;
 
 pub(crate) use self::carry::select_preconditions;
 use self::compaction::{
@@ -27,18 +28,19 @@ use self::compaction::{
 use self::defragmentation::{defragmented_behind, killed_before_commit};
 pub(crate) use self::effects::select_effects;
 use self::emptied::emptied;
+use self::recovery::revision_after;
+pub use self::rejected_reads::writes_with_rejectable_read;
+use self::rejected_reads::{has_rejected_read, rejected_read_in_txn};
 use self::renewals::renewed_at_deadline;
 pub(super) use self::snapshots::snapshot_receivers;
-use super::{members, releases};
+use super::members;
 use crate::checks::CarriedWatches;
-use crate::checks::may_forbid_only_reads;
 use crate::history::words::{and, moment};
 use crate::history::{
     EffectKind, Event, FaultAction, FaultPhase, FaultRecord, FileChange, ProcessEvent,
-    ProcessEventKind, Request, TxnOp,
+    ProcessEventKind, Request,
 };
-use crate::run::{Class, Op, OperationId, Run, Watch, rule_of};
-use crate::state::accounts::Accounts;
+use crate::run::{Class, Op, OperationId, Run, Watch};
 use crate::verdict::{Finding, FindingKind};
 
 /// The event that satisfies a precondition.
@@ -338,6 +340,12 @@ fn is_faulty(finding: &Finding, member: &str) -> bool {
     finding.odd.is_empty() || finding.odd.iter().any(|odd| odd == member)
 }
 
+/// If a watch skipped an event, the earliest revision that the event can have.
+pub(super) fn skipped_revision(finding: &Finding) -> Option<i64> {
+    finding.facts.missing?;
+    finding.revisions.first().copied()
+}
+
 fn unknown_cause(_: &Run<'_>, _: &Finding, _: u64) -> Option<Trigger> {
     None
 }
@@ -348,6 +356,12 @@ fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trig
     let mut reached = BTreeSet::new();
     for damage in run.damage(FileChange::DamagedDatabase) {
         if damage.since < since || damage.until.is_some_and(|until| until <= at) {
+            continue;
+        }
+        // The event of a later write does not come from the damaged file.
+        if let Some(skipped) = skipped_revision(finding)
+            && revision_after(run, damage.since).is_some_and(|last| last < skipped)
+        {
             continue;
         }
         let is_over = damage.was_repaired_before(run, finding);
@@ -530,61 +544,6 @@ fn corrupt_cluster(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
 
 fn may_have_acted(op: &Op<'_>) -> bool {
     matches!(op.class, Class::Ok | Class::Unknown)
-}
-
-/// Whether the request is a transaction with both a write and a read that can fail at apply. A read can fail if it
-/// names a revision or, with `checks_permissions`, because the user may not read its key.
-pub fn writes_with_rejectable_read(request: &Request, checks_permissions: bool) -> bool {
-    let Request::Txn(txn) = request else {
-        return false;
-    };
-    let is_rejectable =
-        |op: &TxnOp| matches!(op, TxnOp::Range(read) if checks_permissions || read.revision != 0);
-    request.writes() && txn.ops().any(is_rejectable)
-}
-
-/// Whether a transaction with writes was rejected at apply, and one of its reads may be the cause.
-fn has_rejected_read(accounts: &Accounts<'_>, op: &Op<'_>) -> bool {
-    let rule = || rule_of(op.request, op.outcome?);
-    let is_denied = op.failed_with(|code, _| code == errors::code::PERMISSION_DENIED);
-    op.class == Class::Refused
-        && rule().is_some_and(|rule| rule.stage != Stage::BeforeProposal)
-        && writes_with_rejectable_read(op.request, is_denied)
-        && (!is_denied || may_forbid_only_reads(accounts, op))
-}
-
-/// Finds a transaction with writes whose read was rejected. Only the member that responds evaluates the reads. The
-/// other members, and that member when it replays its WAL, apply the writes.
-fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let accounts = Accounts::of(run);
-    // In a mixed cluster, members with the fix also reject it, so the responder may be in the majority.
-    let is_on_faulty_member = |op: &Op<'_>| {
-        finding.odd.is_empty()
-            || finding.odd.iter().any(|odd| odd == op.member)
-            || releases::is_mixed(run, op.call)
-    };
-    let until = finding.at.unwrap_or(u64::MAX);
-    let can_be_applied = |op: &Op<'_>| {
-        // The restarts of a hunt's twin are in the records of the other run.
-        finding.finding_kind() == Some(FindingKind::Restarted)
-            || run
-                .all_processes()
-                .any(|event| event.member != op.member || (op.call..=until).contains(&event.at))
-            || run.all_ops().any(|other| other.member != op.member)
-    };
-    let op = run.all_ops().find(|op| {
-        op.call >= since
-            && has_rejected_read(&accounts, op)
-            && is_on_faulty_member(op)
-            && can_be_applied(op)
-    })?;
-    Some(Trigger {
-        at: op.call,
-        text: format!(
-            "{} rejected a read in a transaction that also writes ({})",
-            op.member, op.id
-        ),
-    })
 }
 
 fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {

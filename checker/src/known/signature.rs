@@ -209,10 +209,15 @@ impl Signature {
         Some(triggers)
     }
 
+    /// Whether the members in which the bug occurs can be the majority.
+    pub(super) fn can_outvote(&self) -> bool {
+        self.preconditions().any(Precondition::involves_all_members)
+    }
+
     /// Whether the bug affects all members, whichever of them met the preconditions. Entries that one member loses from its
     /// WAL can be lost to all.
     pub(super) fn affects_all_members(&self) -> bool {
-        self.preconditions().any(Precondition::involves_all_members)
+        self.can_outvote()
             || self
                 .after
                 .iter()
@@ -269,7 +274,7 @@ impl Signature {
             });
         };
         evidence = format!("{evidence} after {}", texts.join(", then "));
-        let scope = if self.preconditions().any(Precondition::involves_all_members) {
+        let scope = if self.can_outvote() {
             Scope::ClusterSince(last.at)
         } else if self.preconditions().any(Precondition::is_timeless) {
             Scope::Producers

@@ -26,6 +26,7 @@ fn has_new_violation(whole: &Recorded, precondition: &str, flags: &[&str]) -> bo
     let mut earlier: Option<Carryover> = None;
     let mut judgements: Vec<Judgement> = Vec::new();
     for mut segment in testkit::segments::split(whole) {
+        segment.faults = whole.faults.clone();
         if let Some(earlier) = &earlier {
             earlier.prepend_to(&mut segment);
         }
@@ -39,7 +40,7 @@ fn has_new_violation(whole: &Recorded, precondition: &str, flags: &[&str]) -> bo
         let judgement = judge(&mut run, &options);
         let next = Carryover::after(&run, &judgement);
         drop(run);
-        earlier = Some(next);
+        earlier = next;
         judgements.push(judgement);
     }
     assert!(judgements.iter().any(|part| part.broken().count() > 0));

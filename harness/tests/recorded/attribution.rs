@@ -248,3 +248,22 @@ fn a_denied_transaction_points_to_its_read_only_if_that_is_forbidden() {
         assert_eq!((known, judgement.new), (vec![format!("etcd #{bug}")], 0));
     }
 }
+
+/// In each run, a step skips a function of etcd some seconds after the trigger of a known bug.
+#[test]
+fn a_trigger_explains_no_harm_that_it_cannot_have_caused() {
+    for name in [
+        "skipped-event-after-damage",
+        "skipped-event-after-empty-txn",
+        "skipped-event-beside-18667",
+        "skipped-put-after-empty-txn",
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(
+            &Path::new(RUNS).join(format!("3.6.17/{name}.tar.gz")),
+            dir.path(),
+        );
+        let judgement = harness::judging::judgement(dir.path()).expect("a run");
+        assert_eq!(judgement.exit, 1, "{name}: {}", judgement.summary);
+    }
+}

@@ -86,13 +86,17 @@ impl Script {
             "tls" => self.about.tls = true,
 
             "killed" | "killed-before-commit" => self.kill(),
-            "killed-under-load" | "killed-alone" => {
+            "killed-under-load" => {
+                self.put("v");
+                self.kill();
+            }
+            "killed-alone" => {
                 self.put("v");
                 self.cite();
                 self.kill();
             }
             "forced-after-write" => {
-                self.add("killed-under-load");
+                self.add("killed-alone");
                 self.effect("forced_new_cluster");
             }
             "killed-in-compaction" | "interrupted-compaction" | "killed-compacting-delete" => {

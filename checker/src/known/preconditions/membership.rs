@@ -57,7 +57,7 @@ pub(super) fn newcomer_leads_with_auth(
 pub(super) fn learner_with_auth(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let voters = run.roster().voters;
     joined_if(run, since, |member| {
-        !voters.contains(member) && is_faulty(finding, member) && run.auth_was_on()
+        !voters.contains(member) && is_concerned(finding, member) && run.auth_was_on()
     })
 }
 

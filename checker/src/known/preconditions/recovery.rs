@@ -47,8 +47,9 @@ pub(super) fn has_recovered(
         return true;
     }
     let period = at..finding.at.unwrap_or(u64::MAX);
+    // Diverged members can become level again, so a proof counts only for what follows it.
     let is_like_peers = peers.is_empty()
-        || is_level_with_peers(run, member, &period, shift)
+        || finding.at.is_some() && is_level_with_peers(run, member, &period, shift)
         || agrees_with_peers(run, member, period);
     is_like_peers
         && (is_later_contradiction
@@ -57,7 +58,12 @@ pub(super) fn has_recovered(
 }
 
 /// Whether the order of responses in a period proves that a member was not shifted against any peer that served then.
-fn is_level_with_peers(run: &Run<'_>, member: &str, period: &Range<u64>, shift: Shift) -> bool {
+pub(super) fn is_level_with_peers(
+    run: &Run<'_>,
+    member: &str,
+    period: &Range<u64>,
+    shift: Shift,
+) -> bool {
     let ops: Vec<_> = run
         .all_ops()
         .filter(|op| period.contains(&op.call) && period.contains(&op.latest()))
@@ -107,6 +113,12 @@ pub(super) fn select_proofs(run: &Run<'_>, selection: &mut Selection<'_>) {
     }
 }
 
+/// The lowest revision at which a request from after `at` found the store. No earlier write has a higher one.
+pub(super) fn revision_after(run: &Run<'_>, at: u64) -> Option<i64> {
+    let later = run.all_ops().filter(|op| op.call > at);
+    later.filter_map(revision_before).min()
+}
+
 /// The revision at which a put or a linearizable read found the store.
 fn revision_before(op: &Op<'_>) -> Option<i64> {
     match op.request {
@@ -139,9 +151,8 @@ fn has_continued(run: &Run<'_>, at: u64, shift: Shift) -> bool {
     if precedents.any(|op| op.call > at && revision_before(op).is_some()) {
         return true;
     }
-    let later = run.ops.iter().filter(|op| op.call > at);
     let earlier = run.ops.iter().filter(|op| op.latest() <= at);
-    let lowest = later.filter_map(revision_before).min();
+    let lowest = revision_after(run, at);
     let highest = earlier.filter_map(Op::revision).max();
     lowest
         .zip(highest)
