@@ -38,6 +38,12 @@ pub enum EffectKind {
     StartedWithFlippedBit,
     CorruptedValue,
     ForcedNewCluster,
+    /// The member hung, and goroutines in these functions were waiting for locks.
+    Deadlocked {
+        functions: Vec<String>,
+    },
+    /// The member stopped serving, with the deadlock of the run that this one repeats.
+    RepeatedDeadlock,
 
     // Derived from other records. They are stored only in the state that a segment leaves for the next.
     Partitioned,

@@ -18,8 +18,8 @@ use super::at_rest::{CatchUp, catch_up};
 use super::findings::Findings;
 use crate::history::words::{and, count, moment, ms};
 use crate::history::{
-    Asked, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind,
-    Purpose, Request, Response, time_allowance,
+    Asked, EffectKind, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase,
+    ProcessEventKind, Purpose, Request, Response, time_allowance,
 };
 use crate::run::{Class, OptionalRule, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
@@ -33,6 +33,7 @@ const SLACK_NS: u64 = 2_000_000_000;
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
     add_hangs(run, findings);
+    add_repeated_deadlocks(run, findings);
     if run.ends_unhealed() {
         return if findings.has_violation() {
             findings.finish(String::new(), &[])
@@ -116,6 +117,23 @@ fn add_hangs(run: &Run<'_>, findings: &mut Findings) {
         let why = "No fault was active, and the member was not waiting for a CPU or a disk.";
         let finding = Finding::new(title, vec![why.into()]);
         findings.add_violation(kind, finding.accusing(&[member]).seen(hang.at));
+    }
+}
+
+fn add_repeated_deadlocks(run: &Run<'_>, findings: &mut Findings) {
+    for record in &run.recorded.observations.list {
+        if let ObservationRecord::Effect(effect) = record
+            && effect.effect == EffectKind::RepeatedDeadlock
+        {
+            let member = &effect.member;
+            let title = format!("{member} stopped serving, with the deadlock of the original run");
+            let why = "Its goroutines were waiting for locks in the same functions, and none was waiting for a CPU or a disk.";
+            let finding = Finding::new(title, vec![why.into()]);
+            findings.add_violation(
+                FindingKind::Unserved,
+                finding.accusing(&[member]).seen(effect.at),
+            );
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::releases::{self, Scope};
 use crate::checks::describe_status;
-use crate::history::{How, ObservationRecord, Phase, is_fatal_line, is_panic_line};
+use crate::history::{EffectKind, How, ObservationRecord, Phase, is_fatal_line, is_panic_line};
 use crate::run::{Recorded, Run};
 use crate::verdict::{FailurePhase, Finding, Guarantee};
 
@@ -20,6 +20,9 @@ pub(crate) fn with_context(run: &Run<'_>, guarantee: Guarantee, finding: &Findin
     if matches!(guarantee, Guarantee::ProcessStaysUp | Guarantee::Live) {
         add_phase(run, &mut finding);
     }
+    if guarantee == Guarantee::Live {
+        finding.facts.circumstances.blocked = blocked_functions(run);
+    }
     let producers = releases::processes(run, &finding, Scope::Producers).unwrap_or_default();
     let releases: BTreeSet<_> = producers
         .iter()
@@ -27,6 +30,19 @@ pub(crate) fn with_context(run: &Run<'_>, guarantee: Guarantee, finding: &Findin
         .collect();
     finding.facts.releases = releases.into_iter().collect();
     finding
+}
+
+/// One deadlocked member can keep the others from serving, so those of all members count.
+fn blocked_functions(run: &Run<'_>) -> Vec<String> {
+    let mut blocked = BTreeSet::new();
+    for record in &run.recorded.observations.list {
+        if let ObservationRecord::Effect(effect) = record
+            && let EffectKind::Deadlocked { functions } = &effect.effect
+        {
+            blocked.extend(functions.iter().cloned());
+        }
+    }
+    blocked.into_iter().collect()
 }
 
 fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {

@@ -26,6 +26,9 @@ pub struct Circumstances {
     /// What an expectation or a failed step observed, without numbers.
     #[serde(skip_serializing_if = "is_default")]
     pub observed: String,
+    /// The functions in which goroutines of hung members were waiting for locks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub blocked: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -337,6 +337,19 @@ after = "10 ms"
     assert!(text(&member.join("stacks")).contains("sync.(*Mutex).Lock"));
     assert!(!text(&member.join("log")).contains("SIGQUIT"));
     assert!(member.join("data/member/snap/db").exists());
+
+    let output = gauntlet.call(&["reproduce", "runs/latest", "--out", "again"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let verdict = text(
+        &gauntlet
+            .out
+            .path()
+            .join("again/latest-violated/verdict.json"),
+    );
+    assert!(
+        verdict.contains("deadlock of the original run"),
+        "{verdict}"
+    );
 }
 
 #[test]

@@ -178,7 +178,7 @@ impl Rerun<'_> {
             ready,
             replay,
             kept_state,
-            focus: original.target.window.clone().map(Focus::Near),
+            focus: Focus::of_target(&original.target),
         })
     }
 

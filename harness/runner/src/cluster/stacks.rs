@@ -3,11 +3,13 @@
 //! On SIGQUIT, Go's runtime prints all stacks to standard error and exits without running the program's code. Unlike
 //! a request to pprof, this needs no flag, and works before the member listens and after it has closed its ports.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use std::time::Duration;
 
+use checker::history::EffectKind;
 use failpoints::process::{Handle, descendants};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -15,7 +17,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::member::Member;
-use super::{Cluster, functions};
+use super::{Cluster, functions, starved};
+use crate::judging::blocked_functions;
 
 /// The first line of a dump.
 const HEADER: &[u8] = b"SIGQUIT: quit\n";
@@ -42,9 +45,38 @@ impl Cluster {
         }
     }
 
+    /// Stops a member that does not serve, and records whether it has the deadlock in which goroutines waited in these
+    /// functions.
+    pub(crate) async fn identify_deadlock(
+        &self,
+        name: &str,
+        known: &[String],
+    ) -> anyhow::Result<()> {
+        self.mark_hung(name).await;
+        let blocked = self.take_stacks(name, "the end of the run").await;
+        if blocked.is_some_and(|blocked| is_same_deadlock(known, &blocked)) {
+            self.record_effect(name, EffectKind::RepeatedDeadlock)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a member runs, and its threads are neither busy nor waiting for the machine.
+    pub(crate) async fn is_idle(&self, name: &str) -> bool {
+        match self.process(name).await {
+            Some(process) => process.is_running() && starved::is_idle(&process).await,
+            None => false,
+        }
+    }
+
     /// If a member is a hung Go program, makes it exit and saves its stacks. `by` is recorded as the cause of the
     /// exit. Returns whether the member was stopped.
     pub(super) async fn quit_if_hung(&self, name: &str, by: &str) -> bool {
+        self.take_stacks(name, by).await.is_some()
+    }
+
+    /// Returns the functions in which the member was waiting for locks, or `None` if it was not stopped.
+    async fn take_stacks(&self, name: &str, by: &str) -> Option<BTreeSet<String>> {
         let hung = |member: &Member| {
             let running = member.running.as_ref()?;
             let parts = (
@@ -54,12 +86,8 @@ impl Cluster {
             );
             (member.is_hung && !member.paused).then_some(parts)
         };
-        let Some((process, injected, log)) = self.of(name, hung).await.flatten() else {
-            return false;
-        };
-        let Some(pid) = find_go_process(&process).await else {
-            return false;
-        };
+        let (process, injected, log) = self.of(name, hung).await??;
+        let pid = find_go_process(&process).await?;
         let from = std::fs::metadata(&log).map_or(0, |log| log.len());
         injected.record_quit(by);
         // The process may exit by itself before either signal.
@@ -68,14 +96,35 @@ impl Cluster {
             let _ = process.kill();
             let _ = timeout(DUMP_LIMIT, process.exit()).await;
         }
-        if let Ok(Err(error)) = spawn_blocking(move || move_dump(&log, from, DUMP_BYTES_MAX)).await
-        {
-            let note = format!("the goroutine stacks of {name} were not saved: {error}");
-            // The run fails elsewhere if the recorder is gone.
-            let _ = self.inner.recorder.note(note).await;
+        let save = move || {
+            move_dump(&log, from, DUMP_BYTES_MAX)?;
+            io::Result::Ok(blocked_functions(&log.with_file_name("stacks")))
+        };
+        let mut blocked = BTreeSet::new();
+        // The run fails elsewhere if the recorder is gone.
+        match spawn_blocking(save).await {
+            Ok(Ok(functions)) => blocked = functions,
+            Ok(Err(error)) => {
+                let note = format!("the goroutine stacks of {name} were not saved: {error}");
+                let _ = self.inner.recorder.note(note).await;
+            }
+            Err(_) => {}
         }
-        true
+        if !blocked.is_empty() {
+            let functions = blocked.iter().cloned().collect();
+            let _ = self
+                .record_effect(name, EffectKind::Deadlocked { functions })
+                .await;
+        }
+        Some(blocked)
     }
+}
+
+/// The goroutines of a deadlock's cycle are the same in each run. Which others queue behind them depends on the requests and
+/// on the time that has passed.
+fn is_same_deadlock(known: &[String], blocked: &BTreeSet<String>) -> bool {
+    let shared = known.iter().filter(|name| blocked.contains(*name)).count();
+    2 * shared > known.len().min(blocked.len())
 }
 
 /// The innermost Go program among a running process and its descendants, since a wrapper may have started the store.
@@ -112,6 +161,15 @@ mod tests {
     use std::fs::{read_to_string, write};
 
     use super::*;
+
+    #[test]
+    fn deadlocks_are_the_same_if_most_of_their_functions_are() {
+        let known = ["a", "b", "c", "d"].map(str::to_owned);
+        for (blocked, expected) in [("ab", true), ("abx", true), ("axy", false), ("", false)] {
+            let blocked = blocked.chars().map(String::from).collect();
+            assert_eq!(is_same_deadlock(&known, &blocked), expected, "{blocked:?}");
+        }
+    }
 
     #[test]
     fn only_the_dump_leaves_the_log_and_it_is_bounded() {

@@ -40,6 +40,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use checker::history::{CrashStates, CrashWindow, MissingSync, ObservationRecord};
+use checker::known::{Failure, Target};
 use datadir::Database;
 use failpoints::disk::Metadata;
 use futures_util::future::BoxFuture;
@@ -91,6 +92,24 @@ pub enum Focus {
     /// A share of the states follow the operations that these functions made.
     #[doc(hidden)]
     Functions(BTreeSet<String>),
+    /// The run ends as soon as a member hangs, with goroutines that wait for locks in these functions.
+    #[doc(hidden)]
+    Deadlock(Vec<String>),
+}
+
+impl Focus {
+    /// The focus of a run that looks for this failure.
+    #[doc(hidden)]
+    pub fn of_target(target: &Target) -> Option<Self> {
+        if let Some(window) = &target.window {
+            return Some(Self::Near(window.clone()));
+        }
+        // Any other failure may need the run's final reads.
+        let is_deadlock = |failure: &Failure| !failure.circumstances.blocked.is_empty();
+        let blocked = &target.wanted.first()?.circumstances.blocked;
+        let are_deadlocks = target.wanted.iter().all(is_deadlock);
+        are_deadlocks.then(|| Self::Deadlock(blocked.clone()))
+    }
 }
 
 tokio::task_local! {

@@ -48,6 +48,7 @@ use scenarios::bugs;
 use scenarios::plan::Plan;
 use tracing::debug;
 
+pub(crate) use self::member_files::blocked_functions;
 pub use self::results::Judged;
 pub use self::segment::Sealed;
 use self::segment::Segment;

@@ -1,25 +1,130 @@
-//! Notices a crash that decides a run, so that nothing waits for its remaining steps, timeouts and recovery.
+//! Notices a failure that decides a run, so that nothing waits for its remaining steps, timeouts and recovery.
 //!
 //! A crash that no fault and no known bug can explain is a new violation, whatever else the run would find. Any other exit
 //! leaves the result open: the run must go on to show that nothing else is wrong.
+//!
+//! A hang takes 30 s to establish. A run that repeats a deadlock only has to show the same blocked goroutines.
 
 use std::time::Duration;
 
 use checker::checks::{crash_site, fatal_message};
+use checker::history::FaultPhase;
+use checker::history::words::and;
 use checker::known::Signature;
 use checker::verdict::Guarantee;
 use scenarios::bugs;
 use scenarios::plan::{ExpectedVerdict, Plan};
 
 use crate::cluster::{Cluster, MemberExit};
+use crate::crash::{self, Focus};
+use crate::nemesis::Nemesis;
+use crate::workload::admin::Admin;
+use crate::workload::hangs::{can_serve, may_block_members, stuck_members};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Enough for the message and the stack of the goroutine that crashed.
 const LINES_MAX: usize = 200;
 
-/// Waits for a crash that decides the run, and returns the name of its member.
-pub(super) async fn wait_for_deciding_crash(cluster: &Cluster, plan: &Plan) -> String {
+/// How long a read must take, in addition to an election, before a known deadlock is suspected.
+const SILENCE: Duration = Duration::from_secs(1);
+
+/// The reason for which a run ends early.
+pub(super) enum EarlyEnd {
+    Crash {
+        member: String,
+    },
+    /// These members do not serve, in a run that looks for the deadlock with these blocked functions.
+    Hang {
+        members: Vec<String>,
+        blocked: Vec<String>,
+    },
+}
+
+impl EarlyEnd {
+    pub(super) async fn wait(
+        admin: &Admin,
+        nemesis: &Nemesis,
+        plan: &Plan,
+    ) -> anyhow::Result<Self> {
+        let admin = admin.apart();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Some(end) = Self::find(&admin, nemesis, plan).await? {
+                return Ok(end);
+            }
+        }
+    }
+
+    pub(super) async fn find(
+        admin: &Admin,
+        nemesis: &Nemesis,
+        plan: &Plan,
+    ) -> anyhow::Result<Option<Self>> {
+        if let Some(member) = find_deciding_crash(admin.cluster(), plan).await {
+            return Ok(Some(Self::Crash { member }));
+        }
+        let Some(Focus::Deadlock(blocked)) = crash::focus() else {
+            return Ok(None);
+        };
+        let members = find_hung_members(admin, nemesis, plan).await?;
+        Ok((!members.is_empty()).then_some(Self::Hang { members, blocked }))
+    }
+
+    /// Records the evidence, and that the rest of the run is skipped.
+    pub(super) async fn record(self, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+        let cause = match self {
+            Self::Crash { member } => format!("{member} crashed"),
+            Self::Hang { members, blocked } => {
+                for member in &members {
+                    admin.cluster().identify_deadlock(member, &blocked).await?;
+                }
+                format!("{} did not serve", and(&members))
+            }
+        };
+        let why = format!("the run ended early, since {cause}");
+        let step = plan.first_unplanned_step();
+        let recorder = admin.recorder();
+        Ok(recorder
+            .fault(step, "run", &[], FaultPhase::Skipped, why)
+            .await?)
+    }
+}
+
+/// The idle members on which two reads in a row time out, the second without any injected delay.
+async fn find_hung_members(
+    admin: &Admin,
+    nemesis: &Nemesis,
+    plan: &Plan,
+) -> anyhow::Result<Vec<String>> {
+    let cluster = admin.cluster();
+    let limit =
+        SILENCE + Duration::from_millis(plan.cluster.election_ms) + cluster.time_allowance();
+    let mut hung = Vec::new();
+    if may_block_members(plan) {
+        return Ok(hung);
+    }
+    let suspects = stuck_members(admin, limit).await?;
+    if suspects.is_empty() {
+        return Ok(hung);
+    }
+    nemesis.end_delays().await?;
+    let waits = cluster.waits().await;
+    let stuck = stuck_members(admin, limit).await?;
+    // A step may have injected a fault during the read.
+    if waits.blames_machine() || !can_serve(cluster).await? {
+        return Ok(hung);
+    }
+    for member in stuck {
+        if suspects.contains(&member) && cluster.is_idle(&member).await {
+            hung.push(member);
+        }
+    }
+    Ok(hung)
+}
+
+/// The member whose crash decides the run.
+async fn find_deciding_crash(cluster: &Cluster, plan: &Plan) -> Option<String> {
     // These runs are about a particular guarantee.
     if plan.planted.is_some()
         || plan.tests.contains(&Guarantee::Live)
@@ -27,18 +132,14 @@ pub(super) async fn wait_for_deciding_crash(cluster: &Cluster, plan: &Plan) -> S
             .expected()
             .is_some_and(|row| row.verdict != ExpectedVerdict::Holds)
     {
-        return std::future::pending().await;
+        return None;
     }
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        for exit in cluster.unplanned_exits().await {
-            if exit.event.is_crash() && exit.event.causes.is_empty() && !may_be_known(&exit, plan) {
-                // The other members often crash on the same entry.
-                tokio::time::sleep(POLL_INTERVAL).await;
-                return exit.event.member;
-            }
-        }
-    }
+    let exit = cluster.unplanned_exits().await.into_iter().find(|exit| {
+        exit.event.is_crash() && exit.event.causes.is_empty() && !may_be_known(exit, plan)
+    })?;
+    // The other members often crash on the same entry.
+    tokio::time::sleep(POLL_INTERVAL).await;
+    Some(exit.event.member)
 }
 
 /// Only the checker knows a crash's preconditions, so they count as met.

@@ -10,7 +10,7 @@ use scenarios::plan::{Action, Plan, StepPhase, about};
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 
-use super::decided::wait_for_deciding_crash;
+use super::decided::EarlyEnd;
 use super::failure::{retry_after_healing, unless_store_fails};
 use super::progress::Progress;
 use crate::nemesis::{Nemesis, Schedule, Tally};
@@ -62,10 +62,10 @@ async fn run_phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         nemesis.with_sealer(sealer.clone(), Cleanup::new(traffic.shared.clone()))
     };
     let mut schedule = Schedule::new(plan, admin.cluster(), Some(clients.clone()));
-    let mut crashed = None;
+    let mut early_end = None;
     let walked = tokio::select! {
-        member = wait_for_deciding_crash(admin.cluster(), plan) => {
-            crashed = Some(member);
+        end = Box::pin(EarlyEnd::wait(admin, &nemesis, plan)) => {
+            early_end = Some(end?);
             Ok(())
         }
         failed = sealer.wait_for_failure() => failed,
@@ -74,19 +74,17 @@ async fn run_phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     traffic.stop.send_replace(true);
     progress.long_run().set_traffic_end(None);
     faults += schedule.tally;
-    if sealer.has_failed().await? || crashed.is_some() {
+    if early_end.is_none() && walked.is_ok() {
+        early_end = Box::pin(EarlyEnd::find(admin, &nemesis, plan)).await?;
+    }
+    if sealer.has_failed().await? || early_end.is_some() {
         drop((clients, schedule));
         admin.cluster().end_traffic();
         // This only completes the members' files. An error must not hide the violation.
         let _ = nemesis.disarm_all().await;
         let _ = admin.cluster().heal_disks().await;
-        if let Some(member) = crashed {
-            let why = format!("the run ended early, since {member} crashed");
-            let step = plan.first_unplanned_step();
-            admin
-                .recorder()
-                .fault(step, "run", &[], FaultPhase::Skipped, why)
-                .await?;
+        if let Some(end) = early_end {
+            Box::pin(end.record(admin, plan)).await?;
             wind_down::enter(admin, Phase::Stop).await?;
         }
         return Ok(faults);

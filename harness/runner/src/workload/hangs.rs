@@ -7,6 +7,7 @@ use checker::history::{Bytes, FaultPhase, Purpose, RangeRequest, Request};
 use futures_util::future::try_join_all;
 use scenarios::plan::{Act, Action, Plan};
 
+use crate::cluster::Cluster;
 use crate::workload::admin::{ASK_LIMIT, Admin};
 
 /// How long traffic runs before members are first probed for hangs. Shorter runs are not probed at all.
@@ -25,7 +26,7 @@ pub(crate) fn has_timed_out(sent: Instant) -> bool {
 /// Waits until a member stops serving while no fault is active, and records that traffic ends early. The liveness check
 /// then decides whether it recovers.
 pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    if may_block_members(plan) || plan.has_survey() {
+    if may_block_members(plan) || plan.has_delays() || plan.has_survey() {
         return std::future::pending().await;
     }
     let (admin, cluster) = (admin.apart(), admin.cluster());
@@ -33,19 +34,8 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
     tokio::time::sleep(FIRST_PROBE).await;
     loop {
         let waits = cluster.waits().await;
-        let mut members = cluster.serving().await;
-        if 2 * members.len() <= cluster.voters().await.len()
-            || cluster.has_unreachable_member().await?
-        {
-            members.clear();
-        }
-        let probes = members.iter().map(|member| times_out(&admin, member));
-        let results = try_join_all(probes).await?;
-        let stuck = members
-            .into_iter()
-            .zip(results)
-            .filter(|(_, timed_out)| *timed_out);
-        let counted = stuck.map(|(member, _)| {
+        let stuck = stuck_members(&admin, Duration::MAX).await?.into_iter();
+        let counted = stuck.map(|member| {
             let count = timeouts.get(&member).map_or(1, |count| count + 1);
             (member, count)
         });
@@ -69,14 +59,32 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
     }
 }
 
-/// Whether a step can keep a running, connected member from serving for a long time.
-fn may_block_members(plan: &Plan) -> bool {
+/// Whether a quorum is running, and no member is paused or cut off.
+pub(crate) async fn can_serve(cluster: &Cluster) -> anyhow::Result<bool> {
+    Ok(
+        2 * cluster.serving().await.len() > cluster.voters().await.len()
+            && !cluster.has_unreachable_member().await?,
+    )
+}
+
+/// The members on which a linearizable read times out or exceeds `limit`, although they are running and connected to a quorum.
+pub(crate) async fn stuck_members(admin: &Admin, limit: Duration) -> anyhow::Result<Vec<String>> {
+    if !can_serve(admin.cluster()).await? {
+        return Ok(Vec::new());
+    }
+    let members = admin.cluster().serving().await;
+    let probes = members.into_iter().map(async |member| {
+        let probe = tokio::time::timeout(limit, times_out(admin, &member)).await;
+        anyhow::Ok(probe.unwrap_or(Ok(true))?.then_some(member))
+    });
+    Ok(try_join_all(probes).await?.into_iter().flatten().collect())
+}
+
+/// Whether a step other than `delay_threads` can keep a running, connected member from serving for a long time.
+pub(crate) fn may_block_members(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| match &step.action {
         Action::Arm(arm) => !matches!(arm.act, Act::Skip { .. } | Act::Report),
-        Action::Gofail { .. }
-        | Action::DelayThreads(_)
-        | Action::DiskFault(_)
-        | Action::SortedReads { .. } => true,
+        Action::Gofail { .. } | Action::DiskFault(_) | Action::SortedReads { .. } => true,
         _ => false,
     })
 }

@@ -184,7 +184,7 @@ impl PlanTester<'_> {
             tokio::time::timeout_at(deadline.into(), phases(plan, admin, &quiet)).await?
         };
         let runtime = runtime()?;
-        let focus = self.target.window.clone().map(Focus::Near);
+        let focus = Focus::of_target(self.target);
         let recorded = with_focus(focus, || {
             runtime.block_on(record(plan, options, &quiet, in_time))
         });

@@ -5,6 +5,7 @@ mod logs;
 mod secrets;
 mod stacks;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -45,6 +46,18 @@ pub(super) fn read(dir: &Path, report: &Report<'_>, finding_times: Vec<u64>) -> 
     }
     (files.logs, files.omitted_log_lines) = selection.finish();
     files
+}
+
+/// The functions in which the goroutines of a dump wait for locks.
+pub(crate) fn blocked_functions(dump: &Path) -> BTreeSet<String> {
+    stacks::group("", first_lines(dump))
+        .into_iter()
+        .filter(|group| group.is_blocked_on_lock)
+        .filter_map(|group| {
+            let mut functions = group.frames.into_iter().map(|frame| frame.function);
+            functions.find(|function| !function.starts_with("sync."))
+        })
+        .collect()
 }
 
 /// How to treat values in the logs. `None` if the logs may hold a user's data in a form that cannot be recognised.
