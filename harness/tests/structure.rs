@@ -1,9 +1,10 @@
-//! Enforces the layers that the documentation of `checker` and `runner` describes.
+//! Enforces the layers that the documentation of `checker`, `runner` and `compare` describes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const CHECKER: &str = "checker/src";
+const COMPARE: &str = "harness/commands/compare/src";
 const RUNNER: &str = "harness/runner/src";
 
 /// A source file without its comments and unit tests.
@@ -101,6 +102,11 @@ fn modules_use_only_lower_layers() {
         (
             RUNNER,
             "system log_lines judging cluster subject workload survey sealer nemesis crash run tap campaign",
+        ),
+        (
+            COMPARE,
+            "builds id logs evidence accept origin reach function_fault harm changes sources trial observation noise comparable \
+             violations suspect ledger stories conclusion execution pursuit investigation agenda scheduler",
         ),
     ] {
         assert_eq!(upward_imports(&sources(src), order), [""; 0], "in {src}");

@@ -9,6 +9,7 @@ mod abandoned;
 mod exit;
 mod group;
 mod launch;
+mod meter;
 mod spawn;
 mod temporary;
 mod timed;
@@ -32,6 +33,8 @@ use tokio::sync::watch;
 pub use exit::CleanExit;
 pub(crate) use group::group_holding;
 pub use launch::launcher_main;
+#[doc(hidden)]
+pub use meter::ProcessorMeter;
 pub use spawn::{SpawnError, SpawnSpec, Spawner};
 pub use temporary::{Temporary, remove_temporary_files};
 pub use timed::TimedCommand;
@@ -228,7 +231,8 @@ impl Process {
         let reaper = thread::Builder::new().name(format!("reaper-{pid}"));
         let started = reaper.stack_size(128 * 1024).spawn({
             let shared = Arc::clone(&shared);
-            move || reap(&shared, child)
+            let meter = ProcessorMeter::current();
+            move || reap(&shared, child, &meter)
         });
         if let Err(error) = started {
             let _ = nix::sys::signal::kill(pid, Signal::SIGKILL);
@@ -254,10 +258,11 @@ impl Drop for Process {
 
 /// Waits for the process to exit, then reaps it under the lock that guards signals, so that no signal hits a reused
 /// pid.
-fn reap(shared: &SharedProcess, mut child: Child) {
+fn reap(shared: &SharedProcess, mut child: Child, meter: &ProcessorMeter) {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
     // After any other error, `Child::wait` below still gets the status.
     while waitid(Id::Pid(shared.pid), flags) == Err(Errno::EINTR) {}
+    meter.add_process(shared.pid.as_raw());
     let mut state = shared.lock();
     // The leader is a zombie, so the process group ID cannot have been reused.
     let _ = killpg(shared.pid, Signal::SIGKILL);

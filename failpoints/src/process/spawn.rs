@@ -96,9 +96,11 @@ pub struct Spawner {
 impl Spawner {
     pub fn new() -> Result<Self, SpawnError> {
         let (queue, requests) = mpsc::channel::<Request>();
+        let meter = super::ProcessorMeter::current();
         thread::Builder::new()
             .name("spawner".into())
             .spawn(move || {
+                meter.enter();
                 // This thread must not own a sender, or the loop would never end; `Process` keeps one instead.
                 for Request { spec, mode, reply } in requests {
                     let _ = reply.send(launch(&spec, mode));

@@ -6,10 +6,10 @@ use checker::history::words::count;
 use hunter::sequence::Sequence;
 use reports::suite::comparison::DifferenceKind;
 
+use crate::builds::{BASE, BUILD_NAMES, NEW};
 use crate::harm::is_fault_in_any_release;
 use crate::id::DifferenceId;
 use crate::observation::{Observation, RunStatus};
-use crate::suspect::{BASE, BUILD_NAMES, NEW};
 
 /// A build that never served differs from one that did only in the reason for that. Two such builds cannot be compared.
 pub(crate) fn is_comparable(id: &DifferenceId, [new, base]: &[Observation; 2]) -> bool {

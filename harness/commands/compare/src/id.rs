@@ -167,8 +167,11 @@ impl DifferenceId {
 
     /// Whether this is a failure that can depend on a time limit, so that a single one may be due to load.
     pub(crate) fn is_timed(&self) -> bool {
+        let is_deadlock = self
+            .violation()
+            .is_some_and(|failure| !failure.circumstances.blocked.is_empty());
         self.kind() == DifferenceKind::Failure
-            || self.is_violation_of(Guarantee::Live)
+            || self.is_violation_of(Guarantee::Live) && !is_deadlock
             || self.is_violation_of(Guarantee::Limits)
     }
 

@@ -10,16 +10,18 @@ use reports::quoted;
 use reports::suite::comparison::{Difference, DifferenceKind, Effect, Status};
 use runner::run::{judging, run_dir};
 
+use crate::builds::{BASE, Builds, NEW};
 use crate::changes::Changes;
 use crate::evidence::ErrorBudget;
+use crate::execution::Aim;
 use crate::harm::is_fault_in_any_release;
 use crate::id::DifferenceId;
 use crate::ledger::Ledger;
 use crate::observation::Observation;
 use crate::pursuit::Pursuit;
 use crate::stories::Stories;
-use crate::suspect::{BASE, NEW, Suspect};
-use crate::trial::{Aim, Builds, Trial};
+use crate::suspect::Suspect;
+use crate::trial::Trial;
 
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";
@@ -200,7 +202,7 @@ impl Investigation {
 
     fn record_attempt(&mut self, attempt: &Attempt, has_repeated: bool, run: &Observation) {
         if let Some(pursuit) = self.pursuits.get_mut(&attempt.window) {
-            pursuit.record(attempt.variant, has_repeated, run.took);
+            pursuit.record(attempt.variant, has_repeated, run.processor_time);
         }
     }
 

@@ -1,9 +1,10 @@
 //! Compares two builds of a store, and reports only what differs between them.
 //!
-//! - `changes` finds the functions and lines that differ, and `reach` ranks scenarios by them.
-//! - `agenda` chooses each `trial`: a listed or generated scenario, or a request sequence, with a seed.
-//! - `observation` reduces a run to values, each with an `id`. `comparable` decides which of them a pair of runs can
-//!   compare, and `suspect` finds those that differ.
+//! - `changes` finds the functions and lines in which the `builds` differ, and `reach` ranks scenarios by them.
+//! - `agenda` chooses each `trial`: a listed or generated scenario, or a request sequence, with a seed. The rule in `sources`
+//!   divides the time among them.
+//! - `execution` runs a trial, and `observation` reduces the run to values, each with an `id`. `comparable` decides which of
+//!   them a pair of runs can compare, and `suspect` finds those that differ.
 //! - `harm`, `noise` and `violations` say how serious and how credible a suspect is.
 //! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides. For a violation,
 //!   a `pursuit` first makes it repeat, aimed at its `origin`, and `stories` describes it.
@@ -13,10 +14,12 @@
 
 mod accept;
 mod agenda;
+mod builds;
 mod changes;
 mod comparable;
 mod conclusion;
 mod evidence;
+mod execution;
 mod function_fault;
 mod harm;
 mod id;
@@ -29,6 +32,7 @@ mod origin;
 mod pursuit;
 mod reach;
 mod scheduler;
+mod sources;
 mod stories;
 mod suspect;
 mod trial;
@@ -39,6 +43,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use checker::verdict::Exit;
+use failpoints::process::ProcessorMeter;
 use hunter::sequence::Sequence;
 use reports::suite::Problem;
 use reports::suite::comparison::{Comparison, Difference};
@@ -51,11 +56,11 @@ use runner::system::deadline;
 use scenarios::Scenario;
 
 pub use crate::accept::AcceptedDifferences;
+use crate::builds::Builds;
 use crate::changes::Changes;
 use crate::observation::{Observation, RunStatus};
 pub use crate::reach::reach_key;
 use crate::scheduler::{Job, Scheduler};
-use crate::trial::Builds;
 
 /// The settings of a comparison.
 pub struct Options<'a> {
@@ -99,7 +104,7 @@ pub fn compare(
     options: &Options<'_>,
     mut on_progress: impl FnMut(Progress<'_>),
 ) -> anyhow::Result<(Comparison, Vec<Problem>)> {
-    let subjects = trial::equalize([new, base])?;
+    let subjects = builds::equalize([new, base])?;
     let changes = Changes::between(&subjects);
     let builds = Builds {
         subjects,
@@ -161,6 +166,8 @@ fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
         }
         result => result,
     };
+    let meter = ProcessorMeter::default();
+    let run = || meter.measure(run);
     let (observation, reached) = match breakpoints {
         Some((symbols, addresses)) => {
             let (observation, reached) = ReachProbe::count(symbols, addresses, counted, run);
@@ -171,6 +178,7 @@ fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     Ok(Observation {
         reached,
         took: start.elapsed(),
+        processor_time: meter.total(),
         ..observation?
     })
 }

@@ -18,10 +18,11 @@ use runner::judging::Symptoms;
 use runner::run::{judging, measurements};
 use runner::survey::Surveyed;
 
+use crate::builds::Builds;
 use crate::id::DifferenceId;
 use crate::logs;
 use crate::origin::Origin;
-use crate::trial::{Builds, Trial};
+use crate::trial::Trial;
 
 /// The prefix of etcd's counters of health checks, which count only gauntlet's own probes.
 const HEALTH_COUNTERS: &str = "etcd_server_health";
@@ -115,6 +116,7 @@ pub(crate) struct Observation {
     pub(crate) not_checked: Vec<String>,
     pub(crate) transcript: Option<Transcript>,
     pub(crate) took: Duration,
+    pub(crate) processor_time: Duration,
     /// The actions of the plan's faults, and the number of crash states that were restarted.
     pub(crate) faults: BTreeSet<&'static str>,
     pub(crate) crash_states: u64,
@@ -469,6 +471,15 @@ impl Observation {
             .filter(|id| !id.is_window())
             .map(|id| &self.signals[id]);
         signals.find(|signal| signal.known_bug.is_none())
+    }
+
+    /// The crash that ended the run before its liveness was checked.
+    pub(crate) fn early_crash(&self) -> Option<&DifferenceId> {
+        if self.never_served || !self.undecided.contains(&Guarantee::Live) {
+            return None;
+        }
+        self.violations()
+            .find(|id| id.is_violation_of(Guarantee::ProcessStaysUp))
     }
 
     pub(crate) fn has_kind(&self, kind: DifferenceKind) -> bool {

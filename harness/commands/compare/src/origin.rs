@@ -1,6 +1,6 @@
 //! Finds the step and the functions in which a violation arose.
 
-use checker::history::{CrashWindow, FaultPhase, FaultRecord};
+use checker::history::{CrashWindow, FaultPhase, FaultRecord, Phase};
 use checker::run::Run;
 use checker::verdict::Finding;
 
@@ -15,6 +15,10 @@ pub(crate) struct Origin {
     pub(crate) functions: Vec<String>,
     /// For a violation in crash states, their window.
     pub(crate) window: Option<Box<CrashWindow>>,
+    /// For a deadlock, the functions in which goroutines waited.
+    pub(crate) blocked: Vec<String>,
+    /// For how many milliseconds the traffic had run.
+    pub(crate) traffic_ms: Option<u64>,
 }
 
 impl Origin {
@@ -25,6 +29,7 @@ impl Origin {
         run: &Run<'_>,
         faults: &[FaultRecord],
     ) -> Self {
+        let traffic_ms = |at: u64| Some(at.checked_sub(run.phase_at(Phase::Traffic)?)? / 1_000_000);
         if let Some(window) = run
             .crash_states()
             .and_then(|record| finding.crash_window(record))
@@ -33,6 +38,8 @@ impl Origin {
                 step: (window.steps_before as usize).checked_sub(1),
                 functions: window.first.functions.clone(),
                 window: Some(Box::new(window.clone())),
+                blocked: Vec::new(),
+                traffic_ms: traffic_ms(window.at()),
             };
         }
         let began = first.or(finding.at).unwrap_or(u64::MAX);
@@ -59,6 +66,8 @@ impl Origin {
             step: steps.max(),
             functions: stack.chain(held).collect(),
             window: None,
+            blocked: finding.facts.circumstances.blocked.clone(),
+            traffic_ms: traffic_ms(began),
         }
     }
 }

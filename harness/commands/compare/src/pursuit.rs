@@ -19,10 +19,11 @@ use scenarios::plan::{Action, Plan, Step};
 use scenarios::stores::Feature;
 
 use crate::changes::{Changes, DelayAim};
+use crate::execution::Aim;
 use crate::function_fault::with_delays;
 use crate::origin::Origin;
 use crate::suspect::Suspect;
-use crate::trial::{Aim, Trial};
+use crate::trial::Trial;
 
 /// The number of steps by which a loop extends a plan.
 const LOOPED_STEPS: usize = 8;
@@ -44,7 +45,7 @@ pub(crate) struct Variant {
     rehearsals: u32,
     runs: u32,
     hits: u32,
-    /// The time that those runs took together.
+    /// The processor time that those runs took together.
     took: Duration,
 }
 
@@ -121,7 +122,16 @@ impl Pursuit {
         } else {
             single.as_ref().unwrap_or(&short).derive(with_only_delays)
         };
-        let mut trials: Vec<_> = [bare, single, alone]
+        // Recordings and delays would themselves break a time limit.
+        let can_slow_down = changes.can_trace() && !suspect.id.is_timed();
+        let delayed = match &single {
+            Some(single) if can_slow_down && !suspect.id.is_window() => {
+                let functions = changes.functions_to_delay(DelayAim::Changed, trial.seed);
+                single.derive(|plan| with_delays(plan, &functions, trial.seed))
+            }
+            _ => None,
+        };
+        let mut trials: Vec<_> = [bare, single, delayed, alone]
             .into_iter()
             .flatten()
             .chain([looped.clone(), plain])
@@ -133,9 +143,12 @@ impl Pursuit {
                 .map(|trial| Variant::new(trial, Aim::at(origin))),
         );
         let plain = variants.len() - 1;
-        // Recordings and delays would themselves break a time limit.
-        if changes.can_trace() && !suspect.id.is_timed() {
-            let crashed = short.derive(with_crash_states);
+        if can_slow_down {
+            let crashed = if origin.blocked.is_empty() {
+                short.derive(with_crash_states)
+            } else {
+                None
+            };
             // After a power loss, the cause may be a torn write, which no kill produces.
             let aim = if short.has_power_loss() {
                 Aim::Everything
@@ -146,7 +159,7 @@ impl Pursuit {
             let mut aims = [
                 DelayAim::Functions(&origin.functions),
                 DelayAim::Changed,
-                DelayAim::Neighbours,
+                DelayAim::Opposing,
             ]
             .map(|aim| changes.functions_to_delay(aim, trial.seed))
             .to_vec();

@@ -16,7 +16,7 @@ pub(crate) enum Treatment {
     Compared,
     Plain,
     DelayChanged,
-    DelayNeighbours,
+    DelayOpposing,
     CrashStates,
     MissingSyncs,
     FailedCall,
@@ -41,18 +41,18 @@ impl Source {
             Self::Generated(T::DelayChanged),
             Self::Generated(T::CrashStates),
             Self::Requests,
-            Self::Generated(T::DelayNeighbours),
+            Self::Generated(T::DelayOpposing),
             Self::Listed(T::CrashStates),
             Self::Generated(T::MissingSyncs),
             Self::Listed(T::MissingSyncs),
             Self::Listed(T::FailedCall),
             Self::Listed(T::DelayChanged),
             Self::Listed(T::Kill),
-            Self::Listed(T::DelayNeighbours),
+            Self::Listed(T::DelayOpposing),
         ]
     };
 
-    pub(super) fn treatment(self) -> Treatment {
+    pub(crate) fn treatment(self) -> Treatment {
         match self {
             Self::Listed(treatment) | Self::Generated(treatment) => treatment,
             Self::Requests => Treatment::Compared,
@@ -70,7 +70,7 @@ impl Source {
             Treatment::Compared => " on both builds",
             Treatment::Plain => "",
             Treatment::DelayChanged => " with delays in the changed functions",
-            Treatment::DelayNeighbours => " with delays near the changed functions",
+            Treatment::DelayOpposing => " with delays in the opposing requests",
             Treatment::CrashStates => " with crash states",
             Treatment::MissingSyncs => " under the strict disk model",
             Treatment::FailedCall => " with a failed call",
@@ -106,7 +106,7 @@ impl Account {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Sources {
+pub(crate) struct Sources {
     accounts: BTreeMap<Source, Account>,
     /// By treatment and feature, how often each place has run.
     situations: HashMap<(Treatment, String), HashMap<u64, u64>>,
@@ -114,7 +114,7 @@ pub(super) struct Sources {
 
 impl Sources {
     /// The best source comes first.
-    pub(super) fn ranked(&self) -> Vec<Source> {
+    pub(crate) fn ranked(&self) -> Vec<Source> {
         let gains = self.accounts.values().map(|account| account.gain);
         let best_gain = gains.fold(0.0, f64::max);
         let rate = |source: &Source| {
@@ -126,17 +126,17 @@ impl Sources {
         sources
     }
 
-    pub(super) fn start(&mut self, source: Source) {
+    pub(crate) fn start(&mut self, source: Source) {
         self.accounts.entry(source).or_default().started += 1;
     }
 
     /// Adds the cost of a run of either build.
-    pub(super) fn charge(&mut self, source: Source, processor_seconds: f64) {
+    pub(crate) fn charge(&mut self, source: Source, processor_seconds: f64) {
         self.accounts.entry(source).or_default().processor_seconds += processor_seconds;
     }
 
     /// Records what the new build executed in a trial with these features.
-    pub(super) fn finish(&mut self, source: Source, features: &[String], exposures: &[Exposure]) {
+    pub(crate) fn finish(&mut self, source: Source, features: &[String], exposures: &[Exposure]) {
         let account = self.accounts.entry(source).or_default();
         account.finished += 1;
         for feature in features {

@@ -11,6 +11,7 @@ use reports::suite::comparison::record::RecordedFailure;
 use reports::suite::comparison::{DifferenceKind, Effect};
 use serde_json::Value;
 
+use crate::builds::{BASE, BUILD_NAMES, NEW};
 use crate::comparable;
 use crate::evidence::{ErrorBudget, PairResult, SequentialTest};
 use crate::harm::{self, Severity};
@@ -18,11 +19,6 @@ use crate::id::DifferenceId;
 use crate::logs::without_numbers;
 use crate::noise::Noise;
 use crate::observation::{Observation, Signal};
-
-/// The index of the new build's run in a pair of runs, one per build.
-pub(crate) const NEW: usize = 0;
-pub(crate) const BASE: usize = 1;
-pub(crate) const BUILD_NAMES: [&str; 2] = ["new", "base"];
 
 /// The maximum number of pairs of runs that retest a suspected difference.
 const PAIRS_MAX: u32 = 40;

@@ -33,8 +33,8 @@ pub struct ReachProbe {
     symbols: Arc<Symbols>,
     /// The addresses, as they appear in the binary file.
     entries: Vec<u64>,
-    /// The entries whose breakpoints are set again after a hit.
-    counted: BTreeSet<u64>,
+    /// The entries whose breakpoints are set again after a hit, each until it has had this many.
+    counted: BTreeMap<u64, u64>,
     reached: Mutex<HitCounts>,
 }
 
@@ -46,17 +46,17 @@ impl ReachProbe {
         entries: Vec<u64>,
         run: impl FnOnce() -> T,
     ) -> (T, Result<BTreeSet<u64>, String>) {
-        let (result, counts) = Self::count(symbols, entries, BTreeSet::new(), run);
+        let (result, counts) = Self::count(symbols, entries, BTreeMap::new(), run);
         (result, counts.map(|counts| counts.into_keys().collect()))
     }
 
-    /// Like [`observe`](Self::observe), but returns the number of hits at each address. It is 1 unless the address is one of
-    /// `counted`.
+    /// Like [`observe`](Self::observe), but returns the number of hits at each address. It is 1 unless `counted` has a higher
+    /// limit for the address.
     #[doc(hidden)]
     pub fn count<T>(
         symbols: Arc<Symbols>,
         entries: Vec<u64>,
-        counted: BTreeSet<u64>,
+        counted: BTreeMap<u64, u64>,
         run: impl FnOnce() -> T,
     ) -> (T, HitCounts) {
         let probe = Arc::new(Self {
@@ -74,6 +74,10 @@ impl ReachProbe {
         CURRENT.try_with(Arc::clone).ok()
     }
 
+    fn wants_hit(&self, reached: &BTreeMap<u64, u64>, entry: &u64) -> bool {
+        reached.get(entry).unwrap_or(&0) < self.counted.get(entry).unwrap_or(&1)
+    }
+
     fn update<T>(&self, change: impl FnOnce(&mut HitCounts) -> T) -> T {
         change(&mut self.reached.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -89,7 +93,7 @@ impl ReachProbe {
             Ok(reached) => {
                 let entries = self.entries.iter().copied();
                 entries
-                    .filter(|entry| !reached.contains_key(entry) || self.counted.contains(entry))
+                    .filter(|entry| self.wants_hit(reached, entry))
                     .collect()
             }
             Err(_) => Vec::new(),
@@ -149,9 +153,11 @@ impl ReachProbe {
                     self.update(|reached| {
                         if let Ok(reached) = reached {
                             *reached.entry(entry).or_default() += 1;
+                            if self.wants_hit(reached, &entry) {
+                                breakpoints.to_set.push(entry);
+                            }
                         }
                     });
-                    breakpoints.to_set.extend(self.counted.get(&entry));
                 }
                 Ok(Event::Ended { .. } | Event::Exec | Event::TracerEnded)
                 | Err(RecvError::Closed) => return,

@@ -112,8 +112,9 @@ pub(crate) async fn abandon_on_signal<T: Send + 'static>(
 ) -> Result<anyhow::Result<T>, &'static str> {
     let _held = held();
     let (sender, mut receiver) = oneshot::channel();
+    let meter = failpoints::process::ProcessorMeter::current();
     // Not a blocking task, for which the runtime would wait when it is dropped.
-    thread::spawn(move || drop(sender.send(check())));
+    thread::spawn(move || drop(sender.send(meter.measure(check))));
     let result = tokio::select! {
         result = &mut receiver => result,
         name = ended() => timeout(CHECK_GRACE, receiver).await.map_err(|_| name)?,

@@ -103,7 +103,7 @@ pub enum Resolution {
 pub struct TimeUse {
     pub activity: String,
     pub runs: u64,
-    /// Runs share the machine's processors equally while they overlap.
+    /// The time of the members, their clients and the checks.
     pub processor_seconds: f64,
 }
 

@@ -4,10 +4,10 @@ use runner::subject::Subject;
 use scenarios::stream::Stream;
 use scenarios::variation::{self, Variation};
 
-use super::sources::{Source, Treatment};
 use super::steering::Steering;
 use crate::changes::{Changes, DelayAim, Exposure};
 use crate::function_fault::add_delays;
+use crate::sources::{Source, Treatment};
 use crate::trial::{GENERATED, Trial, Workload};
 
 /// The shares of the generated scenarios that have a variation, and of the sequences that may have a call, if unsteered.
@@ -111,7 +111,7 @@ impl Treatment {
     pub(super) fn delay_aim(self) -> Option<DelayAim<'static>> {
         match self {
             Self::DelayChanged => Some(DelayAim::Changed),
-            Self::DelayNeighbours => Some(DelayAim::Neighbours),
+            Self::DelayOpposing => Some(DelayAim::Opposing),
             _ => None,
         }
     }

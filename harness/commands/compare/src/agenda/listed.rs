@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use scenarios::Scenario;
 use scenarios::stream::Stream;
 
-use super::sources::Treatment;
 use super::variations::Variations;
 use crate::changes::Changes;
 use crate::function_fault::{add_delays, add_kill, add_step};
+use crate::sources::Treatment;
 use crate::trial::{GENERATED, Trial, Workload};
 
 /// In how many scenarios a failed call is tried.
@@ -119,7 +119,7 @@ impl<'a> Listed<'a> {
             | Treatment::Plain
             | Treatment::CrashStates
             | Treatment::MissingSyncs => self.most_promising(treatment, changes),
-            Treatment::DelayChanged | Treatment::DelayNeighbours | Treatment::Kill => {
+            Treatment::DelayChanged | Treatment::DelayOpposing | Treatment::Kill => {
                 self.function_fault(treatment, changes)
             }
             Treatment::FailedCall => self.error_fault(changes),

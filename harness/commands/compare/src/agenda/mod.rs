@@ -5,7 +5,6 @@
 
 mod generated;
 mod listed;
-mod sources;
 mod steering;
 mod variations;
 
@@ -19,11 +18,10 @@ use scenarios::stream::Stream;
 
 use self::generated::Generator;
 use self::listed::Listed;
-pub(crate) use self::sources::Source;
-use self::sources::{Sources, Treatment};
 use self::variations::Variations;
 use crate::Options;
 use crate::changes::{Changes, Exposure};
+use crate::sources::{Source, Sources, Treatment};
 use crate::trial::{Trial, Workload, planned_time};
 
 /// The minimum number of generated request sequences: if the builds differ by a patch, and if they are different
@@ -168,8 +166,18 @@ impl<'a> Agenda<'a> {
         }
     }
 
+    /// Runs a required trial again to its end, since a crash that decides nothing has cut it short.
+    pub(crate) fn complete(&mut self, trial: &Trial) {
+        if trial.is_required && !trial.outlasts_crashes && trial.sequence().is_none() {
+            let mut whole = trial.clone();
+            whole.outlasts_crashes = true;
+            whole.source = None;
+            self.queue.push_back(whole);
+        }
+    }
+
     pub(crate) fn exclude(&mut self, trial: &Trial) {
-        if !trial.has_added_fault() {
+        if matches!(trial.workload, Workload::Scenario(_)) {
             self.listed.exclude(&trial.label);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Changes;
-use crate::suspect::NEW;
+use crate::builds::NEW;
 
 /// The weight of all changed lines together is 1. These are the weights of the branches that lead to unreached lines, of the
 /// whole changed functions, and of a run as such. The last one leads the search while nothing is reached.
@@ -38,13 +38,16 @@ fn in_new_build<'a>(breakpoints: impl IntoIterator<Item = &'a (usize, u64)>) -> 
 }
 
 impl Changes {
-    /// The addresses of the new build at which a search counts hits.
-    pub(crate) fn counted_addresses(&self) -> BTreeSet<u64> {
+    /// The addresses of the new build at which a search counts hits, without a limit.
+    pub(crate) fn counted_addresses(&self) -> BTreeMap<u64, u64> {
         let addresses = in_new_build(self.lines.blocks().chain(self.watched.keys()));
         if addresses.len() > COUNTED_MAX {
-            return BTreeSet::new();
+            return BTreeMap::new();
         }
         addresses
+            .into_iter()
+            .map(|address| (address, u64::MAX))
+            .collect()
     }
 
     /// `counts` are the hits of a run of the new build, by address.

@@ -11,7 +11,7 @@ use reports::suite::comparison::record::LineCount;
 
 use super::error_paths::ErrorPaths;
 use super::hits::{Breakpoint, Hits};
-use crate::suspect::{BASE, NEW};
+use crate::builds::{BASE, NEW};
 
 /// With more changed functions or lines than this, only functions are tracked.
 const FUNCTIONS_MAX: usize = 1_000;

@@ -22,8 +22,8 @@ pub(crate) use self::error_paths::ErrorFault;
 pub(crate) use self::exposure::Exposure;
 use self::hits::{Breakpoint, Hits};
 use self::lines::LineChanges;
+use crate::builds::{BASE, NEW};
 use crate::reach::ExpectedReach;
-use crate::suspect::{BASE, NEW};
 
 /// Up to this many changed functions, the builds differ by a patch. With more, they are different releases.
 const PATCH_MAX: usize = 200;
@@ -48,6 +48,10 @@ pub(crate) struct Changes {
     hits: Hits,
     /// The start of every line of the changed functions in the new build.
     body: BTreeSet<u64>,
+    /// The entries of nearby functions in the new build, with their distances.
+    neighbours: BTreeMap<u64, u64>,
+    /// The neighbours that serve requests.
+    opposing: BTreeSet<u64>,
     /// The workloads that have run with breakpoints.
     traced: BTreeSet<String>,
     /// The scenarios that reached each function in the new build.
@@ -106,6 +110,9 @@ impl Changes {
         }
         let names = BTreeSet::from_iter(functions[NEW].iter().map(|function| function.name));
         changes.expected = ExpectedReach::of_functions(&names, symbols, changes.is_patch());
+        if changes.is_patch() {
+            changes.neighbours = delays::neighbours(symbols[NEW], &functions[NEW]);
+        }
         if changes.is_fully_watched() {
             let starts = symbols[NEW].line_starts(&functions[NEW]);
             if starts.len() <= BODY_MAX {
@@ -195,6 +202,9 @@ impl Changes {
         match reached {
             Ok(counts) => {
                 self.traced.insert(workload.to_owned());
+                if build == NEW {
+                    self.learn_opposing(counts);
+                }
                 for (address, count) in counts {
                     let breakpoint = (build, *address);
                     self.hits.insert(breakpoint, workload, *count);
@@ -217,7 +227,10 @@ impl Changes {
         mut addresses: impl Iterator<Item = &'a u64>,
     ) -> bool {
         let blocks = BTreeSet::from_iter(self.lines.blocks().filter(|(build, _)| *build == NEW));
-        addresses.any(|address| blocks.is_empty() || blocks.contains(&(NEW, *address)))
+        addresses.any(|address| {
+            blocks.is_empty() && !self.neighbours.contains_key(address)
+                || blocks.contains(&(NEW, *address))
+        })
     }
 
     /// Scores how close a workload comes to the change. Changed lines weigh most, then branches that lead to unreached

@@ -7,10 +7,10 @@ use checker::verdict::Guarantee;
 use reports::suite::comparison::DifferenceKind;
 
 use super::{Job, Scheduler};
+use crate::builds::{BASE, BUILD_NAMES, NEW};
 use crate::comparable;
 use crate::harm::is_fault_in_any_release;
 use crate::observation::{Observation, RunStatus};
-use crate::suspect::{BASE, BUILD_NAMES, NEW};
 use crate::trial::{REQUESTS, Trial, Workload};
 
 /// What was left out of the scenarios and request sequences that were compared.
@@ -175,7 +175,11 @@ impl Scheduler<'_> {
                 coverage.function_faults += u64::from(trial.has_added_delays())
             }
             _ => {
-                self.gaps.add(&name, run.not_checked.clone());
+                let mut gaps = run.not_checked.clone();
+                if !trial.is_search() {
+                    gaps.push("logs and measurements (the base build did not run)".into());
+                }
+                self.gaps.add(&name, gaps);
                 coverage
                     .searched
                     .extend((!coverage.searched.contains(&name)).then_some(name));

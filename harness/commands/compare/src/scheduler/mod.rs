@@ -2,7 +2,6 @@
 
 mod clock;
 mod coverage;
-mod effort;
 mod pairs;
 mod record;
 mod retests;
@@ -12,17 +11,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use reports::quoted;
-use reports::suite::comparison::record::Resolution;
+use reports::suite::comparison::record::{Resolution, TimeUse};
 use reports::suite::comparison::{Comparison, Coverage, Difference, Effect, Status};
 use scenarios::stream::Stream;
 
 use self::clock::Clock;
 use self::coverage::Gaps;
-use self::effort::Effort;
 pub(crate) use self::pairs::Job;
 use self::pairs::PendingPair;
 use crate::Options;
 use crate::agenda::Agenda;
+use crate::builds::{BASE, Builds, NEW};
 use crate::changes::Changes;
 use crate::comparable::is_comparable;
 use crate::conclusion::{Unresolved, describe_cleared};
@@ -33,8 +32,8 @@ use crate::investigation::{Investigation, Retest};
 use crate::ledger::Ledger;
 use crate::noise::Noise;
 use crate::observation::Observation;
-use crate::suspect::{self, BASE, NEW, Suspect};
-use crate::trial::{Builds, Trial};
+use crate::suspect::{self, Suspect};
+use crate::trial::Trial;
 use crate::violations::BaseViolations;
 
 /// The maximum number of suspected differences kept per trial, and of trials that wait for retests. The weakest are
@@ -58,7 +57,8 @@ pub(crate) struct Scheduler<'a> {
     jobs: VecDeque<Job>,
     pairs: BTreeMap<u64, PendingPair>,
     next_pair: u64,
-    effort: Effort,
+    /// By activity.
+    time_uses: BTreeMap<String, TimeUse>,
     /// For each place in the new build, the number of scenarios of the suite that reached it.
     comparisons: BTreeMap<u64, u32>,
     /// The differences that are being retested, by the ID of the pair of runs that first showed them.
@@ -94,7 +94,7 @@ impl<'a> Scheduler<'a> {
             jobs: VecDeque::new(),
             pairs: BTreeMap::new(),
             next_pair: 0,
-            effort: Effort::new(),
+            time_uses: BTreeMap::new(),
             comparisons: BTreeMap::new(),
             investigations: BTreeMap::new(),
             ledger: Ledger::default(),
@@ -206,6 +206,10 @@ impl<'a> Scheduler<'a> {
     fn screen(&mut self, id: u64, trial: Arc<Trial>, pair: [Observation; 2]) -> anyhow::Result<()> {
         self.count_coverage(&trial, &pair);
         self.note_failed_limits(&trial, &pair);
+        let is_accepted = |id| self.reason_to_accept(&trial, id).is_some();
+        if pair[BASE].early_crash().is_some() || pair[NEW].early_crash().is_some_and(is_accepted) {
+            self.agenda.complete(&trial);
+        }
         let mut suspects = suspect::find(&pair, trial.sequence(), &self.noise);
         // A metric with labels appears at its first event, so one run without it does not mean that the build lacks it.
         suspects.retain(|suspect| {
@@ -561,6 +565,8 @@ impl<'a> Scheduler<'a> {
         coverage.warnings.extend(self.changes.describe_compilers());
         let (runs, failures) = self.ledger.into_parts();
         coverage.warnings.extend(describe_cleared(&failures));
+        let mut time_uses: Vec<_> = self.time_uses.into_values().collect();
+        time_uses.sort_by(|left, right| right.processor_seconds.total_cmp(&left.processor_seconds));
 
         let comparison = Comparison {
             false_alarm_rate: FALSE_ALARM_RATE,
@@ -574,7 +580,7 @@ impl<'a> Scheduler<'a> {
             functions: self.changes.report(),
             lines: self.changes.lines(),
             line_counts: self.changes.line_counts(),
-            time_uses: self.effort.into_uses(),
+            time_uses,
             coverage,
             runs,
             failures,

@@ -1,6 +1,6 @@
 //! Queues the runs of a pair, and decides after the first whether the second is needed.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use reports::suite::comparison::record::{Resolution, RunPurpose};
 use runner::system::deadline::Deadline;
 
 use super::Scheduler;
-use crate::agenda::Source;
+use crate::builds::{BASE, NEW};
+use crate::execution::Aim;
 use crate::id::DifferenceId;
 use crate::investigation::{Attempt, Retest, Standing};
 use crate::observation::{Observation, RunStatus, Signal};
-use crate::suspect::{BASE, NEW};
-use crate::trial::{Aim, Trial};
+use crate::sources::{Source, Treatment};
+use crate::trial::Trial;
 
 /// A scenario of the suite runs on the new build alone if this many others have compared the builds at each place that it
 /// reaches.
@@ -29,8 +30,8 @@ pub(crate) struct Job {
     pub(crate) trial: Arc<Trial>,
     /// The symbol table and the addresses of the changed code on which this run sets breakpoints.
     pub(crate) breakpoints: Option<(Arc<Symbols>, Vec<u64>)>,
-    /// The addresses among them whose hits are counted.
-    pub(crate) counted: BTreeSet<u64>,
+    /// The addresses among them whose hits are counted, each with a limit.
+    pub(crate) counted: BTreeMap<u64, u64>,
     pub(crate) aim: Aim,
     pub(crate) deadline: Deadline,
 }
@@ -86,7 +87,6 @@ impl Scheduler<'_> {
     pub(super) fn take_job(&mut self) -> Option<Job> {
         let job = self.jobs.pop_front()?;
         let start = self.clock.elapsed;
-        self.effort.start((job.pair, job.build), start);
         Some(Job { start, ..job })
     }
 
@@ -158,7 +158,7 @@ impl Scheduler<'_> {
     fn start(&mut self, trial: Arc<Trial>, purpose: Purpose, builds: &[usize], aim: &Aim) {
         let pair = self.next_pair;
         self.next_pair += 1;
-        tracing::debug!(pair, name = trial.name(), ?trial.variations, ?purpose, ?self.clock.elapsed, "queued runs");
+        tracing::debug!(pair, name = trial.name(), ?trial.source, ?trial.rows, ?trial.variations, ?purpose, ?self.clock.elapsed, "queued runs");
         for &build in builds {
             self.queue(pair, build, trial.clone(), &purpose, aim.clone());
         }
@@ -174,17 +174,26 @@ impl Scheduler<'_> {
 
     /// Retests have no breakpoints, which would slow the builds down unequally.
     fn queue(&mut self, pair: u64, build: usize, trial: Arc<Trial>, purpose: &Purpose, aim: Aim) {
-        let breakpoints = if purpose.is_search() {
+        let mut breakpoints = if purpose.is_search() {
             self.changes.breakpoints(build, trial.is_search())
         } else {
             None
         };
         // Counting would distort measurements.
-        let counted = if build == NEW && (trial.is_search() || trial.sequence().is_some()) {
+        let mut counted = if build == NEW && (trial.is_search() || trial.sequence().is_some()) {
             self.changes.counted_addresses()
         } else {
-            BTreeSet::new()
+            BTreeMap::new()
         };
+        if let Some((_, addresses)) = &mut breakpoints
+            && build == NEW
+            && trial.source == Some(Source::Generated(Treatment::Plain))
+        {
+            for (entry, limit) in self.changes.unclassified_neighbours() {
+                addresses.push(entry);
+                counted.insert(entry, limit);
+            }
+        }
         let deadline = match purpose {
             Purpose::Probe | Purpose::LearnSyncs if !trial.is_required => {
                 self.clock.searches_end.clone()
@@ -215,8 +224,8 @@ impl Scheduler<'_> {
             .pairs
             .remove(&job.pair)
             .expect("a pair is pending until its last run is recorded");
-        let violations: Vec<_> = run.violations().collect();
-        tracing::debug!(job.pair, job.build, ?run.took, ?run.status, ?violations, "finished a run");
+        let violations: Vec<_> = run.violations().map(ToString::to_string).collect();
+        tracing::debug!(job.pair, job.build, ?run.took, ?run.processor_time, ?run.status, ?violations, "finished a run");
         self.count_effort(&job, &pending.purpose, &run);
         let is_required = pending.trial.is_required && pending.purpose.is_search();
         if run.status == RunStatus::OutOfTime {
@@ -256,8 +265,11 @@ impl Scheduler<'_> {
             _ if job.trial.is_required => "The suite and the surveys".to_owned(),
             source => source.map(Source::describe).unwrap_or_default(),
         };
-        let end = self.clock.elapsed.max(job.start + run.took);
-        let seconds = self.effort.finish((job.pair, job.build), end, activity);
+        let seconds = run.processor_time.as_secs_f64();
+        let total = self.time_uses.entry(activity.clone()).or_default();
+        total.activity = activity;
+        total.runs += 1;
+        total.processor_seconds += seconds;
         if purpose.is_search() {
             let exposures = match job.build {
                 BASE => None,

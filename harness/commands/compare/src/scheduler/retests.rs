@@ -7,9 +7,10 @@ use reports::suite::comparison::record::Resolution;
 use reports::suite::comparison::{DifferenceKind, Effect, Status};
 
 use super::{SUITE_LAG_MAX, Scheduler};
+use crate::builds::BASE;
 use crate::harm::Severity;
 use crate::investigation::{Investigation, Standing};
-use crate::suspect::{BASE, Suspect};
+use crate::suspect::Suspect;
 
 /// At most one run in this many retests a difference that is probably noise.
 const BACKGROUND_SHARE: u64 = 7;

@@ -233,3 +233,21 @@ fn the_suite_finishes_after_retests_of_a_failure_that_turns_out_to_be_shared() {
     assert_eq!(comparison.coverage.scenarios.len(), 4);
     assert!(simulation.passes(&comparison, &unresolved));
 }
+
+#[test]
+fn a_crash_of_both_builds_hides_no_later_violation() {
+    let crash = Symptom {
+        by: "process-stays-up".into(),
+        what: "exit".into(),
+        ..Symptom::default()
+    };
+    let (comparison, _) = Simulation::new("").simulate(|job| {
+        let mut run = violation_if(job.trial.outlasts_crashes && job.build == NEW, "lost");
+        run.add_violation(&crash, "m1 crashed", None);
+        if !job.trial.outlasts_crashes {
+            run.undecided.push(Guarantee::Live);
+        }
+        run
+    });
+    assert!(comparison.differences.iter().any(Difference::is_regression));
+}

@@ -1,0 +1,152 @@
+//! Runs a trial on one build.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use checker::history::{CrashWindow, Loss, MissingSync};
+use checker::verdict::Guarantee;
+use failpoints::disk::Metadata;
+use hunter::sequence::Sequence;
+use hunter::transcript::Transcript;
+use runner::campaign::{PreparedRun, runtime};
+use runner::crash::{Focus, KeptResult, with_focus};
+use runner::run::progress::Progress;
+use runner::run::{Interrupted, restart_kept};
+use runner::system::console::causes;
+use scenarios::Scenario;
+
+use crate::builds::{Builds, left_out_shrink};
+use crate::observation::Observation;
+use crate::origin::Origin;
+use crate::suspect::Suspect;
+use crate::trial::{Trial, Workload};
+
+/// What a run looks for. Most aims select the crash states that it restarts, if its plan has any.
+#[derive(Clone, Debug)]
+pub(crate) enum Aim {
+    Everything,
+    Window(Box<CrashWindow>),
+    SyncsOtherThan(BTreeSet<MissingSync>),
+    /// The deadlock in which goroutines waited in these functions.
+    Deadlock(Vec<String>),
+    /// Only the state in this archive, which showed this suspect. The plan does not run.
+    KeptState(PathBuf, Box<Suspect>),
+}
+
+impl Aim {
+    /// A violation's deadlock, the states that are like its own, or a few of any kind.
+    pub(crate) fn at(origin: &Origin) -> Self {
+        if !origin.blocked.is_empty() {
+            return Self::Deadlock(origin.blocked.clone());
+        }
+        Self::Window(origin.window.clone().unwrap_or_default())
+    }
+
+    pub(crate) fn is_kept_state(&self) -> bool {
+        matches!(self, Self::KeptState(..))
+    }
+}
+
+impl Trial {
+    /// Runs the workload on one build. Fails only if a signal or its deadline interrupts it.
+    pub(crate) fn run(
+        &self,
+        builds: &Builds<'_>,
+        build: usize,
+        aim: &Aim,
+    ) -> anyhow::Result<Observation> {
+        let result = match &self.workload {
+            Workload::Scenario(scenario)
+            | Workload::FunctionFault(scenario)
+            | Workload::ErrorFault(scenario)
+            | Workload::Generated(scenario) => self.run_scenario(scenario, builds, build, aim),
+            Workload::Requests(sequence) => self.run_requests(sequence, builds, build),
+        };
+        match result {
+            Err(error) if !error.is::<Interrupted>() => Ok(Observation::failed(causes(&error))),
+            result => result,
+        }
+    }
+
+    fn run_scenario(
+        &self,
+        scenario: &Scenario,
+        builds: &Builds<'_>,
+        build: usize,
+        aim: &Aim,
+    ) -> anyhow::Result<Observation> {
+        match self.prepare(scenario, builds) {
+            Ok(runs) => {
+                let mut run = runs[build].clone();
+                if self.is_strict {
+                    run.plan.cluster.crash_model = Metadata::Strict;
+                }
+                if self.outlasts_crashes {
+                    run.plan.tests.push(Guarantee::Live);
+                }
+                let focus = match aim {
+                    Aim::Everything => Some(Focus::Functions(
+                        builds.changed_functions.clone().unwrap_or_default(),
+                    )),
+                    // The base build fails after most whole power losses under that model.
+                    Aim::Window(window) if self.is_strict && window.lost.is_none() => {
+                        let mut window = window.clone();
+                        window.lost = Some(Loss::Nothing);
+                        Some(Focus::Near(window))
+                    }
+                    Aim::Window(window) => Some(Focus::Near(window.clone())),
+                    Aim::SyncsOtherThan(known) => Some(Focus::SyncsOtherThan(known.clone())),
+                    Aim::Deadlock(blocked) => Some(Focus::Deadlock(blocked.clone())),
+                    Aim::KeptState(archive, suspect) => {
+                        return restart_state(&run, archive, suspect);
+                    }
+                };
+                let outcome = with_focus(focus, || run.run_unreported(&Progress::new("", true)))?;
+                let steps = run.plan.steps.iter().map(|step| step.action.about());
+                let faults = steps
+                    .filter(|action| {
+                        !action.quiet && action.after.is_none() && outcome.faults_failed == 0
+                    })
+                    .map(|action| action.name);
+                let mut observation = Observation::of_outcome(&outcome, self, builds)?;
+                observation.faults = faults.collect();
+                observation
+                    .not_checked
+                    .extend(left_out_shrink(runs.each_ref()).map(str::to_owned));
+                Ok(observation)
+            }
+            Err(why) => Ok(Observation::skipped(why.clone())),
+        }
+    }
+
+    fn run_requests(
+        &self,
+        sequence: &Sequence,
+        builds: &Builds<'_>,
+        build: usize,
+    ) -> anyhow::Result<Observation> {
+        let runner = builds.request_runner(build, sequence)?;
+        let transcript = Transcript::record(&runner, sequence, self.seed)?;
+        Observation::of_transcript(transcript)
+    }
+}
+
+fn restart_state(
+    run: &PreparedRun,
+    archive: &Path,
+    suspect: &Suspect,
+) -> anyhow::Result<Observation> {
+    let progress = Progress::new("", true);
+    let restarted =
+        runtime()?.block_on(restart_kept(&run.plan, &run.options, &progress, archive))?;
+    std::fs::remove_dir_all(restarted.dir)?;
+    let signals = match restarted.result {
+        KeptResult::Recovers => [].into(),
+        KeptResult::FailsAsBefore(_) => [(suspect.id.clone(), suspect.signal.clone())].into(),
+        KeptResult::Other => anyhow::bail!("the kept crash state had another result"),
+    };
+    Ok(Observation {
+        signals,
+        ..Observation::default()
+    })
+}
