@@ -377,6 +377,26 @@ fn delays_outlast_a_restart_and_do_not_pass_without_a_hold() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.7.4"]
+fn only_a_comparisons_delays_outlast_a_heal() {
+    let gauntlet = Gauntlet::new();
+    for (fault, expected) in [
+        (scenarios::plan::DelayThreads::OF_COMPARISON, 0),
+        ("own", 2),
+    ] {
+        let scenario = format!(
+            "name = 'healed'\ntitle = 'Delays'\ncluster.members = 1\ntraffic.time = '200 ms'\nstep = [
+            {{ do = 'delay_threads', target = 'm1', fault = '{fault}', functions = 'backend.defragdb' }},
+            {{ do = 'heal' }},
+            {{ do = 'defragment', after = '1 s', target = 'm1' }}]"
+        );
+        std::fs::write(gauntlet.out.path().join("healed.toml"), scenario).unwrap();
+        let (_, code) = gauntlet.run(&["healed.toml", "--store=etcd@3.7.4"]);
+        assert_eq!(code, expected, "{fault}");
+    }
+}
+
+#[test]
 #[ignore = "needs etcd 3.5.16"]
 fn a_watch_that_misses_only_the_last_write_is_a_violation() {
     let scenario = r#"name = "s"

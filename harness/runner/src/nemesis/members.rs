@@ -8,7 +8,7 @@ use checker::history::{
     Bytes, ClusterRequest, FileChange, Purpose, RangeRequest, Request, Response,
 };
 use futures_util::future::{join_all, try_join_all};
-use scenarios::plan::SurveyScope;
+use scenarios::plan::{DelayThreads, SurveyScope};
 
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
 use crate::cluster::MemberEnded;
@@ -207,7 +207,9 @@ impl Nemesis {
 
     pub(crate) async fn undo_faults(&self) -> anyhow::Result<()> {
         self.client_faults.interrupt().await;
-        self.clear_all_faults().await?;
+        // A comparison's delays are not among the scenario's faults, and last as long as its traffic.
+        self.clear_faults_except(Some(DelayThreads::OF_COMPARISON))
+            .await?;
         self.finish_restore().await?;
         wind_down::heal(&self.admin).await
     }

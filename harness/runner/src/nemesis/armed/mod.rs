@@ -263,7 +263,7 @@ impl Nemesis {
         if self.has_disk_faults().await {
             self.admin.cluster().wait_for_removals().await?;
         }
-        self.clear_all_faults().await?;
+        self.clear_faults_except(None).await?;
         self.verify_deferred().await?;
         let table = self.faults.table.lock().await;
         for (name, fault) in &*table {
@@ -280,9 +280,9 @@ impl Nemesis {
         self.report_idle_disk_faults().await
     }
 
-    pub(super) async fn clear_all_faults(&self) -> anyhow::Result<()> {
+    pub(super) async fn clear_faults_except(&self, kept: Option<&str>) -> anyhow::Result<()> {
         let names: Vec<_> = self.faults.table.lock().await.keys().cloned().collect();
-        for name in &names {
+        for name in names.iter().filter(|name| Some(name.as_str()) != kept) {
             self.disarm(name).await?;
         }
         self.heal_all_disks().await
