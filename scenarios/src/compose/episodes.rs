@@ -63,19 +63,23 @@ const EPISODES: &[(&str, Placement, Steps, Steps)] = {
         (
             "compact",
             Repeated,
-            &["do = 'compact', behind = '0..2'"],
+            // A compaction fails if nothing was written yet.
+            &[
+                "do = 'puts', count = 2, prefix = 'k/'",
+                "do = 'compact', after = '0..10 ms', behind = '0..1'",
+            ],
             &[],
         ),
         (
             "puts",
             Repeated,
-            &["do = 'puts', count = 8, prefix = 'k/'"],
+            &["do = 'puts', count = 4, prefix = 'k/'"],
             &[],
         ),
         (
             "lease_churn",
             Repeated,
-            &["do = 'lease_churn', count = 2, prefix = 'k/'"],
+            &["do = 'lease_churn', count = 1, prefix = 'k/'"],
             &[],
         ),
         ("accounts", Repeated, &["do = 'accounts', count = 1"], &[]),
@@ -90,6 +94,18 @@ const EPISODES: &[(&str, Placement, Steps, Steps)] = {
             Repeated,
             &["do = 'move_leader', target = 'follower'"],
             &["do = 'wait_caught_up', target = 'all'"],
+        ),
+        (
+            "slow_handover",
+            Repeated,
+            &[
+                "do = 'slow_link', target = 'follower', as = AWAY, delay = '10..30 ms'",
+                "do = 'move_leader', target = AWAY",
+            ],
+            &[
+                "do = 'heal_network', after = '100 ms', target = AWAY",
+                "do = 'wait_caught_up', target = 'all'",
+            ],
         ),
         (
             "alarm_raise",
@@ -159,6 +175,7 @@ const EPISODES: &[(&str, Placement, Steps, Steps)] = {
             "force_new_cluster",
             Last,
             &[
+                "do = 'move_leader', target = 'follower'",
                 "do = 'clients_pause'",
                 "do = 'force_new_cluster', after = '0..1200 ms', target = 'leader'",
                 "do = 'clients_resume'",

@@ -1,7 +1,7 @@
 //! Composes short, dense scenarios, each from a random subset of the [rows](rows()) of gauntlet's tables.
 //!
 //! This is swarm testing (Groce et al., ISSTA 2012). A scenario that has every feature spends little time on each, and one
-//! feature often suppresses the bug of another. So each scenario omits most rows, and sends the rest concurrently at a few
+//! feature often suppresses the bug of another. So each scenario omits many rows, and sends the rest concurrently at a few
 //! keys. A caller that learns which rows matter can change their probabilities.
 
 mod episodes;
@@ -12,7 +12,7 @@ mod tests;
 use toml::{Table, Value};
 
 use self::episodes::{Episode, Placement};
-use self::rows::{COMMON_FIELDS, Content, is_for_readers};
+use self::rows::{COMMON_FIELDS, Content, is_for_readers, possible_weights};
 pub use self::rows::{Row, rows};
 use crate::check::cluster_fit;
 use crate::plan::{Operation, Plan};
@@ -24,16 +24,19 @@ const TITLE: &str = "Faults composed at random";
 /// The fields with which a composed scenario restarts crash states. Reads leave no files, and recording slows writes down.
 pub const CRASH_STATES: &str = "
     cluster = { crash_states = 60, brief_holds = true, shrink = true }
-    traffic = { clients = 1, readers = 0 }";
+    traffic = { time = '2 s', clients = 1, readers = 0 }";
 
-/// About how many repeated episodes a scenario runs in all.
-const REPETITIONS: usize = 18;
+/// About how many repeated episodes a scenario of one member runs in all. Every member applies their writes, so a cluster gets fewer.
+const REPETITIONS: usize = 33;
+/// An episode gets the cluster that it needs if it is this many times as likely as usual.
+const FAVOURED_FACTOR: f64 = 8.0;
+const CLUSTER_ROW: &str = "members:3";
 /// The most episodes that run once.
 const SINGLE_EPISODES_MAX: usize = 2;
 /// The delay before a step that sets none.
-const STEP_DELAY: &str = "10..80 ms";
-/// The weights that an operation can have. Puts have at least the second, so that there is something to check.
-const WEIGHTS: [i64; 3] = [1, 4, 16];
+const STEP_DELAY: &str = "5..60 ms";
+/// Every scenario has puts, so that there is something to check.
+const PUT_WEIGHT_MIN: i64 = 48;
 
 /// Functions of etcd that change its files, at which a member may be killed.
 const KILL_SITES: &[&str] = &[
@@ -88,6 +91,7 @@ pub fn compose_with(
         .iter()
         .filter(|row| stream.chance(probability(row)))
         .collect();
+    add_needed_members(&mut chosen, &draft, &probability);
     // Episodes come last, in random order.
     chosen.sort_by_cached_key(|row| match row.content {
         Content::Episode(_) => Some(stream.bits()),
@@ -104,6 +108,32 @@ pub fn compose_with(
     Composed {
         scenario,
         rows: applied,
+    }
+}
+
+/// Adds a cluster if an episode needs one, and the caller has made it much more likely than usual.
+fn add_needed_members(
+    chosen: &mut Vec<&'static Row>,
+    draft: &Draft,
+    probability: impl Fn(&Row) -> f64,
+) {
+    let stream = &mut Stream::new(0, "compose/members");
+    let is_cluster = |row: &&Row| row.name == CLUSTER_ROW;
+    let cluster = rows().iter().find(is_cluster).expect("the row exists");
+    if chosen.iter().any(is_cluster) || probability(cluster) == 0.0 {
+        return;
+    }
+    let mut favoured = chosen
+        .iter()
+        .filter(|row| probability(row) > FAVOURED_FACTOR * row.probability);
+    let needs_cluster = favoured.any(|row| {
+        draft.with(row, stream).is_none()
+            && draft
+                .with(cluster, stream)
+                .is_some_and(|draft| draft.with(row, stream).is_some())
+    });
+    if needs_cluster {
+        chosen.insert(0, cluster);
     }
 }
 
@@ -126,7 +156,7 @@ impl Draft {
         Self {
             fields,
             own_fields: parse(own_fields),
-            weights: vec![(Operation::Put, WEIGHTS[1])],
+            weights: vec![(Operation::Put, PUT_WEIGHT_MIN)],
             episodes: Vec::new(),
         }
     }
@@ -137,12 +167,9 @@ impl Draft {
         match &row.content {
             Content::Fields(fields) => merge(&mut draft.fields, parse(fields)),
             Content::Operation(operation) => {
-                let weight = WEIGHTS[stream.below(WEIGHTS.len() as u64) as usize];
-                // This operation is a hundred reads.
-                let is_heavy = *operation == Operation::TxnSortedReads;
-                draft
-                    .weights
-                    .push((*operation, if is_heavy { 1 } else { weight }));
+                let weights = possible_weights(*operation);
+                let weight = weights[stream.below(weights.len() as u64) as usize];
+                draft.weights.push((*operation, weight));
                 // Any operation fits.
                 return Some(draft);
             }
@@ -152,7 +179,9 @@ impl Draft {
                     Placement::Once => SINGLE_EPISODES_MAX,
                     Placement::Last => 1,
                 };
-                if self.placed(episode.placement).count() == limit {
+                // Without auth, members hash passwords at etcd's default cost, and each repetition takes a second.
+                let is_slow = episode.name == "accounts" && !self.fields.contains_key("auth");
+                if is_slow || self.placed(episode.placement).count() == limit {
                     return None;
                 }
                 let target = ["leader", "follower"][stream.below(2) as usize];
@@ -198,8 +227,9 @@ impl Draft {
     /// The repeated episodes run before, between and after the others.
     fn steps(&self) -> Vec<Value> {
         let gaps = self.placed(Placement::Once).count() + 1;
-        let repeated = self.repeat(REPETITIONS / gaps, |_| true);
-        let has_spare_member = self.fields["cluster"]["members"].as_integer() >= Some(3);
+        let members = self.fields["cluster"]["members"].as_integer().unwrap_or(1) as usize;
+        let repeated = self.repeat(REPETITIONS / members / gaps, |_| true);
+        let has_spare_member = members >= 3;
         let mut steps = Vec::new();
         for (episode, target) in self.placed(Placement::Once) {
             steps.extend(repeated.clone());

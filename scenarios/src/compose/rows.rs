@@ -28,7 +28,7 @@ pub(super) enum Content {
 pub(super) const COMMON_FIELDS: &str = "
     cluster = { members = 1, heartbeat = '50 ms', election = '500 ms', snapshot_count = 10000 }
     [traffic]
-    time = '2 s'
+    time = '3 s'
     request_timeout = '2 s'
     clients = 4
     rate = 50
@@ -42,25 +42,30 @@ pub(super) const COMMON_FIELDS: &str = "
 /// The fields of a cluster. Every member applies every write, so each gets far fewer requests than a single one.
 const CLUSTER_FIELDS: &str = "
     cluster.peer_proxies = true
-    traffic = { clients = 2, rate = 15, readers = 1, reader_rate = 60 }";
+    traffic = { time = '2 s', clients = 2, rate = 15, readers = 1, reader_rate = 60 }";
 
 /// Numbers of members, each with its probability. If several are chosen, the last applies.
-const CLUSTER_SIZES: [(u32, f64); 3] = [(2, 0.03), (5, 0.03), (3, 0.3)];
+const CLUSTER_SIZES: [(u32, f64); 3] = [(2, 0.02), (5, 0.01), (3, 0.25)];
 
 /// Names, probabilities and fields. A later row overrides an earlier one.
-const SETTINGS: [(&str, f64, &str); 13] = [
+const SETTINGS: [(&str, f64, &str); 14] = [
     (
         "auth",
         0.35,
         "auth.users = { alice = ['k/'], bob = ['k/'] }\ntraffic.users = ['alice', 'root']",
     ),
     ("short-leases", 0.5, "traffic.lease_ttl = '1 s'"),
-    ("sparse-writes", 0.15, "traffic = { clients = 1, rate = 8 }"),
-    ("more-keys", 0.2, "traffic = { keys = 40, preload = 200 }"),
+    ("sparse-writes", 0.1, "traffic = { clients = 1, rate = 8 }"),
+    ("more-keys", 0.25, "traffic = { keys = 40, preload = 200 }"),
     (
         "frequent-commits",
-        0.5,
-        "cluster.flags = [['--backend-batch-interval=10ms', '--backend-batch-limit=1']]",
+        0.6,
+        "cluster.flags = ['--backend-batch-interval=10ms']",
+    ),
+    (
+        "unbatched-commits",
+        0.1,
+        "cluster.flags = ['--backend-batch-limit=1']",
     ),
     (
         "slow-compaction",
@@ -69,12 +74,12 @@ const SETTINGS: [(&str, f64, &str); 13] = [
     ),
     (
         "frequent-snapshots",
-        0.4,
+        0.6,
         "cluster = { snapshot_count = 25, shrink = true, flags = ['--snapshot-catchup-entries=30'] }",
     ),
     (
         "small-wal-files",
-        0.25,
+        0.15,
         "cluster = { shrink = true, flags = ['--max-wals=1', '--max-snapshots=3'] }\ntraffic.value_bytes = 1000",
     ),
     // Otherwise etcd adds no member until all others have been connected for five seconds.
@@ -86,28 +91,51 @@ const SETTINGS: [(&str, f64, &str); 13] = [
     // Assertions take locks and time, which can hide a race.
     ("no-assertions", 0.6, "cluster.env = ['ETCD_VERIFY=']"),
     ("one-processor", 0.05, "cluster.env = ['GOMAXPROCS=1']"),
-    ("simulated-disk", 0.1, "cluster.disk = 'ordered'"),
+    ("simulated-disk", 0.05, "cluster.disk = 'ordered'"),
     ("tls", 0.05, "cluster.tls = true"),
 ];
 
-const WATCHERS: [(&str, &str); 6] = [
-    ("short", "each = 2, lives = '10..60 ms', together = '1..3'"),
+const WATCHERS: [(&str, f64, &str); 6] = [
+    (
+        "short",
+        0.3,
+        "each = 2, lives = '10..60 ms', together = '1..3'",
+    ),
     (
         "progress",
+        0.3,
         "lives = '30..300 ms', progress = '2..10 ms', together = '1..3'",
     ),
-    ("crowded", "of = 'all', start = 'now', together = '16..64'"),
-    ("slow", "of = 'all', slow = '1 s', pause = '20..100 ms'"),
-    ("compacted", "start = 'compacted', lives = '30..200 ms'"),
-    ("listed", "start = 'listed', lives = '100..400 ms'"),
+    (
+        "crowded",
+        0.1,
+        "of = 'all', start = 'now', together = '16..64'",
+    ),
+    (
+        "slow",
+        0.15,
+        "of = 'all', slow = '1 s', pause = '20..100 ms'",
+    ),
+    (
+        "compacted",
+        0.15,
+        "start = 'compacted', lives = '30..200 ms'",
+    ),
+    ("listed", 0.15, "start = 'listed', lives = '100..400 ms'"),
 ];
 
-/// These operations exist to reproduce bugs that every release has, and those bugs would hide others.
-const TRIGGERS_OF_OPEN_BUGS: [Operation; 2] =
-    [Operation::CompactRewrite, Operation::LeaseGrantNegative];
+/// These operations exist to reproduce bugs that the newest release has, and those bugs would hide others.
+const TRIGGERS_OF_OPEN_BUGS: [Operation; 3] = [
+    Operation::CompactRewrite,
+    Operation::LeaseGrantNegative,
+    Operation::LeaseKeepAliveRevoked,
+];
 
-const WATCHER_PROBABILITY: f64 = 0.15;
-const OPERATION_PROBABILITY: f64 = 0.3;
+/// After these faults, a member shows what it has kept or received.
+const COMMON_FAULTS: [&str; 2] = ["kill", "fall_behind"];
+
+/// A comparison has time for a few dozen scenarios, in which most sets of three cheap rows should meet.
+const CHEAP_ROW_PROBABILITY: f64 = 0.5;
 
 /// Every row, in the order in which they are applied.
 pub fn rows() -> &'static [Row] {
@@ -122,9 +150,9 @@ pub fn rows() -> &'static [Row] {
             probability: *probability,
             content: Content::Fields((*fields).to_owned()),
         });
-        let watchers = WATCHERS.iter().map(|(name, fields)| Row {
+        let watchers = WATCHERS.iter().map(|(name, probability, fields)| Row {
             name: format!("watchers:{name}"),
-            probability: WATCHER_PROBABILITY,
+            probability: *probability,
             content: Content::Fields(format!("traffic.watchers = [{{ {fields} }}]")),
         });
         let operations = Operation::ALL
@@ -132,15 +160,16 @@ pub fn rows() -> &'static [Row] {
             .filter(|operation| !TRIGGERS_OF_OPEN_BUGS.contains(operation));
         let operations = operations.map(|operation| Row {
             name: format!("operation:{}", operation.name()),
-            probability: OPERATION_PROBABILITY,
+            probability: CHEAP_ROW_PROBABILITY,
             content: Content::Operation(*operation),
         });
         let steps = episodes::all().map(|episode| Row {
             name: format!("step:{}", episode.name),
             probability: match episode.placement {
-                Placement::Repeated => 0.25,
-                Placement::Once => 0.1,
-                Placement::Last => 0.02,
+                Placement::Repeated => CHEAP_ROW_PROBABILITY,
+                Placement::Once if COMMON_FAULTS.contains(&episode.name) => 0.3,
+                Placement::Once => 0.05,
+                Placement::Last => 0.01,
             },
             content: Content::Episode(episode),
         });
@@ -169,6 +198,7 @@ pub(super) fn is_for_readers(operation: Operation) -> bool {
             | O::ListStream
             | O::ListOrdered
             | O::TxnOptions
+            | O::TxnSortedReads
             | O::LeaseKeepAliveAny
             | O::LeaseTimeToLiveAny
             | O::LeaseList
@@ -177,4 +207,15 @@ pub(super) fn is_for_readers(operation: Operation) -> bool {
             | O::KubeList
             | O::Login
     )
+}
+
+/// The weights that an operation can have. Reads have clients of their own, so the others mostly write.
+pub(super) fn possible_weights(operation: Operation) -> [i64; 3] {
+    use Operation as O;
+    match operation {
+        // These take as long as a hundred others.
+        O::TxnSortedReads | O::Lock | O::Campaign | O::ElectionLeader => [1, 2, 4],
+        _ if is_for_readers(operation) => [1, 4, 16],
+        _ => [3, 12, 48],
+    }
 }

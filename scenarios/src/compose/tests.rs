@@ -39,6 +39,20 @@ fn a_row_that_contradicts_the_others_is_omitted() {
 }
 
 #[test]
+fn a_favoured_episode_gets_the_cluster_that_it_needs() {
+    for (episode, has_cluster) in [("step:cut", true), ("step:pause", false)] {
+        let composed = compose_with(
+            "s",
+            1,
+            "",
+            |row| if row.name == episode { 1.0 } else { 1e-12 },
+        );
+        assert!(composed.rows.contains(&episode));
+        assert_eq!(composed.rows.contains(&CLUSTER_ROW), has_cluster);
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_composed_scenario_is_valid_with_any_seed() {
     for seed in 0..40 {
