@@ -21,6 +21,9 @@ use crate::origin::Origin;
 use crate::suspect::Suspect;
 use crate::trial::{Trial, Workload};
 
+/// The most crash states of an optional trial. The rarest kinds come first, so another workload gains more than further states.
+const OPTIONAL_STATES_MAX: u32 = 120;
+
 /// What a run looks for. Most aims select the crash states that it restarts, if its plan has any.
 #[derive(Clone, Debug)]
 pub(crate) enum Aim {
@@ -29,6 +32,8 @@ pub(crate) enum Aim {
     SyncsOtherThan(BTreeSet<MissingSync>),
     /// The deadlock in which goroutines waited in these functions.
     Deadlock(Vec<String>),
+    /// An idle member that does not serve, as in this suspect's hang, which no blocked goroutines identify.
+    Stall(Box<Suspect>),
     /// Only the state in this archive, which showed this suspect. The plan does not run.
     KeptState(PathBuf, Box<Suspect>),
 }
@@ -81,6 +86,10 @@ impl Trial {
                 if self.is_strict {
                     run.plan.cluster.crash_model = Metadata::Strict;
                 }
+                if !self.is_required && !self.is_derived {
+                    let states = &mut run.plan.cluster.crash_states;
+                    *states = OPTIONAL_STATES_MAX.min(*states);
+                }
                 if self.outlasts_crashes {
                     run.plan.tests.push(Guarantee::Live);
                 }
@@ -97,6 +106,7 @@ impl Trial {
                     Aim::Window(window) => Some(Focus::Near(window.clone())),
                     Aim::SyncsOtherThan(known) => Some(Focus::SyncsOtherThan(known.clone())),
                     Aim::Deadlock(blocked) => Some(Focus::Deadlock(blocked.clone())),
+                    Aim::Stall(_) => Some(Focus::Deadlock(Vec::new())),
                     Aim::KeptState(archive, suspect) => {
                         return restart_state(&run, archive, suspect);
                     }
@@ -109,6 +119,9 @@ impl Trial {
                     })
                     .map(|action| action.name);
                 let mut observation = Observation::of_outcome(&outcome, self, builds)?;
+                if matches!(aim, Aim::Stall(_)) {
+                    observation.note_stall()?;
+                }
                 observation.faults = faults.collect();
                 observation
                     .not_checked

@@ -40,7 +40,7 @@ pub(crate) fn add_delays(scenario: &Scenario, functions: &[String]) -> Option<Sc
         target = "all"
         functions = (functions.to_vec())
         up_to = ["20 ms", "50 ms", "100 ms"]
-        threads = [1, 2, 4]
+        threads = [2, 4]
         optional = true
     };
     add_step(

@@ -63,6 +63,10 @@ fn window_of(suspect: &Suspect) -> PursuitKey {
     suspect.id.is_window().then(|| suspect.id.clone())
 }
 
+fn time_of(pair: &[Observation; 2]) -> Duration {
+    pair[NEW].took.max(pair[BASE].took)
+}
+
 #[derive(Debug)]
 pub(crate) struct Retest {
     number: u32,
@@ -81,6 +85,8 @@ pub(crate) struct Investigation {
     /// The number of retests that have started.
     pub(crate) started: u32,
     recorded: u32,
+    /// How long the latest pair of runs took.
+    run_time: Duration,
     /// Pairs of runs that finished before a pair that started earlier. They wait here, because the order of evidence
     /// must not depend on how long runs take.
     finished: BTreeMap<u32, (Option<Attempt>, [Observation; 2])>,
@@ -94,6 +100,7 @@ impl Investigation {
         Self {
             trial,
             suspects: Vec::new(),
+            run_time: time_of(&first_pair),
             first_pair,
             is_reported: false,
             stories: Stories::default(),
@@ -111,7 +118,7 @@ impl Investigation {
 
     /// How long a retest is expected to take.
     pub(crate) fn run_time(&self) -> Duration {
-        self.first_pair[NEW].took.max(self.first_pair[BASE].took)
+        self.run_time
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -234,6 +241,7 @@ impl Investigation {
         budget: &mut ErrorBudget,
         standings: &BTreeMap<DifferenceId, Standing>,
     ) -> Vec<Suspect> {
+        self.run_time = time_of(&pair);
         self.finished.insert(retest.number, (retest.attempt, pair));
         let mut decided = Vec::new();
         while let Some((attempt, pair)) = self.finished.remove(&self.recorded) {

@@ -104,6 +104,8 @@ pub(crate) struct Observation {
     pub(crate) status: RunStatus,
     /// Whether the cluster crashed, exited or hung before it served clients.
     pub(crate) never_served: bool,
+    /// Whether the run was ended early because an idle member did not serve.
+    pub(crate) has_stalled: bool,
     /// The run's compared values, keyed by the ID under which a difference in them would be reported.
     pub(crate) signals: BTreeMap<DifferenceId, Signal>,
     /// The surveyed values, by context and ID.
@@ -352,6 +354,21 @@ impl Observation {
         Ok(())
     }
 
+    /// Notes if a run that looked for a stall has ended at one. Such a run shows nothing else but its violations.
+    pub(crate) fn note_stall(&mut self) -> anyhow::Result<()> {
+        let (Some(dir), None) = (&self.dir, self.early_crash()) else {
+            return Ok(());
+        };
+        self.has_stalled = Recorded::read(dir)?.faults.list.iter().any(|record| {
+            matches!(record, FaultRecord::Fault { detail, phase: FaultPhase::Skipped, .. } if detail.ends_with("did not serve"))
+        });
+        if self.has_stalled {
+            self.signals
+                .retain(|id, _| id.kind() == DifferenceKind::Violation);
+        }
+        Ok(())
+    }
+
     fn add_surveys(&mut self, surveyed: Surveyed) -> anyhow::Result<()> {
         for (context, values) in surveyed.contexts {
             let facts = self.facts.entry(context).or_default();
@@ -475,7 +492,8 @@ impl Observation {
 
     /// The crash that ended the run before its liveness was checked.
     pub(crate) fn early_crash(&self) -> Option<&DifferenceId> {
-        if self.never_served || !self.undecided.contains(&Guarantee::Live) {
+        let is_unchecked = self.transcript.is_some() || self.undecided.contains(&Guarantee::Live);
+        if self.never_served || !is_unchecked {
             return None;
         }
         self.violations()

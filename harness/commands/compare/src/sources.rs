@@ -4,10 +4,16 @@
 //! operation or a step. Running it `n` times is worth `ln(1 + n)`, so new situations are worth most. The next trial comes
 //! from the [`Source`] that has gained the most per processor second. Each source thus gets time in proportion to the
 //! situations that it can reach, and no cost has to be known in advance.
+//!
+//! One trial of every source would fill a short comparison, so later sources are introduced between trials of the best ones.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::changes::Exposure;
+
+/// The number of sources that start at once, and the number of trials after which each further one starts.
+const INITIAL_SOURCES: usize = 8;
+const TRIALS_PER_INTRODUCTION: usize = 3;
 
 /// What a trial does to the new build, besides running its workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,22 +39,23 @@ pub(crate) enum Source {
 
 impl Source {
     /// In the order of their first trials.
-    const ALL: [Self; 13] = {
+    const ALL: [Self; 14] = {
         use Treatment as T;
         [
             Self::Listed(T::Compared),
             Self::Generated(T::Plain),
             Self::Generated(T::DelayChanged),
-            Self::Generated(T::CrashStates),
+            Self::Listed(T::CrashStates),
+            Self::Listed(T::Plain),
             Self::Requests,
             Self::Generated(T::DelayOpposing),
-            Self::Listed(T::CrashStates),
-            Self::Generated(T::MissingSyncs),
             Self::Listed(T::MissingSyncs),
-            Self::Listed(T::FailedCall),
             Self::Listed(T::DelayChanged),
-            Self::Listed(T::Kill),
+            Self::Generated(T::CrashStates),
+            Self::Listed(T::FailedCall),
+            Self::Generated(T::MissingSyncs),
             Self::Listed(T::DelayOpposing),
+            Self::Listed(T::Kill),
         ]
     };
 
@@ -59,9 +66,14 @@ impl Source {
         }
     }
 
+    pub(crate) fn has_crashes(self) -> bool {
+        matches!(self.treatment(), Treatment::CrashStates | Treatment::Kill)
+    }
+
     /// Its name in reports.
     pub(crate) fn describe(self) -> String {
         let workloads = match self {
+            Self::Listed(Treatment::Plain) => "Scenarios of overlapping requests",
             Self::Listed(_) => "Scenarios",
             Self::Generated(_) => "Generated trials",
             Self::Requests => "Generated requests",
@@ -94,12 +106,11 @@ impl Account {
     /// it is credited with a part of `best_gain`, which shrinks with each of its trials.
     fn gain_per_second(self, best_gain: f64) -> f64 {
         match (self.started, self.finished) {
-            (0, _) => f64::INFINITY,
             // The source waits for its first result, unless all others do too.
             (started, 0) => -f64::from(started),
             (started, finished) => {
                 let cost = self.processor_seconds * f64::from(started) / f64::from(finished);
-                (self.gain + best_gain / f64::from(1 + finished)) / cost.max(f64::EPSILON)
+                (self.gain + best_gain / f64::from(1 + finished).powi(2)) / cost.max(f64::EPSILON)
             }
         }
     }
@@ -117,9 +128,14 @@ impl Sources {
     pub(crate) fn ranked(&self) -> Vec<Source> {
         let gains = self.accounts.values().map(|account| account.gain);
         let best_gain = gains.fold(0.0, f64::max);
-        let rate = |source: &Source| {
-            let account = self.accounts.get(source).copied();
-            account.unwrap_or_default().gain_per_second(best_gain)
+        let trials: u32 = self.accounts.values().map(|account| account.started).sum();
+        let later_trials = (trials as usize).saturating_sub(INITIAL_SOURCES);
+        let has_room =
+            self.accounts.len() < INITIAL_SOURCES + later_trials / TRIALS_PER_INTRODUCTION;
+        let rate = |source: &Source| match self.accounts.get(source) {
+            Some(account) => account.gain_per_second(best_gain),
+            None if has_room => f64::INFINITY,
+            None => 0.0,
         };
         let mut sources = Source::ALL.to_vec();
         sources.sort_by(|left, right| rate(right).total_cmp(&rate(left)));
@@ -194,11 +210,35 @@ mod tests {
     #[test]
     fn a_source_that_reaches_nothing_gets_several_trials_and_little_time() {
         let [cheap, costly] = divide(0);
-        assert!((20.0..0.15 * cheap).contains(&costly), "{cheap} {costly}");
+        assert!((12.0..0.1 * cheap).contains(&costly), "{cheap} {costly}");
     }
 
     #[test]
-    fn every_source_has_a_trial_before_any_has_two() {
+    fn later_sources_are_introduced_between_trials_of_the_others() {
+        let mut sources = Sources::default();
+        let exposure = Exposure {
+            place: 1,
+            weight: 1.0,
+            count: 1,
+        };
+        let mut introductions = Vec::new();
+        for trial in 0..40 {
+            let source = sources.ranked()[0];
+            if !sources.accounts.contains_key(&source) {
+                introductions.push(trial);
+            }
+            sources.start(source);
+            sources.charge(source, 1.0);
+            sources.finish(source, &["put".to_owned()], &[exposure]);
+        }
+        assert_eq!(
+            introductions[INITIAL_SOURCES - 1..],
+            [7, 11, 14, 17, 20, 23, 26]
+        );
+    }
+
+    #[test]
+    fn without_results_every_source_has_a_trial_before_any_has_two() {
         let mut sources = Sources::default();
         for expected in Source::ALL.iter().cycle().take(2 * Source::ALL.len()) {
             assert_eq!(sources.ranked()[0], *expected);

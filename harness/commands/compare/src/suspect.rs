@@ -219,6 +219,11 @@ impl Suspect {
         )
     }
 
+    /// Whether a member stopped serving without a deadlock.
+    pub(crate) fn is_hang(&self) -> bool {
+        self.id.is_violation_of(Guarantee::Live) && self.id.is_timed()
+    }
+
     pub(crate) fn is_surveyed(&self) -> bool {
         !self.facts.is_empty()
     }
@@ -293,7 +298,8 @@ impl Suspect {
 
     fn value_in(&self, run: &Observation) -> Option<f64> {
         if self.kind() == DifferenceKind::Violation {
-            let has_it = self.repetitions(run).next().is_some();
+            let has_it =
+                self.repetitions(run).next().is_some() || run.has_stalled && self.is_hang();
             return run.has_verdict().then_some(has_it.into());
         }
         let Some((difference, responses)) = self.response.as_deref() else {

@@ -168,7 +168,7 @@ impl Trial {
         self.outline.get_or_init(generate).as_ref()
     }
 
-    /// What the trial does: its calls, or its operations, steps and settings.
+    /// What the trial does: its calls, or its operations, steps and settings. They are named like the generator's rows.
     pub(crate) fn features(&self) -> Vec<String> {
         let Some(plan) = self.outline() else {
             return self
@@ -181,12 +181,15 @@ impl Trial {
         let weights = plan.traffic.profile.weights.entries().into_iter();
         let operations = weights
             .filter(|(_, weight)| *weight > 0 && !plan.traffic.clients.is_empty())
-            .map(|(operation, _)| format!("operation {}", operation.name()));
-        let steps = plan.steps.iter().map(|step| step.action.name().to_owned());
+            .map(|(operation, _)| format!("operation:{}", operation.name()));
+        let steps = plan
+            .steps
+            .iter()
+            .map(|step| format!("step:{}", step.action.name()));
         let mut features: BTreeSet<_> = operations.chain(steps).collect();
         features.extend(self.variations.iter().chain(&plan.cluster.flags).cloned());
-        features.insert(format!("members {}", plan.cluster.members));
-        features.insert(format!("auth {}", plan.auth.is_some()));
+        features.insert(format!("members:{}", plan.cluster.members));
+        features.extend(plan.auth.is_some().then(|| "setting:auth".to_owned()));
         features.into_iter().collect()
     }
 

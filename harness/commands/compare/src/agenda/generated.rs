@@ -7,11 +7,11 @@ use scenarios::variation::{self, Variation};
 use super::steering::Steering;
 use crate::changes::{Changes, DelayAim, Exposure};
 use crate::function_fault::add_delays;
-use crate::sources::{Source, Treatment};
+use crate::sources::Treatment;
 use crate::trial::{GENERATED, Trial, Workload};
 
 /// The shares of the generated scenarios that have a variation, and of the sequences that may have a call, if unsteered.
-const VARIATION_PROBABILITY: f64 = 0.03;
+const VARIATION_PROBABILITY: f64 = 0.02;
 const CALL_PROBABILITY: f64 = 0.8;
 
 pub(super) struct Generator<'a> {
@@ -99,10 +99,17 @@ impl<'a> Generator<'a> {
 
     /// Learns from a run of the new build that took this many processor seconds.
     pub(super) fn record(&mut self, trial: &Trial, exposures: &[Exposure], seconds: f64) {
-        match trial.source {
-            Some(Source::Generated(_)) => self.scenarios.record(&trial.rows, exposures, seconds),
-            Some(Source::Requests) => self.sequences.record(&trial.rows, exposures, seconds),
-            Some(Source::Listed(_)) | None => {}
+        // A run without a verdict says nothing about its rows.
+        if exposures.is_empty() {
+            return;
+        }
+        match trial.workload {
+            Workload::Requests(_) => self.sequences.record(&trial.rows, exposures, Some(seconds)),
+            Workload::Generated(_) if !trial.has_crash_states() => {
+                self.scenarios.record(&trial.rows, exposures, Some(seconds));
+            }
+            Workload::Generated(_) => self.scenarios.record(&trial.rows, exposures, None),
+            _ => self.scenarios.record(&trial.features(), exposures, None),
         }
     }
 }

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use scenarios::Scenario;
+use scenarios::overlaps::is_overlap;
 use scenarios::stream::Stream;
 
 use super::variations::Variations;
-use crate::changes::Changes;
+use crate::changes::{Changes, DelayAim};
 use crate::function_fault::{add_delays, add_kill, add_step};
 use crate::sources::Treatment;
 use crate::trial::{GENERATED, Trial, Workload};
@@ -115,10 +116,10 @@ impl<'a> Listed<'a> {
     /// `None` if no scenario suits the treatment.
     pub(super) fn trial(&mut self, treatment: Treatment, changes: &Changes) -> Option<Trial> {
         match treatment {
-            Treatment::Compared
-            | Treatment::Plain
-            | Treatment::CrashStates
-            | Treatment::MissingSyncs => self.most_promising(treatment, changes),
+            Treatment::Compared | Treatment::CrashStates | Treatment::MissingSyncs => {
+                self.most_promising(treatment, changes)
+            }
+            Treatment::Plain => self.overlap(changes),
             Treatment::DelayChanged | Treatment::DelayOpposing | Treatment::Kill => {
                 self.function_fault(treatment, changes)
             }
@@ -130,7 +131,7 @@ impl<'a> Listed<'a> {
     fn most_promising(&mut self, treatment: Treatment, changes: &Changes) -> Option<Trial> {
         let has_crash_states = treatment.has_crash_states();
         let labels = self.by_promise(changes, |_, candidate| {
-            candidate.has_crash_states == has_crash_states
+            candidate.has_crash_states == has_crash_states && !is_overlap(candidate.scenario)
         });
         let label = labels.first()?;
         let scenario = self.candidates[label].scenario;
@@ -150,6 +151,21 @@ impl<'a> Listed<'a> {
             label,
             varied.unwrap_or_else(|| (scenario.clone(), Vec::new())),
         ))
+    }
+
+    /// A scenario of overlapping requests. It first runs with delays in the changed functions, and then, since those can hide a
+    /// race, without them.
+    fn overlap(&mut self, changes: &Changes) -> Option<Trial> {
+        let labels = self.by_promise(changes, |_, candidate| is_overlap(candidate.scenario));
+        let scenario = self.candidates[labels.first()?].scenario;
+        let seed = self.seeds.bits();
+        let functions = changes.functions_to_delay(DelayAim::Changed, seed);
+        let is_delayed = self.count_use(&scenario.name).is_multiple_of(2);
+        let workload = match add_delays(scenario, &functions) {
+            Some(delayed) if is_delayed => Workload::FunctionFault(delayed),
+            _ => Workload::Scenario(scenario.clone()),
+        };
+        Some(Trial::new(workload, seed))
     }
 
     /// A trial of a variation of the candidate with this label. It becomes a candidate too.

@@ -27,6 +27,7 @@ use crate::trial::{Trial, Workload, planned_time};
 /// The minimum number of generated request sequences: if the builds differ by a patch, and if they are different
 /// releases.
 const REQUIRED_SEQUENCES: [u64; 2] = [2, 8];
+const REPLACED_SEQUENCES_MAX: u32 = 8;
 /// An optional scenario is skipped unless the time limit is this many times as long as its plan.
 const RUNS_PER_SCENARIO: u32 = 6;
 /// How many times a required scenario is retried if it could not be compared.
@@ -42,11 +43,14 @@ pub(crate) struct Agenda<'a> {
     /// Their number at the start.
     required: usize,
     retries: BTreeMap<String, u32>,
+    replaced_sequences: u32,
     sources: Sources,
     listed: Listed<'a>,
     /// `None` if the user names the scenarios.
     generator: Option<Generator<'a>>,
     has_omitted_strict_trial: bool,
+    /// Whether a run with crash states has executed a changed line. Until then, the strict model would add nothing.
+    pub(crate) have_states_met_change: bool,
 }
 
 impl<'a> Agenda<'a> {
@@ -76,12 +80,14 @@ impl<'a> Agenda<'a> {
             queue: VecDeque::new(),
             required: 0,
             retries: BTreeMap::new(),
+            replaced_sequences: 0,
             sources: Sources::default(),
             listed: Listed::new(&scenarios, Variations::new(variations.clone(), seed), seed),
             generator: options
                 .generates_requests
                 .then(|| Generator::new(subjects, variations, seed)),
             has_omitted_strict_trial: false,
+            have_states_met_change: false,
         };
         agenda.queue_scenarios(&scenarios, changes);
         agenda.queue_exact_comparisons(&surveys, changes);
@@ -103,7 +109,8 @@ impl<'a> Agenda<'a> {
             trial.is_required = true;
             trial.is_probe = has_search && changes.is_fully_watched() && !trial.is_survey();
             self.queue.push_back(trial.clone());
-            if trial.has_crash_states() && self.admit_strict_trial() {
+            let is_needless = has_search && changes.is_far_from_files;
+            if trial.has_crash_states() && !is_needless && self.admit_strict_trial() {
                 trial.is_strict = true;
                 self.queue.push_back(trial);
             }
@@ -166,13 +173,22 @@ impl<'a> Agenda<'a> {
         }
     }
 
-    /// Runs a required trial again to its end, since a crash that decides nothing has cut it short.
+    /// Runs a required scenario again to its end, since a crash that decides nothing has cut it short. A sequence cannot
+    /// continue without its only member, so another one is generated.
     pub(crate) fn complete(&mut self, trial: &Trial) {
-        if trial.is_required && !trial.outlasts_crashes && trial.sequence().is_none() {
+        if !trial.is_required || trial.outlasts_crashes {
+            return;
+        }
+        if trial.sequence().is_none() {
             let mut whole = trial.clone();
             whole.outlasts_crashes = true;
             whole.source = None;
             self.queue.push_back(whole);
+        } else if let Some(generator) = &mut self.generator
+            && self.replaced_sequences < REPLACED_SEQUENCES_MAX
+        {
+            self.replaced_sequences += 1;
+            self.queue.push_front(generator.sequence(true));
         }
     }
 
@@ -214,6 +230,11 @@ impl<'a> Agenda<'a> {
 
     fn trial_of(&mut self, source: Source, changes: &Changes) -> Option<Trial> {
         let is_strict = source.treatment() == Treatment::MissingSyncs;
+        let misses_change =
+            changes.is_far_from_files || changes.is_fully_watched() && !self.have_states_met_change;
+        if is_strict && misses_change {
+            return None;
+        }
         let mut trial = match source {
             Source::Listed(treatment) => self.listed.trial(treatment, changes)?,
             Source::Generated(treatment) => {
@@ -242,15 +263,15 @@ impl<'a> Agenda<'a> {
 
     /// Records a run of the search that took this many processor seconds. `exposures` are given for the new build.
     pub(crate) fn record(&mut self, trial: &Trial, seconds: f64, exposures: Option<&[Exposure]>) {
+        if let (Some(generator), Some(exposures)) = (&mut self.generator, exposures) {
+            generator.record(trial, exposures, seconds);
+        }
         let Some(source) = trial.source else {
             return;
         };
         self.sources.charge(source, seconds);
         if let Some(exposures) = exposures {
             self.sources.finish(source, &trial.features(), exposures);
-            if let Some(generator) = &mut self.generator {
-                generator.record(trial, exposures, seconds);
-            }
         }
     }
 }
@@ -293,10 +314,9 @@ fn normalize(scores: Vec<f64>) -> Vec<f64> {
 fn rank<'a>(options: &'a Options<'a>, changes: &Changes) -> Vec<(&'a Scenario, f64)> {
     let time = options.time.unwrap_or_default();
     let fits = |scenario: &&Scenario| {
-        // Generated trials take the place of the workloads of overlapping requests.
         scenarios::workloads::is_workload(scenario)
-            || !scenarios::overlaps::is_overlap(scenario)
-                && planned_time(scenario, options.seed) * RUNS_PER_SCENARIO < time
+            || scenarios::overlaps::is_overlap(scenario)
+            || planned_time(scenario, options.seed) * RUNS_PER_SCENARIO < time
     };
     let mut scenarios = Vec::from_iter(options.required);
     scenarios.extend(options.optional.iter().filter(fits));

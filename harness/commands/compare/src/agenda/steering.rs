@@ -4,6 +4,9 @@
 //! reached, and prefers those that ran rarely. A row's odds are multiplied by how much more often that place ran with the row
 //! than without it. So the rows that the place needs stay, those that suppress it or only cost time go, and the others keep
 //! varying.
+//!
+//! Odds change too slowly for a rare row. So a row also gains by how much more common it is in the trials that reached the place
+//! than in the others. Those include written scenarios, one of which may be the first to show the way.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,8 +24,21 @@ const FACTOR_MAX: f64 = 30.0;
 #[derive(Debug)]
 struct PastTrial {
     rows: Vec<String>,
-    /// How often each place ran, per processor second.
-    rates: BTreeMap<u64, f64>,
+    /// How often each place ran.
+    counts: BTreeMap<u64, u64>,
+    /// The processor time. `None` if its counts and its cost are not comparable with those of the others.
+    seconds: Option<f64>,
+}
+
+impl PastTrial {
+    fn has_row(&self, row: &str) -> bool {
+        self.rows.iter().any(|own| own == row)
+    }
+
+    fn rate(&self, place: u64) -> Option<f64> {
+        let count = self.counts.get(&place).copied().unwrap_or(0);
+        Some(count as f64 / self.seconds?.max(f64::EPSILON))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -33,11 +49,10 @@ pub(super) struct Steering {
 }
 
 impl Steering {
-    pub(super) fn record(&mut self, rows: &[String], exposures: &[Exposure], seconds: f64) {
-        let mut rates = BTreeMap::new();
+    pub(super) fn record(&mut self, rows: &[String], exposures: &[Exposure], seconds: Option<f64>) {
+        let mut counts = BTreeMap::new();
         for exposure in exposures.iter().filter(|exposure| exposure.is_in_change()) {
-            let rate = exposure.count as f64 / seconds.max(f64::EPSILON);
-            rates.insert(exposure.place, rate);
+            counts.insert(exposure.place, exposure.count);
             self.totals
                 .entry(exposure.place)
                 .and_modify(|total| total.count += exposure.count)
@@ -47,7 +62,11 @@ impl Steering {
             self.trials.pop_front();
         }
         let rows = rows.to_vec();
-        self.trials.push_back(PastTrial { rows, rates });
+        self.trials.push_back(PastTrial {
+            rows,
+            counts,
+            seconds,
+        });
     }
 
     /// Samples the place at which the next trial aims.
@@ -66,30 +85,67 @@ impl Steering {
 
     /// The probability of a row in a trial with this aim, if it is `usual` otherwise.
     pub(super) fn probability(&self, aim: Option<u64>, row: &str, usual: f64) -> f64 {
-        let rate = |trial: &PastTrial| {
-            let rate = aim.and_then(|place| trial.rates.get(&place));
-            rate.copied().unwrap_or(0.0)
-        };
-        let total: f64 = self.trials.iter().map(rate).sum();
-        if total == 0.0 {
+        let Some(place) = aim else {
             return usual;
+        };
+        let odds = usual * self.rate_factor(place, row);
+        let by_rate = odds / (odds + 1.0 - usual);
+        by_rate + (1.0 - by_rate) * self.necessity(place, row)
+    }
+
+    /// How much more often a place ran with a row than without it, per processor second.
+    fn rate_factor(&self, place: u64, row: &str) -> f64 {
+        let [with, without] = [true, false].map(|has_row| {
+            let trials = self.trials.iter();
+            let own = trials.filter(|trial| trial.has_row(row) == has_row);
+            own.filter_map(|trial| trial.rate(place))
+                .collect::<Vec<_>>()
+        });
+        let total: f64 = with.iter().chain(&without).sum();
+        if total == 0.0 {
+            return 1.0;
         }
         // Each side has one more trial with the overall mean, so that few trials change little.
-        let mean_if = |has_row: bool| {
-            let trials = self.trials.iter();
-            let own = trials.filter(|trial| trial.rows.iter().any(|own| own == row) == has_row);
-            let rates: Vec<_> = own.map(rate).collect();
-            (rates.iter().sum::<f64>() + total / self.trials.len() as f64)
-                / (rates.len() + 1) as f64
-        };
-        let factor = (mean_if(true) / mean_if(false)).clamp(FACTOR_MAX.recip(), FACTOR_MAX);
-        usual * factor / (usual * factor + 1.0 - usual)
+        let overall = total / (with.len() + without.len()) as f64;
+        let mean = |rates: &[f64]| (rates.iter().sum::<f64>() + overall) / (rates.len() + 1) as f64;
+        (mean(&with) / mean(&without)).clamp(FACTOR_MAX.recip(), FACTOR_MAX)
+    }
+
+    /// Approaches 1 if all trials that reached a place had a row, and no other trial had it.
+    fn necessity(&self, place: u64, row: &str) -> f64 {
+        let trials = self.trials.iter();
+        let (reaching, others): (Vec<_>, _) =
+            trials.partition(|trial| trial.counts.contains_key(&place));
+        let with_row =
+            |trials: &[&PastTrial]| trials.iter().filter(|trial| trial.has_row(row)).count() as f64;
+        // One more trial had the row and missed the place, so that few trials change little.
+        let among_others = (with_row(&others) + 1.0) / (others.len() + 1) as f64;
+        (with_row(&reaching) / reaching.len().max(1) as f64 - among_others).max(0.0)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_written_scenario_that_reaches_a_place_makes_its_rare_row_common() {
+        let mut steering = Steering::default();
+        let exposure = Exposure {
+            place: 7,
+            weight: 1.0,
+            count: 1,
+        };
+        let rows = ["common", "rare"].map(str::to_owned);
+        steering.record(&rows, &[exposure], None);
+        for _ in 0..3 {
+            steering.record(&rows[..1], &[], Some(1.0));
+        }
+        assert!(steering.probability(Some(7), "rare", 0.01) > 0.75);
+        for row in ["common", "absent"] {
+            assert_eq!(steering.probability(Some(7), row, 0.5), 0.5, "{row}");
+        }
+    }
 
     #[test]
     fn needed_rows_stay_suppressing_and_costly_rows_go_and_the_others_vary() {
@@ -108,7 +164,11 @@ mod tests {
                 count: 20,
             };
             let exposures = (has[0] && has[1] && !has[2]).then_some(exposure);
-            steering.record(&rows, exposures.as_slice(), if has[3] { 4.0 } else { 1.0 });
+            steering.record(
+                &rows,
+                exposures.as_slice(),
+                Some(if has[3] { 4.0 } else { 1.0 }),
+            );
             for (uses, has) in uses.iter_mut().zip(has) {
                 *uses += u32::from(has);
             }

@@ -146,3 +146,23 @@ impl Changes {
         names.into_iter().map(str::to_owned).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_neighbour_is_counted_until_it_has_recurred_in_one_run() {
+        let mut changes = Changes {
+            neighbours: [(10, 1), (20, 2), (30, 4)].into(),
+            ..Changes::default()
+        };
+        let counts = [(10, RECURRING_HITS - 1), (20, RECURRING_HITS), (99, 50)];
+        for _ in 0..2 {
+            changes.learn_opposing(&counts.into());
+        }
+        assert_eq!(changes.opposing, [20].into());
+        let counted = changes.unclassified_neighbours().map(|(entry, _)| entry);
+        assert_eq!(counted.collect::<Vec<_>>(), [10, 30]);
+    }
+}

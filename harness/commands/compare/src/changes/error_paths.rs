@@ -64,7 +64,7 @@ struct FallibleCall {
 pub(super) struct ErrorPaths(BTreeMap<String, FallibleCall>);
 
 /// Whether direct calls lead from a function to a system call on a file.
-fn has_file_io(symbols: &Symbols, function: Function<'_>) -> bool {
+pub(super) fn has_file_io(symbols: &Symbols, function: Function<'_>) -> bool {
     let (mut queue, mut seen) = (VecDeque::from([function]), HashSet::new());
     while let Some(function) = queue.pop_front() {
         if let Some(call) = function.name.strip_prefix("syscall.")

@@ -52,6 +52,8 @@ pub(crate) struct Changes {
     neighbours: BTreeMap<u64, u64>,
     /// The neighbours that serve requests.
     opposing: BTreeSet<u64>,
+    /// Whether the change is a patch whose functions, and their callers, make no direct call that leads to file I/O.
+    pub(crate) is_far_from_files: bool,
     /// The workloads that have run with breakpoints.
     traced: BTreeSet<String>,
     /// The scenarios that reached each function in the new build.
@@ -76,6 +78,16 @@ fn watched_functions<'a>(symbols: &'a Symbols, names: &FunctionChanges) -> Vec<F
         watched.retain(|function| function.name.starts_with(ETCD_MODULES));
     }
     watched
+}
+
+fn is_near_files<'a>(symbols: &'a Symbols, functions: &[Function<'a>]) -> bool {
+    let entries = functions.iter().map(|function| function.entry).collect();
+    let own = symbols
+        .functions()
+        .filter(|function| function.name.starts_with(ETCD_MODULES));
+    let callers = symbols.callers(&entries, own);
+    let mut near = functions.iter().chain(&callers);
+    near.any(|function| error_paths::has_file_io(symbols, *function))
 }
 
 impl Changes {
@@ -114,6 +126,9 @@ impl Changes {
             changes.neighbours = delays::neighbours(symbols[NEW], &functions[NEW]);
         }
         if changes.is_fully_watched() {
+            changes.is_far_from_files = [NEW, BASE]
+                .into_iter()
+                .all(|build| !is_near_files(symbols[build], &functions[build]));
             let starts = symbols[NEW].line_starts(&functions[NEW]);
             if starts.len() <= BODY_MAX {
                 changes.body = starts.iter().map(|start| start.address).collect();

@@ -115,3 +115,14 @@ fn the_lines_of_a_new_function_count_where_it_is_inlined() {
     let lines: Vec<_> = changes.line_counts().iter().map(|line| line.line).collect();
     assert_eq!(lines, [8, 17]);
 }
+
+#[test]
+#[ignore = "needs Go"]
+fn only_a_change_without_file_io_is_far_from_files() {
+    let program = PROGRAM.replace("func limit", "//go:noinline\nfunc limit");
+    for (old, new, is_far) in [("1001", "1003", true), ("0o600", "0o644", false)] {
+        let edited = program.replace(old, new);
+        let changes = Changes::between_binaries([compile(&edited), compile(&program)]);
+        assert_eq!(changes.is_far_from_files, is_far, "{old}");
+    }
+}

@@ -154,6 +154,7 @@ impl Scheduler<'_> {
         }
         if job.build == NEW && self.changes.has_reached_change(run.hit_counts().keys()) {
             self.search_reaches_change |= job.trial.is_search();
+            self.agenda.have_states_met_change |= run.crash_states > 0;
             let coverage = &mut self.coverage;
             coverage.crash_states += run.crash_states;
             coverage

@@ -46,6 +46,8 @@ const SUITE_LAG_MAX: f64 = 0.25;
 const SUITE_LAG_MIN: f64 = 0.001;
 /// The comparison is inconclusive if it ends while an unconfirmed regression has at least this e-value.
 const OPEN_EVIDENCE_MIN: f64 = 8.0;
+/// The activity under which the time of retests is reported.
+const RETESTS: &str = "Retests";
 
 pub(crate) struct Scheduler<'a> {
     options: &'a Options<'a>,

@@ -8,7 +8,7 @@ use failpoints::symbol::Symbols;
 use reports::suite::comparison::record::{Resolution, RunPurpose};
 use runner::system::deadline::Deadline;
 
-use super::Scheduler;
+use super::{RETESTS, Scheduler};
 use crate::builds::{BASE, NEW};
 use crate::execution::Aim;
 use crate::id::DifferenceId;
@@ -19,7 +19,7 @@ use crate::trial::Trial;
 
 /// A scenario of the suite runs on the new build alone if this many others have compared the builds at each place that it
 /// reaches.
-const COMPARISONS_PER_PLACE: u32 = 3;
+const COMPARISONS_PER_PLACE: u32 = 2;
 
 /// One run to execute.
 pub(crate) struct Job {
@@ -136,9 +136,17 @@ impl Scheduler<'_> {
         let is_plain = self.standing(investigation, lead) == Standing::Rechecked;
         let mut builds = self.random_order().to_vec();
         let investigation = self.investigations.get_mut(&id)?;
-        let attempt =
-            violation.map(|suspect| investigation.attempt(&suspect, &self.changes, is_plain));
-        let (trial, aim) = investigation.variant(attempt.as_ref());
+        let attempt = violation
+            .as_ref()
+            .map(|suspect| investigation.attempt(suspect, &self.changes, is_plain));
+        let (trial, mut aim) = investigation.variant(attempt.as_ref());
+        // If the base build stalls too, only the full wait shows whether it has the hang.
+        if let Some(suspect) = violation
+            && suspect.is_hang()
+            && suspect.runs_with_event(BASE) == 0
+        {
+            aim = Aim::Stall(Box::new(suspect));
+        }
         let purpose = match attempt {
             Some(attempt) if attempt.is_rehearsal => {
                 builds = vec![if aim.is_kept_state() { BASE } else { NEW }];
@@ -224,6 +232,11 @@ impl Scheduler<'_> {
             .pairs
             .remove(&job.pair)
             .expect("a pair is pending until its last run is recorded");
+        // A stall repeats the hang that the new build has shown in full. It must not make that hang look shared.
+        if let (Aim::Stall(suspect), NEW, true) = (&job.aim, job.build, run.has_stalled) {
+            run.signals
+                .insert(suspect.id.clone(), suspect.signal.clone());
+        }
         let violations: Vec<_> = run.violations().map(ToString::to_string).collect();
         tracing::debug!(job.pair, job.build, ?run.took, ?run.processor_time, ?run.status, ?violations, "finished a run");
         self.count_effort(&job, &pending.purpose, &run);
@@ -261,7 +274,7 @@ impl Scheduler<'_> {
     /// Records what a run has cost and, if it is part of the search, what it has gained.
     fn count_effort(&mut self, job: &Job, purpose: &Purpose, run: &Observation) {
         let activity = match job.trial.source {
-            _ if !purpose.is_search() => "Retests".to_owned(),
+            _ if !purpose.is_search() => RETESTS.to_owned(),
             _ if job.trial.is_required => "The suite and the surveys".to_owned(),
             source => source.map(Source::describe).unwrap_or_default(),
         };
@@ -271,12 +284,18 @@ impl Scheduler<'_> {
         total.runs += 1;
         total.processor_seconds += seconds;
         if purpose.is_search() {
-            let exposures = match job.build {
+            let mut exposures = match job.build {
                 BASE => None,
                 // A trial that cannot run here must not look like a cheap one.
                 _ if !run.has_verdict() => Some(Vec::new()),
                 _ => Some(self.changes.exposures(run.hit_counts())),
             };
+            if self.changes.is_far_from_files && job.trial.source.is_some_and(Source::has_crashes) {
+                // A crash meets only the files that code has left, however often it ran.
+                for exposure in exposures.iter_mut().flatten() {
+                    exposure.count = 1;
+                }
+            }
             self.agenda
                 .record(&job.trial, seconds, exposures.as_deref());
         }

@@ -1,12 +1,12 @@
 //! Decides which suspects are worth a retest.
 //!
 //! Suspects are ranked by harm, and by size against the base build's own spread. With a time limit, probable noise gets
-//! a small share of the runs. A doubtful measurement gets none once a search reaches the changed lines.
+//! a small share of the runs. Once a search reaches the changed lines, a doubtful or harmless difference gets none.
 
-use reports::suite::comparison::record::Resolution;
+use reports::suite::comparison::record::{Resolution, TimeUse};
 use reports::suite::comparison::{DifferenceKind, Effect, Status};
 
-use super::{SUITE_LAG_MAX, Scheduler};
+use super::{RETESTS, SUITE_LAG_MAX, Scheduler};
 use crate::builds::BASE;
 use crate::harm::Severity;
 use crate::investigation::{Investigation, Standing};
@@ -14,6 +14,8 @@ use crate::suspect::Suspect;
 
 /// At most one run in this many retests a difference that is probably noise.
 const BACKGROUND_SHARE: u64 = 7;
+/// Their share of the processor time, once a search reaches the changed lines.
+const BACKGROUND_TIME_SHARE: f64 = 0.07;
 /// The strength from which a difference that has repeated once is probably real.
 const LARGE_STRENGTH: f64 = 4.0;
 /// Suspects with a lower priority are retested only along with others.
@@ -38,6 +40,7 @@ impl Scheduler<'_> {
                 };
                 let must_wait = !may_end_search && self.suite_lag() > SUITE_LAG_MAX;
                 !must_wait
+                    && !self.yields_to_search(investigation, suspect)
                     && self.is_urgent(investigation, suspect)
                     && investigation.has_room()
                     && clock.allows_retest(investigation.run_time())
@@ -57,18 +60,36 @@ impl Scheduler<'_> {
         self.strongest(|investigation, suspect| {
             // A confirmation needs the time for several retests in sequence.
             let has_time = clock.has_time() && clock.allows_retest(2 * investigation.run_time());
-            let is_doubtful = suspect.severity() <= Severity::Measured
-                && suspect.matches == 0
-                && !self.is_large(investigation, suspect);
-            let must_yield = is_doubtful && self.search_reaches_change;
             !self.is_ending()
                 && investigation.has_room()
                 && !suspect.is_dismissed()
                 && (!clock.has_limit()
                     || has_time
-                        && !must_yield
+                        && self.is_affordable(investigation)
+                        && !self.yields_to_search(investigation, suspect)
                         && self.priority(investigation, suspect) >= PRIORITY_MIN)
         })
+    }
+
+    /// Whether further trials are more likely to change the result than retests of this suspect.
+    fn yields_to_search(&self, investigation: &Investigation, suspect: &Suspect) -> bool {
+        let is_harmless =
+            suspect.effect != Effect::Worse && !suspect.is_exact() && !self.options.strict;
+        let is_doubtful = suspect.matches == 0 && !self.is_large(investigation, suspect);
+        self.search_reaches_change
+            && self.clock.has_limit()
+            && suspect.severity() <= Severity::Measured
+            && (is_harmless || is_doubtful)
+    }
+
+    /// Whether retests stay within their share of the processor time, with one more pair of this investigation.
+    fn is_affordable(&self, investigation: &Investigation) -> bool {
+        let seconds = |time_use: &TimeUse| time_use.processor_seconds;
+        let total: f64 = self.time_uses.values().map(seconds).sum();
+        let spent = self.time_uses.get(RETESTS).map_or(0.0, seconds);
+        let runs = investigation.first_pair.iter();
+        let of_pair: f64 = runs.map(|run| run.processor_time.as_secs_f64()).sum();
+        !self.search_reaches_change || spent + of_pair <= BACKGROUND_TIME_SHARE * total
     }
 
     /// An investigation whose plan must be repeated before the comparison can pass.

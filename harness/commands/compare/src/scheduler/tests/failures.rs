@@ -1,6 +1,7 @@
 //! Tests that every kind of failure has the right result, whatever the order of the runs and the time limit.
 
 use super::*;
+use crate::execution::Aim;
 
 const RELEASE: &str = "3.5.5";
 
@@ -250,4 +251,28 @@ fn a_crash_of_both_builds_hides_no_later_violation() {
         run
     });
     assert!(comparison.differences.iter().any(Difference::is_regression));
+}
+
+#[test]
+fn a_stall_repeats_a_hang_but_does_not_show_that_the_base_build_has_it() {
+    let mut failed = failed_runs().into_iter();
+    let (_, hung) = failed.find(|(name, _)| *name == "no recovery").unwrap();
+    let stalled = Observation {
+        has_stalled: true,
+        undecided: vec![Guarantee::Live],
+        ..Observation::default()
+    };
+    for base_stalls in [false, true] {
+        let mut full_hangs = 0;
+        let (comparison, _) = Simulation::new("").simulate(|job| match job.aim {
+            Aim::Stall(_) if job.build == NEW || base_stalls => stalled.clone(),
+            _ if job.trial.plan == 0 && job.build == NEW => {
+                full_hangs += 1;
+                hung.clone()
+            }
+            _ => Observation::default(),
+        });
+        assert!(comparison.differences[0].is_regression(), "{base_stalls}");
+        assert_eq!(full_hangs > 1, base_stalls);
+    }
 }
