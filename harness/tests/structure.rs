@@ -105,7 +105,7 @@ fn modules_use_only_lower_layers() {
         ),
         (
             COMPARE,
-            "builds id logs evidence accept origin reach function_fault harm changes sources trial observation noise comparable \
+            "pacing builds id logs evidence accept origin reach function_fault harm changes sources trial observation noise comparable \
              violations suspect ledger stories conclusion execution pursuit investigation agenda scheduler",
         ),
     ] {

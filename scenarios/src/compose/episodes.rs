@@ -82,7 +82,7 @@ const EPISODES: &[(&str, Placement, Steps, Steps)] = {
             &["do = 'lease_churn', count = 1, prefix = 'k/'"],
             &[],
         ),
-        ("accounts", Repeated, &["do = 'accounts', count = 1"], &[]),
+        ("accounts", Once, &["do = 'accounts', count = 2"], &[]),
         (
             "grant_permission",
             Repeated,

@@ -28,9 +28,6 @@ pub const CRASH_STATES: &str = "
 
 /// About how many repeated episodes a scenario of one member runs in all. Every member applies their writes, so a cluster gets fewer.
 const REPETITIONS: usize = 33;
-/// An episode gets the cluster that it needs if it is this many times as likely as usual.
-const FAVOURED_FACTOR: f64 = 8.0;
-const CLUSTER_ROW: &str = "members:3";
 /// The most episodes that run once.
 const SINGLE_EPISODES_MAX: usize = 2;
 /// The delay before a step that sets none.
@@ -91,7 +88,6 @@ pub fn compose_with(
         .iter()
         .filter(|row| stream.chance(probability(row)))
         .collect();
-    add_needed_members(&mut chosen, &draft, &probability);
     // Episodes come last, in random order.
     chosen.sort_by_cached_key(|row| match row.content {
         Content::Episode(_) => Some(stream.bits()),
@@ -108,32 +104,6 @@ pub fn compose_with(
     Composed {
         scenario,
         rows: applied,
-    }
-}
-
-/// Adds a cluster if an episode needs one, and the caller has made it much more likely than usual.
-fn add_needed_members(
-    chosen: &mut Vec<&'static Row>,
-    draft: &Draft,
-    probability: impl Fn(&Row) -> f64,
-) {
-    let stream = &mut Stream::new(0, "compose/members");
-    let is_cluster = |row: &&Row| row.name == CLUSTER_ROW;
-    let cluster = rows().iter().find(is_cluster).expect("the row exists");
-    if chosen.iter().any(is_cluster) || probability(cluster) == 0.0 {
-        return;
-    }
-    let mut favoured = chosen
-        .iter()
-        .filter(|row| probability(row) > FAVOURED_FACTOR * row.probability);
-    let needs_cluster = favoured.any(|row| {
-        draft.with(row, stream).is_none()
-            && draft
-                .with(cluster, stream)
-                .is_some_and(|draft| draft.with(row, stream).is_some())
-    });
-    if needs_cluster {
-        chosen.insert(0, cluster);
     }
 }
 
@@ -179,9 +149,7 @@ impl Draft {
                     Placement::Once => SINGLE_EPISODES_MAX,
                     Placement::Last => 1,
                 };
-                // Without auth, members hash passwords at etcd's default cost, and each repetition takes a second.
-                let is_slow = episode.name == "accounts" && !self.fields.contains_key("auth");
-                if is_slow || self.placed(episode.placement).count() == limit {
+                if !self.suits(episode) || self.placed(episode.placement).count() == limit {
                     return None;
                 }
                 let target = ["leader", "follower"][stream.below(2) as usize];
@@ -189,6 +157,27 @@ impl Draft {
             }
         }
         validate(&draft.text()).map(|_| draft)
+    }
+
+    /// Excludes the episodes that would be valid, but waste the scenario's time.
+    fn suits(&self, episode: &Episode) -> bool {
+        match episode.name {
+            // Without auth, members hash passwords at etcd's default cost.
+            "accounts" => self.fields.contains_key("auth"),
+            // Its puts need a quorum.
+            "fall_behind" => self.has_spare_member(),
+            // A new member would get the dense traffic of a single one.
+            "member_add" | "member_promote" => self.members() > 1,
+            _ => true,
+        }
+    }
+
+    fn members(&self) -> usize {
+        self.fields["cluster"]["members"].as_integer().unwrap_or(1) as usize
+    }
+
+    fn has_spare_member(&self) -> bool {
+        self.members() >= 3
     }
 
     fn placed(&self, placement: Placement) -> impl Iterator<Item = (&Episode, &str)> {
@@ -227,14 +216,12 @@ impl Draft {
     /// The repeated episodes run before, between and after the others.
     fn steps(&self) -> Vec<Value> {
         let gaps = self.placed(Placement::Once).count() + 1;
-        let members = self.fields["cluster"]["members"].as_integer().unwrap_or(1) as usize;
-        let repeated = self.repeat(REPETITIONS / members / gaps, |_| true);
-        let has_spare_member = members >= 3;
+        let repeated = self.repeat(REPETITIONS / self.members() / gaps, |_| true);
         let mut steps = Vec::new();
         for (episode, target) in self.placed(Placement::Once) {
             steps.extend(repeated.clone());
             steps.extend(episode.expand(&episode.open, target));
-            if has_spare_member && target == "follower" && !episode.close.is_empty() {
+            if self.has_spare_member() && target == "follower" && !episode.close.is_empty() {
                 // A step with a target might choose the member that is away.
                 let is_untargeted = |other: &Episode| !other.open[0].contains("target");
                 steps.extend(self.repeat(1, is_untargeted));

@@ -167,6 +167,7 @@ pub fn rows() -> &'static [Row] {
             name: format!("step:{}", episode.name),
             probability: match episode.placement {
                 Placement::Repeated => CHEAP_ROW_PROBABILITY,
+                Placement::Once if episode.name == "accounts" => CHEAP_ROW_PROBABILITY,
                 Placement::Once if COMMON_FAULTS.contains(&episode.name) => 0.3,
                 Placement::Once => 0.05,
                 Placement::Last => 0.01,

@@ -39,17 +39,10 @@ fn a_row_that_contradicts_the_others_is_omitted() {
 }
 
 #[test]
-fn a_favoured_episode_gets_the_cluster_that_it_needs() {
-    for (episode, has_cluster) in [("step:cut", true), ("step:pause", false)] {
-        let composed = compose_with(
-            "s",
-            1,
-            "",
-            |row| if row.name == episode { 1.0 } else { 1e-12 },
-        );
-        assert!(composed.rows.contains(&episode));
-        assert_eq!(composed.rows.contains(&CLUSTER_ROW), has_cluster);
-    }
+fn no_follower_falls_behind_if_the_quorum_needs_it() {
+    let is_chosen = |row: &Row| ["members:2", "step:fall_behind"].contains(&&*row.name);
+    let composed = compose_with("s", 1, "", |row| u8::from(is_chosen(row)).into());
+    assert_eq!(composed.rows, ["members:2"]);
 }
 
 #[test]

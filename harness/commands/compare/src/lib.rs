@@ -8,7 +8,7 @@
 //! - `harm`, `noise` and `violations` say how serious and how credible a suspect is.
 //! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides. For a violation,
 //!   a `pursuit` first makes it repeat, aimed at its `origin`, and `stories` describes it.
-//! - `scheduler` divides the time between new trials and retests.
+//! - `scheduler` divides the time between new trials and retests, and `pacing` keeps them from crowding the processors.
 //! - The `ledger` has every run, and decides which failures of the new build are open. The `conclusion` follows from it.
 #![forbid(unsafe_code)]
 
@@ -29,6 +29,7 @@ mod logs;
 mod noise;
 mod observation;
 mod origin;
+mod pacing;
 mod pursuit;
 mod reach;
 mod scheduler;
@@ -59,6 +60,7 @@ pub use crate::accept::AcceptedDifferences;
 use crate::builds::Builds;
 use crate::changes::Changes;
 use crate::observation::{Observation, RunStatus};
+use crate::pacing::Pacing;
 pub use crate::reach::reach_key;
 use crate::scheduler::{Job, Scheduler};
 
@@ -117,10 +119,22 @@ pub fn compare(
         builds.check_reproduces_bug(options.required)?;
     }
     let scheduler = RefCell::new(Scheduler::new(options, &builds, changes));
-    let jobs = std::iter::from_fn(|| scheduler.borrow_mut().next(Instant::now()));
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let pacing = RefCell::new(Pacing::new(options.jobs, processors));
+    let jobs = std::iter::from_fn(|| {
+        let now = Instant::now();
+        if !pacing.borrow().has_room(now) {
+            return None;
+        }
+        let job = scheduler.borrow_mut().next(now)?;
+        let is_busy_cluster = job.trial.has_cluster() && !job.trial.is_survey();
+        pacing.borrow_mut().start(is_busy_cluster, now);
+        Some(job)
+    });
     let execute = |job: &mut Job| execute(job, &builds);
     let end = campaign::run(options.jobs, options.out, jobs, execute, |job, run| {
         let (mut scheduler, trial) = (scheduler.borrow_mut(), job.trial.clone());
+        pacing.borrow_mut().finish();
         scheduler.record(job, run)?;
         on_progress(Progress {
             runs: scheduler.coverage.runs,

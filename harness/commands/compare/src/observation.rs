@@ -15,7 +15,7 @@ use measure::{Measurement, Tolerance, Unit, Worse};
 use reports::suite::comparison::DifferenceKind;
 use runner::campaign::Outcome;
 use runner::judging::Symptoms;
-use runner::run::{judging, measurements};
+use runner::run::{STALLED, judging, measurements};
 use runner::survey::Surveyed;
 
 use crate::builds::Builds;
@@ -360,7 +360,7 @@ impl Observation {
             return Ok(());
         };
         self.has_stalled = Recorded::read(dir)?.faults.list.iter().any(|record| {
-            matches!(record, FaultRecord::Fault { detail, phase: FaultPhase::Skipped, .. } if detail.ends_with("did not serve"))
+            matches!(record, FaultRecord::Fault { detail, phase: FaultPhase::Skipped, .. } if detail.ends_with(STALLED))
         });
         if self.has_stalled {
             self.signals

@@ -131,18 +131,24 @@ impl Pursuit {
             }
             _ => None,
         };
-        let mut trials: Vec<_> = [bare, single, delayed, alone]
-            .into_iter()
-            .flatten()
-            .chain([looped.clone(), plain])
-            .collect();
+        // A loop makes a race more likely, but a window usually repeats without one.
+        let whole = if suspect.id.is_window() {
+            [plain.clone(), looped.clone()]
+        } else {
+            [looped.clone(), plain.clone()]
+        };
+        let cheaper = [bare, single, delayed, alone].into_iter().flatten();
+        let mut trials: Vec<_> = cheaper.chain(whole).collect();
         trials.dedup_by_key(|trial| Arc::as_ptr(trial));
         variants.extend(
             trials
                 .into_iter()
                 .map(|trial| Variant::new(trial, Aim::at(origin))),
         );
-        let plain = variants.len() - 1;
+        let plain = variants
+            .iter()
+            .rposition(|variant| Arc::ptr_eq(&variant.trial, &plain))
+            .expect("the plain trial was added");
         if can_slow_down {
             let crashed = if origin.blocked.is_empty() {
                 short.derive(with_crash_states)
@@ -257,8 +263,7 @@ fn without_early_steps(plan: &Plan, index: usize) -> Option<Plan> {
     let early = (0..index.checked_sub(PRECEDING_STEPS)?).filter(|step| Some(*step) != puts);
     let shorter = plan.without_steps(&early.collect())?;
     let removed = plan.steps.len() - shorter.steps.len();
-    let looped = shorter.with_looped_step(index.checked_sub(removed)?, LOOPED_STEPS / 2);
-    (removed > LOOPED_STEPS / 2).then(|| looped.unwrap_or(shorter))
+    (removed > PRECEDING_STEPS).then_some(shorter)
 }
 
 /// If a plan's real crash hit a bad moment by luck, its crash states hit that moment every time.

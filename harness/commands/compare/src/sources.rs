@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use crate::changes::Exposure;
 
 /// The number of sources that start at once, and the number of trials after which each further one starts.
-const INITIAL_SOURCES: usize = 8;
+const INITIAL_SOURCES: usize = 7;
 const TRIALS_PER_INTRODUCTION: usize = 3;
 
 /// What a trial does to the new build, besides running its workload.
@@ -233,7 +233,7 @@ mod tests {
         }
         assert_eq!(
             introductions[INITIAL_SOURCES - 1..],
-            [7, 11, 14, 17, 20, 23, 26]
+            [6, 10, 13, 16, 19, 22, 25, 28]
         );
     }
 

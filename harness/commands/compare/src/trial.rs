@@ -197,6 +197,10 @@ impl Trial {
         self.outline().is_some_and(Plan::has_survey)
     }
 
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.outline().is_some_and(|plan| plan.cluster.members > 1)
+    }
+
     pub(crate) fn has_power_loss(&self) -> bool {
         self.outline().is_some_and(|plan| {
             plan.steps

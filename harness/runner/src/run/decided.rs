@@ -29,6 +29,10 @@ const LINES_MAX: usize = 200;
 /// How long a read must take, in addition to an election, before a known deadlock is suspected.
 const SILENCE: Duration = Duration::from_secs(1);
 
+/// The end of the record that a run ended early at a member which does not serve.
+#[doc(hidden)]
+pub const STALLED: &str = "did not serve";
+
 /// The reason for which a run ends early.
 pub(super) enum EarlyEnd {
     Crash {
@@ -79,7 +83,7 @@ impl EarlyEnd {
                 for member in &members {
                     admin.cluster().identify_deadlock(member, &blocked).await?;
                 }
-                format!("{} did not serve", and(&members))
+                format!("{} {STALLED}", and(&members))
             }
         };
         let why = format!("the run ended early, since {cause}");

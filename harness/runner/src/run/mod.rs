@@ -31,6 +31,7 @@ use reports::Story;
 use scenarios::plan::{Action, Plan};
 use tracing::debug;
 
+pub use self::decided::STALLED;
 pub use self::failure::{StoreFailed, unless_store_fails};
 #[doc(hidden)]
 pub use self::kept_state::{KEPT_FILES, copy_kept_files, restart_kept};

@@ -4,7 +4,7 @@ use runner::subject::Subject;
 use scenarios::stream::Stream;
 use scenarios::variation::{self, Variation};
 
-use super::steering::Steering;
+use super::steering::{MEMBERS, Steering};
 use crate::changes::{Changes, DelayAim, Exposure};
 use crate::function_fault::add_delays;
 use crate::sources::Treatment;
@@ -13,6 +13,8 @@ use crate::trial::{GENERATED, Trial, Workload};
 /// The shares of the generated scenarios that have a variation, and of the sequences that may have a call, if unsteered.
 const VARIATION_PROBABILITY: f64 = 0.02;
 const CALL_PROBABILITY: f64 = 0.8;
+/// One in this many clusters has two members, and one has five.
+const OTHER_SIZE_ONE_IN: u64 = 30;
 
 pub(super) struct Generator<'a> {
     subjects: &'a [Subject; 2],
@@ -36,8 +38,21 @@ impl<'a> Generator<'a> {
         }
     }
 
+    /// Samples the place at which a scenario aims, and whether it has several members.
+    pub(super) fn sample_aim(&mut self) -> (Option<u64>, bool) {
+        let aim = self.scenarios.sample_aim(&mut self.stream);
+        (
+            aim,
+            self.stream.chance(self.scenarios.cluster_probability(aim)),
+        )
+    }
+
     /// `None` if the treatment has nothing to act on.
     pub(super) fn scenario(&mut self, treatment: Treatment, changes: &Changes) -> Option<Trial> {
+        // One source suffices to look for the change, and its delays act as soon as it finds it.
+        if treatment != Treatment::DelayChanged && changes.is_missed_by(GENERATED) {
+            return None;
+        }
         let seed = self.stream.bits();
         let delayed = treatment
             .delay_aim()
@@ -50,10 +65,19 @@ impl<'a> Generator<'a> {
         } else {
             ""
         };
-        let aim = self.scenarios.sample_aim(&mut self.stream);
+        let (aim, has_cluster) = self.sample_aim();
+        let members = match (has_cluster, self.stream.below(OTHER_SIZE_ONE_IN)) {
+            (false, _) => "1",
+            (true, 0) => "2",
+            (true, 1) => "5",
+            (true, _) => "3",
+        };
         let probability = |row: &str, usual| self.scenarios.probability(aim, row, usual);
         let composed = scenarios::compose_with(GENERATED, seed, fields, |row| {
-            probability(&row.name, row.probability)
+            match row.name.strip_prefix(MEMBERS) {
+                Some(size) => u8::from(size == members).into(),
+                None => probability(&row.name, row.probability),
+            }
         });
         let wanted: Vec<_> = self
             .variations

@@ -27,6 +27,8 @@ struct Candidate<'a> {
     /// The relevance of the scenario, from 0 to 1.
     relevance: f64,
     has_crash_states: bool,
+    has_cluster: bool,
+    is_overlap: bool,
     /// Orders equally promising candidates.
     rank: usize,
 }
@@ -51,12 +53,14 @@ impl<'a> Listed<'a> {
             .iter()
             .enumerate()
             .map(|(rank, &(scenario, relevance))| {
+                let trial = Trial::new(Workload::Scenario(scenario.clone()), seed);
                 let candidate = Candidate {
                     scenario,
                     variations: Vec::new(),
                     relevance,
-                    has_crash_states: Trial::new(Workload::Scenario(scenario.clone()), seed)
-                        .has_crash_states(),
+                    has_crash_states: trial.has_crash_states(),
+                    has_cluster: trial.has_cluster(),
+                    is_overlap: is_overlap(scenario),
                     rank,
                 };
                 (scenario.name.clone(), candidate)
@@ -103,7 +107,13 @@ impl<'a> Listed<'a> {
         let promise = |(_, candidate, score): &(&String, &Candidate<'_>, Option<f64>)| {
             let closeness = score.unwrap_or(expected) / best;
             let uses = self.uses(&candidate.scenario.name) as f64;
-            (0.02 + closeness.powi(2)) * (0.2 + candidate.relevance) / (1.0 + uses)
+            // Of two equally relevant scenarios of overlapping requests, the one with a single member is cheaper and denser.
+            let cost = if candidate.has_cluster && candidate.is_overlap {
+                1.5
+            } else {
+                1.0
+            };
+            (0.02 + closeness.powi(2)) * (0.2 + candidate.relevance) / (1.0 + uses) / cost
         };
         scored.sort_by_key(|(_, candidate, _)| candidate.rank);
         scored.sort_by(|left, right| promise(right).total_cmp(&promise(left)));
@@ -113,13 +123,18 @@ impl<'a> Listed<'a> {
             .collect()
     }
 
-    /// `None` if no scenario suits the treatment.
-    pub(super) fn trial(&mut self, treatment: Treatment, changes: &Changes) -> Option<Trial> {
+    /// `None` if no scenario suits the treatment. `has_cluster` chooses among the scenarios that exist in both sizes.
+    pub(super) fn trial(
+        &mut self,
+        treatment: Treatment,
+        has_cluster: Option<bool>,
+        changes: &Changes,
+    ) -> Option<Trial> {
         match treatment {
             Treatment::Compared | Treatment::CrashStates | Treatment::MissingSyncs => {
                 self.most_promising(treatment, changes)
             }
-            Treatment::Plain => self.overlap(changes),
+            Treatment::Plain => self.overlap(has_cluster, changes),
             Treatment::DelayChanged | Treatment::DelayOpposing | Treatment::Kill => {
                 self.function_fault(treatment, changes)
             }
@@ -131,7 +146,7 @@ impl<'a> Listed<'a> {
     fn most_promising(&mut self, treatment: Treatment, changes: &Changes) -> Option<Trial> {
         let has_crash_states = treatment.has_crash_states();
         let labels = self.by_promise(changes, |_, candidate| {
-            candidate.has_crash_states == has_crash_states && !is_overlap(candidate.scenario)
+            candidate.has_crash_states == has_crash_states && !candidate.is_overlap
         });
         let label = labels.first()?;
         let scenario = self.candidates[label].scenario;
@@ -155,8 +170,16 @@ impl<'a> Listed<'a> {
 
     /// A scenario of overlapping requests. It first runs with delays in the changed functions, and then, since those can hide a
     /// race, without them.
-    fn overlap(&mut self, changes: &Changes) -> Option<Trial> {
-        let labels = self.by_promise(changes, |_, candidate| is_overlap(candidate.scenario));
+    fn overlap(&mut self, has_cluster: Option<bool>, changes: &Changes) -> Option<Trial> {
+        let is_hard_to_reach = changes.is_missed_by(GENERATED);
+        let labels = self.by_promise(changes, |_, candidate| {
+            candidate.is_overlap
+                && if is_hard_to_reach {
+                    candidate.relevance > 0.0
+                } else {
+                    has_cluster.is_none_or(|wanted| wanted == candidate.has_cluster)
+                }
+        });
         let scenario = self.candidates[labels.first()?].scenario;
         let seed = self.seeds.bits();
         let functions = changes.functions_to_delay(DelayAim::Changed, seed);

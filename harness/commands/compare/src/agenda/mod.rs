@@ -32,6 +32,8 @@ const REPLACED_SEQUENCES_MAX: u32 = 8;
 const RUNS_PER_SCENARIO: u32 = 6;
 /// How many times a required scenario is retried if it could not be compared.
 const RETRIES_MAX: u32 = 2;
+/// How long a step may wait for a member that an added fault has stopped. A run that is cut off meanwhile would count as a hang.
+const UPSET_STEP_TIME: Duration = Duration::from_secs(20);
 /// Surveys touch everything briefly, so they are slightly relevant to any change.
 const SURVEY_RELEVANCE: f64 = 0.1;
 
@@ -48,7 +50,8 @@ pub(crate) struct Agenda<'a> {
     listed: Listed<'a>,
     /// `None` if the user names the scenarios.
     generator: Option<Generator<'a>>,
-    has_omitted_strict_trial: bool,
+    /// Why trials under the strict model were omitted.
+    strict_gap: Option<&'static str>,
     /// Whether a run with crash states has executed a changed line. Until then, the strict model would add nothing.
     pub(crate) have_states_met_change: bool,
 }
@@ -86,7 +89,7 @@ impl<'a> Agenda<'a> {
             generator: options
                 .generates_requests
                 .then(|| Generator::new(subjects, variations, seed)),
-            has_omitted_strict_trial: false,
+            strict_gap: None,
             have_states_met_change: false,
         };
         agenda.queue_scenarios(&scenarios, changes);
@@ -100,7 +103,7 @@ impl<'a> Agenda<'a> {
         for sequence in options.sequences {
             self.require(Workload::Requests(sequence.clone()), options.seed);
         }
-        let has_search = options.generates_requests && options.time.is_some();
+        let has_search = self.has_search();
         for (scenario, _) in ranked {
             if is_optional(options, scenario) {
                 continue;
@@ -109,8 +112,7 @@ impl<'a> Agenda<'a> {
             trial.is_required = true;
             trial.is_probe = has_search && changes.is_fully_watched() && !trial.is_survey();
             self.queue.push_back(trial.clone());
-            let is_needless = has_search && changes.is_far_from_files;
-            if trial.has_crash_states() && !is_needless && self.admit_strict_trial() {
+            if trial.has_crash_states() && self.admit_strict_trial(changes) {
                 trial.is_strict = true;
                 self.queue.push_back(trial);
             }
@@ -145,17 +147,26 @@ impl<'a> Agenda<'a> {
         }
     }
 
-    /// Returns whether the strict model, which depends on the kind of store, treats both builds alike. Records the gap if not.
-    fn admit_strict_trial(&mut self) -> bool {
+    /// Returns whether the strict model can show a difference between the builds. Records the gap if not.
+    fn admit_strict_trial(&mut self, changes: &Changes) -> bool {
         let [new, base] = self.subjects;
-        self.has_omitted_strict_trial = new.pin.kind != base.pin.kind;
-        !self.has_omitted_strict_trial
+        self.strict_gap = if new.pin.kind != base.pin.kind {
+            Some("the builds are different kinds of store")
+        } else if self.has_search() && changes.has_same_syncs {
+            Some("no changed function opens or syncs a file")
+        } else {
+            None
+        };
+        self.strict_gap.is_none()
+    }
+
+    fn has_search(&self) -> bool {
+        self.options.generates_requests && self.options.time.is_some()
     }
 
     pub(crate) fn not_checked(&self) -> Option<(String, String)> {
-        let gap = "missing syncs (the builds are different kinds of store)";
-        self.has_omitted_strict_trial
-            .then(|| ("crash states".to_owned(), gap.to_owned()))
+        let gap = format!("missing syncs ({})", self.strict_gap?);
+        Some(("crash states".to_owned(), gap))
     }
 
     fn require(&mut self, workload: Workload, seed: u64) {
@@ -218,6 +229,11 @@ impl<'a> Agenda<'a> {
     /// A trial from the best source that has one. Unless it is required, its plan takes at most `time_left`.
     pub(crate) fn next(&mut self, changes: &Changes, time_left: Duration) -> Option<Trial> {
         self.sources.ranked().into_iter().find_map(|source| {
+            let may_upset_steps =
+                matches!(source.treatment(), Treatment::Kill | Treatment::FailedCall);
+            if may_upset_steps && self.has_search() && time_left < UPSET_STEP_TIME {
+                return None;
+            }
             let mut trial = self.trial_of(source, changes)?;
             if !trial.is_required && trial.planned_time() > time_left {
                 return None;
@@ -230,19 +246,24 @@ impl<'a> Agenda<'a> {
 
     fn trial_of(&mut self, source: Source, changes: &Changes) -> Option<Trial> {
         let is_strict = source.treatment() == Treatment::MissingSyncs;
-        let misses_change =
-            changes.is_far_from_files || changes.is_fully_watched() && !self.have_states_met_change;
-        if is_strict && misses_change {
+        let misses_change = changes.is_fully_watched() && !self.have_states_met_change;
+        if is_strict && (misses_change || self.strict_gap.is_some()) {
             return None;
         }
         let mut trial = match source {
-            Source::Listed(treatment) => self.listed.trial(treatment, changes)?,
+            Source::Listed(treatment) => {
+                let has_cluster = self
+                    .generator
+                    .as_mut()
+                    .map(|generator| generator.sample_aim().1);
+                self.listed.trial(treatment, has_cluster, changes)?
+            }
             Source::Generated(treatment) => {
                 self.generator.as_mut()?.scenario(treatment, changes)?
             }
             Source::Requests => self.generator.as_mut()?.sequence(false),
         };
-        if is_strict && !self.admit_strict_trial() {
+        if is_strict && !self.admit_strict_trial(changes) {
             return None;
         }
         trial.is_strict = is_strict;
@@ -334,7 +355,13 @@ fn rank<'a>(options: &'a Options<'a>, changes: &Changes) -> Vec<(&'a Scenario, f
         } else {
             0.3
         };
-        (score - penalty, stream.bits(), scenario)
+        // The suite has the crash states of a defragmentation and of a join, but none of a member that falls behind.
+        let complements_suite = scenario.name.starts_with("states-install");
+        (
+            score - penalty,
+            (!complements_suite, stream.bits()),
+            scenario,
+        )
     });
     let mut ranked = Vec::from_iter(ranked);
     ranked.sort_by(|left, right| right.0.total_cmp(&left.0).then(left.1.cmp(&right.1)));

@@ -21,6 +21,15 @@ const UNAIMED_SHARE: f64 = 0.2;
 /// The most by which a row's odds change.
 const FACTOR_MAX: f64 = 30.0;
 
+/// The shares of clusters among the trials: if one member has reached their aim, if only clusters have, and if nothing was
+/// reached. A cluster costs about four times as much.
+const CLUSTERS_IF_REACHED_ALONE: f64 = 0.15;
+const CLUSTERS_IF_NEEDED: f64 = 0.8;
+const CLUSTERS_IF_UNREACHED: f64 = 0.4;
+
+/// The prefix of the rows that set the number of members.
+pub(super) const MEMBERS: &str = "members:";
+
 #[derive(Debug)]
 struct PastTrial {
     rows: Vec<String>,
@@ -33,6 +42,11 @@ struct PastTrial {
 impl PastTrial {
     fn has_row(&self, row: &str) -> bool {
         self.rows.iter().any(|own| own == row)
+    }
+
+    fn is_alone(&self) -> bool {
+        let mut sizes = self.rows.iter().filter_map(|row| row.strip_prefix(MEMBERS));
+        sizes.all(|members| members == "1")
     }
 
     fn rate(&self, place: u64) -> Option<f64> {
@@ -83,6 +97,31 @@ impl Steering {
         aim.map(|total| total.place)
     }
 
+    /// The probability that a trial with this aim has several members. One member is tried first.
+    pub(super) fn cluster_probability(&self, aim: Option<u64>) -> f64 {
+        let mut alone = self
+            .trials
+            .iter()
+            .filter(|trial| trial.is_alone())
+            .peekable();
+        if alone.peek().is_none() {
+            return 0.0;
+        }
+        let reaches_aim = |trial: &PastTrial| {
+            trial
+                .counts
+                .keys()
+                .any(|place| aim.is_none_or(|aim| aim == *place))
+        };
+        if alone.any(reaches_aim) {
+            CLUSTERS_IF_REACHED_ALONE
+        } else if self.totals.is_empty() {
+            CLUSTERS_IF_UNREACHED
+        } else {
+            CLUSTERS_IF_NEEDED
+        }
+    }
+
     /// The probability of a row in a trial with this aim, if it is `usual` otherwise.
     pub(super) fn probability(&self, aim: Option<u64>, row: &str, usual: f64) -> f64 {
         let Some(place) = aim else {
@@ -127,6 +166,29 @@ impl Steering {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clusters_are_common_only_while_one_member_misses_the_aim() {
+        let mut steering = Steering::default();
+        let exposure = Exposure {
+            place: 7,
+            weight: 1.0,
+            count: 1,
+        };
+        for (row, reaches, expected) in [
+            ("members:3", false, 0.0),
+            ("members:1", false, CLUSTERS_IF_UNREACHED),
+            ("members:3", true, CLUSTERS_IF_NEEDED),
+            ("step:kill", true, CLUSTERS_IF_REACHED_ALONE),
+        ] {
+            steering.record(
+                &[row.to_owned()],
+                reaches.then_some(exposure).as_slice(),
+                None,
+            );
+            assert_eq!(steering.cluster_probability(Some(7)), expected, "{row}");
+        }
+    }
 
     #[test]
     fn one_written_scenario_that_reaches_a_place_makes_its_rare_row_common() {

@@ -4,40 +4,14 @@
 //! produces the error, so every resulting state is one that a failing disk can cause.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 
-use failpoints::symbol::{Function, Symbols, import_root};
+use failpoints::symbol::Symbols;
 use toml::Table;
 
+use super::files::has_file_io;
 use super::hits::{Breakpoint, Hits};
 use super::lines::FunctionDiff;
-
-/// The number of functions that are searched for file I/O below a call.
-const SEARCH_MAX: usize = 300;
-/// The functions of Go's `syscall` package that show file I/O, in lower case.
-const FILE_FUNCTIONS: [&str; 10] = [
-    "openat",
-    "read",
-    "write",
-    "pwrite",
-    "fsync",
-    "fdatasync",
-    "ftruncate",
-    "fallocate",
-    "renameat",
-    "unlinkat",
-];
-/// Libraries whose I/O does not concern data files.
-const UNRELATED_ROOTS: [&str; 8] = [
-    "runtime",
-    "time",
-    "fmt",
-    "log",
-    "net",
-    "crypto",
-    "go.uber.org",
-    "google.golang.org",
-];
 
 /// An optional `arm` step, valid for both builds, that makes a call in a changed function fail.
 #[derive(Clone, Debug)]
@@ -62,25 +36,6 @@ struct FallibleCall {
 /// The calls whose errors the changed functions check, by their `called_from` pattern.
 #[derive(Debug, Default)]
 pub(super) struct ErrorPaths(BTreeMap<String, FallibleCall>);
-
-/// Whether direct calls lead from a function to a system call on a file.
-pub(super) fn has_file_io(symbols: &Symbols, function: Function<'_>) -> bool {
-    let (mut queue, mut seen) = (VecDeque::from([function]), HashSet::new());
-    while let Some(function) = queue.pop_front() {
-        if let Some(call) = function.name.strip_prefix("syscall.")
-            && FILE_FUNCTIONS.contains(&call.to_lowercase().as_str())
-        {
-            return true;
-        }
-        if seen.len() < SEARCH_MAX
-            && !UNRELATED_ROOTS.contains(&import_root(function.name))
-            && seen.insert(function.entry)
-        {
-            queue.extend(symbols.callees(function));
-        }
-    }
-    false
-}
 
 impl ErrorPaths {
     pub(super) fn of(symbols: [&Symbols; 2], diffs: &[FunctionDiff<'_>]) -> Self {

@@ -3,6 +3,7 @@
 mod delays;
 mod error_paths;
 mod exposure;
+mod files;
 mod hits;
 mod lines;
 #[cfg(test)]
@@ -54,6 +55,8 @@ pub(crate) struct Changes {
     opposing: BTreeSet<u64>,
     /// Whether the change is a patch whose functions, and their callers, make no direct call that leads to file I/O.
     pub(crate) is_far_from_files: bool,
+    /// Whether it is a patch whose functions neither open nor sync files themselves.
+    pub(crate) has_same_syncs: bool,
     /// The workloads that have run with breakpoints.
     traced: BTreeSet<String>,
     /// The scenarios that reached each function in the new build.
@@ -78,16 +81,6 @@ fn watched_functions<'a>(symbols: &'a Symbols, names: &FunctionChanges) -> Vec<F
         watched.retain(|function| function.name.starts_with(ETCD_MODULES));
     }
     watched
-}
-
-fn is_near_files<'a>(symbols: &'a Symbols, functions: &[Function<'a>]) -> bool {
-    let entries = functions.iter().map(|function| function.entry).collect();
-    let own = symbols
-        .functions()
-        .filter(|function| function.name.starts_with(ETCD_MODULES));
-    let callers = symbols.callers(&entries, own);
-    let mut near = functions.iter().chain(&callers);
-    near.any(|function| error_paths::has_file_io(symbols, *function))
 }
 
 impl Changes {
@@ -128,7 +121,10 @@ impl Changes {
         if changes.is_fully_watched() {
             changes.is_far_from_files = [NEW, BASE]
                 .into_iter()
-                .all(|build| !is_near_files(symbols[build], &functions[build]));
+                .all(|build| !files::is_near(symbols[build], &functions[build]));
+            changes.has_same_syncs = [NEW, BASE]
+                .into_iter()
+                .all(|build| !files::decides_syncs(symbols[build], &functions[build]));
             let starts = symbols[NEW].line_starts(&functions[NEW]);
             if starts.len() <= BODY_MAX {
                 changes.body = starts.iter().map(|start| start.address).collect();
@@ -268,6 +264,14 @@ impl Changes {
     pub(crate) fn has_reached(&self, workload: &str, function: &str) -> bool {
         let workloads = self.reached_by.get(function);
         workloads.is_some_and(|workloads| workloads.contains(workload))
+    }
+
+    /// Whether a workload is known to have executed no changed function so far.
+    pub(crate) fn is_missed_by(&self, workload: &str) -> bool {
+        let mut reaching = self.reached_by.values();
+        self.is_fully_watched()
+            && self.traced.contains(workload)
+            && !reaching.any(|workloads| workloads.contains(workload))
     }
 
     /// How often each changed line ran, at least.

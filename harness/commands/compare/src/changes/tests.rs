@@ -124,5 +124,6 @@ fn only_a_change_without_file_io_is_far_from_files() {
         let edited = program.replace(old, new);
         let changes = Changes::between_binaries([compile(&edited), compile(&program)]);
         assert_eq!(changes.is_far_from_files, is_far, "{old}");
+        assert_eq!(changes.has_same_syncs, is_far, "{old}");
     }
 }
