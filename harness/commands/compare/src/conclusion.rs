@@ -106,6 +106,14 @@ fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Pr
     let required = options.required.iter().map(|scenario| &scenario.name);
     let tested = [&coverage.scenarios[..], &coverage.searched].concat();
     let missing = Vec::from_iter(required.filter(|name| !tested.contains(name)));
+    if options.required.is_empty()
+        && options.shard.is_some()
+        && tested.is_empty()
+        && coverage.sequences == 0
+    {
+        let message = "This shard has no scenario. Use fewer shards";
+        return Some(Problem::new(Exit::NothingRan, "nothing ran", message));
+    }
     let (exit, title) = if tested.is_empty() && coverage.sequences == 0 {
         (Exit::NothingRan, "nothing ran")
     } else if missing.is_empty() {
@@ -146,7 +154,7 @@ fn expectation_problem(comparison: &Comparison, options: &Options<'_>) -> Option
     };
     let (name, failure) = incomplete.find(|(name, _)| is_required(name) && !is_waived(name))?;
     let message = format!(
-        "An expectation of {name} fails on both builds or is accepted, so its later expectations were not checked. Correct or \
+        "A step of {name} fails on both builds or is accepted, so its later expectations were not checked. Correct or \
          remove it, or accept \"unreached:expectations\": {failure}"
     );
     Some(Problem::new(

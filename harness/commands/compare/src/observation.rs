@@ -123,6 +123,8 @@ pub(crate) struct Observation {
     pub(crate) faults: BTreeSet<&'static str>,
     pub(crate) crash_states: u64,
     pub(crate) missing_syncs: Vec<MissingSync>,
+    /// The failures that say only that a member which crashed is unavailable.
+    pub(crate) crash_effects: Vec<DifferenceId>,
     /// The number of steps whose expectations were skipped after an earlier step failed.
     pub(crate) skipped_expectations: u64,
     /// Whether members had to wait for a processor.
@@ -131,6 +133,18 @@ pub(crate) struct Observation {
     /// The number of hits at each address of the changed code that ran, or why tracing failed. `None` if no breakpoints
     /// were set.
     pub(crate) reached: Option<Result<BTreeMap<u64, u64>, String>>,
+}
+
+/// The members that the violations of a guarantee name.
+fn blamed_members(judgement: &Judgement, guarantee: Guarantee) -> BTreeSet<&String> {
+    judgement
+        .checks
+        .iter()
+        .filter(|check| check.guarantee == guarantee)
+        .flat_map(|check| &check.findings)
+        .filter(|finding| finding.kind.is_some())
+        .flat_map(|finding| &finding.members)
+        .collect()
 }
 
 impl Observation {
@@ -269,6 +283,8 @@ impl Observation {
             })
             .filter_map(|(.., finding)| finding.since.or(finding.at))
             .min();
+        let crashed = blamed_members(judgement, Guarantee::ProcessStaysUp);
+        let are_only_crashed_down = blamed_members(judgement, Guarantee::Live).is_subset(&crashed);
         for (_, mut failure, finding) in symptoms.violations {
             if failure.guarantee == Some(Guarantee::Limits) && trial.has_added_delays() {
                 continue;
@@ -291,7 +307,11 @@ impl Observation {
                 origin,
                 ..Signal::event(&finding.title)
             };
-            self.insert_violation(DifferenceId::of_violation(&failure), signal);
+            let id = DifferenceId::of_violation(&failure);
+            if id.is_violation_of(Guarantee::Live) && id.is_timed() && are_only_crashed_down {
+                self.crash_effects.push(id.clone());
+            }
+            self.insert_violation(id, signal);
         }
         Ok(())
     }
@@ -330,10 +350,18 @@ impl Observation {
                 ..
             } = record
             {
-                let mut signal = Signal::event(&format!("The step {action} fails: {detail}"));
+                let reason = detail.split_whitespace().collect::<Vec<_>>().join(" ");
+                let mut signal = Signal::event(&format!("The step {action} fails: {reason}"));
                 signal.origin.step = Some(step);
-                self.signals
-                    .insert(DifferenceId::StepFailure(action), signal);
+                let id = DifferenceId::StepFailure(action);
+                let crashed = blamed_members(judgement, Guarantee::ProcessStaysUp);
+                if crashed
+                    .iter()
+                    .any(|member| reason.contains(&format!("{member} exited unexpectedly")))
+                {
+                    self.crash_effects.push(id.clone());
+                }
+                self.signals.insert(id, signal);
                 return Ok(());
             }
         }
@@ -352,6 +380,18 @@ impl Observation {
             self.signals.insert(id, signal);
         }
         Ok(())
+    }
+
+    /// Removes the effects of the run's crashes if all of those are accepted.
+    pub(crate) fn excuse_crash_effects(&mut self, is_accepted: impl Fn(&DifferenceId) -> bool) {
+        let crashes: Vec<_> = self
+            .violations()
+            .filter(|id| id.is_violation_of(Guarantee::ProcessStaysUp))
+            .collect();
+        if !crashes.is_empty() && crashes.into_iter().all(is_accepted) {
+            self.signals
+                .retain(|id, _| !self.crash_effects.contains(id));
+        }
     }
 
     /// Notes if a run that looked for a stall has ended at one. Such a run shows nothing else but its violations.

@@ -153,7 +153,7 @@ impl<'a> Agenda<'a> {
         self.strict_gap = if new.pin.kind != base.pin.kind {
             Some("the builds are different kinds of store")
         } else if self.has_search() && changes.has_same_syncs {
-            Some("no changed function opens or syncs a file")
+            Some("no changed function opens or syncs a file by a direct call")
         } else {
             None
         };

@@ -38,7 +38,8 @@ const FILE_PRIMITIVES: [&str; 5] = ["os.", "syscall.", "fileutil.", "ioutil.", "
 
 /// Whether direct calls lead from a function to a system call on a file.
 pub(super) fn has_file_io(symbols: &Symbols, function: Function<'_>) -> bool {
-    let (mut queue, mut seen) = (VecDeque::from([function]), HashSet::new());
+    let mut queue = VecDeque::from([function]);
+    let mut seen = HashSet::new();
     while let Some(function) = queue.pop_front() {
         if let Some(call) = function.name.strip_prefix("syscall.")
             && FILE_FUNCTIONS.contains(&call.to_lowercase().as_str())

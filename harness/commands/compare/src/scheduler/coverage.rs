@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use checker::history::words::count;
-use checker::verdict::Guarantee;
 use reports::suite::comparison::DifferenceKind;
 
 use super::{Job, Scheduler};
@@ -108,9 +107,17 @@ impl Scheduler<'_> {
     /// Records a guarantee, limit or expectation that the base build fails, and the expectations that a failure kept from being checked.
     pub(super) fn note_failed_limits(&mut self, trial: &Trial, pair: &[Observation; 2]) {
         let name = trial.name();
-        let is_accepted = pair[NEW].violations().any(|id| {
-            id.is_violation_of(Guarantee::Limits) && self.reason_to_accept(trial, id).is_some()
-        });
+        // After an early crash, the scenario runs again to its end.
+        let is_final = pair[NEW].early_crash().is_none() || trial.outlasts_crashes;
+        let accepted = pair[NEW]
+            .signals
+            .iter()
+            .find(|(id, _)| {
+                is_final
+                    && is_fault_in_any_release(id)
+                    && self.reason_to_accept(trial, id).is_some()
+            })
+            .map(|(_, signal)| signal);
         let coverage = &mut self.coverage;
         let [new, base] = pair.each_ref().map(Observation::unexplained_limit);
         let mut warn = |start: String, rest: &str| {
@@ -128,15 +135,17 @@ impl Scheduler<'_> {
         let skipped = pair[NEW]
             .skipped_expectations
             .max(pair[BASE].skipped_expectations) as usize;
-        let Some(failure) = new.filter(|_| skipped > 0) else {
-            return;
+        let failure = match (new, accepted) {
+            (Some(limit), _) if skipped > 0 => limit,
+            (None, Some(accepted)) if pair[NEW].skipped_expectations > 0 => accepted,
+            _ => return,
         };
         let steps = count(skipped, "later step");
         warn(
-            format!("Not checked in {name}, after a failed expectation: "),
+            format!("Not checked in {name}, after a failed step: "),
             &steps,
         );
-        if (base.is_some() || is_accepted)
+        if (base.is_some() || accepted.is_some())
             && coverage.incomplete.iter().all(|(other, _)| other != name)
         {
             coverage
@@ -177,7 +186,8 @@ impl Scheduler<'_> {
             }
             _ => {
                 let mut gaps = run.not_checked.clone();
-                if !trial.is_search() {
+                // Whoever names a scenario expects it to be compared in full.
+                if !trial.is_search() || !self.options.generates_requests {
                     gaps.push("logs and measurements (the base build did not run)".into());
                 }
                 self.gaps.add(&name, gaps);

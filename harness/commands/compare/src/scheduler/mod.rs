@@ -564,7 +564,10 @@ impl<'a> Scheduler<'a> {
         coverage
             .warnings
             .extend(self.base_violations.describe_windows());
-        coverage.warnings.extend(self.changes.describe_compilers());
+        // The log has only the first warning.
+        coverage
+            .warnings
+            .splice(..0, self.changes.describe_compilers());
         let (runs, failures) = self.ledger.into_parts();
         coverage.warnings.extend(describe_cleared(&failures));
         let mut time_uses: Vec<_> = self.time_uses.into_values().collect();

@@ -237,6 +237,7 @@ impl Scheduler<'_> {
             run.signals
                 .insert(suspect.id.clone(), suspect.signal.clone());
         }
+        run.excuse_crash_effects(|id| self.reason_to_accept(&job.trial, id).is_some());
         let violations: Vec<_> = run.violations().map(ToString::to_string).collect();
         tracing::debug!(job.pair, job.build, ?run.took, ?run.processor_time, ?run.status, ?violations, "finished a run");
         self.count_effort(&job, &pending.purpose, &run);

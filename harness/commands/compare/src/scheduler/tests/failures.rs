@@ -276,3 +276,51 @@ fn a_stall_repeats_a_hang_but_does_not_show_that_the_base_build_has_it() {
         assert_eq!(full_hangs > 1, base_stalls);
     }
 }
+
+#[test]
+fn accepting_a_crash_accepts_its_effects_but_not_the_expectations_that_it_skips() {
+    let simulation = Simulation::new(
+        "[[accept]]\ndifference = 'violation:process-stays-up:*'\nreason = 'known'",
+    );
+    let crash = Symptom {
+        by: "process-stays-up".into(),
+        what: "exit".into(),
+        ..Symptom::default()
+    };
+    let step = DifferenceId::StepFailure("defragment".into());
+    for (is_effect, skipped, passes) in [(true, 0, true), (false, 0, false), (true, 1, false)] {
+        let (comparison, unresolved) = simulation.conclude(|_, build| {
+            let mut run = Observation::default();
+            if build == NEW {
+                run.add_violation(&crash, "m1 crashed", None);
+                run.signals.insert(step.clone(), Signal::event("it fails"));
+                run.crash_effects.extend(is_effect.then(|| step.clone()));
+                run.skipped_expectations = skipped;
+            }
+            run
+        });
+        assert_eq!(
+            simulation.passes(&comparison, &unresolved),
+            passes,
+            "{is_effect} {skipped}"
+        );
+    }
+}
+
+#[test]
+fn a_named_scenario_that_the_base_did_not_run_is_listed_as_partly_checked() {
+    let text = "name = 'search'\ntitle = 'A'\ncluster = { members = 1, crash_states = 2 }";
+    let simulation = Simulation {
+        scenarios: vec![Scenario::parse("search.toml", text).unwrap()],
+        ..Simulation::new("")
+    };
+    let gaps = simulation
+        .compare(|_, _| Observation::default())
+        .coverage
+        .not_checked;
+    assert!(
+        gaps.iter()
+            .any(|(_, gap)| gap.starts_with("logs and measurements")),
+        "{gaps:?}"
+    );
+}
