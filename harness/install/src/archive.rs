@@ -11,12 +11,13 @@ use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
 use semver::Version;
 use sha2::{Digest, Sha256};
 use ureq::Agent;
-use ureq::tls::{RootCerts, TlsConfig};
+use ureq::http::Request;
 
-use crate::InstallError;
 use crate::cache::Staging;
 use crate::error::{IoContext, SourceError};
+use crate::http::{self, REDIRECTS_MAX, Url};
 use crate::probe::hex;
+use crate::{BASE_URL_VARIABLE, InstallError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,11 +35,19 @@ pub(crate) fn unreachable_reason(base_url: &str) -> Option<String> {
     unreachable_reason.get(base_url).cloned()
 }
 
+/// A URL for messages and files. In an invalid URL, the password cannot be identified.
+pub(crate) fn display_url(url: &str) -> String {
+    match Url::parse(url) {
+        Ok(_) => http::without_credentials(url),
+        Err(_) => format!("${BASE_URL_VARIABLE}"),
+    }
+}
+
 /// Checks that the release server works, by requesting a file that is known to exist.
 pub(crate) fn probe(base_url: &str) -> Result<String, String> {
     let url = format!("{}/v3.5.0/SHA256SUMS", base_url.trim_end_matches('/'));
-    match first_request(&agent(), &url, base_url) {
-        Ok(_) => Ok(format!("{base_url} responds")),
+    match first_request(&url, base_url) {
+        Ok(_) => Ok(format!("{} responds", display_url(base_url))),
         Err(failure) => Err(failure.to_string()),
     }
 }
@@ -59,21 +68,25 @@ pub(crate) fn fetch(
     let base = format!("{}/v{version}", base_url.trim_end_matches('/'));
     let sums_url = format!("{base}/SHA256SUMS");
     let url = format!("{base}/{name}");
-    let agent = agent();
 
     let sums = with_retries(progress, || {
         let mut sums = String::new();
-        first_request(&agent, &sums_url, base_url)?
+        first_request(&sums_url, base_url)?
             .read_to_string(&mut sums)
             .map_err(|error| interrupted(&sums_url, &error))?;
         Ok(sums)
     })?;
+    let sums_url = display_url(&sums_url);
     let expected = listed_sum(&sums, &name)
         .ok_or_else(|| SourceError::Next(format!("{sums_url} does not list {name}")))?;
 
-    progress(&format!("etcd {version}: downloading {url}"));
+    progress(&format!(
+        "etcd {version}: downloading {}",
+        display_url(&url)
+    ));
     let archive = staging.scratch().join(&name);
-    let actual = with_retries(progress, || download(&agent, &url, &archive))?;
+    let actual = with_retries(progress, || download(&url, &archive))?;
+    let url = display_url(&url);
     if actual != expected {
         return Err(SourceError::Fatal(InstallError::ChecksumMismatch {
             url,
@@ -94,22 +107,6 @@ fn architecture() -> Option<&'static str> {
     }
 }
 
-fn agent() -> Agent {
-    Agent::config_builder()
-        .timeout_resolve(Some(CONNECT_TIMEOUT))
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .timeout_recv_response(Some(RESPONSE_TIMEOUT))
-        .timeout_per_read(Some(READ_TIMEOUT))
-        .timeout_global(Some(DOWNLOAD_TIMEOUT))
-        .tls_config(
-            TlsConfig::builder()
-                .root_certs(RootCerts::PlatformVerifier)
-                .build(),
-        )
-        .build()
-        .new_agent()
-}
-
 /// Retries after a delay if the server is busy or the download is interrupted.
 fn with_retries<T>(
     progress: &mut dyn FnMut(&str),
@@ -126,14 +123,10 @@ fn with_retries<T>(
 }
 
 /// Sends the first request to a server, and remembers if the server is unreachable.
-fn first_request(
-    agent: &Agent,
-    url: &str,
-    base_url: &str,
-) -> Result<impl Read + use<>, SourceError> {
-    get(agent, url, MAX_CHECKSUMS_BYTES).map_err(|error| {
+fn first_request(url: &str, base_url: &str) -> Result<impl Read + use<>, SourceError> {
+    get(url, MAX_CHECKSUMS_BYTES).map_err(|error| {
         let failure = describe(url, &error);
-        if !matches!(error, ureq::Error::StatusCode(_)) {
+        if !matches!(error, ureq::Error::StatusCode(_)) && !is_dropped(&error) {
             let mut unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
             unreachable_reason.insert(base_url.to_owned(), failure.to_string());
         }
@@ -141,29 +134,61 @@ fn first_request(
     })
 }
 
-fn get(agent: &Agent, url: &str, limit: u64) -> Result<impl Read + use<>, ureq::Error> {
-    let response = agent.get(url).call()?;
-    Ok(response
-        .into_body()
-        .into_with_config()
-        .limit(limit)
-        .reader())
+fn get(url: &str, limit: u64) -> Result<impl Read + use<>, ureq::Error> {
+    let invalid = |why: &str| ureq::Error::BadUri(why.to_owned());
+    let mut url = Url::parse(url).map_err(invalid)?;
+    for _ in 0..=REDIRECTS_MAX {
+        let config = Agent::config_builder()
+            .timeout_resolve(Some(CONNECT_TIMEOUT))
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_recv_response(Some(RESPONSE_TIMEOUT))
+            .timeout_per_read(Some(READ_TIMEOUT))
+            .timeout_global(Some(DOWNLOAD_TIMEOUT));
+        let response = http::send(config, Request::builder(), &url, ())?;
+        match (response.status().as_u16(), http::location(&response)) {
+            (200..300, _) => {
+                return Ok(response
+                    .into_body()
+                    .into_with_config()
+                    .limit(limit)
+                    .reader());
+            }
+            (300..400, Some(location)) => url = url.redirect(location).map_err(invalid)?,
+            (status, _) => return Err(ureq::Error::StatusCode(status)),
+        }
+    }
+    Err(ureq::Error::TooManyRedirects)
+}
+
+/// Whether the server or the proxy accepted the connection, and then did not respond.
+fn is_dropped(error: &ureq::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    match error {
+        ureq::Error::Io(error) => matches!(
+            error.kind(),
+            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+        ),
+        ureq::Error::ConnectProxyFailed(reason) => reason.contains("did not respond"),
+        _ => false,
+    }
 }
 
 fn describe(url: &str, error: &ureq::Error) -> SourceError {
-    let what = format!("could not get {url}: {error}");
+    let url = display_url(url);
+    let what = format!("could not get {url}: {}", http::describe(error));
     match error {
         ureq::Error::StatusCode(404) => {
             SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))
         }
         ureq::Error::StatusCode(408 | 429 | 500..) => SourceError::Transient(what),
+        _ if is_dropped(error) => SourceError::Transient(what),
         _ => SourceError::Next(what),
     }
 }
 
 /// Downloads `url` to the file `into` and returns its SHA-256.
-fn download(agent: &Agent, url: &str, into: &Path) -> Result<String, SourceError> {
-    let body = get(agent, url, MAX_ARCHIVE_BYTES).map_err(|error| describe(url, &error))?;
+fn download(url: &str, into: &Path) -> Result<String, SourceError> {
+    let body = get(url, MAX_ARCHIVE_BYTES).map_err(|error| describe(url, &error))?;
     let mut digest = Sha256::new();
     copy(
         body,
@@ -196,6 +221,7 @@ pub(crate) fn copy(
 }
 
 fn interrupted(url: &str, error: &io::Error) -> SourceError {
+    let url = display_url(url);
     SourceError::Transient(format!("the download of {url} was interrupted: {error}"))
 }
 

@@ -72,7 +72,8 @@ impl<'a> Cache<'a> {
             binary,
             sha256: manifest.sha256,
             from: manifest.from,
-            source: manifest.source,
+            // Earlier releases stored a mirror's password.
+            source: crate::http::without_credentials(&manifest.source),
             installed_at: manifest.installed_at,
         })
     }

@@ -128,6 +128,7 @@ fn succeeded(finished: CommandOutput, program: String) -> Result<CommandOutput, 
 
 /// Formats the last lines of a command's output as a suffix for a message. Empty if there was no output.
 pub(crate) fn tail(output: &str) -> String {
+    let output = crate::http::without_credentials(output);
     let lines: Vec<&str> = output
         .lines()
         .map(str::trim)

@@ -108,7 +108,9 @@ pub enum InstallError {
         lock: PathBuf,
         waited_s: u64,
     },
-    #[error("could not {action} {path}: {source}. Check its permissions and the free disk space")]
+    #[error(
+        "could not {action} {path}: {source}. Check its permissions and the free disk space. XDG_CACHE_HOME sets where releases are installed"
+    )]
     Io {
         /// The file operation that failed, as a verb for the error message.
         action: &'static str,

@@ -14,8 +14,8 @@ use anyhow::Context as _;
 use failpoints::process::Temporary;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use install::http::Url;
 
-use self::http::Url;
 use super::random_seed;
 use super::shard::Shard;
 use crate::system::console::{causes, errln};
@@ -70,7 +70,11 @@ impl Uploader {
     pub fn new(options: &UploadOptions, shard: Option<Shard>) -> anyhow::Result<Self> {
         let destination = match (&options.url, &options.command) {
             (Some(url), _) => {
-                let url = Url::parse(url).map_err(|why| usage(format!("--upload: {why}")))?;
+                let url = Url::parse(url).map_err(|why| {
+                    usage(format!(
+                        "--upload: {why}; for other storage use --upload-command"
+                    ))
+                })?;
                 Some(if url.is_prefix() {
                     Destination::Prefix(url)
                 } else {

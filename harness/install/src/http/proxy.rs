@@ -1,0 +1,186 @@
+//! Routes a request through the proxy that the environment names, with the rules of curl(1), ENVIRONMENT.
+
+use std::io::Write as _;
+
+use hyper_util::client::proxy::matcher::Matcher;
+use ureq::config::ConfigBuilder;
+use ureq::http::{Uri, request};
+use ureq::typestate::AgentScope;
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, DefaultConnector, NextTimeout, Transport,
+};
+use ureq::{Agent, Error, Proxy, ProxyProtocol};
+
+use super::Url;
+
+/// Addresses a request, and returns it with the agent that must send it.
+pub(super) fn route(
+    config: ConfigBuilder<AgentScope>,
+    request: request::Builder,
+    url: &Url,
+) -> Result<(Agent, request::Builder), Error> {
+    match choose(url, |name| std::env::var(name).ok())? {
+        // ureq would ask for a tunnel, which most proxies allow only to port 443.
+        Some(proxy)
+            if url.scheme == "http"
+                && matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https) =>
+        {
+            let proxy = Url::parse(&proxy.uri().to_string()).map_err(|_| Error::InvalidProxyUrl)?;
+            let mut request = request
+                .uri(format!(
+                    "{}://{}{}{}",
+                    proxy.scheme, proxy.authority, url.path, url.query
+                ))
+                .header("host", &url.authority);
+            if let Some(authorization) = proxy.authorization {
+                request = request.header("proxy-authorization", authorization);
+            }
+            let origin = format!("http://{}", url.authority);
+            let connector = DefaultConnector::new().chain(ForwardingConnector { origin });
+            Ok((
+                Agent::with_parts(
+                    config.proxy(None).build(),
+                    connector,
+                    DefaultResolver::default(),
+                ),
+                request,
+            ))
+        }
+        proxy => Ok((config.proxy(proxy).build().into(), request.uri(url.text()))),
+    }
+}
+
+/// Fails if the variable that applies is invalid. A direct connection might break the user's policy.
+fn choose(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Result<Option<Proxy>, Error> {
+    let first_of = |names: &[&str]| {
+        names
+            .iter()
+            .filter_map(|name| variable(name))
+            .find(|value| !value.is_empty())
+    };
+    // `HTTP_PROXY` is ignored, since a CGI server sets it from a request's header.
+    let of_scheme: &[&str] = if url.scheme == "http" {
+        &["http_proxy"]
+    } else {
+        &["https_proxy", "HTTPS_PROXY"]
+    };
+    let Some(proxy) = first_of(of_scheme).or_else(|| first_of(&["all_proxy", "ALL_PROXY"])) else {
+        return Ok(None);
+    };
+    let exceptions = first_of(&["no_proxy", "NO_PROXY"]).unwrap_or_default();
+    let target: Uri = url.text().parse().map_err(ureq::http::Error::from)?;
+    // Only the matcher's exceptions are used: it ignores an invalid proxy, and applies `*` only to names.
+    let matcher = Matcher::builder().all("proxy").no(&exceptions).build();
+    if exceptions == "*" || matcher.intercept(&target).is_none() {
+        return Ok(None);
+    }
+    Proxy::new(&proxy).map(Some)
+}
+
+/// Connects to a proxy that forwards one request to `origin`.
+#[derive(Debug)]
+struct ForwardingConnector {
+    origin: String,
+}
+
+impl<In: Transport> Connector<In> for ForwardingConnector {
+    type Out = ForwardingTransport<In>;
+
+    fn connect(
+        &self,
+        _: &ConnectionDetails,
+        chained: Option<In>,
+    ) -> Result<Option<Self::Out>, Error> {
+        let origin = Some(self.origin.clone());
+        Ok(chained.map(|inner| ForwardingTransport { inner, origin }))
+    }
+}
+
+/// Puts the origin before the path in the request line: RFC 9112, section 3.2.2.
+#[derive(Debug)]
+struct ForwardingTransport<T> {
+    inner: T,
+    /// `None` once the request line is sent.
+    origin: Option<String>,
+}
+
+impl<T: Transport> Transport for ForwardingTransport<T> {
+    fn transmit_output(&mut self, mut amount: usize, timeout: NextTimeout) -> Result<(), Error> {
+        if let Some(origin) = self.origin.take() {
+            let mut output = self.inner.buffers().output();
+            let head =
+                String::from_utf8_lossy(&output[..amount]).replacen(' ', &format!(" {origin}"), 1);
+            output.write_all(head.as_bytes())?;
+            amount = head.len();
+        }
+        self.inner.transmit_output(amount, timeout)
+    }
+
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        self.inner.buffers()
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
+        self.inner.await_input(timeout)
+    }
+
+    fn is_open(&mut self) -> bool {
+        self.inner.is_open()
+    }
+
+    fn is_tls(&self) -> bool {
+        self.inner.is_tls()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_mean_what_they_mean_to_curl() {
+        for (url, variables, expected) in [
+            ("http://m.corp.test", "https_proxy=a;HTTP_PROXY=b", "direct"),
+            ("http://m.corp.test", "http_proxy=a:3128;all_proxy=b", "a"),
+            (
+                "https://m.corp.test",
+                "https_proxy=a;HTTPS_PROXY=b;all_proxy=socks5://c",
+                "a",
+            ),
+            (
+                "https://m.corp.test",
+                "https_proxy=;ALL_PROXY=socks5h://c",
+                "c",
+            ),
+            (
+                "https://m.corp.test",
+                "https_proxy=a;no_proxy=other, corp.test",
+                "direct",
+            ),
+            (
+                "https://mcorp.test",
+                "https_proxy=a;no_proxy=corp.test",
+                "a",
+            ),
+            (
+                "https://127.0.0.2",
+                "https_proxy=a;NO_PROXY=127.0.0.0/8",
+                "direct",
+            ),
+            ("https://127.0.0.2", "https_proxy=a;no_proxy=*", "direct"),
+            ("https://m.corp.test", "https_proxy=ftp://a", "invalid"),
+        ] {
+            let variable = |name: &str| {
+                variables
+                    .split(';')
+                    .find_map(|entry| Some(entry.strip_prefix(name)?[1..].to_owned()))
+            };
+            let chosen = choose(&Url::parse(url).unwrap(), variable);
+            let host = chosen.as_ref().map_or("invalid", |proxy| {
+                proxy.as_ref().map_or("direct", Proxy::host)
+            });
+            assert_eq!(host, expected, "{url} {variables}");
+        }
+    }
+}
