@@ -6,7 +6,7 @@
 //! concurrent harnesses from colliding.
 //!
 //! The lock files are in `gauntlet-ports` under `$XDG_RUNTIME_DIR`, or under the temporary directory if that is not
-//! set. They are never deleted, because deleting one would let two harnesses lock different files with the same name.
+//! writable. They are never deleted, because deleting one would let two harnesses lock different files with the same name.
 //! A harness that uses another lock directory is detected only while its port is bound.
 //!
 //! Sources: ip(7) `ip_local_port_range`, flock(2).
@@ -21,6 +21,7 @@ use std::sync::OnceLock;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use nix::unistd::{AccessFlags, access};
 use tokio::net::TcpSocket;
 
 use crate::sockets;
@@ -32,6 +33,9 @@ const LOWEST: u16 = 10240;
 
 /// The fallback lower bound if the ephemeral range covers every port from [`LOWEST`] up.
 const UNPRIVILEGED: u16 = 1024;
+
+/// Enough ports for a few parallel runs.
+const CANDIDATES_MIN: usize = 256;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PortError {
@@ -45,7 +49,7 @@ pub enum PortError {
     /// The port is in the ephemeral range, so the kernel may assign it to an outgoing connection.
     #[error("port {port} is in the range for outgoing connections ({start}-{end}, {EPHEMERAL})")]
     Ephemeral { port: u16, start: u16, end: u16 },
-    /// The ephemeral range covers all usable ports.
+    /// Not returned: if the ephemeral range covers all usable ports, some of them are leased anyway.
     #[error("{EPHEMERAL} is {start}-{end}, which leaves no port for members; narrow it")]
     NoneLeft { start: u16, end: u16 },
     #[error("all {tried} ports outside {EPHEMERAL} are in use")]
@@ -81,12 +85,6 @@ pub fn lease() -> Result<PortLease, PortError> {
     // Cached, because a hunt leases dozens of ports per second.
     static CANDIDATES: OnceLock<Vec<u16>> = OnceLock::new();
     let candidates = CANDIDATES.get_or_init(|| candidates(&range));
-    if candidates.is_empty() {
-        return Err(PortError::NoneLeft {
-            start: *range.start(),
-            end: *range.end(),
-        });
-    }
     let directory = lock_directory()?;
     let start = spread(std::process::id(), candidates.len());
     let (head, tail) = candidates.split_at(start);
@@ -127,11 +125,17 @@ fn candidates(ephemeral: &RangeInclusive<u16>) -> Vec<u16> {
         ports.filter(|port| !ephemeral.contains(port)).collect()
     };
     let usual = outside(LOWEST..=u16::MAX);
-    if usual.is_empty() {
-        outside(UNPRIVILEGED..=LOWEST - 1)
-    } else {
-        usual
+    if usual.len() >= CANDIDATES_MIN {
+        return usual;
     }
+    let low = outside(UNPRIVILEGED..=LOWEST - 1);
+    if low.len() >= CANDIDATES_MIN {
+        return low;
+    }
+    // Outgoing connections get ports with the parity of the range's start, until all of those are in use.
+    (LOWEST..=u16::MAX)
+        .filter(|port| port % 2 != ephemeral.start() % 2)
+        .collect()
 }
 
 fn ephemeral() -> Result<RangeInclusive<u16>, PortError> {
@@ -150,7 +154,7 @@ fn ephemeral() -> Result<RangeInclusive<u16>, PortError> {
 fn lock_directory() -> Result<PathBuf, PortError> {
     let base = std::env::var_os("XDG_RUNTIME_DIR")
         .map(PathBuf::from)
-        .filter(|base| base.is_dir())
+        .filter(|base| base.is_dir() && access(base, AccessFlags::W_OK | AccessFlags::X_OK).is_ok())
         .unwrap_or_else(std::env::temp_dir);
     let path = base.join("gauntlet-ports");
     match fs::create_dir(&path) {
@@ -247,7 +251,8 @@ mod tests {
         assert!(usual.contains(&61000) && !usual.contains(&60999));
         assert_eq!(candidates(&(9000..=65535)).first(), Some(&1024));
         assert_eq!(candidates(&(9000..=65535)).last(), Some(&8999));
-        assert!(candidates(&(1024..=65535)).is_empty());
+        assert_eq!(candidates(&(1024..=65535))[..2], [10241, 10243]);
+        assert_eq!(candidates(&(1025..=65534))[..2], [10240, 10242]);
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub(crate) struct Draft {
     pub(crate) step: usize,
     /// The number of steps that can still be added to this round before it reaches its limit.
     pub(crate) room: usize,
+    /// The approximate size of this round's steps.
+    pub(crate) round_bytes: u64,
     /// Whether only the first rounds were generated.
     pub(crate) has_more_rounds: bool,
     /// The stores that members are upgraded or downgraded to, in order.
@@ -43,6 +45,7 @@ impl Draft {
             cast: TargetScope::default(),
             step: 0,
             room: 0,
+            round_bytes: 0,
             has_more_rounds: false,
             releases: Vec::new(),
             next: None,

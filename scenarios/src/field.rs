@@ -232,7 +232,32 @@ pub(crate) struct Table<'t> {
     pub(crate) content: Option<&'t DeTable<'t>>,
 }
 
+fn table_bytes(table: &DeTable<'_>) -> u64 {
+    table
+        .iter()
+        .map(|(key, value)| key.get_ref().len() as u64 + value_bytes(value.get_ref()))
+        .sum()
+}
+
+fn value_bytes(value: &DeValue<'_>) -> u64 {
+    let content = match value {
+        DeValue::String(text) => text.len() as u64,
+        DeValue::Array(items) => items.iter().map(|item| value_bytes(item.get_ref())).sum(),
+        DeValue::Table(table) => TABLE_BYTES + table_bytes(table),
+        _ => 0,
+    };
+    content + size_of::<toml::Value>() as u64
+}
+
+/// About the least memory that a nested table takes.
+const TABLE_BYTES: u64 = 256;
+
 impl<'t> Table<'t> {
+    /// The approximate memory that a copy of the content takes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.content.map_or(0, table_bytes)
+    }
+
     pub(crate) fn prefixed(&self, text: &str) -> String {
         if self.label.is_empty() {
             text.into()

@@ -15,7 +15,8 @@ pub enum MachineProblem {
 }
 
 /// Error messages of the C library and of Go's and Rust's runtimes, in lower case.
-const MESSAGES: [(&str, MachineProblem); 14] = [
+const MESSAGES: [(&str, MachineProblem); 15] = [
+    ("file too large", MachineProblem::DiskFull),
     ("no space left on device", MachineProblem::DiskFull),
     ("disk quota exceeded", MachineProblem::DiskFull),
     ("too many open files", MachineProblem::TooManyOpenFiles),
@@ -53,7 +54,7 @@ impl MachineProblem {
     pub fn describe(self, member: &str) -> String {
         match self {
             Self::DiskFull => format!(
-                "the machine's disk was full for {member}, and no fault filled it; free some space or pass --out"
+                "the machine's disk was full for {member}, and no fault filled it; free some space or pass --out, and check `ulimit -f`"
             ),
             Self::TooManyOpenFiles => {
                 format!("{member} ran out of file descriptors; raise `ulimit -n`")
@@ -68,7 +69,7 @@ impl MachineProblem {
                 format!("another process had taken an address of {member}; run it again")
             }
             Self::Killed => format!(
-                "{member} got a SIGKILL that the plan did not send, for example from the kernel's OOM killer; see `dmesg`"
+                "{member} got a SIGKILL that the plan did not send, for example from the kernel's OOM killer; see `dmesg` and `ulimit -t`"
             ),
         }
     }

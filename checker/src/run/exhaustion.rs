@@ -7,6 +7,8 @@ use crate::history::{
 use crate::verdict::Finding;
 
 const SIGKILL: i32 = 9;
+const SIGXCPU: i32 = 24;
+const SIGXFSZ: i32 = 25;
 
 impl Run<'_> {
     /// The machine problems that the records show, earliest first. Errors that a planned fault injected, such as
@@ -56,6 +58,14 @@ fn shown_by_exit(event: &ProcessEvent) -> Option<Exhaustion> {
         ProcessEventKind::Signalled { signal: SIGKILL } => {
             (MachineProblem::Killed, "It exited on signal 9.".to_owned())
         }
+        ProcessEventKind::Signalled { signal: SIGXCPU } => (
+            MachineProblem::Killed,
+            "It exceeded the limit on processor time.".to_owned(),
+        ),
+        ProcessEventKind::Signalled { signal: SIGXFSZ } => (
+            MachineProblem::DiskFull,
+            "It exceeded the limit on file size.".to_owned(),
+        ),
         // A shell that wraps the store reports the signal in its own status.
         ProcessEventKind::Exited { code } if code == 128 + SIGKILL => (
             MachineProblem::Killed,

@@ -54,6 +54,13 @@ fn an_exit_for_lack_of_a_resource_is_inconclusive() {
         (EXITED, "fatal error: newosproc", "create a thread"),
         (EXITED, "bind: address already in use", "another process"),
         (killed, "serving", "OOM killer"),
+        (ProcessEventKind::Signalled { signal: 24 }, "", "ulimit -t"),
+        (ProcessEventKind::Signalled { signal: 25 }, "", "ulimit -f"),
+        (
+            ProcessEventKind::Exited { code: 1 },
+            "failed to preallocate: file too large",
+            "ulimit -f",
+        ),
         (ProcessEventKind::Exited { code: 137 }, "", "OOM killer"),
     ] {
         let judgement = judge_exit(event, &[], &[line]);

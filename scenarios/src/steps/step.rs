@@ -57,6 +57,7 @@ const STEPS_MAX: usize = 100_000;
 /// Adds the steps of a file to `out`: one round.
 pub(crate) fn read<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, out: &mut Vec<Step>) {
     f.draft.room = STEPS_MAX;
+    f.draft.round_bytes = 0;
     expand(f, field, "step ", out);
 }
 
@@ -71,7 +72,10 @@ fn expand<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, label: &str, out: &mut 
                 through_releases(&mut f, &rounds, out)
             }
             Some(rounds) => repeat(&mut f, &rounds, out),
-            None => step(&mut f, out),
+            None => {
+                f.count_bytes();
+                step(&mut f, out);
+            }
         }
     }
 }
@@ -88,6 +92,23 @@ impl<'t> Fields<'t, '_> {
         }
         *room = room.saturating_sub(1);
         *room > 0
+    }
+
+    /// Adds this step's size to that of the round, and ends the round if it no longer fits into a plan.
+    fn count_bytes(&mut self) {
+        use checker::history::limits::{PLAN, size};
+        let table = &self.table;
+        self.draft.round_bytes += table.bytes();
+        if self.draft.round_bytes > PLAN.bytes {
+            let message = format!(
+                "after expanding repeats the steps exceed {}; lower repeat, or use smaller values",
+                size(PLAN.bytes)
+            );
+            table
+                .source
+                .problem(table.place.clone(), table.prefixed(&message));
+            self.draft.room = 0;
+        }
     }
 }
 

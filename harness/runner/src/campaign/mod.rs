@@ -38,7 +38,7 @@ use crate::run::{
     Interrupted, RunOptions, RunSummary, capabilities, footprint, run as run_plan, run_unreported,
 };
 use crate::subject::{self, Subject};
-use crate::system::capacity::{Capacity, SAMPLE};
+use crate::system::capacity::{Capacity, SAMPLE, has_disk_space};
 use crate::system::console::{causes, errln};
 use crate::system::signals;
 use crate::system::usage::usage;
@@ -575,7 +575,10 @@ pub fn run<T: Send, R: Send>(
     let (sender, results) = mpsc::channel();
     let (mut cells, mut next) = (cells.into_iter(), VecDeque::new());
     let (mut capacity, mut under_way, mut end) = (Capacity::new(), 0, Ok(()));
+    let free_space = || crate::cluster::free_bytes(out).unwrap_or(u64::MAX);
+    let free_at_start = free_space();
     let mut has_room = |running| match jobs {
+        _ if !has_disk_space(running, free_at_start, free_space()) => false,
         Jobs::These(jobs) => running < jobs,
         Jobs::AsFit => running < JOBS_MAX && capacity.has_room(running),
     };

@@ -38,11 +38,9 @@ impl Capability {
             Self::Symbols | Self::Syscalls => {
                 "ptrace must be allowed: in a container --cap-add=SYS_PTRACE, on a host kernel.yama.ptrace_scope 0 or 1 (2 needs root)"
             }
-            Self::Disk => {
-                "root and /dev/fuse are needed: in a container --cap-add=SYS_ADMIN --device=/dev/fuse"
-            }
+            Self::Disk => "root and /dev/fuse are needed: in a container --privileged",
             Self::Namespaces => {
-                "root and ip(8) are needed: in a container --cap-add=SYS_ADMIN --cap-add=NET_ADMIN, package iproute2"
+                "root and ip(8) are needed: in a container --privileged, package iproute2"
             }
         }
     }

@@ -10,6 +10,8 @@ const MIN_IDLE: f64 = 0.4;
 const MAX_RUNS_PER_PROCESSOR: usize = 4;
 /// Memory that is reserved for each run: three members, their clients and the checker.
 const BYTES_PER_RUN: u64 = 512 << 20;
+/// Disk space that is reserved for each run: the preallocated WAL files of five members.
+const DISK_BYTES_PER_RUN: u64 = 800 << 20;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(crate) struct Capacity {
@@ -39,7 +41,7 @@ impl Capacity {
     }
 
     fn at(root: &Path, processors: usize) -> Self {
-        let by_memory = memory_limit(root).map_or(u64::MAX, |bytes| bytes / BYTES_PER_RUN);
+        let by_memory = available_memory(root).map_or(u64::MAX, |bytes| bytes / BYTES_PER_RUN);
         let by_memory = usize::try_from(by_memory).unwrap_or(usize::MAX).max(1);
         Self {
             root: root.to_owned(),
@@ -56,7 +58,8 @@ impl Capacity {
         if elapsed >= SAMPLE {
             self.sample(running, elapsed.as_secs_f64());
         }
-        running < self.max_runs.min(self.processors + self.extra)
+        let has_memory = || available_memory(&self.root).is_none_or(|bytes| bytes >= BYTES_PER_RUN);
+        running == 0 || running < self.max_runs.min(self.processors + self.extra) && has_memory()
     }
 
     fn sample(&mut self, running: usize, seconds: f64) {
@@ -77,6 +80,13 @@ impl Capacity {
             (running + room.min(self.processors)).saturating_sub(self.processors)
         };
     }
+}
+
+/// Whether the disk has room for one more run. A run that has just started has not taken its space yet, so the free space
+/// before the first run counts too. A single run always starts, and reports a full disk itself.
+pub(crate) fn has_disk_space(running: usize, free_at_start: u64, free: u64) -> bool {
+    running == 0
+        || (running as u64) < free_at_start / DISK_BYTES_PER_RUN && free >= DISK_BYTES_PER_RUN
 }
 
 impl IdleCounters {
@@ -224,6 +234,30 @@ mod tests {
             write(root.path(), &[("proc/self/cgroup", cgroup), (&file, limit)]);
             assert_eq!(Capacity::at(root.path(), 16).max_runs, runs, "{limit}");
         }
+    }
+
+    #[test]
+    fn further_runs_wait_for_free_memory_and_disk_space() {
+        let root = tempfile::tempdir().unwrap();
+        write(root.path(), &[("proc/meminfo", "MemAvailable: 1100000 kB")]);
+        let mut capacity = Capacity::at(root.path(), 16);
+        assert_eq!(
+            [0, 1, 2].map(|running| capacity.has_room(running)),
+            [true, true, false]
+        );
+        write(root.path(), &[("proc/meminfo", "MemAvailable: 1000 kB")]);
+        assert_eq!(
+            [0, 1].map(|running| capacity.has_room(running)),
+            [true, false]
+        );
+        assert_eq!(
+            [0, 1, 2].map(|running| has_disk_space(running, 2 << 30, 2 << 30)),
+            [true, true, false]
+        );
+        assert_eq!(
+            [0, 1].map(|running| has_disk_space(running, 2 << 30, 0)),
+            [true, false]
+        );
     }
 
     /// Whether a third run starts after a second in which the counters in `file` went from 0 to `after`.
