@@ -172,6 +172,25 @@ fn markup_in_store_data_is_escaped() {
     assert_eq!(strangers, 2, "the data and the script");
 }
 
+#[test]
+#[ignore = "needs Chromium"]
+fn histories_of_other_tools_render() {
+    use crate::check_file::report::{VIOLATIONS, page_of};
+    let mut browser = Browser::start();
+    for (index, (history, _)) in VIOLATIONS.iter().enumerate() {
+        let page = pictures().join(format!("imported-{index}.html"));
+        std::fs::write(&page, page_of(history)).unwrap();
+        look(&mut browser, &page);
+        browser.size(1_280, 800);
+        browser.open(&page);
+        assert_eq!(browser.run(MISSING_FROM_FIRST_SCREEN), json!([]), "{index}");
+        let axis_after_scrolling = "scrollBy(0, document.getElementById('figure').getBoundingClientRect().top + 30), \
+            document.getElementById('axis').getBoundingClientRect().top";
+        browser.size(1_280, 400);
+        assert_eq!(browser.run(axis_after_scrolling), 0);
+    }
+}
+
 /// The page's horizontal overflow in pixels.
 const WIDE: &str = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
 

@@ -1,5 +1,7 @@
 //! `gauntlet check FILE` and `gauntlet history convert`, through the real command.
 
+pub(crate) mod report;
+
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -307,6 +309,8 @@ fn the_corpora() {
         };
         let output = gauntlet(&["check", file], &corpus);
         assert_eq!(code(&output), expected, "{file}: {}", stdout(&output));
+        let page = report::page(&[file], &corpus);
+        assert_eq!(report::exit_of(&page), expected, "{file}");
         checked += 1;
     }
     assert_eq!(checked, 58);

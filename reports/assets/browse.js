@@ -9,6 +9,8 @@ const refresh = async () => {
   const fresh = new DOMParser().parseFromString(await response.text(), "text/html");
   for (const part of document.querySelectorAll("[data-live]")) {
     const next = fresh.getElementById(part.id);
+    const opened = new Set([...part.querySelectorAll("details[open]")].map(({ textContent }) => textContent));
+    for (const details of next?.querySelectorAll("details") ?? []) details.open = opened.has(details.textContent);
     if (!next || next.innerHTML === part.innerHTML) continue;
     const picked = new Set([...part.querySelectorAll("input")].filter((box) => box.checked).map((box) => box.value));
     for (const box of next.querySelectorAll("input")) box.checked = picked.has(box.value);

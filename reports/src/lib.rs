@@ -42,6 +42,8 @@ mod document;
 mod explorer;
 mod faults;
 mod figure;
+#[doc(hidden)]
+pub mod imported;
 pub mod inspection;
 mod long_run;
 mod member_files;

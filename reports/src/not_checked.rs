@@ -23,9 +23,15 @@ pub fn not_checked(judgement: &Judgement) -> Vec<String> {
             }));
         }
     }
-    let mut ran = (judgement.checks.iter()).filter(|check| check.verdict != Verdict::NotRun);
-    if ran.any(|check| !check.coverage.rules_off.is_empty()) {
-        notes.push("optional rules (turned off by the store or its flags)".into());
+    for check in judgement
+        .checks
+        .iter()
+        .filter(|check| check.verdict != Verdict::NotRun)
+    {
+        let avoidable = check.coverage.rules_off.iter().filter(|off| off.avoidable);
+        notes.extend(
+            avoidable.map(|off| format!("{}: {} ({})", check.guarantee, off.rule, off.why)),
+        );
     }
     notes
 }

@@ -11,6 +11,10 @@ use checker::verdict::Finding;
 
 use crate::Report;
 use crate::faults::FaultSpan;
+use crate::imported::{EVENT_NS, History, Operation, PROCESSES};
+
+/// The most requests that a report shows of one finding.
+pub(crate) const CITED_MAX: usize = 24;
 
 #[derive(Debug)]
 pub(crate) struct Recorded<'a> {
@@ -28,6 +32,10 @@ pub(crate) struct Recorded<'a> {
     pub(crate) start: u64,
     /// The latest timestamp in any record.
     pub(crate) end: u64,
+    /// Set if another tool recorded the history.
+    pub(crate) import: Option<&'a History>,
+    /// False if the timestamps give only the order of the events.
+    pub(crate) has_times: bool,
 }
 
 impl<'a> Recorded<'a> {
@@ -44,6 +52,8 @@ impl<'a> Recorded<'a> {
             segment: measure::segment_number(run),
             start: measure::segment_start(run),
             end: 0,
+            import: None,
+            has_times: true,
         };
         for record in &run.recorded.observations.list {
             match record {
@@ -62,6 +72,37 @@ impl<'a> Recorded<'a> {
         crate::faults::describe_triggers(report.plan, &mut recorded.faults);
         recorded.members = recorded.member_names();
         recorded
+    }
+
+    pub(crate) fn of_import(report: &Report<'a>, history: &'a History, has_times: bool) -> Self {
+        let mut recorded = Self {
+            import: Some(history),
+            has_times,
+            ..Self::new(report)
+        };
+        let ends = history
+            .operations
+            .iter()
+            .map(|operation| operation.ret.unwrap_or(operation.call));
+        if let Some(last) = ends.max() {
+            recorded.end = last + EVENT_NS;
+            recorded.members = vec![PROCESSES];
+        }
+        recorded
+    }
+
+    /// The operations of a history that is not etcd's.
+    pub(crate) fn operations(&self) -> &'a [Operation] {
+        self.import.map_or(&[], |history| &history.operations)
+    }
+
+    /// Formats a time, with enough digits to distinguish times that are `apart` nanoseconds apart.
+    pub(crate) fn describe_time(&self, at: u64, apart: u64) -> String {
+        if self.has_times {
+            crate::clock::moment_to(at, apart)
+        } else {
+            format!("#{}", at / EVENT_NS)
+        }
     }
 
     fn last_moment(&self) -> u64 {
@@ -129,11 +170,10 @@ impl<'a> Recorded<'a> {
     /// The requests that a finding cites, and the number of further ones that are omitted because there are too many or
     /// they were not recorded.
     pub(crate) fn cited(&self, finding: &Finding) -> (Vec<&'a Op<'a>>, usize) {
-        const MAX: usize = 24;
         let found: Vec<_> = finding
             .cited()
             .filter_map(|id| self.run.op(id))
-            .take(MAX)
+            .take(CITED_MAX)
             .collect();
         let left = finding.cited().count() - found.len();
         (found, left)

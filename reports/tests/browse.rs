@@ -177,3 +177,17 @@ fn long_run_lists_are_paginated() {
     assert!(page.contains("9,901 to 10,000 of 10,000"), "{page}");
     assert!(page.contains("Newer") && !page.contains(">Older<"));
 }
+
+#[test]
+fn the_list_opens_on_one_line_for_each_failure() {
+    let runs = [
+        run(4, "passes", "3.5.1", Outcome::Passed),
+        run(3, "known", "3.5.1", Outcome::Known),
+        run(2, "fails", "3.5.1", Outcome::New),
+        run(1, "fails", "3.5.1", Outcome::New),
+    ];
+    let page = list(&runs.each_ref(), &[], &Search::default(), "runs", false);
+    let first = page.split("<section").nth(1).unwrap();
+    let scenarios: Vec<_> = first.split("<b>").skip(1).map(|line| &line[..5]).collect();
+    assert_eq!(scenarios, ["fails", "known"]);
+}

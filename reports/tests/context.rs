@@ -271,3 +271,66 @@ fn a_failure_after_a_skipped_function_is_not_offered_to_etcd() {
     made.plan.steps[0].action = serde_json::from_value(arm).unwrap();
     assert!(!made.html().contains("Report it to etcd"));
 }
+
+#[test]
+fn a_summary_has_only_the_warnings_that_bear_on_the_violation() {
+    for (message, is_in_summary) in [
+        ("raft rejected a configuration change", false),
+        ("failed to apply request", true),
+    ] {
+        let (story, page) = report(
+            &synthetic::defrag_crash(),
+            vec![entry("m2", 2, LogLevel::Warn, message)],
+        );
+        let terminal = reports::terminal_text(&story, "", "").text(false);
+        assert_eq!(terminal.contains(message), is_in_summary, "{terminal}");
+        assert!(page.contains(message));
+    }
+}
+
+/// The sentences below the headline of a wrong response, after these steps on every member. Each has its start and end.
+fn about_wrong_response(steps: &[(&str, u64, u64)]) -> String {
+    let mut made = synthetic::defrag_crash();
+    made.judgement
+        .checks
+        .retain(|check| check.guarantee == Guarantee::Linearizable);
+    made.recorded
+        .observations
+        .list
+        .retain(|record| !matches!(record, ObservationRecord::Process(_)));
+    made.recorded.faults.list.clear();
+    for (step, (action, start, end)) in steps.iter().enumerate() {
+        for (phase, at) in [(FaultPhase::Begin, start), (FaultPhase::End, end)] {
+            made.recorded.faults.list.push(FaultRecord::Fault {
+                step,
+                at: at * MS,
+                action: (*action).into(),
+                targets: ["m1", "m2", "m3"].map(String::from).into(),
+                phase,
+                detail: String::new(),
+            });
+        }
+    }
+    report(&made, Vec::new()).0.about
+}
+
+#[test]
+fn a_defragmentation_is_named_only_if_it_overlaps_the_requests() {
+    for (end, is_named) in [(4_100, false), (8_000, true)] {
+        let about = about_wrong_response(&[("defragment", 4_000, end)]);
+        assert_eq!(about.contains("defragmented"), is_named, "{about}");
+    }
+}
+
+#[test]
+fn a_pause_is_named_with_its_partition_and_its_end() {
+    let about = about_wrong_response(&[
+        ("cut", 3_000, 3_001),
+        ("pause", 4_000, 4_001),
+        ("resume", 5_000, 5_001),
+    ]);
+    assert!(
+        about.contains("paused at 4.00 s, while it was cut off, and resumed at 5.00 s."),
+        "{about}"
+    );
+}

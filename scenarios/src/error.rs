@@ -19,11 +19,11 @@ pub enum Error {
     },
     /// A name that no built-in scenario has.
     #[error(
-        "no scenario {name:?}{hint} (or name a file: by a path with a '/', or ending in .toml)"
+        "no scenario {name:?}{hint} See `gauntlet list`, or name a file: by a path with a '/', or ending in .toml"
     )]
     UnknownScenario {
         name: String,
-        /// The end of the error message, which suggests the closest scenario names and then lists all of them.
+        /// The end of the first sentence, which suggests the closest scenario names.
         hint: String,
     },
     /// A `--set path=value` that does not fit the plan.

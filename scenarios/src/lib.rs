@@ -107,6 +107,8 @@ pub use expect::{Comparison, Subject, expectation};
 pub use library::{SLOW, find, large_scenarios, library};
 #[doc(hidden)]
 pub use locate::Mistake;
+#[doc(hidden)]
+pub use names::nearest;
 pub use planner::{plan, refuse_step};
 pub use scenario::{Overrides, Scenario};
 #[doc(hidden)]

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use crate::clients::{self, client_scenarios};
 use crate::error::Error;
-use crate::names::suggest;
+use crate::names::{did_you_mean, nearest};
 use crate::scenario::Scenario;
 use crate::survey::{self, SURVEYS};
 use crate::{overlaps, workloads};
@@ -201,8 +201,31 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
     let found = built_in().find(|scenario| scenario.name == name_or_path);
     found.cloned().ok_or_else(|| Error::UnknownScenario {
         name: name_or_path.into(),
-        hint: suggest(name_or_path, names),
+        hint: suggest_scenarios(name_or_path, &names),
     })
+}
+
+/// Suggests the scenarios of the bug with this ID, or else those with a similar name or with this word in their name.
+fn suggest_scenarios(name: &str, known: &[&str]) -> String {
+    const SUGGESTIONS_MAX: usize = 4;
+    let of_bug = crate::bugs::record()
+        .iter()
+        .filter(|bug| bug.id == name.trim_start_matches('#'))
+        .flat_map(|bug| &bug.scenarios)
+        .map(String::as_str);
+    let with_word = known
+        .iter()
+        .copied()
+        .filter(|known| known.split('-').any(|word| word == name));
+    let hints = [
+        did_you_mean(of_bug.take(SUGGESTIONS_MAX)),
+        nearest(name, known),
+        did_you_mean(with_word.take(SUGGESTIONS_MAX)),
+    ];
+    hints
+        .into_iter()
+        .find(|hint| !hint.is_empty())
+        .unwrap_or_else(|| ".".into())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ pub(crate) fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) 
 }
 
 /// A suggestion to append to an error message, such as `; did you mean "a" or "b"?`. Empty if no known name is close.
-pub(crate) fn nearest(name: &str, known: &[&str]) -> String {
+pub fn nearest(name: &str, known: &[&str]) -> String {
     let mut scored: Vec<_> = known
         .iter()
         .map(|k| (strsim::jaro_winkler(&name.to_lowercase(), k), *k))

@@ -1,6 +1,6 @@
 //! The exact error messages for malformed scenario files.
 
-use scenarios::{Scenario, find, library};
+use scenarios::{Scenario, find};
 
 /// Checks the errors of a file whose first two lines are its name and title.
 #[track_caller]
@@ -371,19 +371,13 @@ fn too_many_repeated_steps_are_rejected() {
 
 #[test]
 fn unknown_scenario_is_rejected_with_suggestions() {
-    let built_in = library()
-        .iter()
-        .chain(scenarios::large_scenarios())
-        .chain(scenarios::client_scenarios());
-    let names: Vec<_> = built_in.map(|scenario| scenario.name.as_str()).collect();
-    assert_eq!(
-        find("defrag-crsh").unwrap_err().to_string(),
-        format!(
-            "no scenario \"defrag-crsh\"; did you mean \"defrag-crash\" or \"defrag-snapshot\"? \
-             Allowed: {} (or name a file: by a path with a '/', or ending in .toml)",
-            names.join(", ")
-        )
-    );
+    for name in ["defrag-crsh", "14685", "#14685"] {
+        let error = find(name).unwrap_err().to_string();
+        assert!(
+            error.contains("did you mean \"defrag-crash\"") && error.len() < 250,
+            "{error}"
+        );
+    }
     let error = find("no-such-dir/my.toml").unwrap_err().to_string();
     assert_eq!(error, "cannot read no-such-dir/my.toml");
 }
@@ -507,5 +501,21 @@ fn a_restart_of_the_leader_gets_a_warning() {
         scenarios::library()
             .iter()
             .all(|scenario| scenario.passed_over.is_empty())
+    );
+}
+
+#[test]
+fn steps_that_expand_past_the_size_of_a_plan_are_rejected() {
+    let value = "A".repeat(100_000);
+    let step = format!(
+        "{{ do = 'request', target = 'm1', call = 'KV/Put', request = {{ key = 'YQ==', value = '{value}' }} }}"
+    );
+    let text = format!("name = 'a'\ntitle = 'A'\n[[step]]\nrepeat = 1000\nsteps = [{step}]");
+    let error = scenarios::Scenario::parse("a.toml", &text)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("a.toml:5") && error.contains("exceed 64 MiB"),
+        "{error:.300}"
     );
 }

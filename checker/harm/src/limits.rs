@@ -46,6 +46,14 @@ impl Limits {
 pub(crate) fn describe(run: &Run<'_>, clients: &Clients<'_>, ordering: Ordering) -> Limits {
     let mut limits = Limits::default();
     for (what, affects) in unmodelled(run) {
+        if what == checker::history::MISSING_GATEWAY {
+            limits.add(
+                "A client used HTTP/1, but this store has only gRPC and no JSON gateway. Pass a release of etcd, such as \
+                 --store etcd@3.6.",
+                true,
+            );
+            continue;
+        }
         let guarantees = Guarantee::ALL.into_iter();
         let limited = guarantees.filter(|guarantee| guarantee.is_limited_by(affects));
         let names = Vec::from_iter(limited.map(Guarantee::name));

@@ -51,6 +51,9 @@ pub enum ClientEventKind {
     },
 }
 
+/// The `what` of an unmodelled request in HTTP/1, if the member speaks only gRPC.
+pub const MISSING_GATEWAY: &str = "HTTP/1 on a store without the JSON gateway";
+
 /// The possible effect of a request that is not in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

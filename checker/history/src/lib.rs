@@ -39,6 +39,8 @@ pub mod words;
 
 pub use archive::is_tar;
 pub use bytes::Bytes;
+#[doc(hidden)]
+pub use clients::MISSING_GATEWAY;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
 pub use crash_states::{
     CrashProblem, CrashQuery, CrashStates, CrashStrip, CrashWindow, FileOperation, Uncompared,

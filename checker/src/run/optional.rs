@@ -116,6 +116,27 @@ optional_rules! {
 }
 
 impl Need {
+    /// Whether the need depends on how the store is started or declared, and not on what it is.
+    fn is_up_to_user(self, run: &Run<'_>) -> bool {
+        match self {
+            Self::Area(_) | Self::Unless(..) | Self::Uniform(..) => true,
+            Self::KnownFlags | Self::RecordedCompactions => {
+                !run.conformance.release.is_empty() && !run.shares_cluster()
+            }
+            Self::Etcd
+            | Self::Since(_)
+            | Self::NotBefore(_)
+            | Self::OwnCluster
+            | Self::EmptyAtStart
+            | Self::ConsecutiveRevisions
+            | Self::WholeLeases
+            | Self::WholeKeyValues
+            | Self::RecordedWatchProtocol
+            | Self::HashKv
+            | Self::OneCluster => false,
+        }
+    }
+
     /// The reason why the run does not meet this need.
     fn objection(self, run: &Run<'_>) -> Option<Cow<'static, str>> {
         let (store, about) = (&run.conformance, &run.about);
@@ -201,8 +222,14 @@ impl Run<'_> {
     /// The rules of a guarantee that the store or its configuration turned off.
     pub(crate) fn rules_off(&self, guarantee: Guarantee) -> Vec<RuleOff> {
         let own = RULES.iter().filter(|(of, ..)| *of == guarantee);
-        own.filter_map(|(_, rule, needs)| Some(RuleOff::new(rule, &self.first_objection(needs)?)))
-            .collect()
+        own.filter_map(|(_, rule, needs)| {
+            let mut off = RuleOff::new(rule, &self.first_objection(needs)?);
+            off.avoidable = needs
+                .iter()
+                .all(|need| need.is_up_to_user(self) || need.objection(self).is_none());
+            Some(off)
+        })
+        .collect()
     }
 
     /// The minor version of the run directory's format, if the run was read from one.

@@ -24,12 +24,19 @@ pub struct Coverage {
 pub struct RuleOff {
     pub rule: String,
     pub why: String,
+    /// Whether other flags, or a declaration, would turn the rule on for this store. False before format 1.12.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub avoidable: bool,
 }
 
 impl RuleOff {
     pub fn new(rule: &str, why: &str) -> Self {
         let (rule, why) = (rule.to_owned(), why.to_owned());
-        Self { rule, why }
+        Self {
+            rule,
+            why,
+            avoidable: false,
+        }
     }
 }
 

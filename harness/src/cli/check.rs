@@ -1,4 +1,4 @@
-//! `gauntlet check` and `gauntlet report`.
+//! `gauntlet check`.
 
 use std::path::{Path, PathBuf};
 
@@ -41,10 +41,6 @@ Formats of files, detected by content:
 
 Each may be compressed by gzip, xz or zstd.";
 
-pub(super) const REPORT_EXAMPLES: &str = "\
-Examples:
-  gauntlet report runs/latest-violated";
-
 #[derive(Debug, Args)]
 pub(super) struct CheckArgs {
     /// A run directory, a history file, an archive of either, or an output directory of Jepsen or etcd's robustness test.
@@ -61,48 +57,56 @@ pub(super) struct CheckArgs {
     file: file::Args,
 }
 
-#[derive(Debug, Args)]
-pub(super) struct ReportArgs {
-    /// A run directory.
-    dir: PathBuf,
+/// The kind of a path that `check` and `report` take.
+pub(super) struct Input {
+    pub(super) archive: Option<Archive>,
+    /// False for another tool's history.
+    pub(super) is_run: bool,
+}
+
+impl Input {
+    /// Returns `None`, and says why, for a truncated archive.
+    pub(super) fn open(path: &Path) -> anyhow::Result<Option<Self>> {
+        let name = path.display();
+        if !path.exists() {
+            return Err(usage(format!(
+                "{name} does not exist; pass a file or directory"
+            )));
+        }
+        let archive = if path.is_file() {
+            match Archive::read(path, &in_archives()) {
+                Ok(archive) => archive,
+                Err(error) if error.is::<TruncatedArchive>() => {
+                    errln!("gauntlet: inconclusive: {name}: {error:#}");
+                    return Ok(None);
+                }
+                Err(error) => return Err(usage(format!("{name}: {error:#}"))),
+            }
+        } else {
+            None
+        };
+        let is_run = match &archive {
+            Some(archive) => archive.files.contains_key("plan.toml"),
+            None => !is_of_another_tool(path),
+        };
+        Ok(Some(Self { archive, is_run }))
+    }
 }
 
 pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
     args.known.read()?;
-    if !args.path.exists() {
-        let path = args.path.display();
-        return Err(usage(format!(
-            "{path} does not exist; pass a file or directory"
-        )));
-    }
-    let archive = if args.path.is_file() {
-        let describe = |error| format!("{}: {error:#}", args.path.display());
-        match Archive::read(&args.path, &in_archives()) {
-            Ok(archive) => archive,
-            Err(error) if error.is::<TruncatedArchive>() => {
-                return Ok(file::too_little_left(&describe(error)));
-            }
-            Err(error) => return Err(usage(describe(error))),
-        }
-    } else {
-        None
-    };
-    let is_run = match &archive {
-        Some(archive) => archive.files.contains_key("plan.toml"),
-        None => !is_of_another_tool(&args.path),
+    let Some(Input { archive, is_run }) = Input::open(&args.path)? else {
+        return Ok(Conclusion::failure(Exit::Inconclusive));
     };
     if args.write && (archive.is_some() || !is_run) {
         return Err(usage(
-            "--write needs a run directory, not an archive or another tool's history: omit it",
+            "--write needs a run directory, not an archive or another tool's history: omit it, or use gauntlet report",
         ));
     }
     if !is_run {
         return file::check(&args.path, archive.as_ref(), &args.file, args.json);
     }
-    if let Some(flag) = args.file.given() {
-        let what = format!("{flag} applies only to history files, not to run directories");
-        return Err(usage(what));
-    }
+    args.file.reject_for_run()?;
     let dir = match &archive {
         Some(_) => args.path.clone(),
         None => run_directory(&args.path)?,
@@ -134,7 +138,10 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         } else {
             judging::judge_in(&dir, folder)?
         };
-        let report = args.path.join("report.html").display().to_string();
+        let report = match archive {
+            Some(_) => String::new(),
+            None => args.path.join("report.html").display().to_string(),
+        };
         let path = args.path.display().to_string();
         let again = match judging::read_plan(&dir) {
             Ok(plan) => reports::reproduce_from(&path, &plan),
@@ -209,26 +216,4 @@ fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {
         lines.push("the same as the stored verdict".into());
     }
     lines
-}
-
-pub(super) fn report(args: &ReportArgs) -> anyhow::Result<Conclusion> {
-    let dir = run_directory(&args.dir)?;
-    let judgement = match if_readable(judging::read_verdict(&dir))? {
-        Some(stored) => {
-            if let Some(current) = if_readable(judging::judgement(&dir))?
-                && current.verdict != stored.verdict
-            {
-                errln!(
-                    "gauntlet: warning: the report shows the stored verdict ({}), but the records now give another ({}); update both with gauntlet check --write",
-                    stored.verdict.name(),
-                    current.verdict.name()
-                );
-            }
-            stored
-        }
-        None => judging::judge(&dir)?.0,
-    };
-    judging::write_report(&dir, &judgement)?;
-    outln!("{}", dir.join("report.html").display());
-    Ok(Conclusion::DONE)
 }

@@ -15,6 +15,7 @@ use foreign::import::{
     Format, History, LogLines, OF_JEPSEN, compression_cut, file_compression_cut, judge, log_lines,
     of_jepsen, read_from, read_path,
 };
+use reports::quoted;
 use runner::campaign::runtime;
 use runner::run::archive::Archive;
 use runner::system::console::{errln, out, outln};
@@ -52,29 +53,73 @@ pub(super) struct Args {
 }
 
 impl Args {
-    /// The name of the first history-file flag that the user passed, if any.
-    pub(super) fn given(&self) -> Option<&'static str> {
-        let configurations = self.budget_configurations.is_some();
-        let flags = [
-            (self.format.is_some(), "--format"),
-            (self.model.is_some(), "--model"),
-            (self.initial.is_some(), "--initial"),
-            (configurations, "--budget-configurations"),
-            (self.budget_bytes.is_some(), "--budget-bytes"),
-            (self.threads.is_some(), "--threads"),
-            (self.timeout.is_some(), "--timeout"),
-            (self.whole, "--whole"),
+    /// The flags that the user passed, each with its value.
+    fn passed(&self) -> Vec<(&'static str, Option<String>)> {
+        let values = [
+            (
+                "--format",
+                self.format.map(|format| format.name().to_owned()),
+            ),
+            ("--model", self.model.clone()),
+            ("--initial", self.initial.clone()),
+            (
+                "--budget-configurations",
+                self.budget_configurations.map(|max| max.to_string()),
+            ),
+            (
+                "--budget-bytes",
+                self.budget_bytes.map(|max| max.to_string()),
+            ),
+            ("--threads", self.threads.map(|threads| threads.to_string())),
+            (
+                "--timeout",
+                self.timeout.map(|time| format!("{}ms", time.as_millis())),
+            ),
         ];
-        flags.into_iter().find(|(given, _)| *given).map(|f| f.1)
+        let with_values = values.into_iter().filter(|(_, value)| value.is_some());
+        with_values
+            .chain(self.whole.then_some(("--whole", None)))
+            .collect()
+    }
+
+    /// Fails if the user passed any of these flags.
+    pub(super) fn reject_for_run(&self) -> anyhow::Result<()> {
+        match self.passed().first() {
+            Some((flag, _)) => Err(usage(format!(
+                "{flag} applies only to history files, not to run directories"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The command `gauntlet VERB PATH`, with these flags.
+    pub(super) fn command(&self, verb: &str, path: &Path) -> String {
+        let path = path.display().to_string();
+        let prefix = if path.starts_with('-') { "./" } else { "" };
+        let mut words = vec![format!("gauntlet {verb} {prefix}{}", quoted(&path))];
+        for (flag, value) in self.passed() {
+            words.push(flag.to_owned());
+            words.extend(value.map(|value| quoted(&value)));
+        }
+        words.join(" ")
+    }
+
+    pub(super) fn options<'a>(&'a self, stop: &'a AtomicBool) -> Options<'a> {
+        let processors = || std::thread::available_parallelism().map_or(1, usize::from);
+        Options {
+            model: self.model.as_deref(),
+            configurations_max: self.budget_configurations,
+            bytes_max: self.budget_bytes.unwrap_or(Options::default().bytes_max),
+            threads: self.threads.unwrap_or_else(processors).max(1),
+            is_whole: self.whole,
+            initial: self.initial.as_deref(),
+            stop: Some(stop),
+        }
     }
 }
 
-pub(super) fn check(
-    path: &Path,
-    archive: Option<&Archive>,
-    args: &Args,
-    json: bool,
-) -> anyhow::Result<Conclusion> {
+/// A flag that `--timeout` or a signal sets.
+pub(super) fn stop_flag(args: &Args) -> anyhow::Result<Arc<AtomicBool>> {
     let limit = args.timeout.unwrap_or(Duration::MAX);
     let stop = Arc::new(AtomicBool::new(limit.is_zero()));
     let (runtime, is_over) = (runtime()?, stop.clone());
@@ -88,17 +133,46 @@ pub(super) fn check(
             signals::exit(signal);
         }
     });
-    let processors = || std::thread::available_parallelism().map_or(1, usize::from);
-    let defaults = Options::default();
-    let options = Options {
-        model: args.model.as_deref(),
-        configurations_max: args.budget_configurations,
-        bytes_max: args.budget_bytes.unwrap_or(defaults.bytes_max),
-        threads: args.threads.unwrap_or_else(processors).max(1),
-        is_whole: args.whole,
-        initial: args.initial.as_deref(),
-        stop: Some(&stop),
+    Ok(stop)
+}
+
+/// Reads and checks a history. Returns `None`, and says why, if too little of a truncated file is left.
+pub(super) fn read_and_judge(
+    path: &Path,
+    archive: Option<&Archive>,
+    args: &Args,
+    options: &Options,
+) -> anyhow::Result<Option<(Read, History)>> {
+    let read = match archive {
+        Some(archive) => in_archive(path, archive, args.format),
+        None => read_file(path, args.format),
     };
+    let (format, history, lines) = match read {
+        Err(error) if matches!(file_compression_cut(path), Ok(Some(_))) => {
+            errln!("gauntlet: inconclusive: the compressed data is truncated, and {error}");
+            return Ok(None);
+        }
+        read => read?,
+    };
+    tracing::debug!(?format, operations = history.len(), "checking a history");
+    let read = Read {
+        format,
+        operations: history.len(),
+        lines,
+        cut: history.cut().map(ToString::to_string),
+        judged: judge(&history, options).map_err(|e| usage(e.to_string()))?,
+    };
+    Ok(Some((read, history)))
+}
+
+pub(super) fn check(
+    path: &Path,
+    archive: Option<&Archive>,
+    args: &Args,
+    json: bool,
+) -> anyhow::Result<Conclusion> {
+    let stop = stop_flag(args)?;
+    let options = args.options(&stop);
     let plain = match archive {
         None => plainly_holds(path, args, &options),
         Some(_) => None,
@@ -111,52 +185,33 @@ pub(super) fn check(
             lines: None,
             judged,
         }
+    } else if let Some((read, _)) = read_and_judge(path, archive, args, &options)? {
+        read
     } else {
-        let read = match archive {
-            Some(archive) => in_archive(path, archive, args.format),
-            None => read_file(path, args.format),
-        };
-        let (format, history, lines) = match read {
-            Err(error) if matches!(file_compression_cut(path), Ok(Some(_))) => {
-                let why = format!("the compressed data is truncated, and {error}");
-                return Ok(too_little_left(&why));
-            }
-            read => read?,
-        };
-        tracing::debug!(?format, operations = history.len(), "checking a history");
-        Read {
-            format,
-            operations: history.len(),
-            lines,
-            cut: history.cut().map(ToString::to_string),
-            judged: judge(&history, &options).map_err(|e| usage(e.to_string()))?,
-        }
+        return Ok(Conclusion::failure(Exit::Inconclusive));
     };
     let operations = Coverage::some(read.operations, "operation(s)");
     let conclusion = Conclusion::new(read.judged.exit(), operations).json(json);
     if json {
         outln!("{}", object(path, &read, conclusion.exit()));
     } else {
-        out(format_args!("{}", text(path, &read)));
+        out(format_args!(
+            "{}",
+            text(path, &read, &args.command("report", path))
+        ));
     }
     Ok(conclusion)
 }
 
-/// The result for an input that is truncated so early that nothing can be checked.
-pub(super) fn too_little_left(why: &str) -> Conclusion {
-    errln!("gauntlet: inconclusive: {why}");
-    Conclusion::failure(Exit::Inconclusive)
-}
-
-struct Read {
-    format: Format,
+pub(super) struct Read {
+    pub(super) format: Format,
     operations: usize,
     /// Where and why the file is truncated, if it is.
-    cut: Option<String>,
+    pub(super) cut: Option<String>,
     /// Counts of the lines that were read and ignored. Only for Jepsen logs, the one format in which lines may be
     /// ignored.
     lines: Option<LogLines>,
-    judged: Judged,
+    pub(super) judged: Judged,
 }
 
 /// Reads a history from a file or a directory; for a Jepsen log, also counts its lines.
@@ -241,7 +296,7 @@ fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
     })
 }
 
-fn text(path: &Path, read: &Read) -> String {
+fn text(path: &Path, read: &Read, report_command: &str) -> String {
     let judged = &read.judged;
     let (path, format, count, model) =
         (path.display(), read.format, read.operations, &judged.model);
@@ -269,6 +324,9 @@ fn text(path: &Path, read: &Read) -> String {
     }
     if judged.fault.is_some() {
         let _ = writeln!(text, "harness fault: two engines disagree");
+    }
+    if judged.verdict() == Verdict::Violated {
+        let _ = writeln!(text, "  Timeline      {}", printable(report_command));
     }
     let _ = writeln!(text, "verdict: {}", judged.verdict().name());
     text

@@ -3,6 +3,7 @@
 use clap::Args as ClapArgs;
 use reports::wrap_words;
 use runner::system::console::outln;
+use runner::system::usage::usage;
 use scenarios::Scenario;
 use scenarios::bugs::{self, Bug, Severity};
 use serde_json::{Value, json};
@@ -11,8 +12,7 @@ use crate::cli::conclusion::Conclusion;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// Print this scenario's file, which can be saved and edited.
-    #[arg(conflicts_with = "bugs")]
+    /// Print this scenario's file, which can be saved and edited; or describe the known bug with this ID.
     name: Option<String>,
     /// List the known bugs, most severe first, with the affected releases, the scenarios that reproduce them, and whether
     /// `run --bug` can plant them.
@@ -43,6 +43,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         schema.lines().for_each(|line| outln!("{line}"));
         return Ok(Conclusion::DONE);
     }
+    if let Some(bug) = named_bug(args)? {
+        if args.json {
+            outln!("{}", bug_json(bug));
+        } else {
+            describe_bug(bug);
+        }
+        return Ok(Conclusion::DONE);
+    }
     let named = args.name.as_deref().map(super::scenario).transpose()?;
     match named {
         Some(scenario) if args.json => {
@@ -59,6 +67,28 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         None => list_scenarios(),
     }
     Ok(Conclusion::DONE)
+}
+
+/// Without `--bugs`, a scenario takes precedence over a bug of the same name.
+fn named_bug(args: &Args) -> anyhow::Result<Option<&'static Bug>> {
+    let Some(name) = &args.name else {
+        return Ok(None);
+    };
+    let id = name.trim_start_matches('#');
+    let bug = bugs::record()
+        .iter()
+        .find(|bug| bug.id == id || bug.id.strip_prefix("PR ") == Some(id));
+    match bug {
+        None if args.bugs => {
+            let ids: Vec<_> = bugs::record().iter().map(|bug| bug.id.as_str()).collect();
+            Err(usage(format!(
+                "`gauntlet list --bugs` has no bug {name:?}{}",
+                scenarios::nearest(id, &ids)
+            )))
+        }
+        Some(_) if !args.bugs && scenarios::find(name).is_ok() => Ok(None),
+        bug => Ok(bug),
+    }
 }
 
 fn built_in() -> impl Iterator<Item = &'static Scenario> {
@@ -125,22 +155,26 @@ fn list_bugs() {
             .iter()
             .filter(|bug| bug.severity == *severity)
         {
-            outln!("{bug}");
-            indented(&bug.title);
-            indented(&bug.costs);
-            if let Some(workaround) = &bug.workaround {
-                indented(&format!("workaround: {workaround}"));
-            }
-            indented(&format!("{}{}", affected_releases(bug), shown_by(bug)));
-            let switch = bug.id.parse::<store::bugs::Bug>().is_ok();
-            let switch = switch.then(|| "in the embedded store".to_owned());
-            let put_back = bug.put_back.as_ref().map(|it| format!("in {}", it.into));
-            let planted: Vec<_> = switch.into_iter().chain(put_back).collect();
-            if !planted.is_empty() {
-                indented(&format!("--bug {}: {}", bug.id, planted.join(", and ")));
-            }
+            describe_bug(bug);
             outln!();
         }
+    }
+}
+
+fn describe_bug(bug: &Bug) {
+    outln!("{bug}");
+    indented(&bug.title);
+    indented(&bug.costs);
+    if let Some(workaround) = &bug.workaround {
+        indented(&format!("workaround: {workaround}"));
+    }
+    indented(&format!("{}{}", affected_releases(bug), shown_by(bug)));
+    let switch = bug.id.parse::<store::bugs::Bug>().is_ok();
+    let switch = switch.then(|| "in the embedded store".to_owned());
+    let put_back = bug.put_back.as_ref().map(|it| format!("in {}", it.into));
+    let planted: Vec<_> = switch.into_iter().chain(put_back).collect();
+    if !planted.is_empty() {
+        indented(&format!("--bug {}: {}", bug.id, planted.join(", and ")));
     }
 }
 

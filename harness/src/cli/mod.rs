@@ -22,6 +22,7 @@ mod model;
 mod prune;
 #[cfg(test)]
 mod reference;
+mod report;
 mod reproduce;
 mod rerun;
 mod run;
@@ -100,9 +101,9 @@ enum Verb {
     /// Check a recorded run, or another tool's history.
     #[command(after_help = check::CHECK_EXAMPLES)]
     Check(check::CheckArgs),
-    /// Regenerate the HTML report of a run.
-    #[command(after_help = check::REPORT_EXAMPLES)]
-    Report(check::ReportArgs),
+    /// Write the HTML report of a run, or of another tool's history.
+    #[command(after_help = report::EXAMPLES)]
+    Report(report::Args),
     /// Search, compare and follow runs in a browser.
     #[command(after_help = serve::EXAMPLES)]
     Serve(serve::Args),
@@ -205,7 +206,16 @@ fn scenario(name: &str) -> anyhow::Result<Scenario> {
             "{name} is not a scenario file: if it holds the requests of a hunt's finding, pass it to gauntlet hunt --replay"
         )));
     }
-    let found = scenarios::find(name)?;
+    let found = scenarios::find(name).map_err(|error| match name {
+        _ if ci::is_suite(name) => usage(format!(
+            "{name} is a suite, not a scenario: run gauntlet ci --suite {name}"
+        )),
+        // The IDs of bugs are larger.
+        _ if name.parse::<u32>().is_ok_and(|number| number <= 5_000) => usage(format!(
+            "no scenario {name:?}; did you mean --crash-states={name}?"
+        )),
+        _ => error.into(),
+    })?;
     let of_requests = runner::campaign::request_warnings(&found);
     for warning in found.passed_over.iter().chain(&of_requests) {
         errln!("gauntlet: {name}:{warning}");
@@ -255,7 +265,7 @@ fn run_verb(verb: Verb) -> ExitCode {
         Verb::Run(args) => run::main(&args),
         Verb::Ci(args) => ci::main(&args),
         Verb::Check(args) => check::check(&args),
-        Verb::Report(args) => check::report(&args),
+        Verb::Report(args) => report::main(&args),
         Verb::Serve(args) => serve::main(&args),
         Verb::History(verb) => history::main(&verb),
         Verb::Reproduce(args) => reproduce::main(&args),

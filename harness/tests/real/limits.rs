@@ -92,7 +92,7 @@ fn a_pass_names_the_limits_and_expectations_that_were_not_checked() {
         releases = "3.99"
     "#;
     let (line, code) = run(&Gauntlet::new(), "embedded", rest);
-    let expected = "Not checked: 1 limit (only for other releases or stores); 1 expectation (only for etcd 3.99.0 and later); optional rules";
+    let expected = "Not checked: 1 limit (only for other releases or stores); 1 expectation (only for etcd 3.99.0 and later)";
     assert!(code == 0 && line.to_string().contains(expected), "{line}");
 }
 

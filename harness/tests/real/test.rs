@@ -284,6 +284,21 @@ fn a_strict_test_does_not_pass_if_any_run_skipped_a_check() {
 }
 
 #[test]
+fn a_failed_http_client_is_told_that_the_store_has_no_gateway() {
+    let gauntlet = Gauntlet::new();
+    let mut command = test_command(&gauntlet, LATE_FAULT, &[], r#""$@"; exit 56"#);
+    let result = result_of(&command.env(PROGRAM, "websocket").output().unwrap(), 6);
+    assert!(
+        result["hint"].to_string().contains("lacks the protocol"),
+        "{result}"
+    );
+    assert!(
+        result["limits"].to_string().contains("no JSON gateway"),
+        "{result}"
+    );
+}
+
+#[test]
 fn nothing_passes_if_no_request_met_a_fault() {
     let gauntlet = Gauntlet::new();
     let output = test_command(&gauntlet, LATE_FAULT, &["--after", "1h"], "\"$@\"")

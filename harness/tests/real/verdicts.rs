@@ -20,6 +20,9 @@ fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
             (&0.into(), &true.into())
         );
         assert_eq!(line["version"], version);
+        let story: serde_json::Value =
+            serde_json::from_str(&text(&dir_of(line).join("story.json"))).unwrap();
+        assert!(story["not_checked"].is_null(), "{version}: {story}");
         assert!(
             line["ops"].as_u64().unwrap() > 200,
             "too little traffic: {line}"

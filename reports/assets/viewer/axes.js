@@ -20,7 +20,7 @@ export const ROOM = { axis: 22, top: 36, right: 8, track: 18, lane: 12, labelled
 export function layout(width, plot) {
   const [from, until] = state.view, narrow = width < 600, highest = run.curves.at(-1)?.revision.at(-1) ?? 0;
   const left = Math.max(narrow ? 54 : 64, 10 + 7 * Math.min(count(highest).length, 13));
-  const scale = (width - left - ROOM.right) / (until - from), floor = ROOM.top + plot;
+  const scale = (width - left - ROOM.right) / (until - from), floor = run.generic ? 0 : ROOM.top + plot;
   return {
     from, until, plot, narrow, left, scale, floor,
     ...stackBands(floor + 8 + ROOM.track),
@@ -80,7 +80,8 @@ const timeStep = (least) => (least <= 20e6 ? round(least) : LONG_STEPS.find((ste
 /** @type {(sheet: Sheet, paint: Paint) => void} */
 export function drawAxes(sheet, paint) {
   const { ctx, colour } = paint, { from, until, scale, left, right, narrow } = sheet;
-  const step = timeStep((narrow && until < 3600e6 ? 60 : 96) / scale);
+  const least = (narrow && until < 3600e6 ? 60 : 96) / scale;
+  const step = run.tick ? round(Math.max(least, run.tick)) : timeStep(least);
   ctx.textAlign = "center";
   for (let time = Math.ceil(from / step) * step; time <= until; time += step) {
     const x = sheet.x(time);

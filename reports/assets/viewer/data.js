@@ -54,6 +54,8 @@
  * @property {number | null} moment The time of the violation.
  * @property {number} start When this segment of a long run began, or 0.
  * @property {number} end
+ * @property {number | null} tick The time between consecutive events, if the history has only their order.
+ * @property {boolean} generic Whether the history is not etcd's, and so has no members, revisions or leases.
  * @property {{ member: number, at: number[], revision: number[] }[]} curves
  * @property {{ member: string, term: number, from: number, until: number }[]} leaders
  * @property {{ members: number[], from: number, until: number, why: string }[]} away

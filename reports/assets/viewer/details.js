@@ -24,7 +24,7 @@ const titled = (title, nodes) => (nodes.length ? [element("h4", "", title), ...n
 
 /** @param {Row} row */
 function rowLink(row) {
-  const origin = [row.extra?.untimed ? "" : moment(row.at), row.members, row.kind === "finding" ? row.extra?.mark : sourceOf(row)];
+  const origin = [row.extra?.untimed ? "" : moment(row.at), !run.generic && row.members, row.kind === "finding" ? row.extra?.mark : sourceOf(row)];
   const text = row.kind === "watch" ? `${row.text}: ${row.result}` : row.text;
   return button("related", () => select(row), element("span", "quiet", origin.filter(Boolean).join(" · ")), " ", unpadded(text));
 }
@@ -32,8 +32,8 @@ function rowLink(row) {
 /** @param {Row} row */
 function headline(row) {
   const time = row.extra?.untimed ? "time unknown" : moment(row.at, 1);
-  const duration = !row.hasEnd ? "no end recorded" : row.until > row.at && `took ${lasting(row.until - row.at)}`;
-  const facts = [(isRequest(row) || row.client !== null) && sourceOf(row), row.members, time, duration];
+  const duration = !row.hasEnd ? "no end recorded" : !run.tick && row.until > row.at && `took ${lasting(row.until - row.at)}`;
+  const facts = [(isRequest(row) || row.client !== null) && sourceOf(row), !run.generic && row.members, time, duration];
   return [
     element("h3", "", TITLES[row.kind], isRequest(row) ? ` ${row.number}` : ""),
     element("p", "quiet", facts.filter(Boolean).join(" · ")),
@@ -49,7 +49,7 @@ function shortcuts(row) {
   const filterBy = (label, filters) => button("", () => update({ filters, tabs: [], historyKey: null, view: [run.start, run.end] }), label);
   return element("p", "shortcuts",
     button("", () => reveal(row), "Zoom here"),
-    ...distinct("key").map((key) => button("", () => update({ historyKey: key }), `History of ${key}`)),
+    ...distinct("key").map((key) => (run.generic ? filterBy(`Key ${key}`, { key }) : button("", () => update({ historyKey: key }), `History of ${key}`))),
     ...distinct("lease").map((lease) => filterBy(`Lease ${lease}`, { lease })),
     row.revision > 0 ? filterBy(`Revision ${row.revision}`, { revision: String(row.revision) }) : "",
     row.watch === null ? "" : filterBy("This watch", { watch: String(row.watch) }));

@@ -13,7 +13,7 @@ import { count, moment, outcomeOf, sourceOf, unpadded } from "./words.js";
 
 export const figure = byId("figure");
 const canvas = document.createElement("canvas");
-/** A copy of the time axis, which stays in view while the figure scrolls in the full window. */
+/** A copy of the time axis, which stays in view while the figure scrolls. */
 const axisCanvas = document.createElement("canvas");
 export const overlays = { cursor: element("i", "cursor"), range: element("i", "range"), picked: element("i", "picked") };
 
@@ -74,12 +74,13 @@ export function hover(time, row = null) {
   place(overlays.cursor, time === null ? null : { left: drawn.x(time), width: 1 });
   const hint = matchMedia("(pointer: coarse)").matches ? "Tap for details; + and − zoom; drag to pan." : "Click for details; drag to zoom.";
   if (time === null) return byId("note").replaceChildren(hint);
-  const parts = row ? [`${sourceOf(row)} ${row.members}`, unpadded(row.text), outcomeOf(row)] : describeMembers(time);
+  const parts = row ? [`${sourceOf(row)} ${run.generic ? "" : row.members}`, unpadded(row.text), outcomeOf(row)] : describeMembers(time);
   byId("note").replaceChildren(element("b", "", moment(row?.at ?? time)), ...parts.map((part) => element("span", "", part)));
 }
 
 /** @param {number} time */
 function describeMembers(time) {
+  if (run.generic) return [];
   /** @param {{ from: number, until: number }} period */
   const isCurrent = ({ from, until }) => from <= time && time < until;
   const leader = run.leaders.find(isCurrent);

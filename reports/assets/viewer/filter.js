@@ -83,7 +83,7 @@ function byLease(query) {
 
 /** @type {(query: string) => Predicate} */
 function byClient(query) {
-  const names = query.toLowerCase().split(/[\s,]+/).map((name) => name.replace(/^\d/, "c$&"));
+  const names = query.toLowerCase().split(/[\s,]+/).map((name) => name.replace(/^\d/, run.generic ? "p$&" : "c$&"));
   return (row) => names.includes(sourceOf(row));
 }
 

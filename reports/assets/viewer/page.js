@@ -9,6 +9,7 @@ import { startWindow } from "./window.js";
 
 async function start() {
   await load(byId("run-data").textContent);
+  byId("explorer").classList.toggle("generic", run.generic);
   if (run.end >= 600e6) byId("explorer").style.setProperty("--time-width", "96px");
   // Only `gauntlet serve` renders the reports of other segments on demand.
   for (const links of selectAll("[data-served]")) links.hidden = !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);

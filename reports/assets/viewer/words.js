@@ -1,4 +1,5 @@
 // Formats numbers, times and rows as text.
+import { run } from "./data.js";
 /** @import { Row, Version } from "./data.js" */
 
 export const count = new Intl.NumberFormat("en").format;
@@ -8,6 +9,7 @@ export const count = new Intl.NumberFormat("en").format;
  * @param {number} time
  */
 export function moment(time, step = 100, hasMinutes = time >= 120e6) {
+  if (run.tick) return "#" + Math.round(time / run.tick);
   const digits = Math.min(Math.max(Math.ceil(6 - Math.log10(step) - 1e-9), 0), 6);
   if (!hasMinutes) return (time / 1e6).toFixed(digits) + " s";
   const rounded = Math.round(time / 1e6 * 10 ** digits) / 10 ** digits;
@@ -54,7 +56,7 @@ export const versionText = (version) => `${version.key}${version.value === null 
  * The client that sent or received a row, or else the row's kind.
  * @param {Row} row
  */
-export const sourceOf = ({ client, kind }) => (client !== null ? "c" + client : kind === "harness" ? "gauntlet" : kind);
+export const sourceOf = ({ client, kind }) => (client !== null ? (run.generic ? "p" : "c") + client : kind === "harness" ? "gauntlet" : kind);
 
 /**
  * A row's result for one line, with its first key-values.

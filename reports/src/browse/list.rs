@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use checker::history::words;
 use maud::{Markup, html};
 
-use super::{Entry, Hunt, Job, Search, hunts, jobs, page};
+use super::{Entry, Hunt, Job, Search, failures, hunts, jobs, page};
 use crate::clock::{self, grouped};
 use crate::document::url_encode;
 use crate::suite::Outcome;
@@ -75,6 +75,7 @@ pub fn list_with_jobs(
             @if failed_jobs > 0 { ", " span.odd { (words::count(failed_jobs, "failed job")) } }
             @if !others.is_empty() { small { (others.join(", ")) "." } }
         }
+        @if search.text.is_empty() && search.page == 0 { (failures::section(runs)) }
         (jobs::section(jobs))
         form.search role="search" {
             input type="search" name="q" value=(search.text) aria-label="Search" placeholder="defrag-crash 3.5.1 violated";
@@ -129,14 +130,7 @@ fn row(run: &Entry) -> Markup {
             }
             td.when title={ "Seed " (run.seed) } { (run.when()) }
             td.of { a href={ "/?q=" (url_encode(&Search::of(&run.scenario, &run.store))) } { (on) } }
-            td.trend {
-                (run.sign()) " "
-                @match run.address() {
-                    Some(address) => a href=(address) { (run.sentence) },
-                    None => (run.sentence),
-                }
-                @if !run.bugs.is_empty() { " " span.small { (run.bugs.join(", ")) } }
-            }
+            td.trend { (run.sign()) " " (run.result()) }
             td.took { @if run.took_ms > 0 { (crate::clock::run_length(run.took_ms.saturating_mul(1_000_000))) } }
         }
     }

@@ -3,6 +3,7 @@
 //!
 //! The server reads the run directories. An open page refetches itself periodically to show new results.
 
+mod failures;
 mod going;
 mod hunts;
 mod jobs;
@@ -85,6 +86,17 @@ impl Entry {
     fn when(&self) -> String {
         let time = clock::utc(self.began.saturating_mul(1_000_000_000));
         time.chars().take(16).collect()
+    }
+
+    /// The run's headline, linked to its page, and its known bugs.
+    fn result(&self) -> Markup {
+        html! {
+            @match self.address() {
+                Some(address) => a href=(address) { (self.sentence) },
+                None => (self.sentence),
+            }
+            @if !self.bugs.is_empty() { " " span.small { (self.bugs.join(", ")) } }
+        }
     }
 
     fn sign(&self) -> Markup {

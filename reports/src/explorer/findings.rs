@@ -6,7 +6,7 @@ use harm::ClientFinding;
 
 use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
-use crate::recorded::Recorded;
+use crate::recorded::{CITED_MAX, Recorded};
 use crate::{Story, capital, clip};
 
 /// The maximum number of lines, keys and revisions kept of one finding.
@@ -98,6 +98,17 @@ fn store_row<'a>(
         .map(|op| op.id.into())
         .chain(messages)
         .collect();
+    if !recorded.operations().is_empty() {
+        extra.cites = finding
+            .operations
+            .iter()
+            .rev()
+            .take(CITED_MAX)
+            .rev()
+            .copied()
+            .map(RowId::request)
+            .collect();
+    }
     row
 }
 

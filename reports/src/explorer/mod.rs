@@ -8,6 +8,7 @@ mod events;
 mod findings;
 mod limit;
 mod merged;
+mod operations;
 mod requests;
 mod row;
 mod table;
@@ -102,6 +103,17 @@ impl<'a> Explorer<'a> {
             self.recorded.end - self.recorded.start,
         ));
 
+        let numbered: Vec<_> = (0..)
+            .map(RowId::request)
+            .zip(self.recorded.operations())
+            .collect();
+        let operations = (REQUESTS / divisor).fill(
+            &mut rows,
+            &numbered,
+            |(id, operation)| self.rank(*id, operation.call, operation.ret),
+            |(id, operation)| operations::row(*id, operation),
+        );
+
         let messages = (WATCH_MESSAGES / divisor).fill(
             &mut rows,
             &watches::messages(run),
@@ -121,7 +133,7 @@ impl<'a> Explorer<'a> {
         let events = (EVENTS / divisor).fill(&mut rows, &events, rank, Row::clone);
 
         let omitted = [
-            (requests.len(), "request"),
+            (requests.len() + operations.len(), "request"),
             (messages.len(), "watch message"),
             (lines.len() + self.files.omitted_log_lines, "log line"),
             (events.len(), "other event"),

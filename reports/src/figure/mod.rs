@@ -38,6 +38,10 @@ struct Figure<'a> {
     moment: Option<u64>,
     start: u64,
     end: u64,
+    /// The time between consecutive events, if the history has only their order.
+    tick: Option<u64>,
+    /// Whether the history is not etcd's, and so has no members, revisions or leases.
+    generic: bool,
     curves: Vec<Curve>,
     leaders: Vec<Leadership<'a>>,
     away: Vec<Outage>,
@@ -76,6 +80,8 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
         moment: explorer.moment.map(us),
         start: us(recorded.start),
         end: us(recorded.end),
+        tick: (!recorded.has_times).then_some(us(crate::imported::EVENT_NS)),
+        generic: !recorded.operations().is_empty(),
         curves: curves::of(recorded, &explorer.interest),
         leaders: leaders::of(recorded, &files.logs),
         away: away(recorded),

@@ -109,7 +109,7 @@ fn line(recorded: &Recorded<'_>, check: &CheckReport) -> Markup {
                     @for found in check.findings.iter().take(FINDINGS_MAX) { (finding(recorded, found)) }
                 }
                 @for off in &check.coverage.rules_off { p.small { "Off: " (clip(&off.rule)) " (" (clip(&off.why)) ")." } }
-                @if left > 0 { p.small { (clock::grouped(left)) " more: see " code { "verdict.json" } "." } }
+                @if left > 0 { p.small { (clock::grouped(left)) " more: see " code { (full_verdict(recorded)) } "." } }
             }
         }
     }
@@ -125,21 +125,30 @@ fn finding(recorded: &Recorded<'_>, finding: &Finding) -> Markup {
             }
             @if !rows.is_empty() {
                 div.scroll tabindex="0" role="region" aria-label="Requests of the finding" {
-                    table.small { tbody { @for row in &rows { (request(row)) } } }
+                    table.small { tbody { @for row in &rows { (request(recorded, row)) } } }
                 }
             }
-            @if missing > 0 { p.small { (missing) " more requests: see " code { "verdict.json" } "." } }
+            @if missing > 0 && recorded.operations().is_empty() { p.small { (missing) " more requests: see " code { (full_verdict(recorded)) } "." } }
         }
     }
 }
 
-fn request(op: &Op<'_>) -> Markup {
+fn full_verdict(recorded: &Recorded<'_>) -> &'static str {
+    if recorded.import.is_some() {
+        "gauntlet check --json"
+    } else {
+        "verdict.json"
+    }
+}
+
+fn request(recorded: &Recorded<'_>, op: &Op<'_>) -> Markup {
+    let time = recorded.describe_time(op.call, u64::MAX);
     html! {
         tr {
             td.time {
                 @match op.client {
-                    Some(_) => button type="button" data-request=(op.id.number()) title="Show it in the figure" { (clock::moment(op.call)) },
-                    None => button type="button" data-harness=(op.id.number()) title="Show it in the figure" { (clock::moment(op.call)) },
+                    Some(_) => button type="button" data-request=(op.id.number()) title="Show it in the figure" { (time) },
+                    None => button type="button" data-harness=(op.id.number()) title="Show it in the figure" { (time) },
                 }
             }
             td { (who(op)) }

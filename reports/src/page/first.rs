@@ -20,16 +20,23 @@ const LINE: usize = 140;
 const TITLE_MAX: usize = 200;
 const BODY_MAX: usize = 2_000;
 
-pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
+/// A line that says what was checked, and the headline.
+pub(super) fn header(subject: &str, story: &Story) -> Markup {
     html! {
         div.top.small {
-            p { (describe_run(recorded, story)) }
+            p { (subject) }
             nav aria-label="Sections" { a href="#figure-head" { "Timeline" } a href="#checks-head" { "Checks" } }
         }
         h1.long[story.sentence.chars().count() > LONG] {
             (headline(story))
             @if !story.fix.is_empty() { " " small { (describe(story, &story.fix)) } }
         }
+    }
+}
+
+pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
+    html! {
+        (header(&describe_run(recorded, story), story))
         div.first {
             @if story.verdict == Verdict::Holds {
                 p.lede { (workload(story)) " " (describe(story, &story.about)) }
@@ -53,7 +60,7 @@ fn evidence(recorded: &Recorded<'_>, story: &Story) -> Markup {
     }
     html! {
         @match &story.proof {
-            Some(proof) => (proof::picture(proof, story)),
+            Some(proof) => (proof::picture(proof, story, &proof::time_labels(recorded, proof))),
             None => (context::preceding_events(story)),
         }
         @if let Some(raft) = story.telling_raft_states() {

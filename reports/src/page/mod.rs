@@ -12,6 +12,7 @@ mod crash_states;
 mod end;
 mod first;
 mod folded;
+pub(crate) mod imported;
 mod measurements;
 mod plots;
 pub(crate) mod proof;
@@ -111,7 +112,11 @@ const STYLE: &str = concat!(
 
 fn around(recorded: &Recorded<'_>, story: &Story, body: &Markup, data: &str) -> String {
     let sentence = printable(story.sentence.trim_end_matches('.'));
-    let place = printable(&story.place());
+    let place = printable(
+        &recorded
+            .import
+            .map_or_else(|| story.place(), |history| history.file.clone()),
+    );
     let symbol = match &story.test {
         Some(test) if !test.is_store_at_fault() => test.outcome.symbol(),
         _ => mark(story.verdict),

@@ -7,16 +7,28 @@ use checker::history::words::printable;
 use maud::{Markup, html};
 
 use super::{describe, member};
-use crate::{Proof, Request, Story, clock};
+use crate::recorded::Recorded;
+use crate::{Proof, Request, Story};
 
-pub(super) fn picture(proof: &Proof, story: &Story) -> Markup {
+/// Labels each request with its time or, if it is an imported operation, with its lines.
+pub(super) fn time_labels(recorded: &Recorded<'_>, proof: &Proof) -> impl Fn(&Request) -> String {
+    let resolution = time_resolution(proof);
+    move |request| match request
+        .operation
+        .and_then(|index| recorded.operations().get(index as usize))
+    {
+        Some(operation) => operation.lines.clone(),
+        None => recorded.describe_time(request.from, resolution),
+    }
+}
+
+pub(super) fn picture(proof: &Proof, story: &Story, label: &dyn Fn(&Request) -> String) -> Markup {
     let lanes = proof.members();
     let columns = proof.columns();
     let orders: Vec<_> = columns
         .windows(2)
         .map(|pair| find_order(&pair[0], &pair[1]))
         .collect();
-    let resolution = time_resolution(proof);
     html! {
         div.proof {
             p { (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) } }
@@ -27,7 +39,7 @@ pub(super) fn picture(proof: &Proof, story: &Story) -> Markup {
                         @for name in &lanes {
                             div {
                                 @for request in column.iter().filter(|request| request.member == *name) {
-                                    (message(request, resolution))
+                                    (message(request, &label(request)))
                                 }
                             }
                         }
@@ -81,10 +93,10 @@ fn arrow(lanes: &[&str], earlier: &Request, later: &Request) -> Markup {
 }
 
 /// Renders a request and its response, linked to its bar in the timeline.
-fn message(request: &Request, resolution: u64) -> Markup {
+fn message(request: &Request, label: &str) -> Markup {
     html! {
         p.message.odd[request.odd] {
-            small { b { (printable(&request.member)) " " } (clock::moment_to(request.from, resolution)) } " "
+            small { b { (printable(&request.member)) " " } (label) } " "
             @if request.odd { em { "wrong" } " " }
             @match request.operation {
                 Some(id) => button type="button" data-request=(id) title="Show it in the timeline" { (printable(&request.text)) },
@@ -111,7 +123,7 @@ mod tests {
                 requests: requests.into(),
                 ..Proof::default()
             };
-            let markup = picture(&proof, &Story::default()).into_string();
+            let markup = picture(&proof, &Story::default(), &|_| String::new()).into_string();
             assert_eq!(markup.contains("<svg"), has_arrow, "{markup}");
         }
     }

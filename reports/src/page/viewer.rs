@@ -13,9 +13,9 @@ use crate::{Story, clock, members};
 /// The script's modules, each after those that it imports.
 const MODULES: [&str; 20] = [
     include_str!("../../assets/copy.js"),
+    include_str!("../../assets/viewer/data.js"),
     include_str!("../../assets/viewer/words.js"),
     include_str!("../../assets/viewer/dom.js"),
-    include_str!("../../assets/viewer/data.js"),
     include_str!("../../assets/viewer/filter.js"),
     include_str!("../../assets/viewer/state.js"),
     include_str!("../../assets/viewer/link.js"),
@@ -97,7 +97,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -
             }
             input #place type="range" min="0" max="1000" aria-label="Visible part of the run" disabled;
             (explorer())
-            (omissions(packed))
+            (omissions(recorded, packed))
             p.small #figure-text { (legend(recorded, story)) }
             noscript { p.small { "The timeline and its list need JavaScript. Everything else on this page does not." } }
         }
@@ -127,7 +127,7 @@ fn explorer() -> Markup {
 }
 
 /// Says what the size limit excluded.
-fn omissions(packed: &Packed) -> Markup {
+fn omissions(recorded: &Recorded<'_>, packed: &Packed) -> Markup {
     let omitted = packed.omitted.iter().filter(|(count, _)| *count > 0);
     let omitted = omitted.map(|(count, noun)| {
         format!(
@@ -141,7 +141,8 @@ fn omissions(packed: &Packed) -> Markup {
         @if !omitted.is_empty() {
             p.small #omitted {
                 b { "To limit its size, this report omits " (and(&omitted)) "." }
-                " It keeps the time around the findings or, without any, around the faults or the end. The run directory has everything."
+                " It keeps the time around the findings or, without any, around the faults or the end."
+                @if recorded.import.is_none() { " The run directory has everything." }
             }
         }
     }
@@ -162,7 +163,7 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
             format!("{odd} had diverged by {}", clock::moment(at))
         }
         (_, Some(_)) if story.proof.is_some() => "What happened around these requests".into(),
-        (_, Some(at)) => format!("What happened at {}", clock::moment(at)),
+        (_, Some(at)) => format!("What happened at {}", recorded.describe_time(at, u64::MAX)),
         _ => recorded
             .segment
             .map_or("The run".into(), |number| format!("Segment {number}")),
@@ -171,9 +172,14 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
 
 fn legend(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
-        "Curves are the revision of each member, which every write raises. Below them are each client's requests: bars succeeded, thin lines did not, dotted lines are watches with their messages"
+        @if !recorded.has_times { "The axis counts calls and returns, so it shows their order and not their times. " }
+        @if recorded.operations().is_empty() {
+            "Curves are the revision of each member, which every write raises. Below them are each client's requests: bars succeeded, thin lines did not, dotted lines are watches with their messages"
+        } @else {
+            "Operations that cannot affect the verdict are omitted. Of the others, bars have a result, thin lines failed or have an unknown outcome"
+        }
         @if story.verdict != Verdict::Holds { ", and highlighted ones are cited by a check" } ". "
-        @if recorded.run.traffic().is_empty() { "The history has no requests. " }
+        @if recorded.run.traffic().is_empty() && recorded.operations().is_empty() { "The history has no requests. " }
         span.keys { "Press ? for the keys. The page's address links to the current view." }
     }
 }

@@ -5,7 +5,7 @@
 
 use checker::history::words::printable;
 use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
-use checker::verdict::FindingKind;
+use checker::verdict::{FindingKind, Guarantee};
 use scenarios::plan::about;
 
 use super::Proof;
@@ -51,17 +51,40 @@ pub(super) fn before(
         .iter()
         .filter(is_concerned)
         .filter_map(|member| {
-            last_event(recorded, member, since, logs)
-                .or_else(|| last_cut_link(recorded, member, since))
+            last_event(
+                recorded,
+                member,
+                window_start(violation, since),
+                since,
+                logs,
+            )
+            .or_else(|| last_cut_link(recorded, member, since))
         })
         .filter(|event| is_blamed || since.saturating_sub(event.until) <= RECENT_NS)
         .max_by_key(|event| event.from)
         .map(|event| event.sentence)
 }
 
+/// The earliest time at which routine maintenance can bear on the violation. A race needs it to overlap the requests or
+/// the crash, whereas damaged data and hangs can be noticed much later.
+fn window_start(violation: &Violation<'_>, since: u64) -> u64 {
+    if matches!(
+        violation.check.guarantee,
+        Guarantee::Converges | Guarantee::Durable | Guarantee::Live | Guarantee::Limits
+    ) {
+        return 0;
+    }
+    let requests = violation.proof.iter().flat_map(|proof| &proof.requests);
+    match requests.map(|request| request.from).min() {
+        Some(first) => first.min(since),
+        None => since.saturating_sub(JUST_AFTER_NS),
+    }
+}
+
 fn last_event(
     recorded: &Recorded<'_>,
     member: &str,
+    window_start: u64,
     since: u64,
     logs: &[LogEntry],
 ) -> Option<Event> {
@@ -81,6 +104,11 @@ fn last_event(
     let step = spans
         .iter()
         .rev()
+        .filter(|span| {
+            span.kind() != Some(FaultAction::Defragment)
+                || span.until >= window_start
+                || span.state != FaultState::Done
+        })
         .find_map(|span| Some((*span, effect(span)?)));
     let (from, until, text) = match (exit, step) {
         (Some(exit), step) if step.is_none_or(|(span, _)| span.from < exit.at) => {
@@ -96,14 +124,11 @@ fn last_event(
                 describe_exit(exit, &spans, restart),
             )
         }
-        (_, Some((span, effect))) => {
-            let effect = effect_at_start(span.action, effect);
-            (
-                span.from,
-                span.until,
-                format!("{effect} at {}", moment(span.from)),
-            )
-        }
+        (_, Some((span, effect))) => (
+            span.from,
+            span.until,
+            describe_step(span, effect, &spans, since),
+        ),
         (_, None) => {
             let (span, trigger) = spans
                 .iter()
@@ -159,6 +184,38 @@ fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
     about(span.action)
         .map(|row| row.effect)
         .filter(|effect| !effect.is_empty())
+}
+
+/// Describes a step, with the partition that it fell into and the end of a pause.
+fn describe_step(
+    step: &FaultSpan<'_>,
+    effect: &str,
+    spans: &[&FaultSpan<'_>],
+    since: u64,
+) -> String {
+    let mut text = format!(
+        "{} at {}",
+        effect_at_start(step.action, effect),
+        moment(step.from)
+    );
+    let is_cut = |span: &FaultSpan<'_>| span.kind() == Some(FaultAction::Cut);
+    if !is_cut(step)
+        && spans
+            .iter()
+            .any(|span| is_cut(span) && (span.from..span.until).contains(&step.from))
+    {
+        text += ", while it was cut off";
+    }
+    if step.kind() == Some(FaultAction::Pause) {
+        let resume = spans
+            .iter()
+            .find(|span| span.action == "resume" && span.from > step.from);
+        let resumed_at = resume.map_or(step.until, |span| span.from);
+        if resumed_at <= since {
+            text += &format!(", and resumed at {}", moment(resumed_at));
+        }
+    }
+    text
 }
 
 fn describe_exit(exit: &ProcessEvent, spans: &[&FaultSpan<'_>], restart: Option<u64>) -> String {

@@ -14,12 +14,14 @@
 //! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
 
 mod about;
+mod branch;
 mod context;
 mod divergence;
 mod event;
 #[doc(hidden)]
 pub mod focus;
 mod gaps;
+pub(crate) mod imported;
 mod proof;
 mod raft;
 mod requests;

@@ -250,8 +250,12 @@ pub(super) fn changed<'a>(recorded: &Recorded<'a>, user: &str) -> Option<&'a his
 
 pub(super) fn others(recorded: &Recorded<'_>, odd: &[String]) -> String {
     let roster = recorded.run.roster();
-    and(roster
-        .members()
+    let mut members: Vec<_> = roster.members().into_iter().collect();
+    // A history without observations has no member list.
+    if members.is_empty() {
+        members.clone_from(&recorded.members);
+    }
+    and(members
         .into_iter()
         .filter(|name| !odd.iter().any(|odd| odd == name)))
 }
@@ -349,6 +353,7 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
         }
         FindingKind::PhantomRevision => "The revision increased without a write.".into(),
         FindingKind::Deleted => "A delete returned a wrong number of deleted keys.".into(),
+        FindingKind::Branch => "A transaction took the wrong branch.".into(),
         FindingKind::Shape => "A response is malformed.".into(),
         FindingKind::Previous => "A response has a wrong previous value.".into(),
         FindingKind::Content if field == "lease" && is_keys_only => {

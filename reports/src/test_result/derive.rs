@@ -49,6 +49,10 @@ impl TestResult {
         let was_stopped = matches!(outcome, TestOutcome::TimedOut | TestOutcome::Interrupted);
         let has_failed = matches!(outcome, TestOutcome::TimedOut | TestOutcome::Failed);
         let (headline, hint) = match &record.end {
+            _ if has_served && has_failed && lacks_gateway(report) => (
+                headline(record, outcome, &runs),
+                "The store lacks the protocol that your command used, so the command may be correct.",
+            ),
             _ if has_served => (
                 headline(record, outcome, &runs),
                 hint(record, outcome, &run),
@@ -228,6 +232,12 @@ fn headline(record: &TestRecord, outcome: TestOutcome, runs: &[&TestRun]) -> Str
             format!("{subject} {end} {}.", under(faults))
         }
     }
+}
+
+fn lacks_gateway(report: &Report<'_>) -> bool {
+    use checker::history::{ClientEventKind, MISSING_GATEWAY};
+    let mut events = report.run.client_events();
+    events.any(|record| matches!(&record.event, ClientEventKind::Unmodelled { what, .. } if what == MISSING_GATEWAY))
 }
 
 fn hint(record: &TestRecord, outcome: TestOutcome, run: &TestRun) -> &'static str {

@@ -8,6 +8,8 @@ mod requests;
 mod time;
 
 pub use answers::answer;
+#[doc(hidden)]
+pub use requests::compare;
 pub use requests::request;
 pub use time::{moment, moment_to, timestamp};
 

@@ -132,7 +132,7 @@ fn txn_op(op: &TxnOp, detail: Detail) -> String {
     }
 }
 
-fn compare(guard: &Compare, detail: Detail) -> String {
+pub fn compare(guard: &Compare, detail: Detail) -> String {
     let (what, with) = match &guard.target {
         CompareTarget::Version(with) => ("version", with.to_string()),
         CompareTarget::Create(with) => ("create", with.to_string()),

@@ -139,6 +139,11 @@ fn describe(anomaly: &Anomaly, names: &Names<'_>) -> Finding {
     keys.dedup();
     Finding {
         keys,
+        operations: anomaly
+            .transactions()
+            .into_iter()
+            .map(|index| index as u64)
+            .collect(),
         ..Finding::new(anomaly.title(names), anomaly.sentences(names))
     }
 }

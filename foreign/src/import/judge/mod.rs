@@ -3,6 +3,7 @@
 mod bare;
 mod etcd;
 mod initial;
+mod listing;
 mod lists;
 mod objects;
 mod observed;
@@ -10,6 +11,8 @@ mod regardless;
 mod words;
 
 pub use bare::judge_bare;
+#[doc(hidden)]
+pub use listing::{ListedOperation, list_operations};
 
 use std::sync::atomic::AtomicBool;
 

@@ -24,6 +24,9 @@ use crate::system::usage::usage;
 /// The disk space that a file or directory takes besides its content. Counting it limits their number.
 const BLOCK_BYTES: u64 = 4096;
 
+const SEVERAL_RUNS: &str =
+    "it contains more than one run: unpack it and pass the directory of one run";
+
 /// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
 pub struct TruncatedArchive;
@@ -38,8 +41,11 @@ impl std::error::Error for TruncatedArchive {}
 
 #[derive(Debug, Default)]
 pub struct Archive {
+    /// The directory of the files, unless it is a copy of a `latest` link.
     dir: Option<String>,
     pub files: BTreeMap<String, Vec<u8>>,
+    /// The files of each copy of a `latest` link.
+    copies: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
     taken: Taken,
 }
 
@@ -101,8 +107,12 @@ impl Archive {
             }
             found.take(entry, names)
         })?;
-        if has_segments && found.files.is_empty() {
+        if has_segments && found.files.is_empty() && found.copies.is_empty() {
             visit_entries(path, &mut |entry| found.take(entry, names))?;
+        }
+        for copy in std::mem::take(&mut found.copies).into_values() {
+            anyhow::ensure!(found.files.is_empty() || found.files == copy, SEVERAL_RUNS);
+            found.files = copy;
         }
         Ok(is_archive.then_some(found))
     }
@@ -114,13 +124,18 @@ impl Archive {
         let name = entry.name.to_string_lossy();
         let (dir, file) = name.rsplit_once('/').unwrap_or(("", &name));
         let is_wanted = names.is_empty() || is_named(&entry, names) || entry.is_only;
+        if !is_wanted && file == "operations.json" && dir.contains("client-") {
+            return reject(
+                "it has a report of etcd's robustness tests: unpack it and pass the directory that contains client-1",
+            );
+        }
         if !is_wanted || entry.kind == EntryKind::Directory {
             return Ok(());
         }
-        if self.dir.get_or_insert_with(|| dir.to_owned()) != dir {
-            return reject(
-                "it contains more than one run: unpack it and pass the directory of one run",
-            );
+        // `zip -r` follows these links, and so stores a run up to three times.
+        let is_copy = matches!(dir.rsplit('/').next(), Some("latest" | "latest-violated"));
+        if !is_copy && self.dir.get_or_insert_with(|| dir.to_owned()) != dir {
+            return reject(SEVERAL_RUNS);
         }
         if entry.kind == EntryKind::Link {
             return reject(&format!(
@@ -130,7 +145,12 @@ impl Archive {
         self.taken.add(&entry)?;
         let mut bytes = Vec::with_capacity(entry.size as usize);
         copy_content(entry.content, entry.size, &name, &mut bytes)?;
-        self.files.insert(file.to_owned(), bytes);
+        let files = if is_copy {
+            self.copies.entry(dir.to_owned()).or_default()
+        } else {
+            &mut self.files
+        };
+        files.insert(file.to_owned(), bytes);
         Ok(())
     }
 }
@@ -269,6 +289,28 @@ mod tests {
             tar.finish().unwrap();
             let found = Archive::read(file.path(), &["plan.toml"]).unwrap().unwrap();
             assert_eq!(found.files["plan.toml"], dirs.last().unwrap().as_bytes());
+        }
+    }
+
+    #[test]
+    fn only_an_equal_copy_of_a_link_may_be_beside_a_run() {
+        for (other, is_one_run) in [
+            (("runs/latest/plan.toml", "a"), true),
+            (("runs/latest/plan.toml", "b"), false),
+            (("report/client-1/operations.json", "a"), false),
+        ] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let mut tar = tar::Builder::new(file.as_file());
+            for (name, text) in [other, ("runs/steady/1/plan.toml", "a")] {
+                let mut header = tar::Header::new_gnu();
+                header.set_size(1);
+                tar.append_data(&mut header, name, text.as_bytes()).unwrap();
+            }
+            tar.finish().unwrap();
+            assert_eq!(
+                Archive::read(file.path(), &["plan.toml"]).is_ok(),
+                is_one_run
+            );
         }
     }
 

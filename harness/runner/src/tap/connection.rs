@@ -19,6 +19,8 @@ use super::gateway::Gateway;
 use super::grpc::Grpc;
 use super::http2::PREFACE;
 
+const START_BYTES: usize = 4;
+
 pub(super) struct Connection {
     /// The connection's state. `None` only while the connection is being dropped.
     state: Mutex<Option<ConnectionState>>,
@@ -29,8 +31,9 @@ pub(super) struct Connection {
 struct ConnectionState {
     recorder: ConnectionRecorder,
     protocol: Protocol,
-    /// Whether the member has sent anything.
-    is_established: bool,
+    /// The first bytes that each side has sent, as many as identify its protocol.
+    client_start: Vec<u8>,
+    member_start: Vec<u8>,
     /// Calls that were in flight when the connection could no longer be parsed.
     abandoned: Vec<CallStream>,
 }
@@ -83,7 +86,8 @@ impl Connection {
                 client: Vec::new(),
                 member: Vec::new(),
             },
-            is_established: false,
+            client_start: Vec::new(),
+            member_start: Vec::new(),
             abandoned: Vec::new(),
         };
         Self {
@@ -148,7 +152,22 @@ impl Drop for Connection {
 
 impl ConnectionState {
     async fn read(&mut self, from: Side, bytes: &[u8]) {
-        self.is_established |= from == Side::Member;
+        let start = match from {
+            Side::Client => &mut self.client_start,
+            Side::Member => &mut self.member_start,
+        };
+        let missing = START_BYTES - start.len();
+        start.extend(bytes.iter().take(missing));
+        if missing > 0 && self.lacks_gateway() {
+            let tap = &self.recorder.tap;
+            tap.record_unmodelled(
+                tap.now(),
+                checker::history::MISSING_GATEWAY,
+                UnmodelledEffect::Nothing,
+            )
+            .await;
+            return self.stop_parsing();
+        }
         let Protocol::Undecided { client, member } = &mut self.protocol else {
             return self.parse(from, bytes).await;
         };
@@ -168,6 +187,14 @@ impl ConnectionState {
         };
         self.parse(Side::Client, &client).await;
         self.parse(Side::Member, &member).await;
+    }
+
+    /// Whether the client sent an HTTP/1 request, and the member an HTTP/2 SETTINGS frame.
+    fn lacks_gateway(&self) -> bool {
+        matches!(
+            &self.client_start[..],
+            b"GET " | b"POST" | b"PUT " | b"HEAD"
+        ) && matches!(self.member_start[..], [0, _, _, 4])
     }
 
     async fn parse(&mut self, from: Side, bytes: &[u8]) {
@@ -211,7 +238,7 @@ impl ConnectionState {
         } = self.recorder;
         let disconnected = ClientEventKind::Disconnected {
             connection: id,
-            established: self.is_established,
+            established: !self.member_start.is_empty(),
             by_client,
         };
         tap.record(tap.now(), disconnected).await;

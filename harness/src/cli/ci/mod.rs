@@ -286,6 +286,10 @@ enum SuiteName {
     Nightly,
 }
 
+pub(super) fn is_suite(name: &str) -> bool {
+    SuiteName::from_str(name, true).is_ok()
+}
+
 impl SuiteName {
     fn scenarios(self) -> Vec<Scenario> {
         let all = scenarios::library().iter();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::Phase;
 use checker::history::words::and;
+use checker::verdict::Guarantee;
 
 use super::{ContextEvent, Focus, Relevance, SECOND};
 use crate::recorded::Recorded;
@@ -189,8 +190,48 @@ impl<'a> Group<'a> {
             caller: entry.caller.as_deref().map(clip),
             logged_by,
             relevance,
-            is_in_summary: false,
+            is_only_for_report: false,
         }
+    }
+}
+
+/// Whether an event is a log message that mentions nothing that the violated guarantee is about. Unless the bug is known,
+/// any error may be a clue.
+pub(super) fn is_off_topic(event: &ContextEvent, guarantee: Guarantee, is_known_bug: bool) -> bool {
+    use Guarantee as G;
+    let topics: &[&str] = match guarantee {
+        G::Converges
+        | G::Durable
+        | G::Linearizable
+        | G::Serializable
+        | G::RefusedHasNoEffect
+        | G::Errors
+        | G::Headers => &[
+            "revision",
+            "hash",
+            "compact",
+            "snapshot",
+            "consistent",
+            "corrupt",
+            "wal",
+            "lease",
+            "permission",
+        ],
+        G::AuthConsistent | G::Permitted => &["auth", "token", "permission", "user", "role"],
+        G::Lease | G::Locks => &["lease"],
+        G::Watch => &["watch", "compact", "snapshot"],
+        G::Membership => &["member", "conf"],
+        G::Quota => &["quota", "alarm", "space"],
+        // Anything can precede an outage.
+        G::Live | G::ProcessStaysUp | G::Recovers | G::Limits => return false,
+    };
+    let text = event.text.to_lowercase();
+    let is_on_topic =
+        text.contains("failed to apply") || topics.iter().any(|topic| text.contains(topic));
+    match event.level {
+        Some(LogLevel::Warn) => !is_on_topic && event.relevance != Relevance::Severe,
+        Some(LogLevel::Error) => !is_on_topic && is_known_bug,
+        _ => false,
     }
 }
 

@@ -64,9 +64,9 @@ pub struct ContextEvent {
     /// Which members logged the message during the run, and how often: "only m4, 193 times".
     pub logged_by: String,
     pub relevance: Relevance,
-    /// Whether [`Story::about`] already tells this event.
+    /// Whether a summary omits this event, because [`Story::about`] tells it or it is about something else.
     #[serde(skip)]
-    is_in_summary: bool,
+    is_only_for_report: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ impl Context {
     /// faulty members logged. Warnings after `until` cannot explain the violation.
     pub(crate) fn key_events(&self, until: u64) -> Vec<&ContextEvent> {
         let events = self.events.iter().filter(|event| match event.relevance {
-            _ if event.is_in_summary => false,
+            _ if event.is_only_for_report => false,
             Relevance::Severe => true,
             Relevance::Distinctive => event.level == Some(LogLevel::Warn) && event.at <= until,
             Relevance::Ordinary | Relevance::Routine => false,
@@ -175,7 +175,12 @@ impl Story {
     ) {
         let mut context = describe(recorded, violation, files);
         for event in &mut context.events {
-            event.is_in_summary = is_told(event, &self.about);
+            event.is_only_for_report = is_told(event, &self.about)
+                || logged::is_off_topic(
+                    event,
+                    violation.check.guarantee,
+                    violation.finding.issue.is_some() || recorded.report.plan.planted.is_some(),
+                );
         }
         self.context = Some(context);
         if let ([member], Some(since)) = (violation.odd.as_slice(), violation.since) {

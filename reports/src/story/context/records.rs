@@ -237,7 +237,9 @@ fn step_detail(recorded: &Recorded<'_>, span: &FaultSpan<'_>) -> String {
         .into_iter()
         .chain(span.details.iter().copied())
         .chain(last.as_deref());
-    clip(&Vec::from_iter(parts).join("; "))
+    // A step that fails because of a crash quotes the member's log, line by line.
+    let text = Vec::from_iter(parts).join("; ");
+    clip(&text.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 /// A member's restarts, and the exits that no step describes.

@@ -242,7 +242,7 @@ impl<'a> Work<'a> {
             run.story.clone_from(&outcome.story);
         }
         if is_final_surprise(run.outcome) {
-            self.announce_failure(&outcome);
+            self.announce_failure(index, &outcome);
         }
         let cell = &mut self.suite.cells[index];
         for bug in outcome.story.iter().flat_map(|story| &story.bugs) {
@@ -272,23 +272,22 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Announces the suite's first failure, unless the summary is about to follow.
-    fn announce_failure(&self, outcome: &Outcome) {
-        let has_failed = self
-            .suite
-            .cells
-            .iter()
-            .any(|cell| is_final_surprise(cell.outcome));
+    /// Announces a scenario's first failure on a store, unless the summary is about to follow.
+    fn announce_failure(&self, index: usize, outcome: &Outcome) {
+        let cell = &self.suite.cells[index];
+        let has_failed = is_final_surprise(cell.outcome);
         let is_last_run = self.until.is_none() && self.board.finished + 1 >= self.board.all;
         if has_failed || is_last_run {
             return;
         }
-        let run = match &outcome.dir {
-            Some(dir) => dir.display().to_string(),
-            None => outcome.scenario.clone(),
-        };
-        self.board
-            .notice(&format!("! Continuing after a failure: {run}"));
+        let mut line = format!(
+            "! {} failed on {}",
+            cell.scenario, self.suite.stores[cell.store].short
+        );
+        if let Some(dir) = &outcome.dir {
+            line += &format!(": {}", dir.display());
+        }
+        self.board.notice(&line);
     }
 }
 

@@ -3,7 +3,7 @@
 /// The kind of an output file. An existing file is replaced only by output of the same kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutputKind {
-    /// An HTML summary of a suite or of coverage.
+    /// An HTML summary of a suite or of coverage, or the report of a history.
     Page,
     /// The HTML page of `inspect`, which shows keys and values.
     InspectionPage,

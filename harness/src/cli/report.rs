@@ -1,0 +1,156 @@
+//! `gauntlet report`.
+
+use std::path::{Path, PathBuf};
+
+use checker::history::Folder;
+use checker::history::words::printable;
+use checker::verdict::{Exit, Judgement, Verdict};
+use foreign::import::History;
+use foreign::import::judge::list_operations;
+use reports::imported;
+use runner::run::archive::Archive;
+use runner::run::judging;
+use runner::run::run_dir::if_readable;
+use runner::system::console::{errln, outln};
+use runner::system::output::{Output, OutputKind};
+use runner::system::usage::usage;
+use triage::rerun::run_directory;
+
+use super::check::Input;
+use super::check_file as file;
+use crate::cli::conclusion::Conclusion;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  gauntlet report runs/latest-violated
+  gauntlet report /tmp/TestRobustness    a report directory of etcd's robustness test
+  gauntlet report jepsen.log --out history.html";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// A run directory, or anything else that `gauntlet check` takes.
+    path: PathBuf,
+    /// Where to write the page of a history or an archive [default: NAME.report.html in the current directory].
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    file: file::Args,
+}
+
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
+    let Some(Input { archive, is_run }) = Input::open(&args.path)? else {
+        return Ok(Conclusion::failure(Exit::Inconclusive));
+    };
+    if is_run {
+        args.file.reject_for_run()?;
+    }
+    if is_run && archive.is_none() {
+        if args.out.is_some() {
+            return Err(usage(
+                "a run directory has its own report.html: omit --out, and copy that file",
+            ));
+        }
+        return regenerate(&args.path);
+    }
+    let path = match &args.out {
+        Some(path) => path.clone(),
+        None => default_output(&args.path)?,
+    };
+    let output = Output::create(&path, OutputKind::Page, std::slice::from_ref(&args.path))?;
+    let page = match &archive {
+        Some(archive) if is_run => Some(render_archived_run(&args.path, archive)?),
+        archive => render_history(args, archive.as_ref())?,
+    };
+    let Some(page) = page else {
+        return Ok(Conclusion::failure(Exit::Inconclusive));
+    };
+    let messages = output.messages();
+    output.write(page.as_bytes())?;
+    messages.line(printable(&path.display().to_string()));
+    Ok(Conclusion::DONE)
+}
+
+/// A file in the current directory or, if that is within the input, beside the input.
+fn default_output(input: &Path) -> anyhow::Result<PathBuf> {
+    let resolved = input.canonicalize()?;
+    let mut name = input
+        .file_name()
+        .or(resolved.file_name())
+        .unwrap_or_default()
+        .to_owned();
+    name.push(".report.html");
+    if std::env::current_dir()?.starts_with(&resolved) {
+        Ok(resolved.with_file_name(name))
+    } else {
+        Ok(name.into())
+    }
+}
+
+fn render_archived_run(path: &Path, archive: &Archive) -> anyhow::Result<String> {
+    let folder = Folder::Files(&archive.files);
+    let (judgement, _) = judging::judge_in(path, folder)?;
+    judging::render_report(path, folder, &judgement)
+}
+
+/// `None` if too little of a truncated file is left.
+fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Option<String>> {
+    let stop = file::stop_flag(&args.file)?;
+    let options = args.file.options(&stop);
+    let Some((read, history)) = file::read_and_judge(&args.path, archive, &args.file, &options)?
+    else {
+        return Ok(None);
+    };
+    let operations = list_operations(&history)
+        .into_iter()
+        .map(|listed| imported::Operation {
+            process: listed.origin.process,
+            call: listed.call,
+            ret: listed.ret,
+            has_failed: listed.has_failed,
+            keys: listed.keys,
+            text: listed.text,
+            lines: listed.origin.to_string(),
+        });
+    Ok(Some(imported::html(imported::History {
+        file: args.path.display().to_string(),
+        format: read.format.name(),
+        model: read.judged.model,
+        build: runner::BUILD,
+        command: args.file.command("check", &args.path),
+        verdict: read.judged.verdict(),
+        exit: read.judged.exit(),
+        checks: read.judged.checks().cloned().collect(),
+        cut: read.cut,
+        operations: operations.collect(),
+        records: match history {
+            History::Etcd(history) => *history.recorded,
+            _ => Default::default(),
+        },
+    })))
+}
+
+fn regenerate(path: &Path) -> anyhow::Result<Conclusion> {
+    let dir = run_directory(path)?;
+    let judgement = match if_readable(judging::read_verdict(&dir))? {
+        Some(stored) => choose_verdict(stored, if_readable(judging::judgement(&dir))?),
+        None => judging::judge(&dir)?.0,
+    };
+    judging::write_report(&dir, &judgement)?;
+    outln!("{}", dir.join("report.html").display());
+    Ok(Conclusion::DONE)
+}
+
+/// A report has the stored verdict, unless that is a pass which the records do not support.
+fn choose_verdict(stored: Judgement, current: Option<Judgement>) -> Judgement {
+    let Some(current) = current.filter(|current| current.verdict != stored.verdict) else {
+        return stored;
+    };
+    let is_pass = stored.verdict == Verdict::Holds;
+    errln!(
+        "gauntlet: warning: the stored verdict is {}, but the records now give another ({}). The report shows the {}; update both with gauntlet check --write",
+        stored.verdict.name(),
+        current.verdict.name(),
+        if is_pass { "latter" } else { "former" }
+    );
+    if is_pass { current } else { stored }
+}

@@ -1,0 +1,46 @@
+//! The page of another tool's history: the first screen, the timeline and the checks.
+
+use checker::history::words::verb;
+use maud::html;
+
+use super::{around, checks, first, proof, viewer};
+use crate::imported::History;
+use crate::recorded::Recorded;
+use crate::story::imported::explanation;
+use crate::{MemberFiles, Story, clip, document, figure, grouped};
+
+const EXPLANATION_LINES_MAX: usize = 60;
+
+pub(crate) fn html(recorded: &Recorded<'_>, history: &History, story: &Story) -> String {
+    let packed = figure::pack(recorded, story, &MemberFiles::default());
+    let count = history.operations.len() + recorded.run.traffic().len();
+    let subject = format!(
+        "gauntlet checked {}: {}, {} {}, model {}",
+        clip(&history.file),
+        history.format,
+        grouped(count as u64),
+        verb(count, "operation", "operations"),
+        history.model
+    );
+    let explanation = explanation(recorded);
+    let body = html! {
+        (first::header(&subject, story))
+        div.first {
+            @if !story.about.is_empty() { p.lede { (story.about) } }
+            div.evidence {
+                @if let Some(proof) = &story.proof { (proof::picture(proof, story, &proof::time_labels(recorded, proof))) }
+                @if !explanation.is_empty() {
+                    div.context {
+                        pre.explanation tabindex="0" { @for line in explanation.iter().take(EXPLANATION_LINES_MAX) { (clip(line)) "\n" } }
+                    }
+                }
+            }
+            (document::command(&history.command))
+            @if let Some(cut) = &history.cut { p.small { "The file is truncated: " (clip(cut)) "." } }
+        }
+        (viewer::section(recorded, story, &packed))
+        (checks::violations(recorded, story))
+        div.last { (checks::section(recorded, story)) }
+    };
+    around(recorded, story, &body, &packed.data)
+}
