@@ -213,7 +213,7 @@ impl Nemesis {
             let action = Action::RestoreBackup {
                 target: Target::Member(member),
             };
-            Box::pin(self.run_action(self.unplanned_step, &action)).await?;
+            self.run_action(self.unplanned_step, &action).await?;
         }
         Ok(())
     }

@@ -36,6 +36,7 @@ use std::time::Duration;
 
 use checker::history::FaultPhase;
 use client::recorder::RecorderGone;
+use futures_util::future::BoxFuture;
 use scenarios::plan::{Act, Action, Plan, Step, StoreKind};
 use tokio::sync::{Mutex, watch};
 
@@ -180,7 +181,16 @@ impl Nemesis {
         is_done
     }
 
-    async fn run_action(&self, index: usize, action: &Action) -> Result<bool, RecorderGone> {
+    /// Boxed, so that other crates do not compile every action again.
+    fn run_action<'a>(
+        &'a self,
+        index: usize,
+        action: &'a Action,
+    ) -> BoxFuture<'a, Result<bool, RecorderGone>> {
+        Box::pin(self.resolve_and_act(index, action))
+    }
+
+    async fn resolve_and_act(&self, index: usize, action: &Action) -> Result<bool, RecorderGone> {
         if action.is_client_fault() {
             return Ok(self.client_step(index, action).await?.is_ok());
         }

@@ -9,6 +9,7 @@ use checker::history::{
     is_fatal_line,
 };
 use checker::verdict::Exit;
+use futures_util::future::BoxFuture;
 use install::failure_cause::is_flag_error;
 use scenarios::plan::{Plan, StoreKind};
 
@@ -52,7 +53,7 @@ pub async fn unless_store_fails<T>(
     let waits = admin.cluster().waits().await;
     match phases.await {
         Ok(result) => Ok(Ok(result)),
-        Err(error) => Ok(Err(record(admin, plan, &waits, error).await?)),
+        Err(error) => Ok(Err(boxed_record(admin, plan, &waits, error).await?)),
     }
 }
 
@@ -90,6 +91,15 @@ pub(super) async fn retry_after_healing(admin: &Admin, nemesis: &Nemesis) -> any
         }
     }
     BlockedSetup.into()
+}
+
+fn boxed_record<'a>(
+    admin: &'a Admin,
+    plan: &'a Plan,
+    waits: &'a Waits,
+    error: anyhow::Error,
+) -> BoxFuture<'a, anyhow::Result<String>> {
+    Box::pin(record(admin, plan, waits, error))
 }
 
 /// Records why the run ends early, and returns that reason. Fails with `error` if the store did not cause it.

@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use checker::history::{
     CrashStates, FaultRecord, Folder, ObservationRecord, Record, StreamRecord as _, in_either_form,
 };
+use futures_util::future::BoxFuture;
 use scenarios::plan::Plan;
 
 use super::progress::Progress;
@@ -53,8 +54,15 @@ pub async fn restart_kept(
     progress: &Progress,
     archive: &Path,
 ) -> anyhow::Result<Driven<KeptResult>> {
-    let restart = async |admin: &Admin| crash::restart_kept(admin.cluster(), archive).await;
+    let restart = async |admin: &Admin| restart_member(admin, archive).await;
     record_cluster(plan, options, progress, restart).await
+}
+
+fn restart_member<'a>(
+    admin: &'a Admin,
+    archive: &'a Path,
+) -> BoxFuture<'a, anyhow::Result<KeptResult>> {
+    Box::pin(crash::restart_kept(admin.cluster(), archive))
 }
 
 /// Returns `None` if the plan must run, because the focus is not on a kept state that still fails.

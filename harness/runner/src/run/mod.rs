@@ -1,5 +1,8 @@
 //! Executes one run, from plan to verdict: starts members and traffic, injects faults, heals them, reads the final
 //! state, stops the members, checks the records and writes the report.
+//!
+//! The body of an `async fn` is compiled in every crate that awaits it. So the large futures below the public functions
+//! are returned as a [`BoxFuture`] by ordinary functions, which are compiled once.
 
 pub mod archive;
 pub mod capabilities;
@@ -242,7 +245,7 @@ async fn record_cluster<T>(
         alarm = environment.wait_for_alarm() => Err(Interrupted { signal: alarm.description(), dir: dir.clone() }.into()),
         signal = signals::ended() => Err(Interrupted { signal, dir: dir.clone() }.into()),
     };
-    environment.close(signals::received().is_some()).await;
+    close_environment(environment).await;
     cluster::compact_logs(&dir);
     let operations = recorder.operations();
     if driven.is_err() {
@@ -299,7 +302,7 @@ async fn drive<T>(
 ) -> anyhow::Result<T> {
     let cluster = admin.cluster();
     if !phases::has_start_phase(plan) {
-        Box::pin(cluster.start_members()).await?;
+        start_members(cluster).await?;
     }
     let result = phases(admin).await;
     if cluster.planted_hits() == Some(0) {
@@ -311,7 +314,7 @@ async fn drive<T>(
             .await?;
     }
     progress.now("stopping members");
-    cluster.stop().await?;
+    stop_members(cluster).await?;
     let result = result?;
     cluster.record_fatal_lines().await?;
     crash::check(admin, plan, &cluster.options().dir, &|text| {
@@ -321,7 +324,18 @@ async fn drive<T>(
     Ok(result)
 }
 
-/// Boxed, because every crate that calls the generic [`record`] would otherwise compile this future again.
+fn start_members(cluster: &Cluster) -> BoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(cluster.start_members())
+}
+
+fn stop_members(cluster: &Cluster) -> BoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(cluster.stop())
+}
+
+fn close_environment(environment: Environment) -> BoxFuture<'static, ()> {
+    Box::pin(environment.close(signals::received().is_some()))
+}
+
 fn prepare_cluster(
     environment: Environment,
     options: cluster::Options,

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use checker::history::{FaultPhase, Phase};
-use futures_util::future::try_join;
+use futures_util::future::{BoxFuture, try_join};
 use scenarios::plan::{Action, Plan, StepPhase, about};
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
@@ -26,10 +26,18 @@ const FIRST_RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
 pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
     let plan = &plan.rewound();
-    let phases = Box::pin(run_phases(plan, admin, progress));
+    let phases = boxed_phases(plan, admin, progress);
     Ok(unless_store_fails(admin, plan, phases)
         .await?
         .unwrap_or_default())
+}
+
+fn boxed_phases<'a>(
+    plan: &'a Plan,
+    admin: &'a Admin,
+    progress: &'a Progress,
+) -> BoxFuture<'a, anyhow::Result<Tally>> {
+    Box::pin(run_phases(plan, admin, progress))
 }
 
 async fn run_phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
