@@ -10,7 +10,7 @@ pub enum MachineProblem {
     OutOfMemory,
     TooManyThreads,
     AddressInUse,
-    /// A SIGKILL that the plan did not send.
+    /// A SIGKILL or SIGXCPU that the plan did not send.
     Killed,
 }
 
@@ -69,7 +69,7 @@ impl MachineProblem {
                 format!("another process had taken an address of {member}; run it again")
             }
             Self::Killed => format!(
-                "{member} got a SIGKILL that the plan did not send, for example from the kernel's OOM killer; see `dmesg` and `ulimit -t`"
+                "{member} was killed by a signal that the plan did not send, such as the SIGKILL of the kernel's OOM killer; see `dmesg` and `ulimit -t`"
             ),
         }
     }

@@ -329,19 +329,20 @@ fn selftest_rejects_a_selection_that_it_would_not_test() {
     assert!(!dir.path().join("runs").exists());
 }
 
-/// The limit on a file's size raises a fatal signal or, if that is ignored, fails the write as a full disk does.
+/// The limit on a file's size fails the write as a full disk does, whether or not the caller ignores its signal.
 #[test]
 fn an_interrupted_salvage_leaves_no_file() {
     let dir = tempfile::tempdir().unwrap();
     write_snapshot(&dir.path().join("a.db"));
-    for (setup, code) in [("trap '' XFSZ", Some(70)), ("ulimit -c 0", None)] {
+    for setup in ["trap '' XFSZ", "ulimit -c 0"] {
         let script = format!("{setup}; ulimit -f 40; exec \"$0\" inspect a.db --salvage new.db");
         let output = Command::new("sh")
             .args(["-c", &script, env!("CARGO_BIN_EXE_gauntlet")])
             .current_dir(dir.path())
             .output()
             .unwrap();
-        assert_eq!(output.status.code(), code, "{output:?}");
+        assert_eq!(output.status.code(), Some(70), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("new.db: File too large"));
         assert!(!dir.path().join("new.db").exists());
     }
 }

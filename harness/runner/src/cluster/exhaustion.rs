@@ -9,9 +9,6 @@ use super::{Cluster, LogTail};
 /// With less free space than this, etcd cannot create a WAL segment.
 const FULL_BELOW_BYTES: u64 = 64_000_000;
 
-/// Disk space a member needs: etcd preallocates WAL files of 64 MiB each, two at a time.
-pub(crate) const MEMBER_BYTES: u64 = 160 << 20;
-
 pub(crate) fn free_bytes(path: &Path) -> nix::Result<u64> {
     let disk = nix::sys::statvfs::statvfs(path)?;
     Ok(disk.blocks_available() * disk.fragment_size())

@@ -72,7 +72,7 @@ pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
 pub(crate) use self::database::has_valid_checksum;
 pub(crate) use self::delays::DelayedProcess;
 use self::environment::Environment;
-pub(crate) use self::exhaustion::{MEMBER_BYTES, free_bytes};
+pub(crate) use self::exhaustion::free_bytes;
 pub(crate) use self::exit_watch::ExitWatch;
 pub use self::exits::MemberEnded;
 pub(crate) use self::exits::{ExitAfterFault, MemberExit};
@@ -94,6 +94,7 @@ pub(crate) use self::template::{ETCD_FLAGS, member_placeholders};
 pub use self::template::{Program, Template, TemplateError};
 pub(crate) use self::tracing::hold_time;
 pub use self::tracing::{Armed, Happenings, tracer_killed};
+use crate::system::capacity::MEMBER_BYTES;
 
 /// The subdirectory of a run that holds one directory per member. `SERVICES_DIR` does the same for services.
 const MEMBERS_DIR: &str = "members";

@@ -10,8 +10,10 @@ const MIN_IDLE: f64 = 0.4;
 const MAX_RUNS_PER_PROCESSOR: usize = 4;
 /// Memory that is reserved for each run: three members, their clients and the checker.
 const BYTES_PER_RUN: u64 = 512 << 20;
-/// Disk space that is reserved for each run: the preallocated WAL files of five members.
-const DISK_BYTES_PER_RUN: u64 = 800 << 20;
+/// Disk space a member needs: etcd preallocates WAL files of 64 MiB each, two at a time.
+pub(crate) const MEMBER_BYTES: u64 = 160 << 20;
+/// Disk space that is reserved for each run, which may have five members.
+const DISK_BYTES_PER_RUN: u64 = 5 * MEMBER_BYTES;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(crate) struct Capacity {

@@ -179,6 +179,8 @@ impl Listener {
     }
 
     fn new() -> io::Result<Self> {
+        // With this handler, which stays installed, a write beyond `ulimit -f` fails instead of killing the process.
+        drop(signal(SignalKind::from_raw(nix::libc::SIGXFSZ))?);
         let hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup()));
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

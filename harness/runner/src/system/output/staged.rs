@@ -72,3 +72,22 @@ pub(super) fn parent(path: &Path) -> &Path {
     let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    /// A process that is killed while it writes therefore leaves no partial result.
+    #[test]
+    fn a_file_gets_its_name_only_when_it_is_published() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("new.db");
+        let mut staged = StagedFile::beside(&path, 0o600).unwrap();
+        staged.file.write_all(b"data").unwrap();
+        assert!(!path.exists());
+        staged.publish(&path, false).unwrap();
+        assert_eq!(std::fs::read(path).unwrap(), b"data");
+    }
+}
