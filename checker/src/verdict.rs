@@ -225,6 +225,9 @@ pub struct Facts {
     /// For a new violation: the known bugs that have its symptom, but of whose cause the run has no evidence.
     #[serde(skip_serializing_if = "is_default")]
     pub resembles: Vec<String>,
+    /// For the reason of an inconclusive check: whether the run's violations may have caused all that the check found.
+    #[serde(skip_serializing_if = "is_default")]
+    pub follows_violation: bool,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.

@@ -1,7 +1,7 @@
 //! Says what a verdict does not cover. The summaries of runs, suites and comparisons all take their notes from here.
 
 use checker::history::words::count;
-use checker::verdict::{Guarantee, Judgement, Verdict};
+use checker::verdict::{CheckReport, Exit, Guarantee, Judgement, Verdict};
 
 /// What a run with a conclusive verdict did not check, each with the reason: `2 limits (only for other releases or
 /// stores)`. Equal notes of different runs are listed once, so they should not name members or times.
@@ -12,7 +12,7 @@ pub fn not_checked(judgement: &Judgement) -> Vec<String> {
     }
     for check in &judgement.checks {
         if check.verdict == Verdict::Inconclusive {
-            notes.push(format!("the {} check (inconclusive)", check.guarantee));
+            notes.extend(describe_inconclusive(check, Exit::of(judgement.exit)));
         } else if check.guarantee == Guarantee::Limits {
             notes.extend(check.coverage.not_judged.iter().map(|cases| {
                 format!(
@@ -36,6 +36,20 @@ pub fn not_checked(judgement: &Judgement) -> Vec<String> {
     notes
 }
 
+/// `None` if the check found only possible effects of a violation that fails the run anyway.
+fn describe_inconclusive(check: &CheckReport, exit: Exit) -> Option<String> {
+    let why = match &check.findings[..] {
+        [reason] if reason.facts.follows_violation => {
+            if exit == Exit::Violated {
+                return None;
+            }
+            "the known bug may have caused what it found"
+        }
+        _ => "inconclusive",
+    };
+    Some(format!("the {} check ({why})", check.guarantee))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -52,10 +66,20 @@ mod tests {
             "major": 1, "minor": 9, "build": "", "options": [], "complete": true, "verdict": "violated", "exit": 5,
             "new": 0, "guarantee": null, "operations": [], "checks": checks,
         });
-        let judgement = Judgement::read(judgement.to_string().as_bytes()).unwrap();
+        let mut judgement = Judgement::read(judgement.to_string().as_bytes()).unwrap();
         assert_eq!(
             not_checked(&judgement),
             ["the watch check (inconclusive)", "2 limits (too old)"]
         );
+
+        let mut reason = checker::verdict::Finding::default();
+        reason.facts.follows_violation = true;
+        judgement.checks[1].findings.push(reason);
+        assert_eq!(
+            not_checked(&judgement)[0],
+            "the watch check (the known bug may have caused what it found)"
+        );
+        judgement.exit = Exit::Violated.code();
+        assert_eq!(not_checked(&judgement), ["2 limits (too old)"]);
     }
 }

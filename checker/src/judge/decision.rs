@@ -129,6 +129,7 @@ fn set_aside(violations: &[(&Finding, &Ruling)]) -> Option<Finding> {
         .peekable();
     let (first, cause) = excused.peek()?;
     let mut reason = cause.describe(first).citing(first.cited());
+    reason.facts.follows_violation = excused.clone().all(|(_, cause)| cause.is_violation());
     for (finding, _) in excused.take(LISTED_MAX) {
         reason
             .explanation

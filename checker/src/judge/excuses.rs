@@ -53,6 +53,10 @@ pub(super) enum Cause {
 }
 
 impl Cause {
+    pub(super) fn is_violation(&self) -> bool {
+        matches!(self, Self::WrongData(_) | Self::WrongAccounts(_))
+    }
+
     /// The reason for which a check is inconclusive once `finding` is set aside.
     pub(super) fn describe(&self, finding: &Finding) -> Finding {
         let cause = match self {
