@@ -371,11 +371,20 @@ fn too_many_repeated_steps_are_rejected() {
 
 #[test]
 fn unknown_scenario_is_rejected_with_suggestions() {
-    for name in ["defrag-crsh", "14685", "#14685"] {
-        let error = find(name).unwrap_err().to_string();
-        assert!(
-            error.contains("did you mean \"defrag-crash\"") && error.len() < 250,
-            "{error}"
+    for (name, hint) in [
+        (
+            "defrag-crsh",
+            r#"; did you mean "defrag-crash" or "defrag-snapshot"?"#,
+        ),
+        ("14685", r#"; did you mean "defrag-crash"?"#),
+        ("#14685", r#"; did you mean "defrag-crash"?"#),
+        ("zzz", "."),
+    ] {
+        assert_eq!(
+            find(name).unwrap_err().to_string(),
+            format!(
+                "no scenario {name:?}{hint} See `gauntlet list`, or name a file: by a path with a '/', or ending in .toml"
+            )
         );
     }
     let error = find("no-such-dir/my.toml").unwrap_err().to_string();

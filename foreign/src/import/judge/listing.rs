@@ -6,7 +6,7 @@ use crate::models::{
     CasRegister, KeyValue, KeyValueOp, MultiRegister, Mutex, Queue, Set, VersionedRegister,
 };
 
-/// How many of a list's last elements are shown.
+/// Only this many elements at the end of a list are shown.
 const ELEMENTS_MAX: usize = 12;
 
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct ListedOperation {
     pub ret: Option<u64>,
     pub has_failed: bool,
     pub keys: Vec<String>,
-    /// What the process did: `replaced 1 by 2`.
+    /// The action and its result: `replaced 1 by 2`.
     pub text: String,
 }
 

@@ -106,15 +106,12 @@ fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Pr
     let required = options.required.iter().map(|scenario| &scenario.name);
     let tested = [&coverage.scenarios[..], &coverage.searched].concat();
     let missing = Vec::from_iter(required.filter(|name| !tested.contains(name)));
-    if options.required.is_empty()
-        && options.shard.is_some()
-        && tested.is_empty()
-        && coverage.sequences == 0
-    {
+    let has_nothing_run = tested.is_empty() && coverage.sequences == 0;
+    if has_nothing_run && options.required.is_empty() && options.shard.is_some() {
         let message = "This shard has no scenario. Use fewer shards";
         return Some(Problem::new(Exit::NothingRan, "nothing ran", message));
     }
-    let (exit, title) = if tested.is_empty() && coverage.sequences == 0 {
+    let (exit, title) = if has_nothing_run {
         (Exit::NothingRan, "nothing ran")
     } else if missing.is_empty() {
         return None;

@@ -93,8 +93,10 @@ impl Url {
 
     /// The URL without its credentials.
     pub(super) fn text(&self) -> String {
-        let (scheme, authority) = (&self.scheme, &self.authority);
-        format!("{scheme}://{authority}{}{}", self.path, self.query)
+        format!(
+            "{}://{}{}{}",
+            self.scheme, self.authority, self.path, self.query
+        )
     }
 }
 
