@@ -34,8 +34,10 @@ pub struct History {
     pub verdict: Verdict,
     pub exit: Exit,
     pub checks: Vec<CheckReport>,
-    /// Where the file is truncated, if it is.
+    /// The place and cause of a truncation.
     pub cut: Option<String>,
+    /// For a log, a sentence that counts the lines that were read as operations.
+    pub lines_read: Option<String>,
     /// Empty unless this is a history of etcd.
     pub records: run::Recorded,
     /// Empty for a history of etcd. Findings cite them by index.

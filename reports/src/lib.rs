@@ -102,9 +102,15 @@ pub struct Report<'a> {
 /// Escapes control characters and truncates long text.
 fn clip(text: &str) -> String {
     const CHARS_MAX: usize = 1_000;
-    let start = text.chars().take(CHARS_MAX).collect::<String>();
-    let more = if start.len() < text.len() { "…" } else { "" };
-    printable(&start) + more
+    printable(&shorten(text, CHARS_MAX))
+}
+
+/// Replaces the text after `chars_max` characters by an ellipsis.
+fn shorten(text: &str, chars_max: usize) -> String {
+    match text.char_indices().nth(chars_max) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 /// Like [`clip`] for each line, but keeps line breaks and tabs.

@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod answer;
+mod branch;
 mod difference;
 mod range;
 mod store;
@@ -25,6 +26,8 @@ mod tests;
 mod txn;
 
 pub use answer::{Answer, RangeAnswer};
+#[doc(hidden)]
+pub use branch::{EvaluatedCompare, WrongBranch};
 pub use difference::{Difference, DifferenceKind, Side, describe};
 pub use range::{bounds, in_range};
 pub use store::{Checkpoint, Refusal, Store};

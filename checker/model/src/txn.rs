@@ -76,7 +76,7 @@ impl Store {
         }
     }
 
-    fn holds(&self, guard: &Compare) -> bool {
+    pub(crate) fn holds(&self, guard: &Compare) -> bool {
         let kvs = self.select(&guard.key, &guard.range_end);
         if kvs.is_empty() {
             return !matches!(guard.target, CompareTarget::Value(_))
@@ -148,7 +148,7 @@ impl Store {
     }
 }
 
-fn guard_holds(guard: &Compare, kv: &KeyValue) -> bool {
+pub(crate) fn guard_holds(guard: &Compare, kv: &KeyValue) -> bool {
     let order = match &guard.target {
         CompareTarget::Version(given) => kv.version.cmp(given),
         CompareTarget::Create(given) => kv.create_revision.cmp(given),

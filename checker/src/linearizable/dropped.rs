@@ -127,7 +127,7 @@ impl<'a, 's> OpenGaps<'a, 's> {
             {
                 true
             }
-            (Reason::Answer(difference, _), Some(request)) if !gaps.is_empty() => {
+            (Reason::Answer(difference, ..), Some(request)) if !gaps.is_empty() => {
                 let is_unlimited = ranges(request).all(|range| range.limit == 0);
                 let is_presence = difference.kind == DifferenceKind::Presence && is_unlimited;
                 if let Some(missing) = difference.expected.key_value().filter(|_| is_presence) {

@@ -466,7 +466,7 @@ fn blame_outdated(
         .and_then(|values| values.first());
     let created = created.filter(|shown| shown.kv.create_revision == mismatch.revision);
     let (witness, key) = match (&mismatch.why, mismatch.op) {
-        (Reason::Answer(difference, _), Some(op)) => {
+        (Reason::Answer(difference, ..), Some(op)) => {
             match (difference.kind, operations.all[op].request) {
                 (DifferenceKind::Presence | DifferenceKind::Order, _) => {
                     (op, &difference.expected.key_value()?.key)
@@ -518,7 +518,7 @@ fn exclude_mismatch(mismatch: &Mismatch, operations: &Operations, out: &mut Left
     let Mismatch { revision, op, why } = mismatch;
     let (op, only_shown) = match (op, why) {
         (_, Reason::Overwrites(shown)) => (shown.op, true),
-        (Some(op), Reason::Answer(difference, _)) => (*op, is_data_only(difference.kind)),
+        (Some(op), Reason::Answer(difference, ..)) => (*op, is_data_only(difference.kind)),
         (Some(op), _) => (*op, false),
         (None, _) => return out.end_at(operations, *revision),
     };

@@ -103,7 +103,7 @@ pub(super) fn wrong_past_reads<'a>(
             Some(Mismatch {
                 revision: check.revision,
                 op: Some(check.op),
-                why: Reason::Answer(difference, part),
+                why: Reason::Answer(difference, part, None),
             })
         })
 }

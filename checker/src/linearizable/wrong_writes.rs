@@ -30,7 +30,7 @@ impl WrongWrite {
     ) -> Option<Self> {
         let op = &operations.all[mismatch.op?];
         let is_effect = match &mismatch.why {
-            Reason::Answer(difference, _) => !is_data_only(difference.kind),
+            Reason::Answer(difference, ..) => !is_data_only(difference.kind),
             Reason::Refused(_) | Reason::NoEffect => true,
             _ => false,
         };
@@ -45,7 +45,7 @@ impl WrongWrite {
     /// agree with the model since.
     pub(super) fn may_explain(&self, mismatch: &Mismatch, facts: &Facts) -> bool {
         let key = match &mismatch.why {
-            Reason::Answer(difference, _) => difference.key.as_ref(),
+            Reason::Answer(difference, ..) => difference.key.as_ref(),
             Reason::Overwrites(shown) => Some(&shown.kv.key),
             _ => None,
         };

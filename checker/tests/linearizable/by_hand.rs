@@ -100,6 +100,39 @@ fn unknown_delete_of_a_missing_key_cannot_explain_a_revision() {
 }
 
 #[test]
+fn a_wrong_branch_is_explained_by_the_state_before_the_transaction() {
+    let mut history = Builder::default();
+    history.op((0, 10), 1, put("a", "1"), put_at(2));
+    history.op((11, 20), 1, put("b", "2"), put_at(3));
+    let explain = |history: &Builder, request, revision| {
+        let mut history = history.clone();
+        history.op((41, 50), 2, request, swapped(revision));
+        history.violated().rule().to_owned()
+    };
+
+    // The failure branch would delete the key that decides the comparison.
+    let Request::Txn(mut txn) = swap("a", 2, "3") else {
+        unreachable!()
+    };
+    txn.compare[0].range_end = "c".into();
+    txn.failure = vec![TxnOp::Delete(DeleteRequest {
+        key: "b".into(),
+        ..Default::default()
+    })];
+    let rule = explain(&history, Request::Txn(txn), 4);
+    assert!(
+        rule.contains(r#"= 2 is false, since b = "2" (mod revision 3"#),
+        "{rule}"
+    );
+
+    history.op((21, 30), 1, delete("a"), Unknown);
+    assert_eq!(
+        explain(&history, swap("a", 2, "3"), 5),
+        "The transaction had to take the failure branch. At revision 4, mod(a) = 2 is false, since no such key exists."
+    );
+}
+
+#[test]
 fn wrong_transaction_branch_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));

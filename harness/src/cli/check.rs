@@ -115,10 +115,7 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         Some(archive) => Folder::Files(&archive.files),
         None => Folder::Dir(&dir),
     };
-    let stored = folder
-        .read_text("verdict.json")
-        .with_context(|| format!("cannot read {}/verdict.json", dir.display()));
-    let before = if_readable(stored)?.and_then(|text| Judgement::read(text.as_bytes()).ok());
+    let before = read_stored_verdict(&dir, folder)?;
     let judgement = if args.json {
         let (judgement, measured) = if args.write {
             (
@@ -161,6 +158,17 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         .filter(|check| check.verdict != Verdict::NotRun);
     let guarantees = Coverage::some_of(judged.count(), checks.len(), "guarantee(s)");
     Ok(Conclusion::new(Exit::of(judgement.exit), guarantees).json(args.json))
+}
+
+/// `None` if the run's `verdict.json` is missing or malformed.
+pub(super) fn read_stored_verdict(
+    dir: &Path,
+    folder: Folder<'_>,
+) -> anyhow::Result<Option<Judgement>> {
+    let stored = folder
+        .read_text("verdict.json")
+        .with_context(|| format!("cannot read {}/verdict.json", dir.display()));
+    Ok(if_readable(stored)?.and_then(|text| Judgement::read(text.as_bytes()).ok()))
 }
 
 /// The names of the files to extract from an archive for checking.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use checker::history::words::printable;
+use checker::history::words::{printable, verb};
 use checker::history::{Folder, open_lines};
 use checker::verdict::{Exit, Verdict};
 use foreign::import::judge::{Judged, MODELS, Options, judge_bare};
@@ -210,7 +210,7 @@ pub(super) struct Read {
     pub(super) cut: Option<String>,
     /// Counts of the lines that were read and ignored. Only for Jepsen logs, the one format in which lines may be
     /// ignored.
-    lines: Option<LogLines>,
+    pub(super) lines: Option<LogLines>,
     pub(super) judged: Judged,
 }
 
@@ -298,9 +298,14 @@ fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
 
 fn text(path: &Path, read: &Read, report_command: &str) -> String {
     let judged = &read.judged;
-    let (path, format, count, model) =
-        (path.display(), read.format, read.operations, &judged.model);
-    let mut text = format!("{path}: {format}, {count} operations, model {model}\n");
+    let mut text = format!(
+        "{}: {}, {} {}, model {}\n",
+        path.display(),
+        read.format,
+        read.operations,
+        verb(read.operations, "operation", "operations"),
+        judged.model
+    );
     if let (Some(lines), Verdict::Holds) = (read.lines, judged.verdict()) {
         let _ = writeln!(text, "{}", describe_lines(lines));
     }

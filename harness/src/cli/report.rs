@@ -8,15 +8,14 @@ use checker::verdict::{Exit, Judgement, Verdict};
 use foreign::import::History;
 use foreign::import::judge::list_operations;
 use reports::imported;
+use runner::judging::{self, Sealed, StoredRun};
 use runner::run::archive::Archive;
-use runner::run::judging;
-use runner::run::run_dir::if_readable;
 use runner::system::console::{errln, outln};
 use runner::system::output::{Output, OutputKind};
 use runner::system::usage::usage;
 use triage::rerun::run_directory;
 
-use super::check::Input;
+use super::check::{Input, read_stored_verdict};
 use super::check_file as file;
 use crate::cli::conclusion::Conclusion;
 
@@ -30,7 +29,7 @@ Examples:
 pub(super) struct Args {
     /// A run directory, or anything else that `gauntlet check` takes.
     path: PathBuf,
-    /// Where to write the page of a history or an archive [default: NAME.report.html in the current directory].
+    /// The file for the page of a history or an archive [default: NAME.report.html in the current directory].
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -88,7 +87,7 @@ fn default_output(input: &Path) -> anyhow::Result<PathBuf> {
 
 fn render_archived_run(path: &Path, archive: &Archive) -> anyhow::Result<String> {
     let folder = Folder::Files(&archive.files);
-    let (judgement, _) = judging::judge_in(path, folder)?;
+    let judgement = choose_verdict(path, folder)?;
     judging::render_report(path, folder, &judgement)
 }
 
@@ -121,6 +120,7 @@ fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Opti
         exit: read.judged.exit(),
         checks: read.judged.checks().cloned().collect(),
         cut: read.cut,
+        lines_read: read.lines.map(file::describe_lines),
         operations: operations.collect(),
         records: match history {
             History::Etcd(history) => *history.recorded,
@@ -131,26 +131,30 @@ fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Opti
 
 fn regenerate(path: &Path) -> anyhow::Result<Conclusion> {
     let dir = run_directory(path)?;
-    let judgement = match if_readable(judging::read_verdict(&dir))? {
-        Some(stored) => choose_verdict(stored, if_readable(judging::judgement(&dir))?),
-        None => judging::judge(&dir)?.0,
-    };
+    let judgement = choose_verdict(&dir, Folder::Dir(&dir))?;
     judging::write_report(&dir, &judgement)?;
     outln!("{}", dir.join("report.html").display());
     Ok(Conclusion::DONE)
 }
 
-/// A report has the stored verdict, unless that is a pass which the records do not support.
-fn choose_verdict(stored: Judgement, current: Option<Judgement>) -> Judgement {
-    let Some(current) = current.filter(|current| current.verdict != stored.verdict) else {
-        return stored;
+/// A report has the stored verdict, unless that hides a violation or is a pass that the records do not support.
+fn choose_verdict(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Judgement> {
+    let Some(stored) = read_stored_verdict(dir, folder)? else {
+        return Ok(judging::judge_in(dir, folder)?.0);
     };
-    let is_pass = stored.verdict == Verdict::Holds;
+    let current = StoredRun::read(dir, folder, Sealed::Stored)?
+        .judge()?
+        .judgement;
+    if stored.verdict == current.verdict {
+        return Ok(stored);
+    }
+    let is_outdated = stored.verdict == Verdict::Holds || current.verdict == Verdict::Violated;
     errln!(
-        "gauntlet: warning: the stored verdict is {}, but the records now give another ({}). The report shows the {}; update both with gauntlet check --write",
+        "gauntlet: warning: the stored verdict is {}, but the records now give another ({}). The report shows the {}; \
+         to update both, run gauntlet check --write on the run directory",
         stored.verdict.name(),
         current.verdict.name(),
-        if is_pass { "latter" } else { "former" }
+        if is_outdated { "latter" } else { "former" }
     );
-    if is_pass { current } else { stored }
+    Ok(if is_outdated { current } else { stored })
 }

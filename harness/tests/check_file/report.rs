@@ -119,12 +119,8 @@ fn the_archive_of_a_run_gets_a_page() {
 #[test]
 fn the_proof_of_a_wrong_branch_has_the_comparison_and_the_value() {
     let page = page_of(include_str!("wrong-branch.jsonl"));
-    for part in [
-        "c1 sets k to &quot;a&quot;: done at revision 2",
-        "c2 tests mod(k) = 2: false",
-    ] {
-        assert!(proof(&page).contains(part), "{}", proof(&page));
-    }
+    let lead = "mod(k) = 2 is true, since k = &quot;a&quot; (mod revision 2";
+    assert!(proof(&page).contains(lead), "{}", proof(&page));
 }
 
 fn unpack(run: &str) -> tempfile::TempDir {
@@ -156,4 +152,36 @@ fn a_truncated_run_does_not_keep_its_stored_pass() {
         exit_of(&std::fs::read_to_string(dir.path().join("report.html")).unwrap()),
         2
     );
+}
+
+#[test]
+fn neither_the_stored_verdict_nor_the_records_hide_a_violation() {
+    for (run, stored) in [
+        ("3.6.17/defrag-crash", "violated"),
+        ("3.5.1/defrag-crash", "holds"),
+        ("3.5.1/defrag-crash", "inconclusive"),
+    ] {
+        let dir = unpack(run);
+        let checked = gauntlet(&["check", ".", "--json"], dir.path());
+        let mut verdict: serde_json::Value = serde_json::from_str(stdout(&checked)).unwrap();
+        assert_ne!(verdict["verdict"], stored);
+        verdict["verdict"] = stored.into();
+        std::fs::write(dir.path().join("verdict.json"), verdict.to_string()).unwrap();
+
+        let packed = files(&[]);
+        let mut tar = tar::Builder::new(File::create(packed.path().join("run.tar")).unwrap());
+        tar.append_dir_all("run", dir.path()).unwrap();
+        tar.finish().unwrap();
+        assert_eq!(exit_of(&page(&["run.tar"], packed.path())), 1, "{stored}");
+
+        assert_eq!(code(&gauntlet(&["report", "."], dir.path())), 0);
+        let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
+        assert_eq!(exit_of(&page), 1, "{stored}");
+    }
+}
+
+#[test]
+fn the_page_of_a_log_counts_the_lines_that_were_read() {
+    let page = page_of("0 :invoke :read nil\nstarting the nemesis\n0 :ok :read nil\n");
+    assert!(page.contains("2 of 3 lines were read"));
 }

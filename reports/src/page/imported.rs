@@ -36,6 +36,7 @@ pub(crate) fn html(recorded: &Recorded<'_>, history: &History, story: &Story) ->
                 }
             }
             (document::command(&history.command))
+            @if let Some(lines) = &history.lines_read { p.small { (lines.trim()) "." } }
             @if let Some(cut) = &history.cut { p.small { "The file is truncated: " (clip(cut)) "." } }
         }
         (viewer::section(recorded, story, &packed))

@@ -8,7 +8,10 @@ use super::violation::Violation;
 use super::{DatabaseEvidence, Proof, Request, Story, sentence};
 use crate::imported::{ANY_MEMBER, History, Operation};
 use crate::recorded::{Recorded, who};
-use crate::{capital, clip};
+use crate::{capital, clip, shorten};
+
+/// Keeps long values from filling the first screen. The explanation has more of them.
+const CHARS_MAX: usize = 240;
 
 pub(crate) fn of(recorded: &Recorded<'_>, history: &History) -> Story {
     let mut story = Story {
@@ -33,7 +36,7 @@ pub(crate) fn of(recorded: &Recorded<'_>, history: &History) -> Story {
         story.about = summaries.join(" ");
         return story;
     };
-    story.sentence = shorten(&sentence::broken(recorded, &violation));
+    story.sentence = shorten(&sentence::broken(recorded, &violation), CHARS_MAX);
     story.since = violation.since;
     story.proof = violation
         .proof
@@ -103,7 +106,7 @@ fn prove_single(index: u64, operations: &[Operation]) -> Proof {
 }
 
 fn to_request(index: u64, operation: &Operation) -> Request {
-    let mut text = shorten(&operation.text);
+    let mut text = shorten(&operation.text, CHARS_MAX);
     if let Some(failure) = operation.describe_failure() {
         text += &format!(": {failure}");
     }
@@ -114,14 +117,5 @@ fn to_request(index: u64, operation: &Operation) -> Request {
         text,
         odd: false,
         operation: Some(index),
-    }
-}
-
-/// Keeps long values from filling the first screen. The explanation has more of them.
-fn shorten(text: &str) -> String {
-    const CHARS_MAX: usize = 240;
-    match text.char_indices().nth(CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
     }
 }

@@ -14,7 +14,6 @@
 //! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
 
 mod about;
-mod branch;
 mod context;
 mod divergence;
 mod event;

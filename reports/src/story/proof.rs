@@ -123,9 +123,6 @@ pub(super) fn of(
             divergence::prove(recorded, finding, odd, databases)
         }
         Guarantee::Converges => from_final_status(recorded, finding, odd),
-        Guarantee::Linearizable if finding.finding_kind() == Some(FindingKind::Branch) => {
-            super::branch::prove(recorded, finding)
-        }
         Guarantee::AuthConsistent => from_auth_probes(recorded, finding),
         _ => None,
     };

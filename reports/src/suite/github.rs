@@ -240,10 +240,7 @@ pub(super) fn escape(text: &str) -> String {
 }
 
 pub(super) fn truncate(text: &str) -> String {
-    match text.char_indices().nth(TEXT_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
+    crate::shorten(text, TEXT_MAX)
 }
 
 #[cfg(test)]

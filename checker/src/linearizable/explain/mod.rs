@@ -1,5 +1,6 @@
 //! Explains linearizability violations in sentences.
 
+mod branch;
 mod evidence;
 mod kind;
 mod replay;

@@ -3,10 +3,11 @@
 use super::super::layout::Conflict;
 use super::super::operation::Role;
 use super::super::search::{Mismatch, Reason};
+use super::branch::describe_wrong_branch;
 use super::{Explainer, push_once, what};
 use crate::history::{Bytes, EventKind};
 use crate::linearizable::operation::Op;
-use crate::model::{Difference, DifferenceKind, Refusal, Side};
+use crate::model::{Difference, DifferenceKind, Refusal, Side, WrongBranch};
 use crate::verdict::{Finding, FindingKind, Kind};
 
 fn finding_kind(kind: DifferenceKind) -> FindingKind {
@@ -140,7 +141,9 @@ impl Explainer<'_, '_> {
         let revision = *revision;
         let mut finding = match (op, why) {
             (Some(op), Reason::Overwrites(shown)) => self.unseen_write(*shown, *op, revision),
-            (Some(op), Reason::Answer(difference, _)) => self.wrong_response(*op, revision, difference),
+            (Some(op), Reason::Answer(difference, _, branch)) => {
+                self.wrong_response(*op, revision, difference, branch.as_deref())
+            }
             (Some(op), Reason::Refused(refusal)) => self.wrong_success(*op, revision, *refusal),
             (Some(op), Reason::NoEffect) => self.simple(
                 *op,
@@ -169,7 +172,7 @@ impl Explainer<'_, '_> {
             (None, _) | (_, Reason::Unfilled { .. }) => self.unfilled(revision, why),
         };
         let (kind, key, field) = match why {
-            Reason::Answer(difference, _) => {
+            Reason::Answer(difference, ..) => {
                 let kind = finding_kind(difference.kind);
                 (kind, difference.key.as_ref(), difference.field())
             }
@@ -183,13 +186,13 @@ impl Explainer<'_, '_> {
         };
         let accused = op.unwrap_or_else(|| self.must_exist(revision).2);
         let wrong = match why {
-            Reason::Answer(difference, part) => (*part, difference.answered.key_value()),
+            Reason::Answer(difference, part, _) => (*part, difference.answered.key_value()),
             _ => (None, None),
         };
         finding.kind = Some(self.kind_in(kind, accused, key, wrong, field));
         let stale = match why {
             Reason::Overwrites(shown) => Some(shown.op),
-            Reason::Answer(difference, _) => {
+            Reason::Answer(difference, ..) => {
                 op.filter(|op| self.lacks_write(*op, revision, difference))
             }
             _ => None,
@@ -231,7 +234,13 @@ impl Explainer<'_, '_> {
         finding
     }
 
-    fn wrong_response(&self, op: Op, revision: i64, difference: &Difference) -> Finding {
+    fn wrong_response(
+        &self,
+        op: Op,
+        revision: i64,
+        difference: &Difference,
+        branch: Option<&WrongBranch<'_>>,
+    ) -> Finding {
         let name = self.name(op);
         let of = difference
             .key
@@ -287,7 +296,10 @@ impl Explainer<'_, '_> {
             }
         }
         lines.push(format!("The response is {answered}."));
-        lines.push(format!("The writes up to revision {at} leave {expected}."));
+        lines.push(match branch {
+            Some(branch) if *kind == DifferenceKind::Branch => describe_wrong_branch(branch, at),
+            _ => format!("The writes up to revision {at} leave {expected}."),
+        });
         let mut finding = self.finding(title, lines, &ops);
         finding.members = vec![self.op(op).member.to_owned()];
         let lacks = *kind == DifferenceKind::Presence && *expected != Side::KeyValue(None);

@@ -159,7 +159,7 @@ impl<'a, 's> Search<'a, 's> {
             Request::Delete(delete) => delete.range_end.is_empty(),
             _ => false,
         };
-        if let (Reason::Answer(difference, _), true) = (&mismatch.why, each_alone)
+        if let (Reason::Answer(difference, ..), true) = (&mismatch.why, each_alone)
             && let Some(key) = &difference.key
             && difference.kind != DifferenceKind::Order
         {

@@ -157,7 +157,7 @@ impl<'a> Search<'a, '_> {
     /// only a lease differs, if it lists a key twice, or if the guess is a skipped revision or an acknowledged
     /// revocation.
     fn is_likely(&self, candidate: Candidate, mismatch: &Mismatch<'a>) -> bool {
-        let (Some(op), Reason::Answer(difference, _)) = (mismatch.op, &mismatch.why) else {
+        let (Some(op), Reason::Answer(difference, ..)) = (mismatch.op, &mismatch.why) else {
             return false;
         };
         let all = &self.operations.all;
@@ -355,7 +355,13 @@ impl<'a> Search<'a, '_> {
             Some(response) => self.store.apply(op.request).map(|answer| {
                 let difference = answer.compare(response, self.operations.partial).err()?;
                 let part = answer.locate(response, self.operations.partial, &difference);
-                Some(Reason::Answer(difference, part))
+                let mut branch = None;
+                if difference.kind == DifferenceKind::Branch {
+                    // The replay stops here, so it does not need the effects of the transaction.
+                    self.store.roll_back(before);
+                    branch = self.store.find_wrong_branch(op.request, op.response());
+                }
+                Some(Reason::Answer(difference, part, branch))
             }),
             None => self.store.apply_unanswered(op.request).map(|()| None),
         };
@@ -367,7 +373,7 @@ impl<'a> Search<'a, '_> {
             return fail(differs.unwrap_or(Reason::NoEffect));
         }
         if let Some(why) = differs {
-            let only_shown = matches!(&why, Reason::Answer(found, _) if is_data_only(found.kind));
+            let only_shown = matches!(&why, Reason::Answer(found, ..) if is_data_only(found.kind));
             let mismatch = Mismatch {
                 revision,
                 op: Some(index),
@@ -404,7 +410,8 @@ impl<'a> Search<'a, '_> {
             if let Err(difference) = self.tolerance.judge(check, op, &mut self.store) {
                 self.note_ambiguity(check.op);
                 let part = check.locate(op, &mut self.store, &difference);
-                let why = Reason::Answer(difference, part);
+                let branch = self.store.find_wrong_branch(op.request, op.response());
+                let why = Reason::Answer(difference, part, branch);
                 self.note(Mismatch {
                     revision,
                     op: Some(check.op),

@@ -25,7 +25,7 @@ use super::revisions::Revisions;
 use super::tolerance::Tolerance;
 use super::{Options, Progress};
 use crate::history::{Bytes, Request, TxnOpResponse};
-use crate::model::{Checkpoint, Difference, Refusal, Store};
+use crate::model::{Checkpoint, Difference, Refusal, Store, WrongBranch};
 use conflict::Conflict;
 pub(super) use fill::is_data_only;
 
@@ -46,8 +46,12 @@ pub(super) enum Reason<'a> {
     NoEffect,
     /// The operation would have changed keys, although it produced no revision.
     Effect,
-    /// The response differs from the model's, in this operation if it is that of a transaction.
-    Answer(Difference, Option<&'a TxnOpResponse>),
+    /// The response differs from the model's, in this operation or branch if it is that of a transaction.
+    Answer(
+        Difference,
+        Option<&'a TxnOpResponse>,
+        Option<Box<WrongBranch<'a>>>,
+    ),
     /// The write changes a key that a response shows to be unchanged.
     Overwrites(ObservedKv<'a>),
     /// The key's observed version numbers, up to revision `before`, show that it cannot have had another put.
@@ -234,7 +238,7 @@ impl<'a, 's> Search<'a, 's> {
     /// Returns the mismatch as an error if a different choice might fix it.
     fn note(&mut self, mismatch: Mismatch<'a>) -> Result<(), Mismatch<'a>> {
         let is_minor =
-            matches!(&mismatch.why, Reason::Answer(difference, _) if difference.is_minor());
+            matches!(&mismatch.why, Reason::Answer(difference, ..) if difference.is_minor());
         let entry = (mismatch.op, is_minor);
         if self.noted_ops.contains(&entry) {
             return Ok(());
