@@ -174,8 +174,9 @@ fn is_dropped(error: &ureq::Error) -> bool {
 }
 
 fn describe(url: &str, error: &ureq::Error) -> SourceError {
+    let cause = Url::parse(url).map_or_else(str::to_owned, |url| http::describe(error, &url));
     let url = display_url(url);
-    let what = format!("could not get {url}: {}", http::describe(error));
+    let what = format!("could not get {url}: {cause}");
     match error {
         ureq::Error::StatusCode(404) => {
             SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))

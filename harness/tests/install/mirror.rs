@@ -38,6 +38,7 @@ fn a_proxy_forwards_a_download_despite_a_dropped_connection_and_no_password_is_k
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("check http_proxy"));
     let manifest =
         fs::read_to_string(home.path().join("gauntlet/etcd/3.9.1/install.json")).unwrap();
     assert!(!format!("{output:?}{manifest}").contains("secret"));

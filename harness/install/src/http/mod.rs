@@ -45,15 +45,15 @@ pub fn location(response: &Response<Body>) -> Option<&str> {
 }
 
 /// An error of [`send`], with what to do about it.
-pub fn describe(error: &ureq::Error) -> String {
+pub fn describe(error: &ureq::Error, url: &Url) -> String {
     let text = error.to_string();
-    match error {
-        ureq::Error::InvalidProxyUrl | ureq::Error::ConnectProxyFailed(_) => {
-            format!("{text}; check http_proxy, https_proxy, all_proxy and no_proxy")
-        }
-        _ if text.contains("UnknownIssuer") => {
-            format!("{text}; to trust a private CA, set SSL_CERT_FILE to its certificate")
-        }
-        _ => text,
+    if text.contains("UnknownIssuer") {
+        format!("{text}; to trust a private CA, set SSL_CERT_FILE to its certificate")
+    } else if text.contains("No CA certificates") {
+        format!("{text}; check SSL_CERT_FILE, or install the package ca-certificates")
+    } else if proxy::is_configured_for(url) {
+        format!("{text}; a proxy applies, so check http_proxy, https_proxy, all_proxy and no_proxy")
+    } else {
+        text
     }
 }

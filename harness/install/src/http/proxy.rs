@@ -51,6 +51,10 @@ pub(super) fn route(
     }
 }
 
+pub(super) fn is_configured_for(url: &Url) -> bool {
+    !matches!(choose(url, |name| std::env::var(name).ok()), Ok(None))
+}
+
 /// Fails if the variable that applies is invalid. A direct connection might break the user's policy.
 fn choose(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Result<Option<Proxy>, Error> {
     let first_of = |names: &[&str]| {
@@ -69,9 +73,17 @@ fn choose(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Result<Option
         return Ok(None);
     };
     let exceptions = first_of(&["no_proxy", "NO_PROXY"]).unwrap_or_default();
+    let entries: Vec<_> = exceptions
+        .split([',', ' '])
+        .map(|entry| entry.trim_end_matches('.'))
+        .filter(|entry| !entry.is_empty())
+        .collect();
     let target: Uri = url.text().parse().map_err(ureq::http::Error::from)?;
     // Only the matcher's exceptions are used: it ignores an invalid proxy, and applies `*` only to names.
-    let matcher = Matcher::builder().all("proxy").no(&exceptions).build();
+    let matcher = Matcher::builder()
+        .all("proxy")
+        .no(entries.join(","))
+        .build();
     if exceptions == "*" || matcher.intercept(&target).is_none() {
         return Ok(None);
     }
@@ -166,6 +178,11 @@ mod tests {
             (
                 "https://127.0.0.2",
                 "https_proxy=a;NO_PROXY=127.0.0.0/8",
+                "direct",
+            ),
+            (
+                "https://corp.test",
+                "https_proxy=a;no_proxy=other corp.test.",
                 "direct",
             ),
             ("https://127.0.0.2", "https_proxy=a;no_proxy=*", "direct"),

@@ -20,7 +20,7 @@ pub(super) fn put(url: &Url, file: &Path, timeout: Duration) -> anyhow::Result<(
             .method("PUT")
             .header("x-ms-blob-type", "BlockBlob");
         let response = http::send(config, request, &url, File::open(file)?)
-            .map_err(|error| anyhow!(http::describe(&error)))?;
+            .map_err(|error| anyhow!(http::describe(&error, &url)))?;
         let status = response.status();
         match (status.as_u16(), http::location(&response)) {
             (200..300, _) => return Ok(()),
