@@ -114,6 +114,9 @@ fn what(request: &Request) -> String {
         Request::Delete(delete) => format!("delete of {}", span(&delete.key, &delete.range_end)),
         Request::Txn(_) => {
             let keys = keys(request);
+            if keys.is_empty() {
+                return "txn".to_owned();
+            }
             let more = if keys.len() > KEYS_MAX { ", …" } else { "" };
             format!(
                 "txn on {}{more}",

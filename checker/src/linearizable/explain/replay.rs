@@ -271,6 +271,9 @@ impl Explainer<'_, '_> {
             DifferenceKind::Order => format!("wrong order: {name}"),
             DifferenceKind::LimitBeforeSort => format!("limit applied before sorting: {name}"),
             DifferenceKind::Previous => format!("wrong previous key-value{of}: {name}"),
+            DifferenceKind::Branch if branch.is_some_and(|branch| branch.is_nested) => {
+                format!("wrong branch: a transaction within {name} took {answered}")
+            }
             DifferenceKind::Branch => format!("wrong branch: {name} took {answered}"),
             DifferenceKind::Refusal => format!("success instead of an error: {name}"),
             DifferenceKind::Shape => format!("wrong kind of response: {name}"),

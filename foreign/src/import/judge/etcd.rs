@@ -127,7 +127,7 @@ fn may_lack_writes(report: &mut CheckReport) {
     let contradiction = report.summary.clone();
     report.verdict = Verdict::Inconclusive;
     report.summary = format!(
-        "{gaps} revisions were made by requests that are not acknowledged in this file, and the \
+        "{gaps} revisions have no acknowledged put, delete or transaction in this file, and the \
          file may lack requests: pass the run directory or report directory, or pass --whole \
          if nothing is missing"
     );
