@@ -207,6 +207,11 @@ fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {
             now.verdict.name(),
             now.build
         ));
+    } else if before.exit != now.exit {
+        lines.push(format!(
+            "the exit code differs: {} before, {} now",
+            before.exit, now.exit
+        ));
     }
     for check in &now.checks {
         let (guarantee, now) = (check.guarantee, check.verdict);

@@ -185,3 +185,18 @@ fn the_page_of_a_log_counts_the_lines_that_were_read() {
     let page = page_of("0 :invoke :read nil\nstarting the nemesis\n0 :ok :read nil\n");
     assert!(page.contains("2 of 3 lines were read"));
 }
+
+#[test]
+fn a_test_does_not_pass_without_its_record() {
+    let dir = unpack("../released/214c2cc5/test");
+    let record = dir.path().join("test.json");
+    std::fs::write(&record, "{").unwrap();
+    assert_eq!(code(&gauntlet(&["check", "."], dir.path())), 64);
+
+    std::fs::remove_file(record).unwrap();
+    assert_eq!(code(&gauntlet(&["check", "."], dir.path())), 2);
+    assert_eq!(code(&gauntlet(&["report", "."], dir.path())), 0);
+    let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
+    assert_eq!(exit_of(&page), 2);
+    assert!(page.contains("test.json is missing"));
+}

@@ -46,6 +46,7 @@ use measure::Measurements;
 use reports::Story;
 use scenarios::bugs;
 use scenarios::plan::Plan;
+use serde::de::DeserializeOwned;
 use tracing::debug;
 
 pub(crate) use self::member_files::blocked_functions;
@@ -60,6 +61,7 @@ pub use self::test_record::{
     TEST_RECORD, TEST_SCENARIO, TEST_TITLE, read_test_record, write_test_record,
 };
 use crate::BUILD;
+use crate::system::usage::usage;
 
 /// The records of a run directory or archive. Of a long run, these are the records of the segment that decides its
 /// verdict.
@@ -199,9 +201,19 @@ pub type Evidence = Vec<(Guarantee, Finding)>;
 pub const EVIDENCE: &str = "evidence.json";
 
 fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
-    match folder.read_text(EVIDENCE) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        text => serde_json::from_str(&text.context(EVIDENCE)?).context(EVIDENCE),
+    Ok(read_optional_json(folder, EVIDENCE)?.unwrap_or_default())
+}
+
+/// `None` if the run has no file of this name.
+fn read_optional_json<T: DeserializeOwned>(
+    folder: Folder<'_>,
+    name: &'static str,
+) -> anyhow::Result<Option<T>> {
+    match folder.read_text(name) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => serde_json::from_str(&text.context(name)?)
+            .map(Some)
+            .map_err(|error| usage(format!("{name} is malformed: {error}; copy the run again"))),
     }
 }
 

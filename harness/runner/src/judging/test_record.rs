@@ -1,12 +1,10 @@
 //! Adds the result of the user's command to the judgement of a `gauntlet test` run.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
-use anyhow::Context as _;
 use checker::history::{FaultPhase, FaultRecord, Folder, ObservationRecord};
 use checker::run::{About, Recorded, Run, released};
-use checker::verdict::Judgement;
+use checker::verdict::{Exit, Judgement};
 use reports::Report;
 use reports::test_result::{TestOutcome, TestRecord, TestResult};
 use scenarios::plan::{Plan, about};
@@ -14,6 +12,8 @@ use scenarios::plan::{Plan, about};
 use crate::system::output;
 
 pub const TEST_RECORD: &str = "test.json";
+/// The first minor version of the run directory in which every test has that file.
+const TEST_RECORD_SINCE_MINOR: u32 = 8;
 
 /// The scenario name in the plans of `gauntlet test`.
 pub const TEST_SCENARIO: &str = "test";
@@ -27,10 +27,7 @@ pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> 
 }
 
 pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>> {
-    match folder.read_text(TEST_RECORD) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        text => serde_json::from_str(&text.context(TEST_RECORD)?).context(TEST_RECORD),
-    }
+    super::read_optional_json(folder, TEST_RECORD)
 }
 
 pub(super) fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
@@ -85,6 +82,9 @@ pub(super) fn conclude(
     };
     let result = match read_test_record(folder)? {
         Some(record) => Some(TestResult::of(&record, &report)),
+        None if run.conformance.format_minor >= Some(TEST_RECORD_SINCE_MINOR) => {
+            without_record(&report)
+        }
         // Earlier releases wrote no record. Their verdicts stand, unless no request met the plan's faults.
         None if plan.steps.is_empty() || !judgement.complete => None,
         None => Some(TestResult::of(&TestRecord::default(), &report))
@@ -94,4 +94,18 @@ pub(super) fn conclude(
         result.amend(judgement);
     }
     Ok(result)
+}
+
+/// The result of a test whose record is lost. `None` if the store's own verdict already says why the run cannot pass.
+fn without_record(report: &Report<'_>) -> Option<TestResult> {
+    let mut result = TestResult::of(&TestRecord::default(), report);
+    if Exit::of(result.run.store_exit) != Exit::Holds {
+        return None;
+    }
+    result.outcome = TestOutcome::Interrupted;
+    result.exit = Exit::Inconclusive.code();
+    result.headline =
+        format!("The result of your command is unknown, because {TEST_RECORD} is missing.");
+    result.hint = "Copy the whole run directory, or run the test again.".into();
+    Some(result)
 }
