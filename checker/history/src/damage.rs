@@ -21,13 +21,13 @@ pub enum FileChange {
     Unprotected,
     /// The member got back the files that it had at this time, and has acknowledged nothing since.
     PutBack { copied_at: u64 },
+    /// The member was restored from a backup with the old cluster ID, and now runs beside a member that was not.
+    MixedRestore,
     /// The member's files no longer have any damage or flipped bits, for example because a snapshot has replaced its
     /// database. It may have served from them before.
     Repaired,
     /// A process first read flipped bits, which its exit does not list because they no longer explain one.
     ReadFlippedBits,
-    /// The member was restored from a backup with the old cluster ID, and now runs beside a member that was not.
-    MixedRestore,
     /// The restore tool raised the revision of the snapshot. Recorded once, when the restored members are a majority.
     BumpedRevision { from: i64, to: i64 },
 }
