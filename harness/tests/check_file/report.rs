@@ -1,5 +1,9 @@
 //! `gauntlet report` on what `gauntlet check` takes.
 
+use checker::known::{Failure, Target};
+use checker::verdict::Guarantee;
+use runner::judging;
+
 use super::*;
 
 /// Violations in several formats, each with parts of its proof.
@@ -199,4 +203,15 @@ fn a_test_does_not_pass_without_its_record() {
     let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
     assert_eq!(exit_of(&page), 2);
     assert!(page.contains("test.json is missing"));
+}
+
+#[test]
+fn a_known_bug_keeps_its_headline_as_the_target_of_a_comparison() {
+    let dir = unpack("3.5.1/defrag-crash");
+    let (judgement, usual) = judging::judge(dir.path()).unwrap();
+    let target = Target::new(&Failure::with_failed_step(&judgement), Vec::new());
+    assert_eq!(target.wanted[0].guarantee, Some(Guarantee::Linearizable));
+    judging::write_target(dir.path(), &target).unwrap();
+    let (_, targeted) = judging::judge(dir.path()).unwrap();
+    assert_eq!(targeted.sentence, usual.sentence);
 }

@@ -9,6 +9,8 @@ use std::borrow::Cow;
 use checker::known::{Failure, Target};
 use checker::verdict::{CheckReport, Finding, Judgement};
 
+use super::sentence::rank;
+
 const OPTION: &str = "headline";
 
 /// A copy of `judgement` whose reports open on `finding`, which is one of its violations.
@@ -29,10 +31,23 @@ pub fn on(judgement: &Judgement, finding: &Finding) -> Judgement {
 /// Like [`on`], for the finding of a target. Unchanged if the verdict has none.
 #[doc(hidden)]
 pub fn on_target<'a>(judgement: &'a Judgement, target: &Target) -> Cow<'a, Judgement> {
+    let mut target = target.clone();
+    // A known bug has the same headline as in a single run, whichever of its symptoms was noticed first.
+    if is_one_known_bug(&target.wanted) {
+        target
+            .wanted
+            .sort_by_key(|failure| failure.guarantee.map(rank));
+    }
     match target.finding(judgement) {
         Some(finding) => Cow::Owned(on(judgement, finding)),
         None => Cow::Borrowed(judgement),
     }
+}
+
+fn is_one_known_bug(failures: &[Failure]) -> bool {
+    failures
+        .iter()
+        .all(|failure| !failure.is_new() && failure.known == failures[0].known)
 }
 
 /// The violation that was passed to [`on`].

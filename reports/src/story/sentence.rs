@@ -35,6 +35,12 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::Limits,
 ];
 
+/// A violation of a guarantee with a lower rank makes the better headline.
+pub(super) fn rank(guarantee: Guarantee) -> usize {
+    let position = BY_RELEVANCE.iter().position(|other| *other == guarantee);
+    position.unwrap_or(usize::MAX)
+}
+
 /// Selects the finding for the headline: violations before inconclusive results, new ones before known ones, and
 /// harmful ones before harmless ones.
 pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)> {
@@ -50,15 +56,11 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
     let first = |check: &&CheckReport| {
         let finding = check.findings.first();
         let known = finding.is_some_and(|finding| finding.issue.is_some());
-        let rank = BY_RELEVANCE
-            .iter()
-            .position(|guarantee| *guarantee == check.guarantee);
-        let rank = rank.unwrap_or(usize::MAX);
         (
             finding.is_none(),
             known,
             finding.is_some_and(Finding::is_harmless),
-            rank,
+            rank(check.guarantee),
         )
     };
     let broken = of(Verdict::Violated).min_by_key(first);
