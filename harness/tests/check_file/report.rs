@@ -209,7 +209,7 @@ fn a_test_does_not_pass_without_its_record() {
 fn a_known_bug_keeps_its_headline_as_the_target_of_a_comparison() {
     let dir = unpack("3.5.1/defrag-crash");
     let (judgement, usual) = judging::judge(dir.path()).unwrap();
-    let target = Target::new(&Failure::with_failed_step(&judgement), Vec::new());
+    let target = Target::new(&Failure::of(&judgement)[..1], Vec::new());
     assert_eq!(target.wanted[0].guarantee, Some(Guarantee::Linearizable));
     judging::write_target(dir.path(), &target).unwrap();
     let (_, targeted) = judging::judge(dir.path()).unwrap();

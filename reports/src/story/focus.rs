@@ -34,6 +34,9 @@ pub fn on_target<'a>(judgement: &'a Judgement, target: &Target) -> Cow<'a, Judge
     let mut target = target.clone();
     // A known bug has the same headline as in a single run, whichever of its symptoms was noticed first.
     if is_one_known_bug(&target.wanted) {
+        let mut symptoms = target.select(&Failure::of(judgement));
+        symptoms.retain(|symptom| !symptom.is_new());
+        target.wanted.extend(symptoms);
         target
             .wanted
             .sort_by_key(|failure| failure.guarantee.map(rank));
