@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{Gauntlet, dir_of, processes_naming, text};
+use crate::support::{Gauntlet, TestDir, dir_of, processes_naming, text};
 
 /// Runs a scenario on a release, and asserts that every run has this verdict.
 fn comes_to(scenario: &str, store: &str, more: &[&str], verdict: &str) -> Vec<serde_json::Value> {
@@ -115,7 +115,7 @@ after = "300 ms"
 #[ignore = "needs etcd releases"]
 fn fault_that_is_never_hit_is_inconclusive_unless_optional() {
     for (optional, verdict) in [("false", "inconclusive"), ("true", "holds")] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = TestDir::new();
         let file = dir.path().join("never-hit.toml");
         std::fs::write(&file, NEVER_HIT.replace("OPTIONAL", optional)).unwrap();
         comes_to(file.to_str().unwrap(), "etcd@3.5.16", &[], verdict);
@@ -125,7 +125,7 @@ fn fault_that_is_never_hit_is_inconclusive_unless_optional() {
 #[test]
 #[ignore = "needs etcd releases"]
 fn missing_function_is_reported_before_the_run_with_similar_names() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = TestDir::new();
     let file = dir.path().join("lacks.toml");
     let lacks = NEVER_HIT
         .replace(
@@ -150,7 +150,7 @@ fn missing_function_is_reported_before_the_run_with_similar_names() {
 #[ignore = "needs root and etcd releases"]
 fn after_rounds_of_faults_of_every_kind_the_cluster_is_healthy() {
     let rounds = std::env::var("ROUNDS").unwrap_or_else(|_| "20".into());
-    let dir = tempfile::tempdir().unwrap();
+    let dir = TestDir::new();
     let file = dir.path().join("rounds.toml");
     let scenario = include_str!("rounds.toml").replace("ROUNDS", &rounds);
     std::fs::write(&file, scenario).unwrap();

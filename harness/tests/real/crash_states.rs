@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::builds::{call, embedded_store, wrapper};
-use crate::support::{Gauntlet, dir_of, processes_naming, text};
+use crate::support::{Gauntlet, TestDir, dir_of, processes_naming, text};
 
 /// Makes puts right before a defragmentation, while the backend commits rarely. The data that it commits is therefore
 /// ahead of the last consistent index, and the states that follow are most of the run's.
@@ -261,7 +261,7 @@ fn the_commands_without_gauntlet_print_the_reported_result() {
         }
 
         // The link's name identifies the script's process.
-        let scratch = tempfile::tempdir().unwrap();
+        let scratch = TestDir::new();
         let etcd = scratch.path().join("etcd");
         std::os::unix::fs::symlink(binary(release), &etcd).unwrap();
         std::os::unix::fs::symlink(binary("3.5.16").with_file_name("etcdctl"), dir.join("ctl"))

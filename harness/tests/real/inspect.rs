@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use failpoints::fixture::{MemberConfig, MemberProcess};
 use sha2::{Digest as _, Sha256};
 
-use crate::support::{Gauntlet, dir_of};
+use crate::support::{Gauntlet, TestDir, dir_of};
 
 /// Runs a scenario once and keeps the members' data. Returns the run's result.
 fn run_scenario(gauntlet: &Gauntlet, scenario: &str, store: &str, seed: &str) -> serde_json::Value {
@@ -128,13 +128,13 @@ struct Alone {
     _process: MemberProcess,
     _config: MemberConfig,
     address: String,
-    _dir: tempfile::TempDir,
+    _dir: TestDir,
 }
 
 impl Alone {
     fn start(etcd: &str, writes: &[(&str, &str)]) -> Self {
         let config = MemberConfig::new("one");
-        let dir = tempfile::tempdir().unwrap();
+        let dir = TestDir::new();
         let mut command = Command::new(etcd);
         // The cluster ID is derived from the advertised peer URL.
         command

@@ -7,7 +7,7 @@ use checker::verdict::Guarantee;
 use scenarios::Overrides;
 use scenarios::plan::Plan;
 
-use crate::support::{Gauntlet, consecutive_ports, processes_naming, text, write_build};
+use crate::support::{Gauntlet, TestDir, consecutive_ports, processes_naming, text, write_build};
 
 fn plan_of(scenario: &str) -> Plan {
     let mut plan = scenarios::plan(
@@ -33,7 +33,7 @@ fn scripts_fail_on_the_faulty_release_and_pass_on_the_fixed_one() {
             hunter::issue::script_of(&plan_of(scenario), &[guarantee, Guarantee::Converges])
                 .unwrap();
         for (store, code) in [("etcd@3.5.5", 1), ("etcd@3.5.16", 0)] {
-            let dir = tempfile::tempdir().unwrap();
+            let dir = TestDir::new();
             let etcd = runner::campaign::resolve(store, &[])
                 .unwrap()
                 .program

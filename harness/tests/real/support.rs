@@ -76,15 +76,51 @@ pub(crate) fn consecutive_ports() -> Vec<PortLease> {
     (20_000..30_000).step_by(8).find_map(claim).unwrap()
 }
 
+/// A temporary directory that a failed test keeps, since the runs in it are the only evidence of a rare failure.
+pub(crate) struct TestDir(tempfile::TempDir);
+
+impl TestDir {
+    pub(crate) fn new() -> Self {
+        Self(tempfile::tempdir().expect("a temporary directory"))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
+    }
+}
+
+impl Drop for TestDir {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.disable_cleanup(true);
+            eprintln!("the test's files are kept in {}", self.path().display());
+        }
+    }
+}
+
+#[test]
+fn only_a_failed_test_keeps_its_directory() {
+    for fails in [false, true] {
+        let dir = TestDir::new();
+        let path = dir.path().to_owned();
+        let result = std::panic::catch_unwind(move || {
+            let _dir = dir;
+            assert!(!fails, "a planted failure");
+        });
+        assert_eq!(result.is_err(), fails);
+        assert_eq!(std::fs::remove_dir(path).is_ok(), fails);
+    }
+}
+
 /// Runs the binary in a temporary directory.
 pub(crate) struct Gauntlet {
-    pub(crate) out: tempfile::TempDir,
+    pub(crate) out: TestDir,
 }
 
 impl Gauntlet {
     pub(crate) fn new() -> Self {
         Self {
-            out: tempfile::tempdir().expect("a directory for runs"),
+            out: TestDir::new(),
         }
     }
 

@@ -6,12 +6,12 @@ use std::path::Path;
 use super::extract::{commands, without_markup};
 use crate::reproduce::shell;
 use crate::server::Server;
-use crate::support::{BUGS, COMPACTED_WATCH, CONTENDED, text, write_build};
+use crate::support::{BUGS, COMPACTED_WATCH, CONTENDED, TestDir, text, write_build};
 
 /// Runs a failing command in one directory. Returns another, which has its output as `my job.tgz` and in `unpacked`.
-fn download(file: &str, content: &str, command: &str) -> tempfile::TempDir {
-    let job = tempfile::tempdir().unwrap();
-    let laptop = tempfile::tempdir().unwrap();
+fn download(file: &str, content: &str, command: &str) -> TestDir {
+    let job = TestDir::new();
+    let laptop = TestDir::new();
     for dir in [job.path(), laptop.path()] {
         write_build(&dir.join("bin/etcd"), BUGS);
         write_build(&dir.join("base/etcd"), "");

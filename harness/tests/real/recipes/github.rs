@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 
 use super::*;
+use crate::support::TestDir;
 
 /// The values of expressions, such as `inputs.store`.
 type Context = BTreeMap<String, String>;
@@ -340,7 +341,7 @@ fn the_shards_of_the_reusable_workflow_run_everything_once() {
 #[test]
 #[ignore = "needs .ci/recipe-tools"]
 fn the_workflows_pass_actionlint() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = TestDir::new();
     let example = dir.path().join("example.yml");
     fs::write(&example, code_block(RECIPES, "yaml", "OWNER/gauntlet@")).unwrap();
     let workflows = fs::read_dir(repository().join(".github/workflows")).unwrap();

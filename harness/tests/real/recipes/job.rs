@@ -10,6 +10,7 @@ use serde_json::json;
 use ureq::tls::TlsConfig;
 
 use super::*;
+use crate::support::TestDir;
 
 const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -17,7 +18,7 @@ const TOKEN: &str = "test";
 
 /// etcd, an API server and the Job controller, on loopback.
 struct ControlPlane {
-    dir: tempfile::TempDir,
+    dir: TestDir,
     url: String,
     processes: Vec<Child>,
     _ports: Vec<ports::PortLease>,
@@ -40,7 +41,7 @@ impl ControlPlane {
             [0, 1].map(|index| format!("http://127.0.0.1:{}", claimed[index].port()));
         let port = claimed[2].port();
         let mut plane = Self {
-            dir: tempfile::tempdir().unwrap(),
+            dir: TestDir::new(),
             url: format!("https://127.0.0.1:{port}"),
             processes: Vec::new(),
             _ports: claimed,

@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::text;
+use crate::support::{TestDir, text};
 
 /// The page that has the recipes.
 const RECIPES: &str = "docs/ci-systems.md";
@@ -123,13 +123,13 @@ fn write_script(path: &Path, script: &str) {
 
 /// A new machine of a CI system: a user, an empty home directory, and a workspace with `bin/etcd` and `base/bin/etcd`.
 struct Machine {
-    root: tempfile::TempDir,
+    root: TestDir,
     user: u32,
 }
 
 impl Machine {
     fn new(user: u32) -> Self {
-        let root = tempfile::tempdir().unwrap();
+        let root = TestDir::new();
         fs::set_permissions(root.path(), Permissions::from_mode(0o755)).unwrap();
         let machine = Self { root, user };
         for dir in ["home", "workspace"] {
