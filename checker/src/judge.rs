@@ -1,7 +1,8 @@
 //! Runs every check on a run and decides its verdict.
 //!
-//! Data flows one way. The checks report findings and gaps. `rulings` rules once on each violation, from the known bugs and
-//! the `excuses`. `decision` derives the verdicts and the exit code from all of these. `parts` merges the parts of a run.
+//! Data flows one way. The checks report findings and gaps. If members are damaged, the checks also judge the `rest` of the
+//! run. `rulings` rules once on each violation, from that, the known bugs and the `excuses`. `decision` derives the verdicts
+//! and the exit code from all of these. `parts` merges the parts of a run.
 
 mod decision;
 mod excuses;
@@ -9,6 +10,7 @@ mod majority;
 mod mixed_restore;
 pub(crate) mod parts;
 pub(crate) mod planned;
+mod rest;
 mod rulings;
 pub(crate) mod summary;
 
@@ -21,9 +23,10 @@ pub use crate::known::{
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::decision::{Evidence, Explained, RunGap, decide, decide_check};
+use self::rest::{RejudgedFinding, Rest};
 use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
-use crate::known::{self, KnownBug, Violation};
+use crate::known::{self, KnownBug, Rejudged};
 use crate::linearizable::{self, Details};
 use crate::run::{LeftOut, OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
@@ -57,10 +60,23 @@ const ATTRIBUTED_MAX: usize = 6 * FINDINGS_MAX;
 /// The key in [`Judgement::options`] under which a problem of the test machine is recorded.
 const MACHINE_PROBLEM: &str = "machine_problem";
 
+/// The key in [`Judgement::options`] under which the members that known bugs have damaged are described.
+const DAMAGED_MEMBERS: &str = "damaged_members";
+
 /// The problem of the test machine, such as a full disk, that made a member of the judged run fail.
 pub fn machine_problem(judgement: &Judgement) -> Option<&str> {
+    listed_option(judgement, MACHINE_PROBLEM)
+}
+
+/// Sentences that say which members known bugs have damaged, and since when they were not judged.
+#[doc(hidden)]
+pub fn damaged_members(judgement: &Judgement) -> Option<&str> {
+    listed_option(judgement, DAMAGED_MEMBERS)
+}
+
+fn listed_option<'j>(judgement: &'j Judgement, key: &str) -> Option<&'j str> {
     let mut options = judgement.options.iter();
-    options.find_map(|(name, value)| (name == MACHINE_PROBLEM).then_some(value.as_str()))
+    options.find_map(|(name, value)| (name == key).then_some(value.as_str()))
 }
 
 /// What [`judge`] leaves in a run for the next segment, besides the state at its end.
@@ -197,25 +213,31 @@ fn judge_reports(
     gap: Option<&RunGap>,
     needs_dropped_write: bool,
 ) -> Judgement {
-    let mut findings = Vec::new();
-    for report in reports {
-        let seen = options
-            .seen
-            .iter()
-            .filter(|(guarantee, _)| *guarantee == report.guarantee);
-        let all = report.violations().chain(seen.map(|(_, finding)| finding));
-        findings.extend(all.map(|finding| {
-            (
-                report.guarantee,
-                known::with_context(run, report.guarantee, finding),
-            )
-        }));
+    let mut seen = options.seen.clone();
+    seen.retain(|(guarantee, _)| reports.iter().any(|report| report.guarantee == *guarantee));
+    let mut all: Vec<_> = reports.iter().flat_map(CheckReport::violations).collect();
+    all.extend(seen.iter().map(|(_, finding)| finding));
+    let bugs = known::possible_bugs(run, &all, &options.bugs);
+    let rest = if all.is_empty() {
+        Rest::default()
+    } else {
+        Rest::of(run, options, &bugs, reports)
+    };
+
+    let mut findings = rest.findings(run, reports);
+    findings.extend(seen.iter().map(|(guarantee, finding)| {
+        RejudgedFinding::new(run, *guarantee, finding, Rejudged::Impossible)
+    }));
+    let violations: Vec<_> = findings.iter().map(|found| found.violation(run)).collect();
+    let other_bugs = rest.without_own_scenarios(&bugs);
+    let mut rulings = rulings::rule(run, &violations, &other_bugs, &rest, needs_dropped_write);
+
+    let mut reports = reports.to_vec();
+    let mut listed = listed_options(run, options);
+    if rulings.has_damaged_member {
+        rulings.tainted.extend(rest.settle(run, &mut reports));
+        listed.push((DAMAGED_MEMBERS.to_owned(), rest.describe()));
     }
-    let violations: Vec<_> = findings
-        .iter()
-        .map(|(guarantee, finding)| Violation::new(run, *guarantee, finding))
-        .collect();
-    let rulings = rulings::rule(run, &violations, &options.bugs, needs_dropped_write);
 
     let decide_report = |report: &CheckReport| {
         let guarantee = report.guarantee;
@@ -255,7 +277,7 @@ fn judge_reports(
         major: SCHEMA_MAJOR,
         minor: SCHEMA_MINOR,
         build: options.build.clone(),
-        options: listed_options(run, options),
+        options: listed,
         planted: options.planted.clone(),
         complete,
         verdict,

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::DefectSymptom;
+
 /// Something that happened to one member, or that it was asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -64,6 +66,21 @@ pub enum EffectKind {
     LargeWrite,
     OpenedManyWatches,
     KilledUnderLoad,
+
+    /// The member's files were checked after the exit at this time. Its restart recovers this much of them.
+    ReadFiles {
+        index: u64,
+        revision: i64,
+    },
+    /// The member's state is wrong from this time on.
+    Defect {
+        symptom: DefectSymptom,
+        /// The index of the first WAL entry that the defect concerns, if it concerns one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        entry: Option<u64>,
+    },
+    /// The member restarted after the exit at this time, and its files were not checked. Derived from other records.
+    UnreadFiles,
 
     /// An effect of a newer format.
     #[serde(other)]

@@ -16,6 +16,7 @@ mod bytes;
 mod clients;
 mod crash_states;
 mod damage;
+mod defects;
 mod duration;
 mod effects;
 mod ended;
@@ -46,6 +47,7 @@ pub use crash_states::{
     CrashProblem, CrashQuery, CrashStates, CrashStrip, CrashWindow, FileOperation, Uncompared,
 };
 pub use damage::{FileChange, FileEvent};
+pub use defects::DefectSymptom;
 pub use duration::parse_duration;
 pub use effects::{Effect, EffectKind};
 pub use ended::{
@@ -86,7 +88,7 @@ use serde::{Deserialize, Serialize};
 /// ignores unknown fields.
 pub const SCHEMA_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const SCHEMA_MINOR: u32 = 12;
+pub const SCHEMA_MINOR: u32 = 13;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

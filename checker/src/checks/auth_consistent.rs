@@ -30,7 +30,7 @@ use crate::run::{Class, Roster, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind, Gap};
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
-    let roster = run.roster();
+    let roster = run.judged_roster();
     let probes = last_responses(run, &roster);
     for (probe, responses) in &probes {
         compare(run, &roster, probe, responses, findings);
@@ -319,7 +319,8 @@ fn check_rejected_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Fi
 /// has applied all earlier changes.
 fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
     let mut questions: BTreeMap<String, BTreeMap<&str, (&[String], &Asked)>> = BTreeMap::new();
-    for asked in run.asked_for(Purpose::Accounts) {
+    let is_judged = |asked: &&Asked| !run.unjudged_members.contains(&asked.member);
+    for asked in run.asked_for(Purpose::Accounts).filter(is_judged) {
         if let Some(Response::Accounts { listed, .. }) = asked.outcome.response()
             && roster.voters.contains(asked.member.as_str())
         {

@@ -31,7 +31,7 @@ const LIMIT_NS: u64 = 30_000_000_000;
 const SLACK_NS: u64 = 2_000_000_000;
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
-    let roster = run.roster();
+    let roster = run.judged_roster();
     add_hangs(run, findings);
     add_repeated_deadlocks(run, findings);
     if run.ends_unhealed() {

@@ -3,15 +3,11 @@
 //! Each rule declares what it [assumes](Assumption), such as intact data. An assumption is false only if that is proven:
 //! by another violation, or by a record of damage, an untracked write or an exhausted machine.
 
-use api::errors::is_corrupt;
-
 use super::mixed_restore;
 use super::planned::flipped;
 use crate::checks::allowed;
-use crate::history::{FaultAction, FaultRecord, FileChange, How, Outcome};
-use crate::known::{
-    BugExcuse, Excuse, Members, Names, Part, Violation, involved, was_copied_before_repair,
-};
+use crate::history::{FaultAction, FaultRecord, FileChange, How};
+use crate::known::{BugExcuse, Excuse, Members, Part, Violation, involved, with_copies};
 use crate::linearizable::{DROPPED_WRITE, has_stray_event};
 use crate::run::{Damage, Run};
 use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
@@ -106,7 +102,7 @@ pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse
     }
     for damage in run.damage(FileChange::Unprotected) {
         let cause = Cause::UnprotectedChange(damage.member.clone());
-        excuses.extend(of_damage(&cause, &damage, Members::All));
+        excuses.extend(of_damage(&cause, &damage));
     }
     if let Some(mixed) = mixed_restore::find(run) {
         excuses.push(Excuse {
@@ -144,33 +140,32 @@ fn of_rollbacks(run: &Run<'_>) -> impl Iterator<Item = Excuse<Cause>> {
     })
 }
 
-/// The excuses of a member that first read flipped bits at `since`. Those that concern only its own files end with
-/// their repair.
+/// The damage of each member in which a step corrupted a value, and of the members that copied it.
+pub(super) fn corrupted_values(run: &Run<'_>) -> Vec<(Cause, Vec<Damage>)> {
+    let mut members = flipped(run);
+    members.retain(|member, _| !may_have_flipped_wal(run, member));
+    let with_damage = |(member, since): (&str, u64)| {
+        let damage = Damage {
+            until: run.repaired_at(member, last_corruption(run, member).unwrap_or(since)),
+            ..Damage::from_time(member, since)
+        };
+        (
+            Cause::FlippedBits(member.to_owned()),
+            with_copies(run, &[damage]),
+        )
+    };
+    members.into_iter().map(with_damage).collect()
+}
+
+/// The excuses of a member that first read flipped bits at `since`. Its crashes are excused until its files are repaired.
 fn of_flipped_bits(run: &Run<'_>, member: &str, since: u64) -> Vec<Excuse<Cause>> {
     let cause = Cause::FlippedBits(member.to_owned());
-    let damaged = Names::from([member.to_owned()]);
-    let may_have_lost_entries = may_have_flipped_wal(run, member);
-    let reached = if may_have_lost_entries {
-        Members::All
-    } else {
-        Members::affected_by(run, damaged, since)
-    };
-    let damage = Damage {
-        member: member.to_owned(),
-        since,
-        until: None,
-    };
-    let [mut data, mut crashes, mut liveness] = of_damage(&cause, &damage, reached);
+    let [data, mut crashes] = of_damage(&cause, &Damage::from_time(member, since));
     crashes.until = run.repaired_at(member, since);
-    if !may_have_lost_entries && !was_copied_before_repair(run, member, since) {
-        data.until = run.repaired_at(member, last_corruption(run, member).unwrap_or(since));
-        liveness.until = if has_corruption_alarm(run) {
-            None
-        } else {
-            data.until
-        };
+    let mut excuses = vec![crashes];
+    if may_have_flipped_wal(run, member) {
+        excuses.push(data);
     }
-    let mut excuses = vec![data, crashes, liveness];
     // Bits may have been flipped again after a repair.
     let mut events = run
         .processes()
@@ -205,13 +200,6 @@ fn last_corruption(run: &Run<'_>, member: &str) -> Option<u64> {
     })
 }
 
-/// Whether a request was rejected because of a CORRUPT alarm, which outlasts the damage that raised it.
-fn has_corruption_alarm(run: &Run<'_>) -> bool {
-    run.ops.iter().any(|op| {
-        matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is_corrupt(*code, message))
-    })
-}
-
 /// Whether more than a value may be damaged. Entries that one member loses from its WAL can be lost to all.
 fn may_have_flipped_wal(run: &Run<'_>, member: &str) -> bool {
     run.all_faults().any(|record| {
@@ -222,14 +210,12 @@ fn may_have_flipped_wal(run: &Run<'_>, member: &str) -> bool {
     })
 }
 
-/// Damage excuses wrong state on the members that it reaches, but only the damaged member's crashes. The alarm that it
-/// raises stops all members.
-fn of_damage(cause: &Cause, damage: &Damage, reached: Members) -> [Excuse<Cause>; 3] {
+/// Damage that can lose entries excuses wrong state on all members, but only the damaged member's crashes.
+fn of_damage(cause: &Cause, damage: &Damage) -> [Excuse<Cause>; 2] {
     let damaged = Members::one(&damage.member);
     [
-        (reached, Part::Assumed(Assumption::IntactFiles)),
+        (Members::All, Part::Assumed(Assumption::IntactFiles)),
         (damaged, Part::Guarantees(vec![Guarantee::ProcessStaysUp])),
-        (Members::All, Part::Guarantees(vec![Guarantee::Live])),
     ]
     .map(|(members, part)| Excuse {
         cause: cause.clone(),
@@ -256,11 +242,10 @@ pub(super) fn of_bug(violation: &Violation<'_>, excuse: &BugExcuse<'_>) -> Vec<E
         parts.push((Cause::WrongData(by), Part::Assumed(Assumption::IntactData)));
     }
     if has_wrong_data && bug.can_break(Guarantee::Durable) {
-        let mut kinds = EVENTS_AND_LEASES.to_vec();
-        if bug.can_outvote() {
-            kinds.retain(|kind| !matches!(kind, FindingKind::Reliable | FindingKind::Resumable));
-        }
-        parts.push((Cause::WrongData(by), Part::Kinds(kinds)));
+        parts.push((
+            Cause::WrongData(by),
+            Part::Kinds(EVENTS_AND_LEASES.to_vec()),
+        ));
     }
     if (has_wrong_data || disproved.is_some()) && breaks(Guarantee::AuthConsistent) {
         parts.push((

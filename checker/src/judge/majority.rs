@@ -4,7 +4,7 @@
 //! outvote a member to which nothing happened. Such a violation stands, but names no faulty member, as after a tie.
 
 use crate::history::{FaultRecord, ProcessEventKind};
-use crate::run::Run;
+use crate::run::{Names, Run};
 use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee};
 
 /// Steps that only wait for their target, or send it client requests.
@@ -19,15 +19,31 @@ pub(super) fn withdraw_doubtful_blame(run: &Run<'_>, reports: &mut [CheckReport]
         // A member whose own reads differ is blamed without a vote.
         .filter(|finding| finding.finding_kind() != Some(FindingKind::OwnContent));
     for finding in findings.filter(|finding| is_outvoted_by_restarted(run, finding)) {
-        finding.odd.clear();
-        finding
-            .explanation
-            .push("Only the other members were restarted, so they may be the faulty ones.".into());
-        if let Some(kind) = &mut finding.kind
-            && kind.finding_kind() == Some(FindingKind::Revision)
-        {
-            kind.field = "apart".into();
-        }
+        withdraw(
+            finding,
+            "Only the other members were restarted, so they may be the faulty ones.",
+        );
+    }
+}
+
+/// Withdraws the blame of a finding that is gone without the members that have a defect, if it blames none of them.
+pub(super) fn withdraw_disproved_blame(finding: &mut Finding, defective: &Names) {
+    let blames_defective = finding.odd.iter().any(|member| defective.contains(member));
+    if !finding.odd.is_empty() && !defective.is_empty() && !blames_defective {
+        withdraw(
+            finding,
+            "Only other members have a defect, so they are the faulty ones.",
+        );
+    }
+}
+
+fn withdraw(finding: &mut Finding, why: &str) {
+    finding.odd.clear();
+    finding.explanation.push(why.into());
+    if let Some(kind) = &mut finding.kind
+        && kind.finding_kind() == Some(FindingKind::Revision)
+    {
+        kind.field = "apart".into();
     }
 }
 

@@ -5,12 +5,13 @@
 use std::collections::BTreeSet;
 
 use super::excuses::{self, Cause};
-use crate::known::{self, Attribution, Excuse, KnownBug, Unmatched, Violation};
+use super::rest::{Owner, Rest};
+use crate::known::{self, Attribution, BugCause, Excuse, KnownBug, Rejudged, Unmatched, Violation};
 use crate::run::Run;
 use crate::verdict::{Guarantee, Known};
 
 pub(super) enum Ruling {
-    /// The violation matches a signature of the bug with this name, or follows from one that does.
+    /// The violation belongs to the damage of the bug with this name, matches one of its signatures, or follows from a match.
     Known(String),
     SetAside(Cause),
     /// The scenario's bugs explain the violation, or it was ruled on in an earlier part of the run.
@@ -30,22 +31,50 @@ pub(super) struct Rulings {
     pub(super) possible: Vec<String>,
     /// The guarantees whose checks are expected to be inconclusive after the known bugs of this run.
     pub(super) tainted: BTreeSet<Guarantee>,
+    /// Whether a violation belongs to a known bug because that has damaged a member.
+    pub(super) has_damaged_member: bool,
+}
+
+impl Rulings {
+    fn attribute(&mut self, violation: &Violation<'_>, cause: &BugCause<'_>) -> Ruling {
+        let known = Known {
+            answers: 1 + violation.finding.more,
+            ..cause.known.clone()
+        };
+        add_known(&mut self.known, known);
+        Ruling::Known(cause.bug.name.clone())
+    }
 }
 
 pub(super) fn rule(
     run: &Run<'_>,
     violations: &[Violation<'_>],
     bugs: &[KnownBug],
+    rest: &Rest<'_>,
     needs_dropped_write: bool,
 ) -> Rulings {
     if violations.is_empty() {
         return Rulings::default();
     }
-    let attributions = known::attribute(run, violations, bugs);
+    let bug_of_damage = |violation: &Violation<'_>| match rest.owner(run, violation)? {
+        Owner::Bug(cause) => Some(cause),
+        Owner::Injected(_) => None,
+    };
+    // A crash of a damaged member may still match the signature of another bug.
+    let attributions = known::attribute(run, violations, bugs, |violation| {
+        violation.rejudged == Rejudged::Gone && bug_of_damage(violation).is_some()
+    });
     let cases: Vec<_> = violations.iter().zip(&attributions).collect();
-    let excuses = gather_excuses(run, &cases, needs_dropped_write);
-    let excuse_for =
-        |violation: &Violation<'_>| excuses.iter().find(|excuse| excuse.covers(violation));
+    let excuses = gather_excuses(run, &cases, rest, needs_dropped_write);
+    let excuse_for = |violation: &Violation<'_>| match rest.owner(run, violation) {
+        Some(Owner::Injected(cause)) => Some(cause),
+        _ => Some(
+            &excuses
+                .iter()
+                .find(|excuse| excuse.covers(violation))?
+                .cause,
+        ),
+    };
     let unmatched: Vec<_> = cases
         .iter()
         .filter_map(|(violation, attribution)| match attribution {
@@ -53,7 +82,7 @@ pub(super) fn rule(
             Attribution::Candidates(candidates) => Some(Unmatched {
                 violation,
                 candidates,
-                has_excuse: excuse_for(violation).is_some(),
+                has_excuse: excuse_for(violation).is_some() || bug_of_damage(violation).is_some(),
             }),
         })
         .collect();
@@ -65,6 +94,12 @@ pub(super) fn rule(
     };
     let mut set_aside = BTreeSet::new();
     for (violation, attribution) in cases {
+        if let (Some(cause), Attribution::Candidates(_)) = (bug_of_damage(violation), attribution) {
+            rulings.has_damaged_member = true;
+            let ruling = rulings.attribute(violation, cause);
+            rulings.each.push(ruling);
+            continue;
+        }
         // A violation that a bug of this run is known to cause stays attributed to it.
         let is_expected = attribution.excuses().iter().any(|excuse| {
             let bug = excuse.cause.bug;
@@ -73,26 +108,18 @@ pub(super) fn rule(
             has_occurred && bug.breaks.contains(&violation.guarantee)
         });
         let ruling = match (excuse_for(violation), attribution) {
-            (Some(excuse), _) if !is_expected => {
+            (Some(cause), _) if !is_expected => {
                 set_aside.insert(violation.guarantee);
-                Ruling::SetAside(excuse.cause.clone())
+                Ruling::SetAside(cause.clone())
             }
             (_, Attribution::Matched(excuse)) => {
                 let bug = excuse.cause.bug;
-                let answers = 1 + violation.finding.more;
-                add_known(
-                    &mut rulings.known,
-                    Known {
-                        answers,
-                        ..excuse.cause.known.clone()
-                    },
-                );
                 if violation.guarantee != Guarantee::Recovers {
                     rulings
                         .tainted
                         .extend(bug.breaks.iter().filter(|broken| bug.can_break(**broken)));
                 }
-                Ruling::Known(bug.name.clone())
+                rulings.attribute(violation, &excuse.cause)
             }
             (_, Attribution::Candidates(_)) if !by_scenario.is_empty() => Ruling::Stands,
             (_, Attribution::Candidates(_)) => {
@@ -119,6 +146,7 @@ pub(super) fn rule(
 fn gather_excuses(
     run: &Run<'_>,
     cases: &[(&Violation<'_>, &Attribution<'_>)],
+    rest: &Rest<'_>,
     needs_dropped_write: bool,
 ) -> Vec<Excuse<Cause>> {
     let recorded = excuses::of_records(run, needs_dropped_write);
@@ -133,6 +161,7 @@ fn gather_excuses(
             proven.extend(excuses::of_bug(violation, bug));
         }
         if attribution.excuses().is_empty()
+            && rest.owner(run, violation).is_none()
             && !recorded.iter().any(|excuse| excuse.covers(violation))
         {
             proven.extend(excuses::of_violation(run, violation));

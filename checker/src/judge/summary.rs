@@ -95,7 +95,9 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
         (true, true) => String::new(),
         (true, false) => " All else holds.".into(),
     };
-    format!("{verdict}{}.{rest}", parts.concat())
+    let damaged =
+        super::damaged_members(judgement).map_or_else(String::new, |text| format!(" {text}"));
+    format!("{verdict}{}.{damaged}{rest}", parts.concat())
 }
 
 /// The violated guarantee to name in the summary, preferably one with a harmful violation that is not a known bug.

@@ -1,18 +1,18 @@
-//! Attributes a run's violations to known bugs. A violation may match a bug's signature, be a consequence of one that
-//! does, or occur in a scenario that is known to reproduce the bug.
+//! Attributes to known bugs the violations that no [defect](super::defects) accounts for. A violation may match a bug's
+//! signature, be a consequence of one that does, or occur in a scenario that is known to reproduce the bug.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::excuse::{Excuse, Part, Violation};
+use super::excuse::{Excuse, Part, Rejudged, Violation};
 use super::members::{Members, Names, every_member, involved};
 use super::preconditions::Precondition;
 use super::releases::{self, Scope};
-use super::signature::Signature;
-use super::{loss, preconditions};
+use super::signature::{Signature, SignatureMatch};
+use super::{defects, loss, preconditions};
 use crate::history::words::and;
-use crate::history::{FaultPhase, FaultRecord, Phase, Purpose};
+use crate::history::{DefectSymptom, FaultPhase, FaultRecord, Phase, Purpose};
 use crate::run::Run;
 use crate::verdict::{Finding, FindingKind, Guarantee, Kind, Known};
 
@@ -53,10 +53,10 @@ impl KnownBug {
         self.breaks.iter().any(|guarantee| guarantee.is_of_state())
     }
 
-    /// Whether any member may be blamed for the bug. That does not make a watch skip an event, so each such finding must meet the
-    /// preconditions itself.
-    pub(crate) fn can_outvote(&self) -> bool {
-        self.signatures().any(Signature::can_outvote)
+    /// The symptom of the bug's defect, and the signature with its preconditions.
+    pub(super) fn defect(&self) -> Option<(DefectSymptom, &Signature)> {
+        let mut shows = self.shows.iter();
+        shows.find_map(|signature| Some((signature.defect_symptom()?, signature)))
     }
 
     /// The kinds of finding that the bug is declared to cause, but that do not identify it.
@@ -71,11 +71,11 @@ impl KnownBug {
             .collect()
     }
 
-    /// The signatures that identify the bug.
+    /// The signatures of the findings that identify the bug.
     fn signatures(&self) -> impl Iterator<Item = &Signature> {
         self.shows
             .iter()
-            .filter(|signature| !signature.is_consequence)
+            .filter(|signature| !signature.is_consequence && signature.defect_symptom().is_none())
     }
 
     /// Whether a violation of this guarantee can be attributed to the bug even if it matches no signature.
@@ -101,7 +101,12 @@ impl KnownBug {
 
     /// Describes this bug for the verdict, with the release in which it occurred. `None` if no process in `scope` ran
     /// an affected release.
-    fn in_release(&self, run: &Run<'_>, finding: &Finding, scope: Scope) -> Option<Known> {
+    pub(super) fn in_release(
+        &self,
+        run: &Run<'_>,
+        finding: &Finding,
+        scope: Scope,
+    ) -> Option<Known> {
         let (release, state) = match releases::processes(run, finding, scope) {
             None => (String::new(), &self.state),
             Some(processes) => processes.into_iter().find_map(|process| {
@@ -129,17 +134,6 @@ impl KnownBug {
                 Guarantee::Converges => !run.roster().members().iter().all(was_read),
                 _ => false,
             })
-    }
-
-    /// Whether a finding may follow from accounts that the bug made diverge. After healing, probes would show the
-    /// divergence, and `permitted` would withdraw the finding.
-    fn explains_unprobed(&self, run: &Run<'_>, finding: &Finding) -> bool {
-        use FindingKind::{AuthAccepted, AuthListing, AuthRejected};
-        matches!(
-            finding.finding_kind(),
-            Some(AuthAccepted | AuthListing | AuthRejected)
-        ) && self.breaks.contains(&Guarantee::AuthConsistent)
-            && run.ends_unhealed()
     }
 
     /// Whether the run has a finding that is typical of the bug. Diverged members violate most guarantees, so without
@@ -193,10 +187,6 @@ impl<'b> BugExcuse<'b> {
         if !self.covers(violation) {
             return false;
         }
-        if bug.can_outvote() && finding.facts.missing.is_some() {
-            let mut signatures = bug.signatures();
-            return signatures.any(|signature| signature.triggers(run, finding).is_some());
-        }
         if bug.damages_state() {
             // A member recovers the wrong state that it already has.
             return guarantee != Guarantee::Recovers
@@ -227,34 +217,55 @@ impl<'b> Attribution<'b> {
     }
 }
 
-/// The attribution of each violation, in the same order.
+/// The bugs that can lose as many writes as these findings show. The scenario stands in for a bug's defect only if the run
+/// cannot show that defect.
+pub(crate) fn possible_bugs(
+    run: &Run<'_>,
+    findings: &[&Finding],
+    bugs: &[KnownBug],
+) -> Vec<KnownBug> {
+    if findings.is_empty() {
+        return Vec::new();
+    }
+    let depth = LazyCell::new(|| loss::depth(run, findings.iter().copied()));
+    let mut bugs = bugs.to_vec();
+    bugs.retain(|bug| bug.loses_max.is_none_or(|limit| *depth <= limit));
+    for bug in &mut bugs {
+        if bug
+            .defect()
+            .is_some_and(|(symptom, _)| defects::can_show(run, symptom))
+        {
+            bug.here = Frequency::Unknown;
+        }
+    }
+    bugs
+}
+
+/// The attribution of each violation, in the same order. One that `is_explained` already gets no bug.
 pub(crate) fn attribute<'b>(
     run: &Run<'_>,
     violations: &[Violation<'_>],
     bugs: &'b [KnownBug],
+    is_explained: impl Fn(&Violation<'_>) -> bool,
 ) -> Vec<Attribution<'b>> {
-    let findings = || violations.iter().map(|violation| violation.finding);
-    let depth = LazyCell::new(|| loss::depth(run, findings()));
-    let is_within_limit = |bug: &&KnownBug| bug.loses_max.is_none_or(|limit| *depth <= limit);
-    let bugs: Vec<_> = bugs.iter().filter(is_within_limit).collect();
-
-    let matches: Vec<_> = violations
-        .iter()
-        .map(|violation| best_match(run, violation, &bugs))
-        .collect();
-    let mut occurred = matched_earlier(run, &bugs);
+    let find_match = |violation: &Violation<'_>| {
+        if is_explained(violation) {
+            return None;
+        }
+        matched_excuse(run, violation, bugs)
+    };
+    let matches: Vec<_> = violations.iter().map(find_match).collect();
+    let mut occurred = matched_earlier(run, bugs);
     for (violation, found) in violations.iter().zip(&matches) {
         // The crash of a crash state never happened in the cluster, so it has no consequences.
         if violation.guarantee != Guarantee::Recovers {
             occurred.extend(found.clone());
         }
     }
-    let masked = masked_excuses(run, &occurred);
-    occurred.extend(joint_excuses(run, &occurred));
-    occurred.extend(masked);
 
-    let kinds = findings()
-        .flat_map(Finding::kinds)
+    let kinds = violations
+        .iter()
+        .flat_map(|violation| violation.finding.kinds())
         .filter_map(Kind::finding_kind)
         .collect();
     let of_scenario: Vec<_> = bugs
@@ -264,6 +275,9 @@ pub(crate) fn attribute<'b>(
         .filter_map(|bug| exposure(run, bug))
         .collect();
     let attribute_one = |(violation, found): (&Violation<'_>, Option<BugExcuse<'b>>)| {
+        if is_explained(violation) {
+            return Attribution::Candidates(Vec::new());
+        }
         let cause = || {
             occurred
                 .iter()
@@ -278,57 +292,6 @@ pub(crate) fn attribute<'b>(
         Attribution::Candidates(candidates.collect())
     };
     violations.iter().zip(matches).map(attribute_one).collect()
-}
-
-/// For each occurrence of a bug, an excuse for all members that the bug had damaged by then. They may be a majority.
-fn joint_excuses<'b>(run: &Run<'_>, occurred: &[BugExcuse<'b>]) -> Vec<BugExcuse<'b>> {
-    let join = |last: &BugExcuse<'b>| {
-        let mut damaged = Names::new();
-        for other in occurred {
-            if let Members::Only(names) = &other.members
-                && other.cause.bug == last.cause.bug
-                && other.since <= last.since
-            {
-                damaged.extend(names.iter().cloned());
-            }
-        }
-        Excuse {
-            members: Members::affected_by(run, damaged, last.since),
-            ..last.clone()
-        }
-    };
-    occurred
-        .iter()
-        .filter(|excuse| excuse.cause.bug.damages_state())
-        .map(join)
-        .collect()
-}
-
-/// If a bug that has occurred strikes two more members equally often, their revisions agree, and only their hashes differ.
-/// Returns an excuse for the hashes of the members that have met the preconditions of such a bug.
-fn masked_excuses<'b>(run: &Run<'_>, occurred: &[BugExcuse<'b>]) -> Vec<BugExcuse<'b>> {
-    let mut seen = BTreeSet::new();
-    let mut excuses = Vec::new();
-    for excuse in occurred
-        .iter()
-        .filter(|excuse| seen.insert(&excuse.cause.bug.name))
-    {
-        let exposed = excuse
-            .cause
-            .bug
-            .signatures()
-            .filter(|signature| {
-                signature.admits(FindingKind::Revision) && !signature.after.is_empty()
-            })
-            .flat_map(|signature| faulty_members(run, signature, &Finding::default()));
-        excuses.push(Excuse {
-            members: Members::Only(exposed.collect()),
-            part: Part::Kinds(vec![FindingKind::Hash]),
-            ..excuse.clone()
-        });
-    }
-    excuses.retain(|excuse| excuse.cause.bug.breaks.contains(&Guarantee::Converges));
-    excuses
 }
 
 /// A cluster that fails before any step or traffic has met nothing of its scenario.
@@ -347,7 +310,7 @@ fn has_begun(run: &Run<'_>) -> bool {
 }
 
 /// The bugs that damaged state in earlier segments of a long run.
-fn matched_earlier<'b>(run: &Run<'_>, bugs: &[&'b KnownBug]) -> Vec<BugExcuse<'b>> {
+fn matched_earlier<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<BugExcuse<'b>> {
     let matched = |bug: &'b KnownBug| {
         let totals = run.earlier.totals?;
         let known = totals
@@ -374,18 +337,27 @@ fn matched_earlier<'b>(run: &Run<'_>, bugs: &[&'b KnownBug]) -> Vec<BugExcuse<'b
         ))
     };
     bugs.iter()
-        .copied()
         .filter(|bug| bug.damages_state())
         .filter_map(matched)
         .collect()
 }
 
-/// The bug with the most specific signature that matches the violation.
-fn best_match<'b>(
+/// A signature that matches a violation.
+pub(super) struct BestMatch<'b> {
+    pub(super) signature: &'b Signature,
+    pub(super) cause: BugCause<'b>,
+    /// The earliest time at which the bug can have had an effect.
+    since: u64,
+}
+
+/// The most specific signature that matches the violation. A bug with a defect competes only with the signatures that
+/// `is_eligible` selects.
+pub(super) fn best_match<'b>(
     run: &Run<'_>,
     violation: &Violation<'_>,
-    bugs: &[&'b KnownBug],
-) -> Option<BugExcuse<'b>> {
+    bugs: &'b [KnownBug],
+    is_eligible: impl Fn(&KnownBug, &Signature) -> bool,
+) -> Option<BestMatch<'b>> {
     let Violation {
         guarantee, finding, ..
     } = *violation;
@@ -401,31 +373,57 @@ fn best_match<'b>(
         .crash_states()
         .and_then(|record| finding.crash_window(record));
     let depth = window.map_or(0, |window| window.loss_depth);
-    let (signature, cause, since) = bugs
-        .iter()
+    let to_match = |bug: &'b KnownBug, signature: &'b Signature| {
+        let SignatureMatch {
+            since,
+            scope,
+            evidence,
+        } = signature.match_finding(run, guarantee, finding)?;
+        let known = Known {
+            likely: signature.is_circumstantial(),
+            by: evidence,
+            ..bug.in_release(run, finding, scope)?
+        };
+        Some(BestMatch {
+            signature,
+            cause: BugCause { bug, known },
+            since,
+        })
+    };
+    bugs.iter()
         .filter(|bug| bug.loses_max.is_none_or(|limit| depth <= limit))
-        .flat_map(|&bug| bug.signatures().map(move |signature| (bug, signature)))
+        .flat_map(|bug| bug.signatures().map(move |signature| (bug, signature)))
+        .filter(|(bug, signature)| !signature.what.is_empty() || bug.breaks.contains(&guarantee))
+        .filter(|(bug, signature)| bug.defect().is_none() || is_eligible(bug, signature))
         .filter(|(bug, signature)| {
-            (!signature.what.is_empty() || bug.breaks.contains(&guarantee))
-                && !(scenario_decides && signature.is_circumstantial())
+            let is_own_defect = bug.here == Frequency::Always && bug.defect().is_some();
+            is_own_defect || !(scenario_decides && signature.is_circumstantial())
         })
-        .filter_map(|(bug, signature)| {
-            let found = signature.match_finding(run, guarantee, finding)?;
-            let known = Known {
-                likely: signature.is_circumstantial(),
-                by: found.evidence,
-                ..bug.in_release(run, finding, found.scope)?
-            };
-            Some((signature, BugCause { bug, known }, found.since))
-        })
+        .filter_map(|(bug, signature)| to_match(bug, signature))
         // First a signature that needs only the wrong field; last one that matches anything after its preconditions.
-        .min_by_key(|(signature, ..)| {
+        .min_by_key(|BestMatch { signature, .. }| {
             (
                 signature.is_circumstantial() && signature.what.is_empty(),
                 signature.is_circumstantial() || signature.field.is_empty(),
                 Reverse(signature.after.len()),
             )
-        })?;
+        })
+}
+
+/// The excuse of the bug whose signature matches the violation.
+fn matched_excuse<'b>(
+    run: &Run<'_>,
+    violation: &Violation<'_>,
+    bugs: &'b [KnownBug],
+) -> Option<BugExcuse<'b>> {
+    let finding = violation.finding;
+    // A violation that remains without the members that have a defect is not that defect's.
+    let is_eligible = |_: &KnownBug, _: &Signature| violation.rejudged == Rejudged::Impossible;
+    let BestMatch {
+        signature,
+        cause,
+        since,
+    } = best_match(run, violation, bugs, is_eligible)?;
     if !cause.bug.damages_state() {
         let members = Members::Only(finding.members.iter().cloned().collect());
         return Some(BugExcuse::of(cause, members, since));
@@ -435,10 +433,15 @@ fn best_match<'b>(
     } else {
         run.start_of_proof(finding)
     };
+    let mut faulty = faulty_members(run, signature, finding);
+    // Members that diverged alike can outvote a sound one, or have equal revisions.
+    if signature.has_trigger() && cause.bug.breaks.contains(&Guarantee::Converges) {
+        faulty.extend(faulty_members(run, signature, &Finding::default()));
+    }
     let members = if signature.affects_all_members() {
         Members::All
     } else {
-        Members::affected_by(run, faulty_members(run, signature, finding), since)
+        Members::affected_by(run, faulty, since)
     };
     Some(BugExcuse::of(cause, members, since))
 }
@@ -511,7 +514,7 @@ fn exposure<'b>(run: &Run<'_>, bug: &'b KnownBug) -> Option<Excuse<&'b KnownBug>
 }
 
 /// The names of the bugs whose symptom a violation has, although the run lacks evidence of their cause. If the message or the
-/// site of a crash fits some, the bugs that list only its kind are left out.
+/// site of a crash fits some, or a whole signature does, the bugs that list only its kind are left out.
 pub(crate) fn resembled(
     run: &Run<'_>,
     violation: &Violation<'_>,
@@ -520,20 +523,20 @@ pub(crate) fn resembled(
     let finding = violation.finding;
     let with_symptom = |is_specific: &dyn Fn(&Signature) -> bool| -> Vec<_> {
         let has_symptom = |bug: &&KnownBug| {
-            bug.signatures().any(|signature| {
-                signature.describes(finding)
-                    && is_specific(signature)
-                    && !signature.matches(run, violation.guarantee, finding)
-            }) && bug
-                .in_release(run, finding, Scope::ProducersSince(0))
-                .is_some()
+            bug.signatures()
+                .any(|signature| signature.describes(finding) && is_specific(signature))
+                && bug
+                    .in_release(run, finding, Scope::ProducersSince(0))
+                    .is_some()
         };
         let bugs = bugs.iter().filter(has_symptom);
         bugs.map(|bug| bug.name.clone()).collect()
     };
-    let by_message = with_symptom(&Signature::identifies_crash);
-    if !by_message.is_empty() {
-        return by_message;
+    let closest = with_symptom(&|signature| {
+        signature.identifies_crash() || signature.matches(run, violation.guarantee, finding)
+    });
+    if !closest.is_empty() {
+        return closest;
     }
     // That a member exited or does not serve says too little. The last precondition then belongs to the symptom.
     let is_vague = finding.kinds().any(|kind| {
@@ -563,8 +566,7 @@ fn as_candidate<'b>(
         || bug
             .signatures()
             .any(|signature| signature.match_finding(run, guarantee, finding).is_some());
-    let is_possible =
-        is_reached && bug.can_cause(run, guarantee, finding) || bug.explains_unprobed(run, finding);
+    let is_possible = is_reached && bug.can_cause(run, guarantee, finding);
     is_possible.then(|| {
         BugExcuse::of(
             BugCause { bug, known },

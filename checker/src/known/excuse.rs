@@ -6,10 +6,20 @@ use crate::run::Run;
 pub(crate) use crate::run::{Excuse, Part};
 use crate::verdict::{Finding, Guarantee};
 
+/// What became of a violation when the run was judged without its damaged members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rejudged {
+    Remains,
+    Gone,
+    /// It does not follow from responses, or no check of this crate found it. Only its members and its time can tell.
+    Impossible,
+}
+
 /// A finding that violates a guarantee.
 pub(crate) struct Violation<'f> {
     pub(crate) guarantee: Guarantee,
     pub(crate) finding: &'f Finding,
+    pub(crate) rejudged: Rejudged,
     /// The groups of members whose wrong state would explain the finding. Any one group suffices.
     suspects: Vec<Names>,
     /// When the proof was complete. A message about a write becomes wrong only when the write is lost.
@@ -19,7 +29,12 @@ pub(crate) struct Violation<'f> {
 }
 
 impl<'f> Violation<'f> {
-    pub(crate) fn new(run: &Run<'_>, guarantee: Guarantee, finding: &'f Finding) -> Self {
+    pub(crate) fn new(
+        run: &Run<'_>,
+        guarantee: Guarantee,
+        finding: &'f Finding,
+        rejudged: Rejudged,
+    ) -> Self {
         let mut suspects = members::suspects(run, finding);
         suspects.extend(members::indirect_suspects(run, guarantee, finding));
         let cited = finding.cited().filter_map(|id| run.op(id));
@@ -32,6 +47,7 @@ impl<'f> Violation<'f> {
         Self {
             guarantee,
             finding,
+            rejudged,
             suspects,
             proven_at,
             responses: run

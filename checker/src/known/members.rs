@@ -1,8 +1,8 @@
 //! Which members a finding suspects, and which members a cause affects.
 
-use super::preconditions::{AWAY, snapshot_receivers, steps};
-use crate::history::{Request, Response};
-use crate::run::{Class, Op, Run, Write};
+use super::preconditions::{AWAY, all_effects, steps};
+use crate::history::{EffectKind, Request};
+use crate::run::{Class, Damage, Op, Run, Write};
 pub(crate) use crate::run::{Members, Names};
 use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
 
@@ -10,7 +10,14 @@ impl Members {
     /// The members that findings can blame if the state of `faulty` is wrong from `since` on. Checks blame the minority, so
     /// half of the voters count as all.
     pub(crate) fn affected_by(run: &Run<'_>, faulty: Names, since: u64) -> Self {
-        let affected = with_copies(run, faulty, since);
+        let damage: Vec<_> = faulty
+            .iter()
+            .map(|member| Damage::from_time(member, since))
+            .collect();
+        let affected: Names = with_copies(run, &damage)
+            .into_iter()
+            .map(|copy| copy.member)
+            .collect();
         let current = run.rosters().filter(|(at, _)| *at <= since).last();
         let later = run.rosters().filter(|(at, _)| *at > since);
         for (_, members) in current.into_iter().chain(later) {
@@ -31,30 +38,41 @@ impl Members {
     }
 }
 
-/// Adds the members that may have got the state of a faulty one, from its backup or from its snapshot as the leader.
-pub(super) fn with_copies(run: &Run<'_>, mut faulty: Names, since: u64) -> Names {
-    let is_of_faulty = |targets: &[String]| targets.iter().any(|target| faulty.contains(target));
-    if steps(run, &["backup", "restore"], since).any(|(_, targets, _)| is_of_faulty(targets)) {
-        faulty.extend(every_member(run));
-    } else if leaders(run).any(|status| status.call >= since && faulty.contains(status.member)) {
-        let behind = steps(run, AWAY, since).chain(steps(run, &["member_add"], since));
-        let behind = behind.flat_map(|(_, targets, _)| targets);
-        faulty.extend(behind.filter(|name| !run.records_snapshots(name)).cloned());
-        faulty.extend(snapshot_receivers(run, since));
+/// Adds the members that may have copied damaged state: from a backup, or in a snapshot from a damaged leader.
+pub(crate) fn with_copies(run: &Run<'_>, damage: &[Damage]) -> Vec<Damage> {
+    let mut all = damage.to_vec();
+    for source in damage {
+        let mut backups = steps(run, &["backup", "restore"], source.since);
+        let backup =
+            backups.find(|(_, of, at)| of.contains(&source.member) && source.lasts_at(*at));
+        let restore =
+            backup.and_then(|(.., at)| steps(run, &["restore", "restore_backup"], at).next());
+        if let Some((.., at)) = restore {
+            all.extend(
+                every_member(run)
+                    .iter()
+                    .map(|member| Damage::from_time(member, at)),
+            );
+        }
+        if run.led_during(source).is_none() {
+            continue;
+        }
+        let received = all_effects(run)
+            .iter()
+            .filter(|effect| effect.effect == EffectKind::ReceivedSnapshot)
+            .map(|effect| (&effect.member, effect.at));
+        let behind =
+            steps(run, AWAY, source.since).chain(steps(run, &["member_add"], source.since));
+        let may_have_received = behind
+            .flat_map(|(_, targets, at)| targets.iter().map(move |member| (member, at)))
+            .filter(|(member, _)| !run.records_snapshots(member));
+        for (member, at) in received.chain(may_have_received) {
+            if at >= source.since && *member != source.member {
+                all.push(Damage::from_time(member, at));
+            }
+        }
     }
-    faulty
-}
-
-/// Whether a member that was damaged at `since` may have passed its database on, as a backup or as the leader.
-pub(crate) fn was_copied_before_repair(run: &Run<'_>, member: &str, since: u64) -> bool {
-    let damaged = since..run.repaired_at(member, since).unwrap_or(u64::MAX);
-    let mut backups = steps(run, &["backup", "restore"], since);
-    let was_source = backups.any(|(_, targets, at)| {
-        damaged.contains(&at) && targets.iter().any(|target| target == member)
-    });
-    was_source
-        || leaders(run).any(|status| status.member == member && damaged.contains(&status.call))
-            && with_copies(run, Names::from([member.to_owned()]), since).len() > 1
+    all
 }
 
 /// The members that the cluster had at any time.
@@ -63,16 +81,11 @@ pub(super) fn every_member(run: &Run<'_>) -> Names {
     members.map(|member| member.name.clone()).collect()
 }
 
-/// The Status calls in which a member reported itself as the leader.
-pub(super) fn leaders<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = &'r Op<'a>> {
-    run.all_ops().filter(|op| {
-        matches!(op.response(), Some(Response::Status(status)) if status.leader == status.header.member_id)
-    })
-}
-
 /// The last member that was seen to lead before a finding.
-pub(super) fn leader_before<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a str> {
-    let earlier = leaders(run).filter(|status| finding.at.is_none_or(|at| status.call <= at));
+pub(crate) fn leader_before<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a str> {
+    let earlier = run
+        .leaders()
+        .filter(|status| finding.at.is_none_or(|at| status.call <= at));
     Some(earlier.max_by_key(|status| status.call)?.member)
 }
 

@@ -3,6 +3,7 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
+//! | defect | what is wrong with one member's state, recorded with a [`DefectSymptom`](crate::history::DefectSymptom) |
 //! | [`Signature`] | a description of the findings that one bug produces |
 //! | [`Precondition`] | an event that must precede a finding for a signature to match |
 //! | [`Effect`](crate::history::Effect) | a recorded event on one member, from which most preconditions are found |
@@ -17,6 +18,7 @@
 
 mod attribution;
 mod context;
+pub(crate) mod defects;
 mod excuse;
 mod failure;
 mod likeness;
@@ -30,15 +32,16 @@ mod target;
 
 pub use crate::run::MemberRelease;
 pub(crate) use attribution::{
-    Attribution, BugExcuse, Unmatched, attribute, attribute_by_scenario, resembled,
+    Attribution, BugCause, BugExcuse, Unmatched, attribute, attribute_by_scenario, possible_bugs,
+    resembled,
 };
 pub use attribution::{Frequency, KnownBug};
 pub use context::has_served;
 pub(crate) use context::with_context;
-pub(crate) use excuse::{Excuse, Part, Violation};
+pub(crate) use excuse::{Excuse, Part, Rejudged, Violation};
 pub use failure::Failure;
 pub use likeness::Likeness;
-pub(crate) use members::{Members, Names, involved, was_copied_before_repair};
+pub(crate) use members::{Members, Names, involved, leader_before, with_copies};
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
 pub(crate) use preconditions::{select_effects, select_preconditions};
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};

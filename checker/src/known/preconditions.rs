@@ -9,38 +9,34 @@ mod effects;
 mod emptied;
 mod membership;
 mod power_loss;
-mod recovery;
 mod rejected_reads;
 mod renewals;
 mod responses;
 mod snapshots;
 mod stops;
 
-use std::collections::BTreeSet;
-
 use api::errors;
 
 pub(crate) use self::carry::select_preconditions;
 use self::compaction::{
     compacted_delete, compacted_past, compacted_rewrite, compaction_before, deletes,
-    interrupted_compaction, killed_compacting_delete, killed_in_compaction, rewritten,
+    interrupted_compaction, killed_in_compaction, rewritten,
 };
-use self::defragmentation::{defragmented_behind, killed_before_commit};
+use self::defragmentation::defragmented_behind;
+pub(super) use self::effects::all as all_effects;
 pub(crate) use self::effects::select_effects;
 use self::emptied::emptied;
-use self::recovery::revision_after;
 pub use self::rejected_reads::writes_with_rejectable_read;
 use self::rejected_reads::{has_rejected_read, rejected_read_in_txn};
 use self::renewals::renewed_at_deadline;
-pub(super) use self::snapshots::snapshot_receivers;
 use super::members;
 use crate::checks::CarriedWatches;
 use crate::history::words::{and, moment};
 use crate::history::{
-    EffectKind, Event, FaultAction, FaultPhase, FaultRecord, FileChange, ProcessEvent,
-    ProcessEventKind, Request,
+    EffectKind, Event, FaultAction, FaultPhase, FaultRecord, ProcessEvent, ProcessEventKind,
+    Request,
 };
-use crate::run::{Class, Op, OperationId, Run, Watch};
+use crate::run::{Class, Damage, Op, OperationId, Run, Watch};
 use crate::verdict::{Finding, FindingKind};
 
 /// The event that satisfies a precondition.
@@ -48,13 +44,6 @@ pub(super) struct Trigger {
     pub(super) at: u64,
     /// Describes the event, worded to follow "after".
     pub(super) text: String,
-}
-
-impl Trigger {
-    fn of_kill(member: &str, at: u64) -> Self {
-        let text = format!("{member} was killed at {}", moment(at));
-        Self { at, text }
-    }
 }
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -92,7 +81,7 @@ preconditions! {
         = negative_lease;
     NegativeWatch "negative-watch" "a watch from revision -1 was opened on a faulty member"
         = negative_watch;
-    Killed "killed" "a faulty member was killed, by any action"
+    Killed "killed" "a faulty member exited without shutting down, for any reason"
         = killed;
     KilledInCompaction "killed-in-compaction" "a faulty member was killed within a second of a compaction request"
         = killed_in_compaction;
@@ -128,12 +117,12 @@ preconditions! {
         = damaged_database;
     PromotedInUpgrade "promoted-in-upgrade" "a promotion and a change of release, in either order"
         = membership::promoted_in_upgrade;
-    KilledBeforeCommit "killed-before-commit" "a faulty member was killed before it had certainly committed its backend again after its last defragmentation"
-        = killed_before_commit;
-    DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it was behind the others, and stopped later"
+    KilledBeforeCommit "killed-before-commit" "the same as killed; a crash state must precede the first commit after a defragmentation"
+        = killed;
+    DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it received a snapshot, and stopped later"
         = defragmented_behind;
-    KilledCompactingDelete "killed-compacting-delete" "a faulty member was killed within a second of a compaction at a revision that may have only deletes, and kept the revisions of existing keys"
-        = killed_compacting_delete;
+    KilledCompactingDelete "killed-compacting-delete" "the same as killed-in-compaction"
+        = killed_in_compaction;
     NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
         = membership::newcomer_leads_with_auth;
     LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is a learner or was removed, so that it got no auth probes"
@@ -158,8 +147,8 @@ preconditions! {
         = power_loss::lost_first_wal_name;
     LostWalData "lost-wal-data" "a faulty member lost power while its WAL had unsynced data"
         = power_loss::lost_wal_data;
-    KilledUnderLoad "killed-under-load" "a faulty member was killed while it may have been applying or committing a write"
-        = stops::killed_under_load;
+    KilledUnderLoad "killed-under-load" "the same as killed"
+        = killed;
     StoppedAfterAccounts "stopped-after-accounts" "a faulty member stopped after a change of users or roles, before it had certainly committed a later write"
         = stops::stopped_after_accounts;
     StoppedAfterDenial "stopped-after-denial" "a faulty member stopped after a request was denied at apply, before it had certainly committed a later write"
@@ -340,56 +329,36 @@ fn is_faulty(finding: &Finding, member: &str) -> bool {
     finding.odd.is_empty() || finding.odd.iter().any(|odd| odd == member)
 }
 
-/// If a watch skipped an event, the earliest revision that the event can have.
-pub(super) fn skipped_revision(finding: &Finding) -> Option<i64> {
-    finding.facts.missing?;
-    finding.revisions.first().copied()
-}
-
 fn unknown_cause(_: &Run<'_>, _: &Finding, _: u64) -> Option<Trigger> {
     None
 }
 
-/// Damage explains a finding only if it reached a whole group of its suspects.
 fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let at = finding.at.unwrap_or(u64::MAX);
-    let mut reached = BTreeSet::new();
-    for damage in run.damage(FileChange::DamagedDatabase) {
-        if damage.since < since || damage.until.is_some_and(|until| until <= at) {
-            continue;
-        }
+    let reaches_finding = |damage: &Damage| {
         // The event of a later write does not come from the damaged file.
-        if let Some(skipped) = skipped_revision(finding)
-            && revision_after(run, damage.since).is_some_and(|last| last < skipped)
-        {
-            continue;
-        }
-        let is_over = damage.was_repaired_before(run, finding);
-        if is_over && !members::was_copied_before_repair(run, &damage.member, damage.since) {
-            continue;
-        }
-        let damaged = [damage.member];
-        reached.extend(members::with_copies(
-            run,
-            damaged.clone().into(),
-            damage.since,
-        ));
-        // The members that got a copy keep it.
-        if is_over {
-            reached.remove(&damaged[0]);
-        }
-        if members::suspects(run, finding)
-            .iter()
-            .any(|group| group.is_subset(&reached))
-        {
-            return Some(step(
-                FaultAction::DamageFiles.name(),
-                &damaged,
-                damage.since,
-            ));
-        }
-    }
-    None
+        let skips_later_event = finding.facts.missing.is_some()
+            && (finding.revisions.first())
+                .is_some_and(|skipped| is_written_after(run, *skipped, damage.since));
+        let mut reached = members::with_copies(run, std::slice::from_ref(damage));
+        reached.retain(|copy| copy.until.is_none() || copy.has_part_in(run, finding));
+        let reached = reached.into_iter().map(|copy| copy.member).collect();
+        let mut suspects = members::suspects(run, finding).into_iter();
+        damage.since >= since
+            && !skips_later_event
+            && suspects.any(|group| group.is_subset(&reached))
+    };
+    let damage = run.damaged_databases().into_iter().find(reaches_finding)?;
+    let action = FaultAction::DamageFiles.name();
+    Some(step(action, &[damage.member], damage.since))
+}
+
+/// Whether a put that was sent after `at` got this revision or a lower one.
+fn is_written_after(run: &Run<'_>, revision: i64, at: u64) -> bool {
+    run.all_ops().any(|op| {
+        matches!(op.request, Request::Put(_))
+            && op.call > at
+            && op.revision().is_some_and(|own| own <= revision)
+    })
 }
 
 /// The actions after which a member can be behind the others.
@@ -594,21 +563,19 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     })
 }
 
-/// Whether the plan killed a member in this event.
-fn is_kill(event: &ProcessEvent) -> bool {
-    event.planned && event.event == ProcessEventKind::Signalled { signal: 9 }
-}
-
-/// The events in which the plan killed one of the finding's faulty members.
+/// The exits of the finding's faulty members that were not clean shutdowns. A crash is not its own precondition.
 fn kills<'r>(run: &'r Run<'_>, finding: &'r Finding) -> impl Iterator<Item = (&'r str, u64)> {
     run.all_processes()
-        .filter(move |event| is_kill(event) && is_faulty(finding, &event.member))
-        .map(|event| (event.member.as_str(), event.at))
+        .filter(|event| event.event != ProcessEventKind::Started && !event.is_clean())
+        .filter(|exit| exit.planned || Some(exit.at) != finding.at)
+        .filter(|exit| is_faulty(finding, &exit.member))
+        .map(|exit| (exit.member.as_str(), exit.at))
 }
 
 fn killed(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let (member, at) = kills(run, finding).find(|(_, at)| *at >= since)?;
-    Some(Trigger::of_kill(member, at))
+    let text = format!("{member} was killed at {}", moment(at));
+    Some(Trigger { at, text })
 }
 
 fn killed_alone(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {

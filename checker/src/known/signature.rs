@@ -5,14 +5,17 @@ use serde::{Deserialize, Deserializer};
 use super::preconditions::{self, Precondition, Trigger};
 use super::releases::Scope;
 use super::symptom::innermost_function;
-use crate::history::EventKind;
 use crate::history::words::quote;
+use crate::history::{DefectSymptom, EventKind};
 use crate::run::Run;
 use crate::verdict::{FAILURE_BRANCH, Finding, FindingKind, Guarantee, Kind};
 
 /// A value in [`Kind::options`] of a finding from `gauntlet hunt`. It says that a membership change was sent earlier in
 /// the same session.
 pub const AFTER_MEMBERSHIP_CHANGE: &str = "after_membership_change";
+
+/// The `what` of a signature that describes a defect. No finding has this kind.
+const DEFECT: &str = "defect";
 
 /// A description of the findings that one bug produces, and of the events that precede them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -110,6 +113,23 @@ impl Signature {
         "progress",
         "created",
     ];
+
+    /// Describes a bug's defect, and the events that must precede it, as an element of
+    /// [`KnownBug::shows`](super::KnownBug::shows).
+    #[doc(hidden)]
+    pub fn of_defect(symptom: DefectSymptom, after: &[String]) -> Self {
+        Self {
+            what: vec![DEFECT.to_owned()],
+            field: symptom.name().to_owned(),
+            after: after.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn defect_symptom(&self) -> Option<DefectSymptom> {
+        let mut symptoms = DefectSymptom::ALL.iter().copied();
+        symptoms.find(|symptom| self.what == [DEFECT] && self.field == symptom.name())
+    }
 
     /// Whether the finding has the signature's kind, crash message and crash site. Preconditions are not evaluated.
     pub fn describes(&self, finding: &Finding) -> bool {
@@ -210,7 +230,7 @@ impl Signature {
     }
 
     /// Whether the members in which the bug occurs can be the majority.
-    pub(super) fn can_outvote(&self) -> bool {
+    fn can_outvote(&self) -> bool {
         self.preconditions().any(Precondition::involves_all_members)
     }
 

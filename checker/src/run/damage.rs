@@ -1,27 +1,45 @@
-//! The periods in which members had files that a step had changed.
+//! The periods in which members had wrong state, such as files that a step had changed.
 
 use super::{Op, Run, released};
 use crate::history::{FileChange, FileEvent, ObservationRecord, Request};
 use crate::verdict::Finding;
 
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
     pub(crate) member: String,
     pub(crate) since: u64,
-    /// When the member got its earlier files back, if it did.
+    /// When the member's state was right again, if ever.
     pub(crate) until: Option<u64>,
 }
 
 impl Damage {
-    /// Whether the member's database was replaced before any evidence of a finding arose.
-    pub(crate) fn was_repaired_before(&self, run: &Run<'_>, finding: &Finding) -> bool {
-        run.repaired_at(&self.member, self.since)
-            .is_some_and(|repaired| {
-                let is_damaged_response = |op: &Op<'_>| {
-                    op.member == self.member && (self.since..repaired).contains(&op.call)
-                };
-                finding.at.is_none_or(|at| at >= repaired)
-                    && !run.responses_from_data(finding).any(is_damaged_response)
-            })
+    pub(crate) fn from_time(member: &str, since: u64) -> Self {
+        Self {
+            member: member.to_owned(),
+            since,
+            until: None,
+        }
+    }
+
+    pub(crate) fn lasts_at(&self, at: u64) -> bool {
+        self.overlaps(at, at)
+    }
+
+    pub(crate) fn overlaps(&self, start: u64, end: u64) -> bool {
+        end >= self.since && self.until.is_none_or(|until| start < until)
+    }
+
+    pub(crate) fn contains(&self, other: &Self) -> bool {
+        self.member == other.member
+            && self.since <= other.since
+            && self.until.unwrap_or(u64::MAX) >= other.until.unwrap_or(u64::MAX)
+    }
+
+    /// Whether any evidence of a finding arose while the damage lasted.
+    pub(crate) fn has_part_in(&self, run: &Run<'_>, finding: &Finding) -> bool {
+        let is_damaged_response = |op: &Op<'_>| op.member == self.member && self.lasts_at(op.call);
+        self.lasts_at(finding.at.unwrap_or(u64::MAX))
+            || run.responses_from_data(finding).any(is_damaged_response)
     }
 }
 
@@ -57,6 +75,16 @@ impl<'a> Run<'a> {
             return released::file_events(&self.recorded.faults.list);
         }
         events
+    }
+
+    /// The periods in which members had databases whose content a step had changed.
+    pub(crate) fn damaged_databases(&self) -> Vec<Damage> {
+        let mut periods = self.damage(FileChange::DamagedDatabase);
+        for damage in &mut periods {
+            let repaired = self.repaired_at(&damage.member, damage.since);
+            damage.until = damage.until.into_iter().chain(repaired).min();
+        }
+        periods
     }
 
     pub(crate) fn damage(&self, change: FileChange) -> Vec<Damage> {

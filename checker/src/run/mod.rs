@@ -30,6 +30,7 @@ mod unmodelled;
 mod until;
 mod watch;
 mod window;
+mod without;
 mod writes;
 
 pub use crate::history::OperationId;
@@ -69,7 +70,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{
     Asked, AuthRequest, ClientEvent, Effect, HeldThread, LogLine, ObservationRecord, Phase,
-    ProcessEvent, ProcessEventKind, Purpose, Request, StartState, parse_duration,
+    ProcessEvent, ProcessEventKind, Purpose, Request, Response, StartState, parse_duration,
 };
 use crate::verdict::Finding;
 
@@ -136,6 +137,8 @@ pub struct Run<'a> {
     pub left_out: LeftOut,
     /// What the lease check must report about the expiries that the linearizability check needed.
     pub(crate) early_expiry: Option<Box<Finding>>,
+    /// The members whose final state is not judged, because the records [leave them out](Self::records_without).
+    pub(crate) unjudged_members: Names,
     /// The number of client operations at the start of `ops`.
     traffic: usize,
     places: HashMap<OperationId, usize>,
@@ -156,6 +159,7 @@ impl<'a> Run<'a> {
         part.left_out = self.left_out.clone();
         part.conformance = self.conformance.clone();
         part.earlier = self.earlier.clone();
+        part.unjudged_members = self.unjudged_members.clone();
         part
     }
 
@@ -204,6 +208,13 @@ impl<'a> Run<'a> {
         observations.filter_map(|record| match record {
             ObservationRecord::Process(event) => Some(event),
             _ => None,
+        })
+    }
+
+    /// The Status calls in which a member reported itself as the leader.
+    pub(crate) fn leaders(&self) -> impl Iterator<Item = &Op<'a>> {
+        self.all_ops().filter(|op| {
+            matches!(op.response(), Some(Response::Status(status)) if status.leader == status.header.member_id)
         })
     }
 

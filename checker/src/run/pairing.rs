@@ -62,6 +62,7 @@ impl<'a> Run<'a> {
             oddities,
             left_out: LeftOut::default(),
             early_expiry: None,
+            unjudged_members: Default::default(),
             traffic,
             places,
             ops,

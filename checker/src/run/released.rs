@@ -50,6 +50,11 @@ pub(crate) fn has_effects(run: &Run<'_>) -> bool {
     run.format_minor() >= Some(12)
 }
 
+/// Whether the run's format has records of defects.
+pub(crate) fn has_defects(run: &Run<'_>) -> bool {
+    run.format_minor() >= Some(13)
+}
+
 /// The effects that only the steps show before format 1.12. `recorded` are the run's records of effects.
 pub(crate) fn effects(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
     let mut effects = Vec::new();

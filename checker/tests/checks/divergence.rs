@@ -67,25 +67,6 @@ fn kill_and_restart(sim: &mut Sim, member: &str) {
 }
 
 #[test]
-fn a_kill_explains_no_write_that_is_dropped_after_the_members_agreed() {
-    for has_boundary in [false, true] {
-        let mut sim = Sim::new();
-        put_through_all(&mut sim);
-        for member in ALL {
-            kill_and_restart(&mut sim, member);
-        }
-        put_through_all(&mut sim);
-        if has_boundary {
-            sim.boundary();
-        }
-        drop_write_on(&mut sim, "m1");
-        put_through_all(&mut sim);
-        let is_new = has_new_violation(&sim.finish(), "killed-under-load", &[]);
-        assert!(is_new, "{has_boundary}");
-    }
-}
-
-#[test]
 fn kills_explain_a_divergence_even_if_the_final_revisions_agree_again() {
     let mut sim = Sim::new();
     for member in ALL {

@@ -1,8 +1,7 @@
 //! No excuse covers an earlier time, an unaffected member or another part of the state.
 
 use checker::history::{
-    FaultPhase, FaultRecord, FileChange, FileEvent, How, MaintenanceRequest, ObservationRecord,
-    Outcome, ProcessEventKind, Record, Request, Response, Return,
+    FaultPhase, FaultRecord, FileChange, FileEvent, How, ObservationRecord, ProcessEventKind,
 };
 use checker::judge::{Options, judge_restored};
 use checker::known::{Frequency, KnownBug, Signature};
@@ -12,7 +11,7 @@ use checker::verdict::{Assumption, Exit, Finding, FindingKind as K, Guarantee as
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
-use testkit::cluster::{ALL, End, Sim, delete, everything};
+use testkit::cluster::{ALL, Sim};
 
 use super::consequences::{bug, judged, sound_run, violation};
 
@@ -311,38 +310,6 @@ fn damage_is_read_from_the_sentences_of_released_runs() {
     }
 }
 
-fn defragment(sim: &mut Sim, member: &str) {
-    let id = sim.invoke(
-        member,
-        None,
-        Request::Maintenance(MaintenanceRequest::Defragment),
-    );
-    let response = Response::Defragment {
-        header: sim.header(member),
-    };
-    let at = sim.tick();
-    sim.history.push(Record::Return(Return {
-        id,
-        at,
-        outcome: Outcome::Ok { response },
-    }));
-}
-
-/// Sends puts through a member, one every 100 ms.
-fn write(sim: &mut Sim, member: &str, puts: usize) {
-    for _ in 0..puts {
-        sim.now += 100_000_000;
-        sim.put(member, "k", &sim.now.to_string());
-    }
-}
-
-/// Kills m1, and returns whether its divergence then meets a precondition.
-fn kill_meets(mut sim: Sim, precondition: &str) -> bool {
-    sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
-    sim.process("m1", ProcessEventKind::Started, true);
-    divergence_meets(sim, precondition)
-}
-
 fn divergence_meets(mut sim: Sim, precondition: &str) -> bool {
     let seen = vec![(G::Converges, violation(K::Revision, "m1", sim.tick(), None))];
     let bugs = vec![bug_after(precondition, K::Revision, &[G::Converges])];
@@ -352,25 +319,19 @@ fn divergence_meets(mut sim: Sim, precondition: &str) -> bool {
 }
 
 #[test]
-fn a_defragmentation_is_a_cause_only_until_the_next_commit() {
-    for (puts, is_cause) in [(0, true), (2, true), (15, false)] {
-        let mut sim = Sim::new();
-        defragment(&mut sim, "m1");
-        // An idle member commits nothing.
-        sim.now += 5_000_000_000;
-        write(&mut sim, "m1", puts);
-        assert_eq!(kill_meets(sim, "killed-before-commit"), is_cause, "{puts}");
-    }
-}
-
-#[test]
-fn only_a_member_that_is_behind_can_defragment_over_a_snapshot() {
-    for (writer, is_cause) in [("m2", true), ("m1", false)] {
-        let mut sim = Sim::new();
-        write(&mut sim, "m1", 1);
-        write(&mut sim, writer, 10);
-        defragment(&mut sim, "m1");
-        assert_eq!(kill_meets(sim, "defragmented-behind"), is_cause, "{writer}");
+fn any_exit_but_a_clean_shutdown_is_a_kill() {
+    for (exit, is_cause) in [
+        (ProcessEventKind::Signalled { signal: 9 }, true),
+        (ProcessEventKind::Exited { code: 2 }, true),
+        (ProcessEventKind::Exited { code: 0 }, false),
+        (ProcessEventKind::Signalled { signal: 15 }, false),
+    ] {
+        for precondition in ["killed", "killed-before-commit", "killed-under-load"] {
+            let mut sim = Sim::new();
+            sim.process("m1", exit, true);
+            sim.process("m1", ProcessEventKind::Started, true);
+            assert_eq!(divergence_meets(sim, precondition), is_cause, "{exit:?}");
+        }
     }
 }
 
@@ -427,68 +388,9 @@ fn a_message_before_a_loss_is_excused_only_if_a_later_response_contradicts_it() 
     }
 }
 
-/// m1 is killed during a compaction at revision 4, a delete, and restarts with this revision.
-fn killed_compacting_delete(recovered: i64) -> Sim {
-    let mut sim = Sim::new();
-    sim.put("m1", "kept", "1");
-    sim.put("m1", "gone", "2");
-    sim.client("m1", None, delete("gone"), ALL, End::Ok);
-    sim.invoke(
-        "m1",
-        None,
-        Request::Compact {
-            revision: 4,
-            physical: false,
-        },
-    );
-    sim.stores.get_mut("m1").unwrap().revision = recovered;
-    sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
-    sim.process("m1", ProcessEventKind::Started, true);
-    sim
-}
-
-#[test]
-fn a_compaction_cannot_take_a_member_back_before_an_existing_key() {
-    for (recovered, is_cause) in [(2, true), (1, false)] {
-        let mut sim = killed_compacting_delete(recovered);
-        sim.client("m1", None, everything(true), &[], End::Ok);
-        assert_eq!(divergence_meets(sim, "killed-compacting-delete"), is_cause);
-    }
-}
-
-#[test]
-fn a_kill_during_a_compaction_explains_nothing_once_the_member_has_agreed_with_its_peers() {
-    for (recovered, is_cause) in [(2, true), (4, false)] {
-        let mut sim = killed_compacting_delete(recovered);
-        sim.client("m1", None, everything(false), &[], End::Ok);
-        (0..2).for_each(|_| sim.statuses());
-        assert_eq!(divergence_meets(sim, "killed-compacting-delete"), is_cause);
-    }
-}
-
-#[test]
-fn a_kill_explains_only_a_member_that_restarted_with_a_wrong_revision() {
-    for precondition in ["killed-before-commit", "killed-under-load"] {
-        for (shift, is_cause) in [(0, false), (1, true), (-1, true)] {
-            let mut sim = Sim::new();
-            write(&mut sim, "m1", 2);
-            defragment(&mut sim, "m1");
-            sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
-            sim.process("m1", ProcessEventKind::Started, true);
-            sim.stores.get_mut("m1").unwrap().revision += shift;
-            (0..2).for_each(|_| sim.statuses());
-            assert_eq!(
-                divergence_meets(sim, precondition),
-                is_cause,
-                "{precondition}, {shift}"
-            );
-        }
-    }
-}
-
 #[test]
 fn a_bug_that_has_occurred_explains_a_hash_only_on_members_that_met_its_precondition() {
-    for (killed, expected_new) in [("m2", 0), ("m3", 1)] {
+    for (killed, expected_new) in [("m2", 0), ("m1", 1)] {
         let mut sim = Sim::new();
         for member in ["m1", killed] {
             sim.process(member, ProcessEventKind::Signalled { signal: 9 }, true);

@@ -7,6 +7,7 @@ mod boundaries;
 mod consequences;
 mod converges;
 mod damaged;
+mod defects;
 mod divergence;
 mod durable;
 mod errors;

@@ -18,6 +18,7 @@ mod cluster;
 mod cmd;
 mod connecting;
 mod crash_states;
+mod defects;
 mod deployments;
 mod disk;
 mod doctor;

@@ -358,6 +358,9 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         let releases = printable(&and(&finding.facts.releases));
         text.push(format!("Seen on {releases}."));
     }
+    if planted.is_none() && !known.is_empty() {
+        text.extend(checker::judge::damaged_members(judgement).map(printable));
+    }
     // Hunts and comparisons do not take their result from the run's exit code.
     if !report.plan.is_hunt() && focus::chosen(judgement).is_none() {
         text.extend(describe_doubt(judgement));
@@ -379,7 +382,7 @@ fn describe_new(report: &Report<'_>, judgement: &Judgement) -> String {
         return text;
     }
     let mut unchecked = bugs::of(report.plan);
-    unchecked.retain(|(bug, _)| bug.shows.is_empty());
+    unchecked.retain(|(bug, _)| !bug.is_recognisable());
     if unchecked.is_empty() {
         return "Not a known bug.".into();
     }
@@ -407,8 +410,9 @@ fn describe_doubt(judgement: &Judgement) -> Option<String> {
     let reasons: Vec<_> = judgement
         .checks
         .iter()
-        .filter(|check| check.verdict == Verdict::Inconclusive)
-        .filter_map(|check| Some(&check.findings.first()?.title))
+        .filter(|check| check.rest.unwrap_or(check.verdict) == Verdict::Inconclusive)
+        .filter_map(|check| check.findings.iter().find(|finding| finding.kind.is_none()))
+        .map(|finding| &finding.title)
         .collect();
     let reason = reasons
         .iter()

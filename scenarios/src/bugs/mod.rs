@@ -14,6 +14,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::OnceLock;
 
+use checker::history::DefectSymptom;
 use checker::known::{DiskSymptom, Signature};
 use checker::verdict::Guarantee;
 use semver::Version;
@@ -77,6 +78,8 @@ pub struct Bug {
     /// Whether the entry comes from a user's file.
     #[serde(skip)]
     is_users: bool,
+    /// The evidence that the bug has damaged a member. Signatures then count only if a run cannot show that evidence.
+    pub defect: Option<Defect>,
     /// The bug's signatures. A finding that matches one is attributed to the bug, in any scenario.
     #[serde(default, deserialize_with = "read::signatures")]
     pub shows: Vec<Signature>,
@@ -96,6 +99,17 @@ pub struct Bug {
     pub hunt_avoids: Option<AvoidedRequests>,
     /// How to reintroduce the bug in releases that have the fix.
     pub put_back: Option<PutBack>,
+}
+
+/// What a bug leaves wrong in one member.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Defect {
+    pub symptom: DefectSymptom,
+    /// The earlier events that tell this bug from others with the same symptom, as in a [`Signature`].
+    #[serde(default)]
+    pub after: Vec<String>,
 }
 
 /// A class of requests that a hunt can leave out.
@@ -196,6 +210,12 @@ impl Bug {
     fn has_id(&self, id: &str) -> bool {
         let bare = id.trim_start_matches('#');
         self.id == id || self.id == bare || self.aliases.iter().any(|alias| alias == bare)
+    }
+
+    /// Whether the bug has a defect or a signature, by which it is recognised in any scenario.
+    #[doc(hidden)]
+    pub fn is_recognisable(&self) -> bool {
+        self.defect.is_some() || !self.shows.is_empty()
     }
 
     /// The scenario that best reproduces the bug. `None` if no scenario does so often enough.

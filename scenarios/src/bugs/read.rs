@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use checker::history::DefectSymptom;
 use checker::known::{PRECONDITIONS, Signature};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, SeqAccess, Visitor};
@@ -75,7 +76,7 @@ fn validate(bug: &Bug, is_listed: bool) -> Option<String> {
             "bug {id:?} has no releases; list the affected ones, for example releases = [\"3.5.0..3.5.6\"]"
         ));
     }
-    let shown = !bug.scenarios.is_empty() || !bug.sometimes.is_empty() || !bug.shows.is_empty();
+    let shown = !bug.scenarios.is_empty() || !bug.sometimes.is_empty() || bug.is_recognisable();
     if shown && bug.breaks.is_empty() {
         return Some(format!(
             "bug {id:?} has scenarios or signatures, but \"breaks\" names no guarantee; list those that it can violate"
@@ -100,9 +101,22 @@ fn validate(bug: &Bug, is_listed: bool) -> Option<String> {
             "bug {id:?} names the unknown scenario {name:?}; did you mean {meant:?}?"
         ));
     }
+    let defect = bug.defect.as_ref();
+    if defect.is_some_and(|defect| defect.symptom == DefectSymptom::Other) {
+        let names: Vec<_> = DefectSymptom::ALL
+            .iter()
+            .map(|symptom| symptom.name())
+            .collect();
+        return Some(format!(
+            "bug {id:?} has an unknown \"symptom\"; expected one of {}",
+            names.join(", ")
+        ));
+    }
+    let defect = defect.map(|defect| Signature::of_defect(defect.symptom, &defect.after));
     bug.shows
         .iter()
         .chain(&bug.causes)
+        .chain(&defect)
         .find_map(signature_error)
 }
 

@@ -24,7 +24,7 @@ const TIE: &str =
     "No group of members is larger than the others, so this does not identify the faulty one.";
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
-    let roster = run.roster();
+    let roster = run.judged_roster();
     let members = roster.members();
     let asked = run.asked_for(Purpose::ConvergenceStatus).next().is_some()
         || run.asked_for(Purpose::ConvergenceContent).next().is_some()

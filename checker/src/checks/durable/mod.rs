@@ -27,7 +27,7 @@ use crate::verdict::{Finding, FindingKind, Gap};
 const SAMPLES_MAX: usize = 5;
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
-    let roster = run.roster();
+    let roster = run.judged_roster();
     let contents = FinalReads::of(run, &roster);
     let events = KeyChanges::of(run);
     let acknowledged = events

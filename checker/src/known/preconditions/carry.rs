@@ -29,7 +29,6 @@ pub(crate) fn select_preconditions<'a>(run: &Run<'a>, selection: &mut Selection<
     });
     select_compacted(run, selection, |op| !rewritten(op).is_empty());
     select_interrupted_compactions(run, selection);
-    super::recovery::select_proofs(run, selection);
 }
 
 /// Keeps the writes that pass `test` if the store was compacted at their revision, or may be soon.

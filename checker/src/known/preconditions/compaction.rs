@@ -1,13 +1,12 @@
 //! Preconditions about the revision at which a compaction ran, and about members that stopped during one.
 
 use std::collections::BTreeSet;
-use std::ops::{RangeBounds as _, RangeInclusive};
+use std::ops::RangeBounds as _;
 
-use super::recovery::{Shift, has_recovered};
 use super::{SECOND_NS, Trigger, kills, may_have_acted};
 use crate::history::words::moment;
-use crate::history::{Bytes, ProcessEventKind, Request, StartState};
-use crate::model::{bounds, in_range};
+use crate::history::{ProcessEventKind, Request};
+use crate::model::bounds;
 use crate::run::{self, Class, Op, OperationId, Run, Write};
 use crate::verdict::Finding;
 
@@ -77,87 +76,16 @@ pub(super) fn killed_in_compaction(
     finding: &Finding,
     since: u64,
 ) -> Option<Trigger> {
-    killed_compacting(run, finding, since, |_, _, _| true)
-}
-
-pub(super) fn killed_compacting_delete(
-    run: &Run<'_>,
-    finding: &Finding,
-    since: u64,
-) -> Option<Trigger> {
-    let mut puts = BTreeSet::new();
-    let mut deleted = BTreeSet::new();
-    for op in run.all_ops() {
-        if deletes(op.request) {
-            deleted.extend(op.revision());
-        } else {
-            op.visit_writes(&mut |_, _| puts.extend(op.revision()));
-        }
-    }
-    // A member that lost the revision of a delete uses it again.
-    let without_delete = &puts - &deleted;
-    killed_compacting(run, finding, since, |member, at, revision| {
-        let later = run
-            .all_ops()
-            .filter(|op| op.member == member && op.call > at && op.revision() > Some(0));
-        let recovered = later.min_by_key(|op| op.latest()).and_then(Op::revision);
-        !without_delete.contains(&revision)
-            && !recovered.is_some_and(|recovered| has_live_put(run, recovered + 1..=revision, at))
-            && !has_recovered(run, finding, member, at, Shift::Back)
+    let mut kills = kills(run, finding).filter(|(_, at)| *at >= since);
+    kills.find_map(|(member, at)| {
+        let compaction = compaction_before(run.all_ops(), at, SECOND_NS)?;
+        let text = format!(
+            "{member} was killed at {}, right after a compaction ({})",
+            moment(at),
+            compaction.id
+        );
+        Some(Trigger { at, text })
     })
-}
-
-/// Whether one of these revisions is a put whose key cannot have been deleted before `at`. A compaction keeps such a key, so
-/// it cannot take a member back to an earlier revision.
-fn has_live_put(run: &Run<'_>, revisions: RangeInclusive<i64>, at: u64) -> bool {
-    let earlier = || run.all_ops().filter(|op| op.call <= at);
-    let may_be_deleted = |key: &Bytes, since: u64| {
-        earlier().filter(|op| op.latest() >= since).any(|op| {
-            run::deletes(op.request).any(|delete| in_range(key, &delete.key, &delete.range_end))
-                || op
-                    .request
-                    .puts()
-                    .any(|put| put.key == *key && (put.lease != 0 || put.ignore_lease))
-        })
-    };
-    let start = StartState::of(&run.recorded.observations.list);
-    let inherited = start
-        .keys
-        .iter()
-        .filter(|kv| kv.lease == 0)
-        .map(|kv| (&kv.key, kv.mod_revision, start.at));
-    let written = earlier().filter_map(|op| match op.request {
-        Request::Put(put) if op.latest() <= at => Some((&put.key, op.revision()?, op.call)),
-        _ => None,
-    });
-    inherited
-        .chain(written)
-        .any(|(key, revision, since)| revisions.contains(&revision) && !may_be_deleted(key, since))
-}
-
-/// Finds a kill right after a compaction. `fits` takes the member, the time of its kill and the compacted revision.
-fn killed_compacting(
-    run: &Run<'_>,
-    finding: &Finding,
-    since: u64,
-    fits: impl Fn(&str, u64, i64) -> bool,
-) -> Option<Trigger> {
-    kills(run, finding)
-        .filter(|(_, at)| *at >= since)
-        .find_map(|(member, at)| {
-            let compaction = run.all_ops().find(|op| {
-                compaction_before(std::iter::once(*op), at, SECOND_NS).is_some()
-                    && matches!(op.request, Request::Compact { revision, .. } if fits(member, at, *revision))
-            })?;
-            Some(Trigger {
-                at,
-                text: format!(
-                    "{member} was killed at {}, right after a compaction ({})",
-                    moment(at),
-                    compaction.id
-                ),
-            })
-        })
 }
 
 /// Finds a compaction that was interrupted on any member, faulty or not: one member's wrong hash raises an alarm that

@@ -8,21 +8,19 @@ use std::mem::discriminant;
 
 use api::errors::{self, Stage};
 
-use super::defragmentation::defragmentations_behind;
 use super::emptied::first_emptying;
 use super::responses::many_watches_opened;
-use super::stops::kills_under_load;
 use super::{Trigger, is_concerned, is_faulty, may_have_acted};
 use crate::history::words::moment;
 use crate::history::{
     ClusterRequest, Effect, EffectKind, FaultAction, FaultPhase, FaultRecord, MaintenanceRequest,
-    ObservationRecord, Request,
+    ObservationRecord, ProcessEvent, ProcessEventKind, Request,
 };
 use crate::run::{Class, Op, RECENT, Run, Selection, first_and_last, released, rule_of};
 use crate::verdict::Finding;
 
 /// The effects of this segment and the remembered ones of earlier segments, in order of time.
-pub(super) fn all<'r>(run: &'r Run<'_>) -> &'r [Effect] {
+pub(in crate::known) fn all<'r>(run: &'r Run<'_>) -> &'r [Effect] {
     run.effects.get_or_init(|| {
         let mut effects = run.earlier.effects.to_vec();
         let observations = run.recorded.observations.list.iter();
@@ -38,18 +36,37 @@ pub(super) fn all<'r>(run: &'r Run<'_>) -> &'r [Effect] {
             .collect();
         effects.extend(run.ops.iter().filter_map(|op| of_request(op, &names)));
         let of = |op: &Op<'_>, kind| Effect::new(op.call, op.member, kind);
-        effects
-            .extend(defragmentations_behind(run).map(|op| of(op, EffectKind::DefragmentedBehind)));
         effects.extend(first_emptying(run).map(|op| of(op, EffectKind::Emptied)));
         effects.extend(many_watches_opened(run).map(|op| of(op, EffectKind::OpenedManyWatches)));
-        effects.extend(
-            kills_under_load(run)
-                .map(|kill| Effect::new(kill.at, &kill.member, EffectKind::KilledUnderLoad)),
-        );
+        effects.extend(unread_files(run, &effects));
         effects.sort();
         effects.dedup();
         effects
     })
+}
+
+/// An effect for each restart in this segment from files that no recorded effect is about.
+fn unread_files(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
+    let was_read = |exit: &ProcessEvent| {
+        recorded.iter().any(|effect| {
+            matches!(effect.effect, EffectKind::ReadFiles { .. })
+                && effect.at == exit.at
+                && effect.member == exit.member
+        })
+    };
+    let mut exits = HashMap::new();
+    let mut unread = Vec::new();
+    for event in run.all_processes() {
+        if event.event != ProcessEventKind::Started {
+            exits.insert(&event.member, event);
+        } else if let Some(exit) = exits.remove(&event.member)
+            && event.at >= run.segment_start()
+            && !was_read(exit)
+        {
+            unread.push(Effect::new(exit.at, &exit.member, EffectKind::UnreadFiles));
+        }
+    }
+    unread
 }
 
 /// The effects that later segments remember: each member's first and last ones of each kind.

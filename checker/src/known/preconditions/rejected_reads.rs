@@ -2,11 +2,10 @@
 
 use api::errors::{self, Stage};
 
-use super::recovery::{Shift, is_level_with_peers};
-use super::{Trigger, skipped_revision};
+use super::{Trigger, is_faulty};
 use crate::checks::may_forbid_only_reads;
 use crate::history::{Request, TxnOp};
-use crate::known::{members, releases};
+use crate::known::releases;
 use crate::model::in_range;
 use crate::run::{Class, Op, Run, deletes, rule_of};
 use crate::state::accounts::Accounts;
@@ -42,11 +41,8 @@ pub(super) fn rejected_read_in_txn(
 ) -> Option<Trigger> {
     let accounts = Accounts::of(run);
     // In a mixed cluster, members with the fix also reject it, so the responder may be in the majority.
-    let is_on_faulty_member = |op: &Op<'_>| {
-        finding.odd.is_empty() && can_affect(run, op, finding)
-            || finding.odd.iter().any(|odd| odd == op.member)
-            || releases::is_mixed(run, op.call)
-    };
+    let is_on_faulty_member =
+        |op: &Op<'_>| is_faulty(finding, op.member) || releases::is_mixed(run, op.call);
     let until = finding.at.unwrap_or(u64::MAX);
     let can_be_applied = |op: &Op<'_>| {
         // The restarts of a hunt's twin are in the records of the other run.
@@ -72,27 +68,13 @@ pub(super) fn rejected_read_in_txn(
     })
 }
 
-/// Whether a transaction only deletes keys that no request has put, and its member has stayed level with the others. The first
-/// does not cover keys from before the records, and the second can also come about later.
+/// Whether a transaction only deletes keys that did not exist at the start, and that no request has put.
 fn has_changed_nothing(run: &Run<'_>, op: &Op<'_>) -> bool {
     let rejected_at = op.ret.unwrap_or(u64::MAX);
     let is_deleted =
         |key| deletes(op.request).any(|delete| in_range(key, &delete.key, &delete.range_end));
     let earlier = run.all_ops().filter(|other| other.call <= rejected_at);
-    let mut puts = earlier.flat_map(|other| other.request.puts());
-    op.request.puts().next().is_none()
-        && !puts.any(|put| is_deleted(&put.key))
-        && is_level_with_peers(run, op.member, &(rejected_at..u64::MAX), Shift::Back)
-}
-
-/// Whether a member's state can have a part in a finding. Members that applied the same writes have the same events, so a
-/// skipped event needs evidence from this member or from a copy of it.
-fn can_affect(run: &Run<'_>, op: &Op<'_>, finding: &Finding) -> bool {
-    // The evidence for a sealed revision has no member.
-    let sealed = run.earlier.end.map_or(0, |end| end.revision);
-    if skipped_revision(finding).is_none_or(|skipped| skipped <= sealed) {
-        return true;
-    }
-    let diverged = members::with_copies(run, [op.member.to_owned()].into(), op.call);
-    !diverged.is_disjoint(&members::involved(run, finding))
+    let put_keys = earlier.flat_map(|other| other.request.puts().map(|put| &put.key));
+    let start_keys = run.start_state().keys.iter().map(|kv| &kv.key);
+    op.request.puts().next().is_none() && !start_keys.chain(put_keys).any(is_deleted)
 }

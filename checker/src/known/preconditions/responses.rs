@@ -76,7 +76,8 @@ pub(super) fn lagging_leader(run: &Run<'_>, finding: &Finding, since: u64) -> Op
     let last = cited(run, finding).max_by_key(|op| op.call)?;
     // A deposed leader that is paused or stalled reports nothing.
     let period = first.call.saturating_sub(RECENT_NS)..=last.latest().saturating_add(SECOND_NS);
-    let mut leaders: members::Names = members::leaders(run)
+    let mut leaders: members::Names = run
+        .leaders()
         .filter(|status| period.contains(&status.call))
         .map(|status| status.member.to_owned())
         .collect();

@@ -21,11 +21,6 @@ pub(super) fn leader_received_snapshot(
     received_by(run, since, |member| member == leader)
 }
 
-pub(in crate::known) fn snapshot_receivers(run: &Run<'_>, since: u64) -> members::Names {
-    let received = of_kind(run, EffectKind::ReceivedSnapshot, since);
-    received.map(|effect| effect.member.clone()).collect()
-}
-
 fn received_by(run: &Run<'_>, since: u64, counts: impl Fn(&str) -> bool) -> Option<Trigger> {
     let mut received = of_kind(run, EffectKind::ReceivedSnapshot, since);
     match received.find(|effect| counts(&effect.member)) {

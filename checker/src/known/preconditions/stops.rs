@@ -1,52 +1,33 @@
 //! Preconditions about what a member was doing when it stopped or crashed.
 
-use super::defragmentation::{commit_delay, has_committed_after, revision_at};
 use super::effects::{describe, of_kind};
-use super::recovery::{Shift, has_recovered, may_diverge_later};
-use super::{Trigger, crash_states, is_faulty, is_kill, may_have_acted};
+use super::{Trigger, crash_states, is_faulty};
 use crate::checks::allowed::CLOCKS_NS;
 use crate::history::words::moment;
-use crate::history::{
-    EffectKind, How, MaintenanceRequest, ProcessEvent, ProcessEventKind, Request,
-};
+use crate::history::{EffectKind, How, MaintenanceRequest, ProcessEventKind, Request};
 use crate::run::{Class, Op, Run};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::Finding;
 
-/// The time before which a member that stops at `at` has committed all that it applied.
-fn settled_at(run: &Run<'_>, member: &str, at: u64) -> u64 {
-    at.saturating_sub(commit_delay(run, member))
-}
+/// How late a healthy member may commit its backend.
+const DELAY_MAX_NS: u64 = 250_000_000;
 
-/// This segment's kills of members that may have been applying or committing a write.
-pub(super) fn kills_under_load<'r>(run: &'r Run<'_>) -> impl Iterator<Item = &'r ProcessEvent> {
-    let kills = run.new_processes().filter(|event| is_kill(event));
-    kills.filter(|kill| {
-        let settled_at = settled_at(run, &kill.member, kill.at);
-        let own = run.all_ops().filter(|op| op.member == kill.member);
-        let is_recent = |op: &Op<'_>| op.call <= kill.at && op.latest() >= settled_at;
-        // A segment ends under load, and its last requests are forgotten.
-        settled_at < run.segment_start()
-            || revision_at(own, settled_at) < revision_at(run.all_ops(), kill.at)
-            || run
-                .all_ops()
-                .any(|op| op.request.writes() && may_have_acted(op) && is_recent(op))
-    })
-}
-
-pub(super) fn killed_under_load(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    // A skipped entry sets one member against the others. A revision from before the kill is used again after any loss.
-    let may_be_other_loss = |at: u64| {
-        finding.finding_kind() == Some(FindingKind::DuplicateRevision)
-            && run.start_of_proof(finding) < at
+/// Whether a member has certainly committed a write from after `start` by `at`. It has if it applied such a write, and another
+/// one a batch interval after that.
+pub(super) fn has_committed_after(run: &Run<'_>, member: &str, start: u64, at: u64) -> bool {
+    let own = || run.all_ops().filter(|op| op.member == member);
+    let applied_write_after = |since: u64| {
+        let writes = run
+            .all_ops()
+            .filter(|op| op.call > since && op.class == Class::Ok && op.request.writes());
+        // A transaction or a delete may change nothing, but a revision beyond its own is a later change.
+        let revision = writes.filter_map(Op::revision).min()?;
+        let later = own().filter(|op| op.call > since && op.revision() > Some(revision));
+        later.map(Op::latest).min()
     };
-    let was_harmless = |member: &str, at: u64| {
-        has_recovered(run, finding, member, at, Shift::Back)
-            && !may_diverge_later(run, settled_at(run, member, at), at, Shift::Back)
-    };
-    let kill = of_kind(run, EffectKind::KilledUnderLoad, since)
-        .filter(|kill| !may_be_other_loss(kill.at))
-        .find(|kill| is_faulty(finding, &kill.member) && !was_harmless(&kill.member, kill.at))?;
-    Some(describe(kill, "was killed under load"))
+    let interval = u64::try_from(run.batch_interval(member).as_nanos()).unwrap_or(u64::MAX);
+    let delay = interval.saturating_add(DELAY_MAX_NS);
+    let committed_at = || applied_write_after(applied_write_after(start)?.saturating_add(delay));
+    committed_at().is_some_and(|committed| committed <= at)
 }
 
 /// Defines a precondition for each row: its function, an effect, and the words for it.

@@ -5,7 +5,7 @@ use checker::history::{FaultPhase, Purpose};
 use checker::known::{Frequency, KnownBug, Signature};
 use checker::run::Conformance;
 use checker::verdict::Guarantee::{
-    self, AuthConsistent, Converges, Durable, Headers, Live, Permitted, ProcessStaysUp,
+    self, AuthConsistent, Converges, Durable, Headers, Live, ProcessStaysUp,
     Serializable, Watch,
 };
 use checker::verdict::{Exit, Finding, FindingKind, Judgement, Kind, Verdict};
@@ -233,21 +233,5 @@ fn effects_of_earlier_segments_are_evidence_and_without_them_a_finding_only_rese
         expect(&total, exit);
         let resembles = total.summary.contains("resembles #1");
         assert_eq!(resembles, exit == Exit::Violated, "{}", total.summary);
-    }
-}
-
-#[test]
-fn diverged_accounts_are_recognised_before_auth_is_probed() {
-    for (healed, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
-        let mut run = long_run();
-        run.options.bugs = vec![KnownBug {
-            here: Frequency::Always,
-            shows: Vec::new(),
-            ..bug(AuthConsistent, &[])
-        }];
-        expect(
-            &violate(&mut run, Permitted, FindingKind::AuthRejected, healed),
-            exit,
-        );
     }
 }

@@ -11,6 +11,7 @@ mod advice;
 mod buckets;
 mod cluster;
 mod compare;
+mod defects;
 mod diagnosis;
 mod entries;
 mod files;
@@ -41,6 +42,7 @@ use datadir::Error;
 use reports::inspection::Inspection;
 use semver::Version;
 
+pub use self::defects::find_defects;
 pub use self::diagnosis::Options;
 use self::diagnosis::diagnose;
 pub use self::entries::entries_around_divergence;

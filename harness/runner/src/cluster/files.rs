@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher as _};
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -261,7 +262,7 @@ impl Cluster {
 }
 
 /// The paths of the regular files below `root`, relative to it and sorted.
-fn list_files(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn list_files(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let (mut files, mut dirs) = (Vec::new(), vec![PathBuf::new()]);
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(root.join(&dir))
@@ -281,29 +282,40 @@ fn list_files(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Copies the files below a directory, without their holes and preallocated space.
 fn copy_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
-    use std::os::unix::fs::DirBuilderExt as _;
     for path in list_files(from)? {
-        let copy = to.join(&path);
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(copy.parent().unwrap_or(to))?;
-        let (mut source, mut copy) = (File::open(from.join(&path))?, File::create(copy)?);
-        let metadata = source.metadata()?;
-        copy.set_len(metadata.len())?;
-        copy.set_permissions(metadata.permissions())?;
-        let mut end = 0;
-        while let Ok(start) = lseek(&source, end, Whence::SeekData) {
-            end = lseek(&source, start, Whence::SeekHole)?;
-            source.seek(SeekFrom::Start(start.cast_unsigned()))?;
-            copy.seek(SeekFrom::Start(start.cast_unsigned()))?;
-            std::io::copy(
-                &mut (&source).take((end - start).cast_unsigned()),
-                &mut copy,
-            )?;
-        }
+        copy_file(&from.join(&path), &to.join(&path))?;
     }
     Ok(())
+}
+
+/// Copies a file without its holes and preallocated space, and creates the copy's directories.
+pub(super) fn copy_file(from: &Path, to: &Path) -> anyhow::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(to.parent().unwrap_or(to))?;
+    let (mut source, mut copy) = (File::open(from)?, File::create(to)?);
+    let metadata = source.metadata()?;
+    copy.set_len(metadata.len())?;
+    copy.set_permissions(metadata.permissions())?;
+    for extent in data_extents(&source)? {
+        source.seek(SeekFrom::Start(extent.start))?;
+        copy.seek(SeekFrom::Start(extent.start))?;
+        std::io::copy(&mut (&source).take(extent.end - extent.start), &mut copy)?;
+    }
+    Ok(())
+}
+
+/// The parts of a file that are neither holes nor preallocated.
+pub(super) fn data_extents(file: &File) -> anyhow::Result<Vec<Range<u64>>> {
+    let mut extents = Vec::new();
+    let mut end = 0;
+    while let Ok(start) = lseek(file, end, Whence::SeekData) {
+        end = lseek(file, start, Whence::SeekHole)?;
+        extents.push(start.cast_unsigned()..end.cast_unsigned());
+    }
+    Ok(extents)
 }
 
 fn have_same_files(one: &Path, other: &Path) -> anyhow::Result<bool> {

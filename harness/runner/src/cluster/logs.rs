@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::Path;
 
-use checker::history::{Effect, EffectKind, LogLine, is_panic_line};
+use checker::history::{DefectSymptom, Effect, EffectKind, LogLine, is_panic_line};
 use install::failure_cause::{UsageText, failure_cause};
 
 use crate::log_lines::{RACE, is_fatal, open_log, time as log_time, zone_of};
@@ -98,6 +98,8 @@ pub(super) fn fatal_lines(
     };
     let (mut segment_start, mut untimed) = (0, 0);
     let (mut before, mut zone) = (segment.started, None);
+    // When the process last loaded its state into memory; `None` once a defect of that state is recorded.
+    let mut loaded_at = Some(segment.started);
     let mut log = open_log(path, segment.from)?;
     let (mut at, length) = (log.stream_position()?, log.metadata()?.len());
     for line in BufReader::new(log.take(length.saturating_sub(at))).split(b'\n') {
@@ -110,6 +112,7 @@ pub(super) fn fatal_lines(
             segment = next;
             (segment_start, untimed) = (found.len(), found.len());
             (before, zone) = (segment.started, None);
+            loaded_at = Some(segment.started);
         }
         at += line.len() as u64 + u64::from(!is_unterminated);
         let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned();
@@ -133,7 +136,14 @@ pub(super) fn fatal_lines(
                 .for_each(|fatal| fatal.at = then);
             (before, untimed) = (then, found.len());
         }
-        effects.extend(effect_in(&line).map(|kind| Effect::new(before, member, kind)));
+        if let Some(kind) = effect_in(&line) {
+            let since = match kind {
+                EffectKind::Defect { .. } => loaded_at.take(),
+                EffectKind::ReceivedSnapshot => Some(*loaded_at.insert(before)),
+                _ => Some(before),
+            };
+            effects.extend(since.map(|since| Effect::new(since, member, kind)));
+        }
         if is_fatal(&line) && found.len() < ALL_FATAL_LINES_MAX.min(segment_start + FATAL_LINES_MAX)
         {
             found.push(LogLine {
@@ -155,6 +165,11 @@ fn effect_in(line: &str) -> Option<EffectKind> {
         "receiving database snapshot" => Some(EffectKind::ReceivedSnapshot),
         "purged" if line.contains(r#".wal""#) => Some(EffectKind::PurgedWal),
         "data-dir used by this member must be removed" => Some(EffectKind::LoggedRemoval),
+        // `isRangeOpPermitted` logs this after the user was found in the database, but not in the cache.
+        "user doesn't exist" => Some(EffectKind::Defect {
+            symptom: DefectSymptom::MissingPermissions,
+            entry: None,
+        }),
         _ => None,
     }
 }
@@ -294,6 +309,8 @@ mod tests {
             r#"{"level":"info","ts":2.0,"msg":"purged","path":"member/snap/01-02.snap"}"#,
             r#"{"level":"info","ts":3.0,"msg":"receiving database snapshot"}"#,
             r#"{"level":"info","ts":4.0,"msg":"purged","path":"member/wal/01-02.wal"}"#,
+            r#"{"level":"error","ts":5.0,"msg":"user doesn't exist","user-name":"alice"}"#,
+            r#"{"level":"error","ts":6.0,"msg":"user doesn't exist","user-name":"bob"}"#,
         ];
         std::fs::write(&log, lines.join("\n")).unwrap();
         let segment = LogSegment {
@@ -304,9 +321,14 @@ mod tests {
         };
         let mut effects = Vec::new();
         fatal_lines(log.path(), "m1", 0, &[segment], false, &mut effects).unwrap();
+        let defect = EffectKind::Defect {
+            symptom: DefectSymptom::MissingPermissions,
+            entry: None,
+        };
         let expected = [
             (3, EffectKind::ReceivedSnapshot),
             (4, EffectKind::PurgedWal),
+            (3, defect),
         ];
         let expected = expected.map(|(at, kind)| Effect::new(at * 1_000_000_000, "m1", kind));
         assert_eq!(effects, expected);

@@ -12,6 +12,7 @@ use failpoints::ports::PortLease;
 use failpoints::process::{ExitStatus, Process};
 
 use super::Program;
+use super::defects::LeftFiles;
 use super::ends::{InjectedDiskFault, InjectedFaults};
 use super::files::Alterations;
 use super::listeners::ExtraListener;
@@ -110,6 +111,7 @@ pub(super) struct Running {
     /// The byte offset in the member's log at which this process's output starts.
     pub(super) log_from: u64,
     pub(super) injected: Arc<InjectedFaults>,
+    pub(super) files: Arc<LeftFiles>,
 }
 
 impl Running {

@@ -11,6 +11,7 @@ mod client_links;
 mod damage;
 mod data_size;
 mod database;
+mod defects;
 mod delays;
 mod disks;
 mod ends;
@@ -142,6 +143,7 @@ struct Inner {
     skip: Option<tracing::Skip>,
     shrinker: shrink::Shrinker,
     damages: damage::Damages,
+    defects: defects::DefectSearch,
     members: Mutex<BTreeMap<String, Member>>,
     /// Declared after `members`, so that no member is recorded once the files are gone.
     recordings: Option<Recordings>,
@@ -268,6 +270,7 @@ impl Cluster {
                 data_bytes: AtomicU64::new(0),
                 restores: Arc::default(),
                 damages: damage::Damages::new(recorder.clone()),
+                defects: defects::DefectSearch::new(&options),
                 options,
                 environment,
                 token,

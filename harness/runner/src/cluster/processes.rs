@@ -107,12 +107,14 @@ impl Cluster {
         let disks = inner.disks.iter().map(|disks| disks.namespace());
         spec.namespaces.extend(disks);
         ::tracing::debug!(member = name, binary = %binary.display(), args = ?spec.args, "starting a member");
-        if spec
+        let is_forced = spec
             .args
             .iter()
             .any(|argument| argument == FORCE_NEW_CLUSTER)
-            || flag == Some(FORCE_NEW_CLUSTER)
-        {
+            || flag == Some(FORCE_NEW_CLUSTER);
+        self.check_left_files(name, member, is_forced).await;
+        let (files, copy_files) = self.track_files(name, member).await;
+        if is_forced {
             self.record_effect(name, EffectKind::ForcedNewCluster)
                 .await?;
         }
@@ -172,6 +174,7 @@ impl Cluster {
             binary: binary.clone(),
             log_from,
             injected: injected.clone(),
+            files,
         });
         member.processes.push((log_from, injected.clone()));
         if member.life != Life::Removed {
@@ -195,14 +198,18 @@ impl Cluster {
         if is_present {
             self.announce(name);
         }
-        tokio::spawn(injected.watch(WatchedProcess {
+        let exit = injected.watch(WatchedProcess {
             member: name.to_owned(),
             process: handle.clone(),
             tracers: inner.tracing.tracers.clone(),
             damages: inner.damages.clone(),
             log,
             log_from,
-        }));
+        });
+        tokio::spawn(async {
+            exit.await;
+            copy_files.await;
+        });
         if is_paused {
             self.arm_and_resume(name, pending, inner.tracing.let_start(&handle, &binary))
                 .await;
@@ -455,8 +462,9 @@ impl Cluster {
         Ok(recorder.observe(ObservationRecord::Effect(effect)).await?)
     }
 
-    /// Records the fatal lines and the effects that were logged since the last call.
+    /// Records the fatal lines and the effects that were logged since the last call, and the defects of restarted members.
     pub async fn record_fatal_lines(&self) -> anyhow::Result<()> {
+        self.finish_file_checks().await?;
         for name in self.names_where(|_| true).await {
             let mut effects = Vec::new();
             let lines = self.take_fatal_lines(&name, &mut effects).await?;
@@ -509,6 +517,7 @@ impl Cluster {
 
     /// Waits for removed members to exit, then kills every process.
     pub async fn stop(&self) -> anyhow::Result<()> {
+        self.inner.defects.end();
         self.wait_for_removals().await?;
         self.stop_remote_members().await?;
         let names = self.names_where(|member| !member.is_service()).await;

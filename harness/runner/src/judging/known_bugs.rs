@@ -24,7 +24,7 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
                 Frequency::Always
             } else if bug.lists(&bug.sometimes, plan) {
                 Frequency::Sometimes
-            } else if bug.shows.is_empty() {
+            } else if !bug.is_recognisable() {
                 return None;
             } else {
                 Frequency::Unknown
@@ -40,6 +40,8 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
                 is_consequence: true,
                 ..signature.clone()
             }));
+            let defect = bug.defect.as_ref();
+            shows.extend(defect.map(|defect| Signature::of_defect(defect.symptom, &defect.after)));
             Some(KnownBug {
                 name: bug.name(),
                 title: bug.title.clone(),

@@ -2,7 +2,7 @@
 //!
 //! These scenarios need their full traffic, so a run for each pair of bug and addition would take too long. Instead,
 //! one run gets all additions that the planner accepts. It is renamed, as a user's copy would be, so that gauntlet
-//! cannot recognise the bug by the scenario.
+//! cannot recognise the bug by the scenario. Each known bug also runs in the built-in scenario itself, as in a suite.
 
 use checker::verdict::Guarantee;
 use scenarios::bugs::{self, Bug};
@@ -111,6 +111,20 @@ pub(super) fn known_cases(seed: u64) -> impl Iterator<Item = Case> {
     bugs::record()
         .iter()
         .filter_map(move |bug| known_case(bug, seed))
+}
+
+/// The cases of [`known_cases`], with the built-in scenario under its own name.
+pub(super) fn built_in_cases(seed: u64) -> impl Iterator<Item = Case> {
+    bugs::record().iter().filter_map(move |bug| {
+        let renamed = known_case(bug, seed)?;
+        let scenario = &bug.scenarios[0];
+        Some(Case {
+            name: renamed.name.replacen("known", "built-in", 1),
+            features: format!("scenario={scenario} store={:?}", renamed.store),
+            scenario: ScenarioFile::default().set(&scenarios::find(scenario).unwrap().text),
+            ..renamed
+        })
+    })
 }
 
 /// `None` unless the bug has a signature, and a short scenario that reproduces it on one of the releases.

@@ -114,6 +114,12 @@ impl ScenarioFile {
         steps.as_array_mut().unwrap()
     }
 
+    /// The name of the built-in scenario of which this is an unchanged copy, if it has kept that name.
+    pub(super) fn built_in(&self) -> Option<&str> {
+        let name = self.0.get("name")?.as_str()?;
+        scenarios::find(name).is_ok().then_some(name)
+    }
+
     /// The file's text, with one line for each table and step.
     pub(crate) fn text(&self) -> String {
         let line = |(key, value): (&String, &Value)| match value {

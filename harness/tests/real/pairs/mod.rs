@@ -83,7 +83,8 @@ impl Selection {
             .chain(faulty::cases(seed))
             .chain(bugs::planted_cases(seed))
             .chain(bugs::known_cases(seed))
-            .chain(sound::workload_cases(seed));
+            .chain(sound::workload_cases(seed))
+            .chain(bugs::built_in_cases(seed));
         let is_named = |case: &Case, name: &str| match name.strip_suffix('*') {
             Some(prefix) => case.name.starts_with(prefix),
             None => case.name == name,

@@ -41,7 +41,8 @@ impl Run {
         std::fs::create_dir_all(&notes).unwrap();
 
         let mut command = case.machine.command(installation, &dir, seed);
-        command.args(["run", "scenario.toml", &format!("--seed={seed}")]);
+        let source = case.scenario.built_in().unwrap_or("scenario.toml");
+        command.args(["run", source, &format!("--seed={seed}")]);
         command.envs(
             case.segment_size
                 .map(|size| ("GAUNTLET_SEGMENT_SIZE", size)),

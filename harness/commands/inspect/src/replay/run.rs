@@ -49,7 +49,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     /// The revision after an entry.
-    pub(super) fn revision_after(&self, index: u64) -> i64 {
+    pub(crate) fn revision_after(&self, index: u64) -> i64 {
         let position = index.checked_sub(self.start_index + 1);
         let revision = |position| {
             self.revisions
@@ -58,6 +58,11 @@ impl Replay {
                 .unwrap_or(self.final_revision)
         };
         position.map_or(self.start_revision, revision)
+    }
+
+    /// Whether etcd rejects the request of an entry, so that it has no effect.
+    pub(crate) fn is_rejected(&self, index: u64) -> bool {
+        self.rejected.contains(&index)
     }
 
     /// The revision after an entry, if the replay includes that entry.

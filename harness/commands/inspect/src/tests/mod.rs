@@ -13,6 +13,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 
 use crate::{Options, inspect, inspect_with};
 
+mod defects;
 mod lag;
 mod releases;
 mod repair;

@@ -1,0 +1,339 @@
+//! Judges a run again without its damaged members.
+//!
+//! A member whose state is wrong violates most guarantees, and no rule can say which of its wrong responses are consequences.
+//! So none tries. The member is [left out](Run::records_without) from its damage on, and the checks run again. The violations
+//! that are gone belong to the cause of the damage, which is a known bug or a corrupted value. Those that remain do not.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::errors::is_corrupt;
+
+use super::excuses::{self, Cause};
+use super::majority::withdraw_disproved_blame;
+use super::{OF_RESPONSES, Options, run_every_check};
+use crate::history::words::{and, moment, verb};
+use crate::known::defects::{self, Occurrence};
+use crate::known::{
+    self, BugCause, Excuse, Frequency, KnownBug, Members, Names, Part, Rejudged, Violation,
+    leader_before,
+};
+use crate::run::{Damage, Run};
+use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
+
+/// How often a signature may add damage. The run is judged again each time.
+const SUSPICIONS_MAX: usize = 8;
+
+/// The guarantees whose violations do not follow from responses alone.
+const NOT_REJUDGED: [Guarantee; 4] = [
+    Guarantee::ProcessStaysUp,
+    Guarantee::Live,
+    Guarantee::Limits,
+    Guarantee::Recovers,
+];
+
+/// Why members are left out.
+pub(super) enum Source<'b> {
+    Bug(Occurrence<'b>),
+    Injected(Cause, Vec<Damage>),
+}
+
+/// What a violation of a damaged member belongs to.
+pub(super) enum Owner<'r, 'b> {
+    Bug(&'r BugCause<'b>),
+    Injected(&'r Cause),
+}
+
+impl<'b> Source<'b> {
+    fn damage(&self) -> &[Damage] {
+        match self {
+            Self::Bug(occurrence) => &occurrence.damage,
+            Self::Injected(_, damage) => damage,
+        }
+    }
+
+    fn owner(&self) -> Owner<'_, 'b> {
+        match self {
+            Self::Bug(occurrence) => Owner::Bug(&occurrence.cause),
+            Self::Injected(cause, _) => Owner::Injected(cause),
+        }
+    }
+
+    /// Whether a violation is on a damaged member, while it was damaged.
+    fn covers(&self, violation: &Violation<'_>) -> bool {
+        let is_explicable = match (violation.guarantee, self) {
+            // A scenario's limits state how the store must react to injected damage.
+            (Guarantee::Limits, Self::Injected(..)) => false,
+            (Guarantee::Limits, Self::Bug(_)) => !violation.finding.members.is_empty(),
+            (Guarantee::ProcessStaysUp, Self::Injected(..)) => false,
+            (Guarantee::ProcessStaysUp, Self::Bug(occurrence)) => occurrence.defect.is_some(),
+            _ => true,
+        };
+        let covers = |damage: &Damage| {
+            let excuse = Excuse {
+                cause: (),
+                members: Members::one(&damage.member),
+                since: damage.since,
+                until: damage.until,
+                part: Part::Guarantees(vec![violation.guarantee]),
+            };
+            excuse.covers(violation)
+        };
+        is_explicable && self.damage().iter().any(covers)
+    }
+}
+
+/// A run without its damaged members.
+#[derive(Default)]
+pub(super) struct Rest<'b> {
+    sources: Vec<Source<'b>>,
+    /// The checks' reports on the rest. Empty if no member is damaged.
+    reports: Vec<CheckReport>,
+}
+
+impl<'b> Rest<'b> {
+    /// Finds the damaged members of a run with these reports, and judges the run without them.
+    pub(super) fn of(
+        run: &Run<'_>,
+        options: &Options<'_>,
+        bugs: &'b [KnownBug],
+        whole: &[CheckReport],
+    ) -> Self {
+        let recorded = defects::recorded(run, bugs).into_iter().map(Source::Bug);
+        let injected = excuses::corrupted_values(run).into_iter();
+        let injected = injected.map(|(cause, damage)| Source::Injected(cause, damage));
+        let mut rest = Self {
+            sources: recorded.chain(injected).collect(),
+            reports: Vec::new(),
+        };
+        if !rest.sources.is_empty() {
+            rest.judge(run, options);
+        }
+        for _ in 0..SUSPICIONS_MAX {
+            let mut findings = rest.findings(run, whole);
+            findings.retain(|found| {
+                found.rejudged != Rejudged::Gone && found.guarantee != Guarantee::Recovers
+            });
+            let violations: Vec<_> = findings.iter().map(|found| found.violation(run)).collect();
+            let Some(occurrence) = defects::suspected(run, &violations, bugs, &rest.damage())
+            else {
+                break;
+            };
+            rest.sources.push(Source::Bug(occurrence));
+            rest.judge(run, options);
+        }
+        rest
+    }
+
+    fn damage(&self) -> Vec<Damage> {
+        let all = self.sources.iter().flat_map(Source::damage);
+        all.cloned().collect()
+    }
+
+    /// The members that are still damaged at the end.
+    fn lost_members(&self) -> Names {
+        let lasting = self
+            .damage()
+            .into_iter()
+            .filter(|damage| damage.until.is_none());
+        lasting.map(|damage| damage.member).collect()
+    }
+
+    fn judge(&mut self, run: &Run<'_>, options: &Options<'_>) {
+        let records = run.records_without(&self.damage());
+        let mut rest = run.part(&records);
+        rest.unjudged_members = self.lost_members();
+        (self.reports, _) = run_every_check(&mut rest, options);
+    }
+
+    fn report(&self, guarantee: Guarantee) -> Option<&CheckReport> {
+        self.reports
+            .iter()
+            .find(|report| report.guarantee == guarantee)
+    }
+
+    /// The violations of the whole run, and those that only the rest shows.
+    pub(super) fn findings(&self, run: &Run<'_>, whole: &[CheckReport]) -> Vec<RejudgedFinding> {
+        let defective = self.defective_members();
+        let mut findings = Vec::new();
+        for report in whole {
+            let guarantee = report.guarantee;
+            let remaining: Vec<_> = match self.report(guarantee) {
+                // Fewer responses prove no more than all of them.
+                Some(rest) if is_open(report) => rest.violations().collect(),
+                _ => report.violations().collect(),
+            };
+            let kept = if NOT_REJUDGED.contains(&guarantee) {
+                Rejudged::Impossible
+            } else {
+                Rejudged::Remains
+            };
+            let gone = report
+                .violations()
+                .filter(|finding| !remaining.iter().any(|other| is_same(finding, other)))
+                .map(|finding| (finding, Rejudged::Gone));
+            let remaining = remaining.iter().map(|finding| (*finding, kept));
+            for (finding, rejudged) in remaining.chain(gone) {
+                let mut finding = finding.clone();
+                if rejudged == Rejudged::Gone {
+                    withdraw_disproved_blame(&mut finding, &defective);
+                }
+                findings.push(RejudgedFinding::new(run, guarantee, &finding, rejudged));
+            }
+        }
+        findings
+    }
+
+    /// The cause of the damage to which a violation belongs, if any.
+    pub(super) fn owner(&self, run: &Run<'_>, violation: &Violation<'_>) -> Option<Owner<'_, 'b>> {
+        let covering = self.sources.iter().find(|source| source.covers(violation));
+        let source = match violation.rejudged {
+            Rejudged::Gone => covering.or(self.sources.first()),
+            Rejudged::Impossible => covering.or_else(|| self.acting_on_all(run, violation)),
+            Rejudged::Remains => self.acting_on_all(run, violation),
+        };
+        Some(source?.owner())
+    }
+
+    /// The damage that causes a violation on a sound member: a damaged leader expires the wrong leases, and nobody serves
+    /// without a quorum or after a CORRUPT alarm.
+    fn acting_on_all(&self, run: &Run<'_>, violation: &Violation<'_>) -> Option<&Source<'b>> {
+        let finding = violation.finding;
+        let at = finding.at.unwrap_or(u64::MAX);
+        let is_cause = |damage: &Damage| match (violation.guarantee, finding.finding_kind()) {
+            (Guarantee::Lease, _) => {
+                damage.lasts_at(at) && leader_before(run, finding) == Some(&damage.member)
+            }
+            (Guarantee::Live, Some(FindingKind::Unserved)) => {
+                damage.since <= at
+                    && (2 * self.sound_voters(run) <= run.roster().voters.len()
+                        || run.ops.iter().any(|op| op.failed_with(is_corrupt)))
+            }
+            _ => false,
+        };
+        let mut sources = self.sources.iter();
+        sources.find(|source| source.damage().iter().any(is_cause))
+    }
+
+    /// Returns the guarantees that only the damaged members keep from holding. If a check is inconclusive on the rest too,
+    /// notes that in its report on the whole run.
+    pub(super) fn settle(&self, run: &Run<'_>, whole: &mut [CheckReport]) -> BTreeSet<Guarantee> {
+        let has_sound_voter = self.sound_voters(run) > 0;
+        let mut settled = BTreeSet::new();
+        for report in whole.iter_mut().filter(|report| is_open(report)) {
+            let Some(rest) = self.report(report.guarantee) else {
+                continue;
+            };
+            // A cluster without a sound member has no final state.
+            let can_be_judged = has_sound_voter || OF_RESPONSES.contains(&report.guarantee);
+            if !can_be_judged || rest.rest.unwrap_or(rest.verdict) != Verdict::Inconclusive {
+                settled.insert(report.guarantee);
+            } else if report.verdict == Verdict::Violated {
+                report.rest = Some(Verdict::Inconclusive);
+                let title = format!("without the damaged members, {}", rest.summary);
+                report.findings.push(Finding::new(title, Vec::new()));
+            }
+        }
+        settled
+    }
+
+    fn sound_voters(&self, run: &Run<'_>) -> usize {
+        let lost = self.lost_members();
+        let voters = run.roster().voters.into_iter();
+        voters.filter(|voter| !lost.contains(*voter)).count()
+    }
+
+    /// These bugs, of which those that have damaged a member can no longer explain a violation by their scenario.
+    pub(super) fn without_own_scenarios(&self, bugs: &[KnownBug]) -> Vec<KnownBug> {
+        let mut bugs = bugs.to_vec();
+        for bug in &mut bugs {
+            if self.occurrences().any(|own| own.cause.bug.name == bug.name) {
+                bug.here = Frequency::Unknown;
+            }
+        }
+        bugs
+    }
+
+    fn occurrences(&self) -> impl Iterator<Item = &Occurrence<'b>> {
+        self.sources.iter().filter_map(|source| match source {
+            Source::Bug(occurrence) => Some(occurrence),
+            Source::Injected(..) => None,
+        })
+    }
+
+    /// The members with a recorded defect, and those that copied it. Empty if any damage is only suspected.
+    fn defective_members(&self) -> Names {
+        let is_proven = |source: &Source<'_>| matches!(source, Source::Bug(occurrence) if occurrence.defect.is_some());
+        if self.sources.iter().all(is_proven) {
+            self.lost_members()
+        } else {
+            Names::new()
+        }
+    }
+
+    /// Sentences that give the first recorded defect, and say who was not judged and when.
+    pub(super) fn describe(&self) -> String {
+        let mut damage = self.damage();
+        damage.sort_by_key(|damage| (damage.since, damage.until.is_some()));
+        let mut periods: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+        for (index, own) in damage.iter().enumerate() {
+            if !damage[..index].iter().any(|earlier| earlier.contains(own)) {
+                periods
+                    .entry((own.since, own.until))
+                    .or_default()
+                    .push(&own.member);
+            }
+        }
+        let periods = periods.iter().map(|((since, until), members)| {
+            let end = until.map_or_else(|| "on".to_owned(), |at| format!("to {}", moment(at)));
+            let was = verb(members.len(), "was", "were");
+            format!(
+                "{} {was} not judged from {} {end}",
+                and(members),
+                moment(*since)
+            )
+        });
+        let periods = periods.collect::<Vec<_>>().join("; ");
+        let mut defects = self.occurrences().filter_map(|own| own.defect.as_ref());
+        match defects.next() {
+            Some(defect) => format!("Its defect: {defect}. {periods}."),
+            None => format!("{periods}."),
+        }
+    }
+}
+
+/// A violated guarantee with its finding, and what became of it in the rest.
+pub(super) struct RejudgedFinding {
+    guarantee: Guarantee,
+    finding: Finding,
+    rejudged: Rejudged,
+}
+
+impl RejudgedFinding {
+    pub(super) fn new(
+        run: &Run<'_>,
+        guarantee: Guarantee,
+        finding: &Finding,
+        rejudged: Rejudged,
+    ) -> Self {
+        Self {
+            guarantee,
+            finding: known::with_context(run, guarantee, finding),
+            rejudged,
+        }
+    }
+
+    pub(super) fn violation(&self, run: &Run<'_>) -> Violation<'_> {
+        Violation::new(run, self.guarantee, &self.finding, self.rejudged)
+    }
+}
+
+fn is_open(report: &CheckReport) -> bool {
+    matches!(report.verdict, Verdict::Violated | Verdict::Inconclusive)
+}
+
+/// A finding's title can differ in the rest, because it counts or names members.
+fn is_same(one: &Finding, other: &Finding) -> bool {
+    one.kind == other.kind
+        && (one.title == other.title
+            || one.cited().next().is_some() && one.cited().eq(other.cited()))
+}

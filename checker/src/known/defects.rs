@@ -1,0 +1,259 @@
+//! Recognises the known bugs that damage a member, and finds out which members they have damaged, and since when.
+//!
+//! Such a bug is recognised by its defect, which the harness has recorded from one member's files or log. No violation is
+//! needed for that, and none is explained here: [`judge`](crate::judge) leaves out the damaged members and judges again.
+//!
+//! Some runs cannot show a defect, because they are older or a member's files were not read. A violation that matches one of
+//! the bug's signatures then stands in for it, and every member that meets the preconditions counts as damaged.
+
+use std::cmp::Reverse;
+
+use super::attribution::{BestMatch, BugCause, KnownBug, best_match};
+use super::excuse::Violation;
+use super::members::{every_member, with_copies};
+use super::preconditions::all_effects;
+use super::releases::Scope;
+use super::signature::Signature;
+use crate::history::words::moment;
+use crate::history::{DefectSymptom, Effect, EffectKind, ProcessEventKind, Response};
+use crate::run::{Damage, Op, Run, released};
+use crate::verdict::{Finding, Known};
+
+/// A known bug, with the damage that it has done.
+pub(crate) struct Occurrence<'b> {
+    pub(crate) cause: BugCause<'b>,
+    /// Includes the members that copied the damage.
+    pub(crate) damage: Vec<Damage>,
+    /// Describes the recorded defect. `None` if a signature stands in for it.
+    pub(crate) defect: Option<String>,
+}
+
+/// The occurrences that recorded defects prove, in order of time.
+pub(crate) fn recorded<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<Occurrence<'b>> {
+    let occurrence = |effect: &Effect| match effect.effect {
+        EffectKind::Defect { symptom, entry } => of_defect(run, bugs, effect, symptom, entry),
+        EffectKind::ReadFiles { index, revision }
+            if has_lost_writes(run, effect, index, revision) =>
+        {
+            of_defect(
+                run,
+                bugs,
+                effect,
+                DefectSymptom::LostWrites,
+                Some(index + 1),
+            )
+        }
+        _ => None,
+    };
+    all_effects(run).iter().filter_map(occurrence).collect()
+}
+
+fn of_defect<'b>(
+    run: &Run<'_>,
+    bugs: &'b [KnownBug],
+    effect: &Effect,
+    symptom: DefectSymptom,
+    entry: Option<u64>,
+) -> Option<Occurrence<'b>> {
+    let Effect { at, member, .. } = effect;
+    // After a change of release, either the process that wrote the files or the one that loads them can have the bug.
+    let restart = next_start(run, member, *at).filter(|_| symptom.is_in_files());
+    let blame = Finding::default()
+        .accusing(&[member])
+        .seen(restart.unwrap_or(*at));
+    let candidates = bugs.iter().filter_map(|bug| {
+        let (own, signature) = bug.defect()?;
+        let triggers = signature.triggers(run, &blame).filter(|_| own == symptom)?;
+        let known = bug.in_release(run, &blame, Scope::ProducersSince(*at))?;
+        Some((triggers.len(), bug, known))
+    });
+    let (_, bug, known) = candidates.min_by_key(|(preconditions, ..)| Reverse(*preconditions))?;
+
+    let when = if symptom.is_in_files() {
+        format!("when {member} stopped at {}", moment(*at))
+    } else {
+        format!("after {member} loaded its state at {}", moment(*at))
+    };
+    let entry = entry.map_or_else(String::new, |index| format!(" (entry {index})"));
+    let defect = format!("{when}, {}{entry}", symptom.meaning());
+    let damage = if is_loss(symptom) {
+        period_of_loss(run, effect, restart)
+    } else {
+        // The exit that left the defect is not its consequence.
+        with_copies(run, &[Damage::from_time(member, at + 1)])
+    };
+    let known = Known {
+        by: format!("its defect: {defect}"),
+        ..known
+    };
+    Some(Occurrence {
+        cause: BugCause { bug, known },
+        damage,
+        defect: Some(defect),
+    })
+}
+
+/// Whether the whole cluster forgets its last writes. Its state is then right, as of an earlier time.
+fn is_loss(symptom: DefectSymptom) -> bool {
+    matches!(
+        symptom,
+        DefectSymptom::LostWrites | DefectSymptom::UncommittedWrites
+    )
+}
+
+fn next_start(run: &Run<'_>, member: &str, after: u64) -> Option<u64> {
+    starts(run, member).find(|at| *at >= after)
+}
+
+fn starts<'r>(run: &'r Run<'_>, member: &'r str) -> impl Iterator<Item = u64> + 'r {
+    run.all_processes()
+        .filter(move |event| event.member == member && event.event == ProcessEventKind::Started)
+        .map(|event| event.at)
+}
+
+/// The requests to any member while the process ran whose exit an effect is about.
+fn during_process<'r, 'a>(run: &'r Run<'a>, exit: &'r Effect) -> impl Iterator<Item = &'r Op<'a>> {
+    let start = starts(run, &exit.member).filter(|at| *at < exit.at).last();
+    let lifetime = start.unwrap_or(0)..=exit.at;
+    run.ops.iter().filter(move |op| lifetime.contains(&op.call))
+}
+
+/// Whether the only voter has responded from entries beyond those that it recovers.
+fn has_lost_writes(run: &Run<'_>, exit: &Effect, index: u64, revision: i64) -> bool {
+    let roster = run.rosters().filter(|(at, _)| *at <= exit.at).last();
+    let members = roster.into_iter().flat_map(|(_, members)| members);
+    let voters = members.filter(|member| !member.learner);
+    let is_dropped_by_force = all_effects(run).iter().any(|other| {
+        matches!(other.effect, EffectKind::Defect { symptom, .. } if is_loss(symptom))
+            && other.at == exit.at
+    });
+    let is_beyond = |op: &Op<'_>| {
+        op.revision() > Some(revision)
+            || matches!(op.response(), Some(Response::Status(status)) if status.raft_applied_index > index)
+    };
+    voters.map(|voter| &voter.name).eq([&exit.member])
+        && !is_dropped_by_force
+        && during_process(run, exit).any(is_beyond)
+}
+
+/// The time in which any member can have responded from the entries that are lost.
+fn period_of_loss(run: &Run<'_>, exit: &Effect, restart: Option<u64>) -> Vec<Damage> {
+    let kept = all_effects(run)
+        .iter()
+        .find_map(|effect| match effect.effect {
+            EffectKind::ReadFiles { revision, .. } if effect.at == exit.at => Some(revision),
+            _ => None,
+        });
+    // The lost entries follow the write of the last revision that is kept.
+    let is_before_loss = |op: &&Op<'_>| {
+        op.member == exit.member && op.revision().is_some_and(|own| own > 0 && Some(own) < kept)
+    };
+    let last_before = during_process(run, exit)
+        .filter(is_before_loss)
+        .map(|op| op.call)
+        .max();
+    let lost = during_process(run, exit).filter(|op| op.revision() > kept);
+    let first_call = during_process(run, exit).map(|op| op.call).min();
+    let since = lost
+        .map(|op| op.call)
+        .chain(last_before.or(first_call))
+        .min();
+    let damage = |member| Damage {
+        member,
+        since: since.unwrap_or(exit.at),
+        until: restart,
+    };
+    every_member(run).into_iter().map(damage).collect()
+}
+
+/// The first time from `since` on at which a member may have got a defect of which the run has no record.
+fn unrecorded_since(
+    run: &Run<'_>,
+    symptom: DefectSymptom,
+    member: &str,
+    since: u64,
+) -> Option<u64> {
+    if symptom.is_in_files() {
+        let unread = all_effects(run).iter().find(|effect| {
+            effect.effect == EffectKind::UnreadFiles
+                && effect.member == member
+                && effect.at >= since
+        });
+        return Some(unread?.at);
+    }
+    let is_logged = symptom == DefectSymptom::MissingPermissions
+        && released::has_defects(run)
+        && run.records_snapshots(member);
+    (!is_logged).then_some(since)
+}
+
+/// The members that meet a signature's preconditions for a finding, and whose defect the run cannot show.
+fn suspected_damage(
+    run: &Run<'_>,
+    bug: &KnownBug,
+    signature: &Signature,
+    finding: &Finding,
+) -> Vec<Damage> {
+    let Some((symptom, _)) = bug.defect() else {
+        return Vec::new();
+    };
+    if symptom == DefectSymptom::DamagedDatabase {
+        return with_copies(run, &run.damaged_databases());
+    }
+    let of_member = |member: &String| {
+        let triggers = signature.triggers(run, &finding.clone().accusing(&[member]))?;
+        let since = unrecorded_since(run, symptom, member, triggers.last()?.at)?;
+        Some(Damage::from_time(member, since))
+    };
+    let members = every_member(run);
+    let damage: Vec<_> = members.iter().filter_map(of_member).collect();
+    match damage.iter().map(|damage| damage.since).min() {
+        Some(since) if is_loss(symptom) => members
+            .iter()
+            .map(|member| Damage::from_time(member, since))
+            .collect(),
+        _ => with_copies(run, &damage),
+    }
+}
+
+/// An occurrence for which one of these violations stands in, and that adds to the damage that is `known` so far.
+pub(crate) fn suspected<'b>(
+    run: &Run<'_>,
+    violations: &[Violation<'_>],
+    bugs: &'b [KnownBug],
+    known: &[Damage],
+) -> Option<Occurrence<'b>> {
+    let is_new = |damage: &Damage| !known.iter().any(|other| other.contains(damage));
+    let matches = violations.iter().filter_map(|violation| {
+        let damage_of = |bug: &KnownBug, signature: &Signature| {
+            suspected_damage(run, bug, signature, violation.finding)
+        };
+        let is_eligible = |bug: &KnownBug, signature: &Signature| {
+            signature.describes(violation.finding) && damage_of(bug, signature).iter().any(is_new)
+        };
+        let BestMatch {
+            signature, cause, ..
+        } = best_match(run, violation, bugs, is_eligible)?;
+        let occurrence = Occurrence {
+            damage: damage_of(cause.bug, signature),
+            cause,
+            defect: None,
+        };
+        (!occurrence.damage.is_empty()).then_some((signature.after.len(), occurrence))
+    });
+    Some(
+        matches
+            .min_by_key(|(preconditions, _)| Reverse(*preconditions))?
+            .1,
+    )
+}
+
+/// Whether the run has a record of every defect with this symptom.
+pub(super) fn can_show(run: &Run<'_>, symptom: DefectSymptom) -> bool {
+    match symptom {
+        DefectSymptom::WrongResponse | DefectSymptom::DamagedDatabase => released::has_defects(run),
+        _ => every_member(run)
+            .iter()
+            .all(|member| unrecorded_since(run, symptom, member, 0).is_none()),
+    }
+}

@@ -1,0 +1,276 @@
+//! A bug with a defect is recognised by it, and explains only what is gone without the damaged members.
+
+use checker::history::{
+    DefectSymptom, Effect, EffectKind, ObservationRecord, ProcessEventKind, Purpose,
+};
+use checker::judge::{Options, damaged_members, judge};
+use checker::known::{Frequency, KnownBug, Signature};
+use checker::run::{About, Run};
+use checker::verdict::{Exit, Finding, FindingKind, Guarantee, Judgement};
+use testkit::cluster::{ALL, End, Sim, get, put, status};
+
+use super::consequences::violation;
+use super::excuses::bug_after;
+
+const KILLED: ProcessEventKind = ProcessEventKind::Signalled { signal: 9 };
+
+/// The bug of the run's scenario. Its signature matches any divergence after a kill.
+fn bug_with(symptom: DefectSymptom) -> KnownBug {
+    let breaks = [
+        Guarantee::Linearizable,
+        Guarantee::Durable,
+        Guarantee::Converges,
+    ];
+    let mut bug = bug_after("killed", FindingKind::Revision, &breaks);
+    bug.shows.push(Signature::of_defect(symptom, &[]));
+    bug.here = Frequency::Always;
+    bug
+}
+
+fn judged_with(sim: Sim, symptom: DefectSymptom, seen: Vec<(Guarantee, Finding)>) -> Judgement {
+    let records = sim.finish();
+    let mut run = Run::of(&records, About::default());
+    run.conformance.release = "3.5.1".into();
+    run.conformance.format_minor = Some(13);
+    let options = Options {
+        bugs: vec![bug_with(symptom)],
+        seen,
+        ..Options::default()
+    };
+    judge(&mut run, &options)
+}
+
+fn judged(sim: Sim) -> Judgement {
+    judged_with(sim, DefectSymptom::LostEntry, Vec::new())
+}
+
+/// What the harness finds in a stopped member's files.
+#[derive(Clone, Copy, Debug)]
+enum Files {
+    Sound,
+    LostEntry,
+    Unread,
+}
+
+fn record(sim: &mut Sim, member: &str, kind: EffectKind) {
+    let effect = Effect::new(sim.now, member, kind);
+    sim.observations.push(ObservationRecord::Effect(effect));
+}
+
+fn restart(sim: &mut Sim, member: &'static str, files: Files) {
+    sim.process(member, KILLED, true);
+    if matches!(files, Files::LostEntry) {
+        let symptom = DefectSymptom::LostEntry;
+        record(
+            sim,
+            member,
+            EffectKind::Defect {
+                symptom,
+                entry: Some(sim.index),
+            },
+        );
+    }
+    if !matches!(files, Files::Unread) {
+        let revision = sim.stores[member].revision;
+        record(
+            sim,
+            member,
+            EffectKind::ReadFiles {
+                index: sim.index,
+                revision,
+            },
+        );
+    }
+    sim.process(member, ProcessEventKind::Started, true);
+}
+
+fn drop_write_on(sim: &mut Sim, members: &[&str]) {
+    let mut others = ALL.to_vec();
+    others.retain(|member| !members.contains(member));
+    let key = sim.tick().to_string();
+    sim.client(others[0], None, put(&key, &key), &others, End::Ok);
+}
+
+fn put_through_all(sim: &mut Sim) {
+    for member in ALL {
+        let value = sim.tick().to_string();
+        sim.put(member, "k", &value);
+    }
+}
+
+/// m1 loses a write, restarts from these files, and serves again.
+fn diverged(files: Files) -> Sim {
+    let mut sim = Sim::new();
+    put_through_all(&mut sim);
+    drop_write_on(&mut sim, &["m1"]);
+    restart(&mut sim, "m1", files);
+    put_through_all(&mut sim);
+    sim
+}
+
+fn read_stale_value(sim: &mut Sim, member: &'static str) {
+    let earlier = sim.stores[member].keys.clone();
+    put_through_all(sim);
+    let store = sim.stores.get_mut(member).unwrap();
+    let current = std::mem::replace(&mut store.keys, earlier);
+    sim.client(member, None, get("k"), &[], End::Ok);
+    sim.stores.get_mut(member).unwrap().keys = current;
+}
+
+#[test]
+fn a_divergence_is_known_only_with_its_defect_or_if_the_files_were_not_read() {
+    for (files, exit) in [
+        (Files::LostEntry, Exit::Known),
+        (Files::Unread, Exit::Known),
+        (Files::Sound, Exit::Violated),
+    ] {
+        let judgement = judged(diverged(files));
+        assert_eq!(
+            Exit::of(judgement.exit),
+            exit,
+            "{files:?}: {}",
+            judgement.summary
+        );
+        assert!(
+            judgement
+                .broken()
+                .any(|broken| broken == Guarantee::Linearizable)
+        );
+    }
+    let checks = judged(diverged(Files::Sound)).checks;
+    let mut findings = checks.iter().flat_map(|check| &check.findings);
+    assert!(findings.any(|finding| finding.facts.resembles == ["ours"]));
+}
+
+#[test]
+fn the_result_gives_the_defect_and_says_who_was_not_judged() {
+    assert_eq!(
+        damaged_members(&judged(diverged(Files::LostEntry))),
+        Some(
+            "Its defect: when m1 stopped at 0.19 s, its database lacked the entry at its consistent index (entry 14). \
+             m1 was not judged from 0.19 s on."
+        )
+    );
+}
+
+#[test]
+fn a_wrong_read_is_new_unless_its_member_is_damaged() {
+    for files in [Files::LostEntry, Files::Unread] {
+        for (member, exit) in [("m1", Exit::Known), ("m2", Exit::Violated)] {
+            let mut sim = diverged(files);
+            read_stale_value(&mut sim, member);
+            let judgement = judged(sim);
+            assert_eq!(Exit::of(judgement.exit), exit, "{files:?}, {member}");
+            assert_eq!(judgement.known.len(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_wrong_read_before_the_defect_is_new() {
+    let mut sim = Sim::new();
+    put_through_all(&mut sim);
+    read_stale_value(&mut sim, "m1");
+    drop_write_on(&mut sim, &["m1"]);
+    restart(&mut sim, "m1", Files::LostEntry);
+    assert_eq!(Exit::of(judged(sim).exit), Exit::Violated);
+}
+
+#[test]
+fn another_member_that_diverges_is_new_unless_it_copied_the_damage() {
+    for (leader, has_snapshot, exit) in [
+        ("m1", true, Exit::Known),
+        ("m1", false, Exit::Violated),
+        ("m3", true, Exit::Violated),
+    ] {
+        let mut sim = diverged(Files::LostEntry);
+        // The simulation's leader is m1, which reports that only if it is asked.
+        sim.ask(Purpose::Watchdog, 0, leader, None, status(), End::Ok);
+        if has_snapshot {
+            record(&mut sim, "m2", EffectKind::ReceivedSnapshot);
+        }
+        sim.tick();
+        drop_write_on(&mut sim, &["m2"]);
+        if leader != "m1" {
+            sim.stores.remove("m1");
+            sim.membership();
+        }
+        let judgement = judged(sim);
+        assert_eq!(
+            Exit::of(judgement.exit),
+            exit,
+            "{leader}, {has_snapshot}: {}",
+            judgement.summary
+        );
+    }
+}
+
+#[test]
+fn a_majority_with_defects_does_not_make_the_sound_member_faulty() {
+    let mut sim = Sim::new();
+    restart(&mut sim, "m3", Files::Sound);
+    drop_write_on(&mut sim, &["m1", "m2"]);
+    restart(&mut sim, "m1", Files::LostEntry);
+    restart(&mut sim, "m2", Files::LostEntry);
+    put_through_all(&mut sim);
+    let judgement = judged(sim);
+    assert_eq!(
+        Exit::of(judgement.exit),
+        Exit::Known,
+        "{}",
+        judgement.summary
+    );
+    let mut findings = judgement.checks.iter().flat_map(|check| &check.findings);
+    assert!(findings.all(|finding| finding.odd != ["m3"]));
+}
+
+#[test]
+fn a_crash_belongs_to_the_bug_only_on_its_member_and_after_its_defect() {
+    let sim = diverged(Files::LostEntry);
+    for (member, at, exit) in [
+        ("m1", sim.now, Exit::Known),
+        ("m1", 1, Exit::Violated),
+        ("m2", sim.now, Exit::Violated),
+    ] {
+        let crash = violation(FindingKind::Exit, member, at, None);
+        let seen = vec![(Guarantee::ProcessStaysUp, crash)];
+        let judgement = judged_with(diverged(Files::LostEntry), DefectSymptom::LostEntry, seen);
+        assert_eq!(Exit::of(judgement.exit), exit, "{member} at {at}");
+    }
+}
+
+#[test]
+fn a_defect_without_a_violation_changes_nothing() {
+    let mut sim = Sim::new();
+    restart(&mut sim, "m1", Files::LostEntry);
+    put_through_all(&mut sim);
+    let judgement = judged(sim);
+    assert_eq!(Exit::of(judgement.exit), Exit::Holds);
+    assert_eq!(damaged_members(&judgement), None);
+}
+
+#[test]
+fn a_single_member_that_lost_its_last_write_is_judged_again_after_its_restart() {
+    for (has_wrong_read, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
+        let mut sim = Sim::new();
+        sim.stores.retain(|member, _| *member == "m1");
+        sim.membership();
+        sim.put("m1", "k", "1");
+        let (index, kept) = (sim.index, sim.stores["m1"].clone());
+        sim.put("m1", "k", "lost");
+        sim.process("m1", KILLED, true);
+        let revision = kept.revision;
+        record(&mut sim, "m1", EffectKind::ReadFiles { index, revision });
+        sim.stores.insert("m1", kept.clone());
+        sim.process("m1", ProcessEventKind::Started, true);
+        sim.put("m1", "k", "2");
+        if has_wrong_read {
+            let store = sim.stores.get_mut("m1").unwrap();
+            let current = std::mem::replace(&mut store.keys, kept.keys);
+            sim.client("m1", None, get("k"), &[], End::Ok);
+            sim.stores.get_mut("m1").unwrap().keys = current;
+        }
+        let judgement = judged_with(sim, DefectSymptom::LostWrites, Vec::new());
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}

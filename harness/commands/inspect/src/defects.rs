@@ -1,0 +1,140 @@
+//! Finds the defects in the files of one member, between its exit and its restart.
+//!
+//! At that moment, the damage of a bug in recovery is still at the end of the database, where it can be told from any other
+//! divergence: the last entry is missing, or entries beyond the consistent index are present. After a restart, it is only one
+//! more difference between members.
+
+use std::path::Path;
+
+use checker::history::{DefectSymptom, EffectKind};
+use datadir::{Database, Error, Member, Wal};
+
+use crate::member::parse_branch;
+use crate::replay::{self, ReplaySource, Verification};
+
+/// Checks a stopped member's data directory. `is_forced` says whether it will start with `--force-new-cluster`.
+///
+/// Returns an [`EffectKind::Defect`] for each defect, and [`EffectKind::ReadFiles`] if the files can show all of them.
+#[doc(hidden)]
+pub fn find_defects(data_dir: &Path, is_forced: bool) -> Result<Vec<EffectKind>, Error> {
+    let member = Member::from_database(Database::find(data_dir)?)?;
+    let wal = Wal::open(&data_dir.join("member/wal"))?;
+    let mut effects = latent_defects(data_dir, &member)?;
+
+    let applied = member.meta.consistent_index;
+    let snapshot = wal.snapshots.last().map_or(0, |record| record.index);
+    if applied < snapshot {
+        let received = data_dir.join(format!("member/snap/{snapshot:016x}.snap.db"));
+        if !received.exists() {
+            effects.push(defect(DefectSymptom::StaleDatabase, Some(applied + 1)));
+        }
+        return Ok(effects);
+    }
+    if applied > wal.last() {
+        return Ok(effects);
+    }
+
+    let committed = wal.commit.clamp(applied, wal.last());
+    let source = ReplaySource {
+        wal: &wal,
+        committed,
+        is_3_7: parse_branch(&member.meta.cluster_version) >= Some((3, 7)),
+        has_one_voter: member.voters()? <= 1,
+    };
+    let verification = replay::verify(&member, &source)?;
+    let Some(replay) = &verification.replay else {
+        return Ok(effects);
+    };
+    match index_defect(&member, &wal, &verification)? {
+        Some(found) => effects.push(found),
+        None if may_hide_index_defect(&wal, applied)? => return Ok(effects),
+        None => {}
+    }
+
+    let index = if is_forced { committed } else { wal.last() };
+    for entry in wal.entries(index + 1..=wal.last()) {
+        let entry = entry?;
+        if replay::may_change_data(&entry) {
+            effects.push(defect(DefectSymptom::UncommittedWrites, Some(entry.index)));
+            break;
+        }
+    }
+    let revision = replay.revision_after(index);
+    effects.push(EffectKind::ReadFiles { index, revision });
+    Ok(effects)
+}
+
+fn defect(symptom: DefectSymptom, entry: Option<u64>) -> EffectKind {
+    EffectKind::Defect { symptom, entry }
+}
+
+/// The states of a database that agree with the WAL, but that some releases load wrongly.
+fn latent_defects(data_dir: &Path, member: &Member) -> Result<Vec<EffectKind>, Error> {
+    let mut defects = Vec::new();
+    let last_row = member.revisions()?.last().transpose()?;
+    let loaded = last_row.map_or(1, |row| row.main);
+    if member.meta.scheduled_compaction > loaded.max(member.meta.finished_compaction) {
+        defects.push(defect(DefectSymptom::RevisionBehind, None));
+    }
+    if member.leases()?.iter().any(|id| *id < 0) {
+        defects.push(defect(DefectSymptom::NegativeLease, None));
+    }
+    if data_dir.join("member/snap/db.tmp").exists() {
+        defects.push(defect(DefectSymptom::LeftoverCopy, None));
+    }
+    Ok(defects)
+}
+
+/// Finds a database that has more or less than its consistent index says, and is right otherwise.
+fn index_defect(
+    member: &Member,
+    wal: &Wal,
+    verification: &Verification,
+) -> Result<Option<EffectKind>, Error> {
+    let applied = member.meta.consistent_index;
+    let Some(replay) = &verification.replay else {
+        return Ok(None);
+    };
+    let (revision, expected) = (member.revision()?, replay.revision_after(applied));
+    let is_lost = match replay.mismatch {
+        // An earlier difference has another cause.
+        Some(entry) if entry != applied => false,
+        Some(_) if revision > expected => {
+            // Some entries, such as deletes, change nothing the second time.
+            let is_harmful = verification.divergence.is_some();
+            return Ok(is_harmful.then(|| defect(DefectSymptom::AppliedTwice, Some(applied + 1))));
+        }
+        Some(_) => revision < expected,
+        None => !replay.is_rejected(applied) && lacks_entry_without_revision(member, wal)?,
+    };
+    Ok(is_lost.then(|| defect(DefectSymptom::LostEntry, Some(applied))))
+}
+
+/// Whether the entry at the consistent index is a grant, a revocation or a compaction that the database lacks.
+fn lacks_entry_without_revision(member: &Member, wal: &Wal) -> Result<bool, Error> {
+    let entry = wal.entry(member.meta.consistent_index)?;
+    let Some(request) = entry.and_then(|entry| entry.request()) else {
+        return Ok(false);
+    };
+    Ok(if let Some(grant) = request.lease_grant {
+        !member.leases()?.contains(&grant.id)
+    } else if let Some(revoke) = request.lease_revoke {
+        member.leases()?.contains(&revoke.id)
+    } else if let Some(compaction) = request.compaction {
+        (member.meta.compacted() + 1..=member.revision()?).contains(&compaction.revision)
+    } else {
+        false
+    })
+}
+
+/// Whether an entry from the consistent index on changes accounts or alarms, which a replay does not compare.
+fn may_hide_index_defect(wal: &Wal, applied: u64) -> Result<bool, Error> {
+    for entry in wal.entries(applied..=wal.last()) {
+        if let Some(request) = entry?.request()
+            && (replay::changes_auth(&request) || replay::changes_alarms(&request))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
