@@ -13,7 +13,7 @@ use crate::verdict::{Finding, Guarantee, Judgement};
 pub struct Target {
     /// A run that has any of these reproduces the failure.
     pub wanted: Vec<Failure>,
-    /// The failures that a build without the bug has too, such as a comparison's base.
+    /// The failures of a build without the bug, such as a comparison's base, and the original run's other known bugs.
     pub background: Vec<Failure>,
     /// The crash states at which a comparison aimed its retests. An unaimed sample would often miss them.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,13 +35,17 @@ pub enum Relation {
 
 impl Target {
     /// Chooses among the failures that are not in the background: the new violations, else the known ones, else a failed
-    /// step.
-    pub fn new(failures: &[Failure], background: Vec<Failure>) -> Self {
+    /// step. Known bugs that are not chosen join the background.
+    pub fn new(failures: &[Failure], mut background: Vec<Failure>) -> Self {
         let rank = |failure: &Failure| (failure.is_failed_step(), !failure.is_new());
         let mut own = failures.to_vec();
         own.retain(|failure| !background.iter().any(|other| failure.is_shared_with(other)));
         let best = own.iter().map(rank).min();
-        own.retain(|failure| Some(rank(failure)) == best);
+        let (mut own, mut rest): (Vec<_>, Vec<_>) = own
+            .into_iter()
+            .partition(|failure| Some(rank(failure)) == best);
+        rest.retain(|failure| !failure.is_new() && closest(&own, failure) < Likeness::Same);
+        background.extend(rest);
         if own.iter().any(Failure::is_crash) {
             own.retain(|failure| !may_follow_crash(failure));
         }
@@ -52,18 +56,22 @@ impl Target {
         }
     }
 
-    /// Relates each of a run's failures to the target. A new failure is wanted from the likeness `required` on.
+    /// Relates each of a run's failures to the target. A failure is wanted from the likeness `required` on, whether or not it
+    /// is a known bug.
     pub fn relate(&self, failures: &[Failure], required: Likeness) -> Vec<Relation> {
         let has_other_crash = failures.iter().any(|failure| {
-            failure.is_crash() && self.relation(failure, required) == Relation::Other
+            failure.is_crash()
+                && closest(&self.wanted, failure) < required
+                && closest(&self.background, failure) < Likeness::Variant
         });
-        let relations = failures.iter().map(|failure| {
-            if has_other_crash && may_follow_crash(failure) {
-                Relation::Other
-            } else {
-                self.relation(failure, required)
-            }
-        });
+        let relations = failures
+            .iter()
+            .map(|failure| match self.relation(failure, required) {
+                Relation::Wanted if has_other_crash && may_follow_crash(failure) => {
+                    Relation::Ambiguous
+                }
+                relation => relation,
+            });
         relations.collect()
     }
 
@@ -96,24 +104,14 @@ impl Target {
                 Relation::Background
             };
         }
-        if !failure.is_new() {
-            let has_bug = self.wanted.iter().any(|own| own.has_bug_of(failure));
-            // The list may know the wanted failure for this release, but not for the original's.
-            let may_be_unlisted =
-                wanted == Likeness::Same && self.wanted.iter().any(Failure::is_new);
-            return if has_bug && wanted >= Likeness::Variant {
-                Relation::Wanted
-            } else if may_be_unlisted {
-                Relation::Ambiguous
-            } else {
-                Relation::Background
-            };
-        }
         match &failure.circumstances.window {
             _ if wanted >= required => Relation::Wanted,
             Some(_) if wanted >= Likeness::Related => Relation::Ambiguous,
             // Stock etcd has many such windows, and each run samples others.
             Some(window) if window.needs_strict_model => Relation::Background,
+            // Another symptom of the same bug must not pass for a fix.
+            None if self.wanted.iter().any(|own| own.has_bug_of(failure)) => Relation::Ambiguous,
+            _ if !failure.is_new() => Relation::Background,
             // The step may be the one that provokes the wanted failure.
             _ if failure.is_failed_step() => Relation::Ambiguous,
             _ => Relation::Other,
@@ -127,16 +125,8 @@ fn may_follow_crash(failure: &Failure) -> bool {
 }
 
 fn closest(candidates: &[Failure], failure: &Failure) -> Likeness {
-    let likenesses = candidates.iter().map(|candidate| {
-        let likeness = candidate.likeness(failure);
-        let are_windows =
-            candidate.circumstances.window.is_some() && failure.circumstances.window.is_some();
-        // One known bug can violate several guarantees. Between windows, the loss is better evidence than a name.
-        if candidate.has_bug_of(failure) && !are_windows {
-            likeness.max(Likeness::Variant)
-        } else {
-            likeness
-        }
-    });
+    let likenesses = candidates
+        .iter()
+        .map(|candidate| candidate.likeness(failure));
     likenesses.max().unwrap_or(Likeness::Unrelated)
 }

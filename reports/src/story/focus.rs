@@ -33,9 +33,11 @@ pub fn on(judgement: &Judgement, finding: &Finding) -> Judgement {
 pub fn on_target<'a>(judgement: &'a Judgement, target: &Target) -> Cow<'a, Judgement> {
     let mut target = target.clone();
     // A known bug has the same headline as in a single run, whichever of its symptoms was noticed first.
-    if is_one_known_bug(&target.wanted) {
-        let mut symptoms = target.select(&Failure::of(judgement));
-        symptoms.retain(|symptom| !symptom.is_new());
+    if let Some(first) = target.wanted.first()
+        && is_one_known_bug(&target.wanted)
+    {
+        let mut symptoms = Failure::of(judgement);
+        symptoms.retain(|symptom| symptom.known.iter().any(|bug| first.known.contains(bug)));
         target.wanted.extend(symptoms);
         target
             .wanted

@@ -26,8 +26,8 @@ impl Evidence {
         Self::of(&own_target(before), before, now, Likeness::Same)
     }
 
-    /// Classifies a rerun on another build. One bug has different findings from run to run, and is known only for some
-    /// versions, so a variant of the failure reproduces it, such as other wrong data.
+    /// Classifies a rerun on another build. One bug has different findings from run to run, so a variant of the
+    /// failure reproduces it, such as other wrong data.
     pub fn by_guarantee(before: &Outcome, now: &Outcome) -> Self {
         Self::of(&own_target(before), before, now, Likeness::Variant)
     }
@@ -175,13 +175,13 @@ mod tests {
                 Evidence::Reproduced,
             ),
             (&hang, &hang, Evidence::Reproduced),
-            (
-                &new,
-                &failed(Durable, "other", Some("#2")),
-                Evidence::Passed,
-            ),
+            (&new, &failed(Watch, "unique", Some("#2")), Evidence::Passed),
             (&new, &hang, Evidence::OtherFailure),
-            (&new, &known, Evidence::Inconclusive),
+            (
+                &known,
+                &failed(Watch, "unique", Some("#1")),
+                Evidence::Inconclusive,
+            ),
             (&hang, &inconclusive, Evidence::Inconclusive),
         ] {
             assert_eq!(
@@ -190,6 +190,38 @@ mod tests {
                 "{before:?} {now:?}"
             );
         }
+    }
+
+    #[test]
+    fn names_do_not_change_whether_a_failure_is_reproduced() {
+        let names = [None, Some("#1"), Some("#2")];
+        for (guarantee, kind, expected) in [
+            (Durable, "lost", (true, true)),
+            (Linearizable, "stale", (false, true)),
+            (Watch, "unique", (false, false)),
+        ] {
+            for before in names.map(|name| failed(Durable, "lost", name)) {
+                for now in names.map(|name| failed(guarantee, kind, name)) {
+                    let reproduced = (
+                        Evidence::by_finding(&before, &now) == Evidence::Reproduced,
+                        Evidence::by_guarantee(&before, &now) == Evidence::Reproduced,
+                    );
+                    assert_eq!(reproduced, expected, "{before:?} {now:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn another_known_bug_of_the_original_is_not_a_variant_of_its_new_failure() {
+        let known = failed(Linearizable, "content", Some("#1"));
+        let mut before = failed(Linearizable, "stale", None);
+        before.shown.extend(known.shown.clone());
+        assert_eq!(Evidence::by_guarantee(&before, &known), Evidence::Passed);
+        assert_eq!(
+            Evidence::by_guarantee(&before, &before),
+            Evidence::Reproduced
+        );
     }
 
     #[test]
@@ -234,5 +266,13 @@ mod tests {
                 Evidence::OtherFailure
             );
         }
+        let mut known = crash("auth.Check");
+        for failure in &mut known.shown {
+            failure.known.push("#1".into());
+        }
+        assert_eq!(
+            Evidence::by_guarantee(&hang, &known),
+            Evidence::Inconclusive
+        );
     }
 }
