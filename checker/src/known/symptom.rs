@@ -83,7 +83,7 @@ pub enum DiskSymptom {
     UserRequest,
     /// A member lacks the effect of an entry that uses a lease with a negative ID.
     NegativeLease,
-    /// A member lacks the effect of an entry below its consistent index, and the entry uses no negative lease ID.
+    /// A member lacks the effect of an entry below its consistent index.
     LostEntry,
     /// A member's revisions are too low.
     RevisionBehind,

@@ -2,14 +2,18 @@
 
 use api::pb::storagepb::InternalRequest;
 use checker::known::{DiskSymptom, writes_with_rejectable_read};
+use checker::model::Store;
 use checker::verdict::Guarantee;
+use datadir::Wal;
 use reports::inspection::{Bug, FindingKind, Inspection, Wrong};
-use scenarios::bugs;
+use scenarios::bugs::{self, Range};
 use semver::Version;
+use store::server::strip_reads;
 
 use crate::member::InspectedMember;
 use crate::release::Target;
 use crate::replay::{self, Operations};
+use crate::rights::{Applied, Rights};
 
 /// Adds to `found` the known bug whose symptom matches the members' files. If several bugs of the release or its branch
 /// match, lists them all.
@@ -19,16 +23,12 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
         member.has(FindingKind::DataDiffers) || member.has(FindingKind::DatabaseStale)
     };
     let suspects = members.iter().filter(is_suspect);
-    let defects = suspects.filter_map(|member| Some((member, member.report.wrong.clone()?)));
+    let mut defects: Vec<_> = suspects
+        .filter_map(|member| Some((member, defect_of(member)?)))
+        .collect();
     // A later divergence does not explain the first.
-    let first = defects.min_by_key(|(member, _)| member.diverges_at.unwrap_or(u64::MAX));
-    let wrong = first.map(|(member, wrong)| {
-        if member.has_rejected_write {
-            Wrong::Otherwise { instead: None }
-        } else {
-            wrong
-        }
-    });
+    defects.sort_by_key(|(member, _)| member.diverges_at.unwrap_or(u64::MAX));
+    let wrong = defects.first().map(|(_, wrong)| wrong);
     // A restore of some members, or from different backups, makes members differ without any bug.
     let may_be_restore = members
         .iter()
@@ -41,25 +41,21 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
     if is_forced || may_be_restore || wrong.is_none() && found.since.is_none() && !found.split {
         return;
     }
-    let Some(symptom) = symptom(found, wrong.as_ref(), members) else {
-        if matches!(wrong, Some(Wrong::Otherwise { .. })) {
-            list(found, release);
-        }
-        return;
-    };
     let target = Target::new(release, members.iter().find_map(|member| member.branch));
     // Any lost write looks like this after a compaction, so it does not identify a bug.
-    let is_hidden = symptom == DiskSymptom::RevisionBehind;
-    let symptoms = if is_hidden {
+    let is_hidden = !found.split && matches!(wrong, Some(Wrong::Behind { .. }));
+    let first_symptoms = if found.split {
+        vec![DiskSymptom::SplitWal]
+    } else if is_hidden {
         hidden_symptoms(members)
     } else {
-        vec![symptom]
+        let entry = found.since.as_ref().and_then(|since| since.entry);
+        symptoms(wrong, entry, members)
     };
-    let possible: Vec<_> = bugs::record()
-        .iter()
-        .filter(|bug| symptoms.iter().any(|symptom| bug.on_disk.contains(symptom)))
-        .filter_map(|bug| Some((bug, target.range_of(bug)?)))
-        .collect();
+    if first_symptoms.is_empty() && matches!(wrong, Some(Wrong::Otherwise { .. })) {
+        list(found, release);
+    }
+    let possible = bugs_with(&first_symptoms, target);
     if let [(bug, range)] = possible.as_slice()
         && !is_hidden
     {
@@ -70,11 +66,7 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
             state: range.state(),
         });
     } else if !possible.is_empty() {
-        let names = possible
-            .iter()
-            .map(|(bug, range)| format!("{} ({})", bug.name(), range.state()))
-            .collect::<Vec<_>>()
-            .join(", ");
+        let names = describe(&possible);
         let hint = match release {
             Some(_) => "",
             None => " --release VERSION limits this list to one release.",
@@ -83,15 +75,53 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
             .missing
             .push(format!("Known bugs that do this: {names}.{hint}"));
     }
+    if found.split {
+        return;
+    }
+    for (member, wrong) in defects.iter().skip(1) {
+        let others = bugs_with(&symptoms(Some(wrong), None, members), target);
+        if !others.is_empty() && !others.iter().any(|bug| possible.contains(bug)) {
+            found.missing.push(format!(
+                "{} has another defect. Known bugs that do this: {}.",
+                member.report.name,
+                describe(&others)
+            ));
+        }
+    }
+}
+
+fn defect_of(member: &InspectedMember) -> Option<Wrong> {
+    let wrong = member.report.wrong.clone()?;
+    Some(if member.has_rejected_write {
+        Wrong::Otherwise { instead: None }
+    } else {
+        wrong
+    })
+}
+
+/// A known bug, with its range of releases that is nearest to the inspected one.
+type Candidate = (&'static bugs::Bug, &'static Range);
+
+fn bugs_with(symptoms: &[DiskSymptom], target: Target<'_>) -> Vec<Candidate> {
+    bugs::record()
+        .iter()
+        .filter(|bug| symptoms.iter().any(|symptom| bug.on_disk.contains(symptom)))
+        .filter_map(|bug| Some((bug, target.range_of(bug)?)))
+        .collect()
+}
+
+fn describe(candidates: &[Candidate]) -> String {
+    let names = candidates
+        .iter()
+        .map(|(bug, range)| format!("{} ({})", bug.name(), range.state()));
+    names.collect::<Vec<_>>().join(", ")
 }
 
 /// The symptoms that a member with too low a revision may have shown before a compaction removed its first difference.
 /// A WAL that goes back to the first entry rules out those whose request it does not have.
 fn hidden_symptoms(members: &[InspectedMember]) -> Vec<DiskSymptom> {
     let mut symptoms = vec![DiskSymptom::RevisionBehind, DiskSymptom::LostEntry];
-    let wals = members.iter().filter_map(|member| member.wal.as_ref());
-    let whole = wals.filter(|wal| wal.first() == 1);
-    let whole = whole.max_by_key(|wal| wal.last());
+    let whole = whole_wal(members);
     let may_have = |test: fn(InternalRequest) -> bool| {
         whole.is_none_or(|wal| {
             let mut entries = wal.entries(1..=wal.last());
@@ -110,10 +140,17 @@ fn hidden_symptoms(members: &[InspectedMember]) -> Vec<DiskSymptom> {
     symptoms
 }
 
+/// The longest WAL that goes back to the first entry.
+fn whole_wal(members: &[InspectedMember]) -> Option<&Wal> {
+    let wals = members.iter().filter_map(|member| member.wal.as_ref());
+    let whole = wals.filter(|wal| wal.first() == 1);
+    whole.max_by_key(|wal| wal.last())
+}
+
 /// Whether permissions decide the effect of a request.
 fn is_by_user(request: &InternalRequest) -> bool {
     let header = request.header.as_ref();
-    header.is_some_and(|header| !header.username.is_empty())
+    header.is_some_and(|header| !matches!(header.username.as_str(), "" | "root"))
 }
 
 fn has_rejectable_read(request: InternalRequest) -> bool {
@@ -122,51 +159,80 @@ fn has_rejectable_read(request: InternalRequest) -> bool {
         .is_some_and(|request| writes_with_rejectable_read(&request, by_user))
 }
 
-/// Classifies what is wrong with the members' data as a symptom that can be looked up in the known-bug list.
-fn symptom(
-    found: &Inspection,
+/// Every symptom that fits a member's defect. `entry` is the index at which the members first differ, if it is known.
+fn symptoms(
     wrong: Option<&Wrong>,
+    entry: Option<u64>,
     members: &[InspectedMember],
-) -> Option<DiskSymptom> {
+) -> Vec<DiskSymptom> {
     let wals = || members.iter().filter_map(|member| member.wal.as_ref());
     let request = |index: u64| wals().find_map(|wal| wal.entry(index).ok()??.request());
-    let since = found
-        .since
-        .as_ref()
-        .and_then(|since| since.entry)
-        .and_then(request);
-    let by_user = since.as_ref().is_some_and(is_by_user);
-    let has_rejectable_read = since.is_some_and(has_rejectable_read);
-    let has_snapshot = wals()
-        .flat_map(|wal| &wal.snapshots)
-        .any(|record| record.index > 0);
-    if found.split {
-        return Some(DiskSymptom::SplitWal);
-    }
-    let Some(wrong) = wrong else {
-        return has_rejectable_read.then_some(DiskSymptom::RejectableRead);
+    let lost = match wrong {
+        Some(Wrong::Lost { entry }) => Some(*entry),
+        _ => None,
     };
-    Some(match wrong {
-        _ if has_rejectable_read => DiskSymptom::RejectableRead,
-        Wrong::Twice { .. } | Wrong::Again { .. } if has_snapshot => {
-            DiskSymptom::AppliedTwiceAfterSnapshot
+    let entry = entry.or(lost);
+    let first = entry.and_then(request);
+    let mut symptoms = Vec::new();
+    if first.clone().is_some_and(has_rejectable_read) {
+        symptoms.push(DiskSymptom::RejectableRead);
+        // The member that served this request had to reject it, so no other bug is needed to explain the difference.
+        if entry.and_then(|index| forbids_only_reads(members, index)) == Some(true) {
+            return symptoms;
         }
-        Wrong::Twice { .. } | Wrong::Again { .. } => DiskSymptom::AppliedTwice,
-        _ if by_user => DiskSymptom::UserRequest,
-        Wrong::Lost { entry } => match request(*entry) {
-            Some(request) if lease_of(&request) < 0 => DiskSymptom::NegativeLease,
-            _ => DiskSymptom::LostEntry,
-        },
-        Wrong::Behind { .. } => DiskSymptom::RevisionBehind,
-        Wrong::Stuck { .. }
-            if members
-                .iter()
-                .any(|member| member.has(FindingKind::DatabaseStale)) =>
-        {
-            DiskSymptom::CannotStart
+    }
+    let may_have_lost = match wrong {
+        Some(Wrong::Twice { .. } | Wrong::Again { .. }) => {
+            let mut snapshots = wals().flat_map(|wal| &wal.snapshots);
+            symptoms.push(if snapshots.any(|record| record.index > 0) {
+                DiskSymptom::AppliedTwiceAfterSnapshot
+            } else {
+                DiskSymptom::AppliedTwice
+            });
+            return symptoms;
         }
-        Wrong::Otherwise { .. } | Wrong::Damaged { .. } | Wrong::Stuck { .. } => return None,
-    })
+        // Without a faulty member, only a rejectable read suggests a bug at all.
+        None if symptoms.is_empty() => return symptoms,
+        None | Some(Wrong::Lost { .. }) => true,
+        Some(Wrong::Stuck { .. }) => {
+            let is_stale = |member: &InspectedMember| member.has(FindingKind::DatabaseStale);
+            if members.iter().any(is_stale) {
+                symptoms.push(DiskSymptom::CannotStart);
+            }
+            false
+        }
+        Some(Wrong::Behind { .. } | Wrong::Otherwise { .. } | Wrong::Damaged { .. }) => false,
+    };
+    if may_have_lost {
+        symptoms.push(DiskSymptom::LostEntry);
+    }
+    if first.as_ref().is_some_and(is_by_user) {
+        symptoms.push(DiskSymptom::UserRequest);
+    }
+    if lost
+        .and_then(request)
+        .is_some_and(|request| lease_of(&request) < 0)
+    {
+        symptoms.push(DiskSymptom::NegativeLease);
+    }
+    symptoms
+}
+
+/// Whether the user of the transaction at `index` was allowed its writes, but not its reads. `None` if no WAL has all
+/// earlier changes of the accounts.
+fn forbids_only_reads(members: &[InspectedMember], index: u64) -> Option<bool> {
+    let wal = whole_wal(members).filter(|wal| !wal.is_restored())?;
+    let request = wal.entry(index).ok()??.request()?;
+    let rights = Rights::new(true)?;
+    for entry in wal.entries(1..=index) {
+        if let Some(change) = entry.ok()?.request().filter(replay::changes_auth) {
+            rights.change(&change);
+        }
+    }
+    let mut writes = request.clone();
+    strip_reads(writes.txn.as_mut()?);
+    let applied = |request| rights.applied(request, &Store::new());
+    Some(applied(&request) == Applied::No && applied(&writes) == Applied::Yes)
 }
 
 /// The lease that a request revokes or attaches to a key, or 0 if there is none.

@@ -14,6 +14,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 use crate::{Options, inspect, inspect_with};
 
 mod defects;
+mod known;
 mod lag;
 mod releases;
 mod repair;
@@ -41,6 +42,8 @@ struct Files {
     version: &'static str,
     /// An entry whose write the database lacks.
     lost: Option<u64>,
+    /// Changes the requests in the WAL. Their writes must stay the same.
+    rewrite: fn(u64, &mut InternalRequest),
 }
 
 const HEALTHY: Files = Files {
@@ -56,6 +59,7 @@ const HEALTHY: Files = Files {
     cluster_id: 0xc1,
     version: "3.7.0",
     lost: None,
+    rewrite: |_, _| {},
 };
 
 fn put(index: u64) -> PutRequest {
@@ -75,17 +79,15 @@ impl Files {
         let first = if self.before_gap > 0 { 0 } else { 11 };
         let mut wal = WalWriter::create(&dir.join("member/wal"), id, self.cluster_id, first)?;
         for index in (1..=self.before_gap).chain(11..=self.logged) {
-            wal.request(
-                2,
-                index,
-                InternalRequest {
-                    put: Some(PutRequest {
-                        lease: if self.rejected == Some(index) { 7 } else { 0 },
-                        ..put(index)
-                    }),
-                    ..Default::default()
-                },
-            )?;
+            let mut request = InternalRequest {
+                put: Some(PutRequest {
+                    lease: if self.rejected == Some(index) { 7 } else { 0 },
+                    ..put(index)
+                }),
+                ..Default::default()
+            };
+            (self.rewrite)(index, &mut request);
+            wal.request(2, index, request)?;
             if index == self.before_gap {
                 wal.commit(2, index)?;
             }
