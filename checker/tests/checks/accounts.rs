@@ -294,20 +294,45 @@ fn timed_out_change_may_take_effect_late() {
 }
 
 #[test]
-fn grant_may_add_a_second_entry_if_ranges_share_their_key() {
+fn grant_may_add_an_equal_entry_if_ranges_share_their_key() {
     let found = kinds(|sim| {
-        for access in [Access::Read, Access::Read, Access::Write] {
-            change(sim, grant(access, "a", "c"));
+        for _ in 0..2 {
+            change(sim, grant(Access::Read, "a", "c"));
         }
-        let listed = [
-            "read a to c",
-            "read a to c",
-            "readwrite a to b",
-            "write a to c",
-        ];
+        let listed = ["read a to c", "read a to c", "readwrite a to b"];
         list(sim, "root", Query::Role { role: "r".into() }, &listed, None);
     });
     assert_eq!(found, "");
+}
+
+#[test]
+fn a_replaced_permission_is_a_violation_that_says_if_ranges_share_their_key() {
+    // The role has another range from `a`, and none from `x`.
+    for (key, end, field) in [("a", "c", "replaced_permission"), ("x", "z", "")] {
+        let mut sim = cluster();
+        change(&mut sim, grant(Access::ReadWrite, key, end));
+        change(&mut sim, grant(Access::Read, key, end));
+        let written = if key == "a" { "b" } else { "y" };
+        send(&mut sim, "alice", put(written, "v"), End::Ok);
+        let [old, new] = ["readwrite", "read"].map(|access| format!("{access} {key} to {end}"));
+        let listed = ["readwrite a to b", &old, &new];
+        list(
+            &mut sim,
+            "root",
+            Query::Role { role: "r".into() },
+            &listed,
+            None,
+        );
+        let records = sim.records();
+        let mut run = Run::of(&records, About::default());
+        run.conformance = Conformance::full();
+        let findings = checker::checks::one(&run, Permitted).unwrap().findings;
+        let kinds = findings.iter().filter_map(|finding| finding.kind.as_ref());
+        let kinds: Vec<_> = kinds
+            .map(|kind| (kind.what.as_str(), kind.field.as_str()))
+            .collect();
+        assert_eq!(kinds, [("written", field), ("auth-listing", field)]);
+    }
 }
 
 #[test]

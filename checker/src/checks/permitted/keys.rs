@@ -4,7 +4,7 @@
 //! permission. Source: `isOpPermitted` in etcd's `auth/store.go`.
 
 use super::needs::{self, AccessPath, AttachedKeys, NO_RANGE_END, RequiredPermission};
-use super::{Context, FORGOTTEN, is_auth_call, is_key_request};
+use super::{Context, FORGOTTEN, is_auth_call, is_key_request, replaced_rule};
 use crate::checks::findings::{Findings, Rule};
 use crate::history::words::{Detail, range, timestamp};
 use crate::history::{Access, LockRequest, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
@@ -223,7 +223,7 @@ fn is_empty(txn: &TxnRequest) -> bool {
 
 impl Violation<'_> {
     fn report(&self, context: &Context<'_>, findings: &mut Findings) {
-        let mut rule = Rule::from(self.kind());
+        let mut rule = self.rule(context);
         // Some releases serve other calls without a login, but none serves keys.
         let names_keys =
             is_key_request(self.op.request) || matches!(self.op.request, Request::Watch(_));
@@ -269,6 +269,21 @@ impl Violation<'_> {
             .collect();
         let known = |op: &&Op<'_>| op.class == Class::Ok && op.revision() <= applied;
         !puts.is_empty() && puts.iter().all(known)
+    }
+
+    fn rule(&self, context: &Context<'_>) -> Rule {
+        if let (Some(need), Some(user)) = (&self.need, self.op.user)
+            && context
+                .keeping_replaced()
+                .state(&self.op)
+                .may_allow(user, need.access, need.range())
+        {
+            return replaced_rule(match need.access {
+                Access::Write => FindingKind::Written,
+                _ => FindingKind::Read,
+            });
+        }
+        self.kind().into()
     }
 
     /// Classifies the violation by the way in which the permission check was bypassed.

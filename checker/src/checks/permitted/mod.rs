@@ -24,6 +24,9 @@ use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
 const FORGOTTEN: &str = "it depends on the accounts of a much earlier segment";
 
+/// The field of a finding that only a permission which a later grant replaced can explain.
+const REPLACED: &str = "replaced_permission";
+
 struct Context<'a> {
     run: &'a Run<'a>,
     accounts: Accounts<'a>,
@@ -35,6 +38,7 @@ struct Context<'a> {
     /// The first change that succeeded although it had to fail. Its effect on the accounts is undefined.
     invalid_change: Option<&'a Op<'a>>,
     leased_keys: OnceCell<rejections::LeasedKeys<'a>>,
+    keeping_replaced: OnceCell<Box<Self>>,
 }
 
 /// A response that no possible state of the accounts explains.
@@ -55,7 +59,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     if !applies {
         return findings.not_run("auth was off in this run");
     }
-    let context = Context::new(run, is_strict);
+    let context = Context::new(run, is_strict, Accounts::as_requested(run));
     let accesses = if auth_was_on {
         keys::judge(&context, findings)
     } else {
@@ -100,12 +104,13 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
         ..*op
     }));
     for op in ops().chain(&denials) {
-        let contradiction = match op.response() {
-            Some(_) => successes::judge(context, op).or_else(|| listings::judge(context, op)),
-            None => rejections::judge(context, op),
-        };
-        if let Some(contradiction) = contradiction {
-            let rule = Rule::from(contradiction.kind).in_case(op.request.kind());
+        if let Some(contradiction) = judge_call(context, op) {
+            let rule = if judge_call(context.keeping_replaced(), op).is_some() {
+                Rule::from(contradiction.kind)
+            } else {
+                replaced_rule(contradiction.kind)
+            };
+            let rule = rule.in_case(op.request.kind());
             findings.add_response(rule.assuming(Assumption::IntactAccounts), op, || {
                 contradiction.describe(op)
             });
@@ -125,6 +130,18 @@ fn judge_calls(context: &Context<'_>, findings: &mut Findings) -> usize {
     findings.not_judged(Gap::OtherSegment, forgotten, "auth response", FORGOTTEN);
     findings.judged(responses - forgotten, "auth response");
     responses - forgotten
+}
+
+fn judge_call(context: &Context<'_>, op: &Op<'_>) -> Option<Contradiction> {
+    match op.response() {
+        Some(_) => successes::judge(context, op).or_else(|| listings::judge(context, op)),
+        None => rejections::judge(context, op),
+    }
+}
+
+fn replaced_rule(kind: FindingKind) -> Rule {
+    let text = "The response fits an earlier permission, which a later grant on the same range had replaced.";
+    Rule::new(kind, REPLACED, text)
 }
 
 fn concerns_accounts(op: &Op<'_>) -> bool {
@@ -161,16 +178,17 @@ fn is_key_request(request: &Request) -> bool {
 }
 
 impl<'a> Context<'a> {
-    fn new(run: &'a Run<'a>, is_strict: bool) -> Self {
+    fn new(run: &'a Run<'a>, is_strict: bool, accounts: Accounts<'a>) -> Self {
         let mut context = Self {
             run,
-            accounts: Accounts::of(run),
+            accounts,
             is_strict,
             guards_every_call: run.applies(OptionalRule::EveryCallGuarded),
             has_external_clients: run.has_external_clients(),
             has_certificate_users: !run.applies(OptionalRule::Anonymous),
             invalid_change: None,
             leased_keys: OnceCell::new(),
+            keeping_replaced: OnceCell::new(),
         };
         let invalid = run
             .unjudged_ops()
@@ -179,6 +197,12 @@ impl<'a> Context<'a> {
             .min_by_key(|op| op.call)
             .filter(|_| run.applies(OptionalRule::AuthCalls));
         context
+    }
+
+    /// The same context with [the accounts that etcd may have](Accounts::of).
+    fn keeping_replaced(&self) -> &Self {
+        let build = || Box::new(Self::new(self.run, self.is_strict, Accounts::of(self.run)));
+        self.keeping_replaced.get_or_init(build)
     }
 
     /// Whether the accounts were well defined throughout the request.

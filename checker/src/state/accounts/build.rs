@@ -28,19 +28,35 @@ struct RoleChanges<'a> {
 
 #[derive(Default)]
 struct Builder<'a> {
+    /// See [`Accounts::of`].
+    keeps_replaced: bool,
     enabled: Changes,
     users: BTreeMap<&'a str, UserChanges<'a>>,
     roles: BTreeMap<&'a str, RoleChanges<'a>>,
 }
 
 impl<'a> Accounts<'a> {
+    /// The accounts that etcd may have. If a role has several ranges with one key, a grant may leave the permission that it
+    /// should replace in force.
     pub(crate) fn of(run: &Run<'a>) -> Self {
+        Self::derive(run, true)
+    }
+
+    /// The accounts that the changes ask for: a grant always replaces the permission on its range.
+    pub(crate) fn as_requested(run: &Run<'a>) -> Self {
+        Self::derive(run, false)
+    }
+
+    fn derive(run: &Run<'a>, keeps_replaced: bool) -> Self {
         let mut changes = Vec::from_iter(run.all_ops().filter_map(|op| match op.request {
             Request::Auth(change) if may_take_effect(op) => Some((op, change)),
             _ => None,
         }));
         changes.sort_by_key(|(op, _)| op.call);
-        let mut builder = Builder::default();
+        let mut builder = Builder {
+            keeps_replaced,
+            ..Builder::default()
+        };
         for (op, change) in &changes {
             builder.add(op, change);
         }
@@ -152,7 +168,7 @@ impl<'a> Builder<'a> {
             roles: self
                 .roles
                 .iter()
-                .map(|(name, role)| (*name, build_role(role)))
+                .map(|(name, role)| (*name, build_role(role, self.keeps_replaced)))
                 .collect(),
             possible_increments: Vec::new(),
             certain_increments: Vec::new(),
@@ -173,7 +189,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-fn build_role<'a>(role: &RoleChanges<'a>) -> Role<'a> {
+fn build_role<'a>(role: &RoleChanges<'a>, keeps_replaced: bool) -> Role<'a> {
     let mut permissions = Vec::new();
     for (key, ranges) in &role.permissions {
         let may_repeat = ranges.len() > 1;
@@ -186,7 +202,7 @@ fn build_role<'a>(role: &RoleChanges<'a>) -> Role<'a> {
             {
                 let changes = changes
                     .iter()
-                    .map(|change| effect_on(access, change, may_repeat));
+                    .map(|change| effect_on(access, change, may_repeat && keeps_replaced));
                 permissions.push(Permission {
                     access,
                     key,
@@ -246,8 +262,8 @@ impl<'a> RoleChanges<'a> {
 }
 
 /// The effect of a grant or revocation on the permission that has the same range and this `access`.
-fn effect_on(access: Access, change: &Change<Option<Access>>, may_repeat: bool) -> Change<Truth> {
-    let may_survive = may_repeat && change.value.is_some_and(|granted| granted != access);
+fn effect_on(access: Access, change: &Change<Option<Access>>, may_keep: bool) -> Change<Truth> {
+    let may_survive = may_keep && change.value.is_some_and(|granted| granted != access);
     Change {
         is_certain: change.is_certain && !may_survive,
         ..change.with((change.value == Some(access)).into())
