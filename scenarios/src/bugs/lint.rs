@@ -122,9 +122,13 @@ mod tests {
         "password-refused",
     ];
 
-    /// Fatal messages that state their cause: an assertion that is itself the bug, and the error of a withheld request.
-    const STATE_THEIR_CAUSE: [&str; 2] =
-        ["isn't equal to snapshot index", "etcdserver: key not found"];
+    /// Messages that state their cause: an assertion that is itself the bug, the error of a withheld request, and a
+    /// rejection with the outage that the runner verified.
+    const STATE_THEIR_CAUSE: [&str; 3] = [
+        "isn't equal to snapshot index",
+        "etcdserver: key not found",
+        "while a voter was down",
+    ];
 
     fn has_evidence(signature: &Signature) -> bool {
         // `away` looks only at the names of steps.
@@ -136,7 +140,9 @@ mod tests {
         !signature.site.is_empty()
             || !signature.request.is_empty()
             || !signature.field.is_empty()
-            || STATE_THEIR_CAUSE.contains(&signature.says.as_str())
+            || STATE_THEIR_CAUSE
+                .iter()
+                .any(|text| signature.says.contains(text))
             || signature.says.is_empty() && signature.what.iter().all(is_exact)
     }
 

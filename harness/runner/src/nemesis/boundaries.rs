@@ -124,12 +124,18 @@ impl Nemesis {
     }
 
     pub(super) async fn has_active_fault(&self) -> anyhow::Result<bool> {
+        self.has_fault_besides(&[]).await
+    }
+
+    /// Whether a fault is active, other than that these members are down.
+    pub(super) async fn has_fault_besides(&self, down: &[String]) -> anyhow::Result<bool> {
         let cluster = self.admin.cluster();
         let mut is_active = cluster.has_unreachable_member().await?
             || self.is_any_armed().await
             || !self.alarmed.lock().await.is_empty();
         for member in cluster.names().await {
-            is_active |= !cluster.is_running(&member).await || self.has_faulty_disk(&member).await;
+            is_active |= !(down.contains(&member) || cluster.is_running(&member).await)
+                || self.has_faulty_disk(&member).await;
         }
         Ok(is_active)
     }

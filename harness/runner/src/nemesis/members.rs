@@ -258,7 +258,8 @@ impl Nemesis {
             }
             Err(error) => {
                 cluster.forget(name).await;
-                return Err(error.context(format!("the cluster did not add {name}")));
+                let why = self.explain_failed_addition(&format!("{error:#}")).await?;
+                bail!("the cluster did not add {name}: {why}");
             }
         };
         let Response::Cluster { members, .. } = response else {

@@ -304,9 +304,9 @@ impl Nemesis {
             ErrorKind::Decision => (unmet(error), earlier.may_have_applied),
             ErrorKind::Rejection => {
                 earlier.may_have_applied |= is_unknown;
-                let steadiness = self.judge_rejection(&mut earlier.streak, member, &error);
+                let steadiness = self.judge_rejection(&mut earlier.streak, member, request, &error);
                 match steadiness.await? {
-                    Steadiness::Steady => (unmet(error), earlier.had_no_response),
+                    Steadiness::Steady(error) => (unmet(error), earlier.had_no_response),
                     Steadiness::Unproven(why) => {
                         (Reading::Unknown(format!("{error}, but {why}")), false)
                     }

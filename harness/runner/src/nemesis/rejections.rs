@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use api::errors::{self, code, messages};
-use checker::history::{ErrorOrigin, Outcome, Request};
+use checker::history::{ClusterRequest, ErrorOrigin, Outcome, Request};
 use checker::run::{Class, class_of, is_last_word};
 use checker::verdict::constant_words;
+use scenarios::bugs;
 use scenarios::plan::{RequestStep, Target};
 
 use super::{Nemesis, STEP_LIMIT};
@@ -34,6 +35,10 @@ const UNAVAILABLE: [&str; 15] = [
     "transport",
     "EOF",
 ];
+
+/// Follows the rejection of a new member during an outage that does not justify it. Signatures match this text.
+const DESPITE_QUORUM: &str =
+    "while a voter was down, although the others are a quorum even after an addition";
 
 /// What an error says about the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +104,8 @@ pub(super) fn is_unavailable(message: &str) -> bool {
 pub(super) struct RejectionStreak {
     /// The error without its numbers.
     words: String,
+    /// The voters that have been down throughout.
+    down: Vec<String>,
     last_attempt: Instant,
     lasted: Duration,
     /// Whether all members have caught up since the streak became long enough.
@@ -117,23 +124,65 @@ impl RejectionStreak {
 
 /// Whether a [`ErrorKind::Rejection`] is the member's response.
 pub(super) enum Steadiness {
-    Steady,
+    /// It is, and this describes it.
+    Steady(String),
     /// It is not, for this reason.
     Unproven(&'static str),
 }
 
+/// Whether the running voters would be a quorum if a voter that has not started were added.
+fn has_quorum_after_addition(running: usize, voters: usize) -> bool {
+    2 * running > voters + 1
+}
+
 impl Nemesis {
+    /// The voters that are down, if that is no reason to reject a new member. Otherwise none.
+    async fn dispensable_voters(&self) -> Vec<String> {
+        let cluster = self.admin.cluster();
+        let serving = cluster.serving().await;
+        let mut voters = cluster.voters().await;
+        if !has_quorum_after_addition(serving.len(), voters.len()) {
+            return Vec::new();
+        }
+        voters.retain(|voter| !serving.contains(voter));
+        voters
+    }
+
+    /// Adds to the error of a `member_add` step the known bug that it resembles, if only an outage can be the reason. The
+    /// text is the same for every release, since it is part of the failure's identity.
+    pub(super) async fn explain_failed_addition(&self, error: &str) -> anyhow::Result<String> {
+        let down = self.dispensable_voters().await;
+        if down.is_empty() || self.has_fault_besides(&down).await? {
+            return Ok(error.to_owned());
+        }
+        let text = format!("{error} {DESPITE_QUORUM}");
+        let resembled = bugs::record().iter().find(|bug| {
+            let mut messages = bug.shows.iter().map(|signature| &signature.says);
+            messages.any(|says| says.contains(DESPITE_QUORUM) && text.contains(says))
+        });
+        Ok(match resembled {
+            Some(bug) => format!("{text}; this resembles {bug} ({})", bug.releases),
+            None => text,
+        })
+    }
+
     /// Adds a rejection to the streak. It is steady if it has lasted without a fault or starvation, and still comes
-    /// after all members have applied a new entry.
+    /// after all members have applied a new entry. For the addition of a member, [dispensable
+    /// voters](Self::dispensable_voters) may be down.
     pub(super) async fn judge_rejection(
         &self,
         streak: &mut Option<RejectionStreak>,
         member: &str,
+        request: &Request,
         error: &str,
     ) -> anyhow::Result<Steadiness> {
         const TOO_SHORT: Steadiness = Steadiness::Unproven("not steadily");
         let cluster = self.admin.cluster();
-        if self.has_active_fault().await?
+        let down = match request {
+            Request::Cluster(ClusterRequest::Add { .. }) => self.dispensable_voters().await,
+            _ => Vec::new(),
+        };
+        if self.has_fault_besides(&down).await?
             || self.has_set_failpoint().await
             || cluster.may_exit(member).await
         {
@@ -141,9 +190,13 @@ impl Nemesis {
             return Ok(Steadiness::Unproven("during a fault"));
         }
         let words = constant_words(error);
-        let Some(current) = streak.as_mut().filter(|streak| streak.words == words) else {
+        let Some(current) = streak
+            .as_mut()
+            .filter(|streak| streak.words == words && streak.down == down)
+        else {
             *streak = Some(RejectionStreak {
                 words,
+                down,
                 last_attempt: Instant::now(),
                 lasted: Duration::ZERO,
                 is_confirmed: false,
@@ -152,7 +205,11 @@ impl Nemesis {
             return Ok(TOO_SHORT);
         };
         if current.is_confirmed {
-            return Ok(Steadiness::Steady);
+            return Ok(Steadiness::Steady(if down.is_empty() {
+                error.to_owned()
+            } else {
+                format!("{error} {DESPITE_QUORUM}")
+            }));
         }
         if !current.extend(Instant::now()) {
             return Ok(TOO_SHORT);
@@ -165,7 +222,9 @@ impl Nemesis {
         self.wait_for_commit().await?;
         // The rejection may be about another member, such as a learner that still receives a snapshot.
         for name in cluster.names().await {
-            self.wait_caught_up(&name, STEP_LIMIT).await?;
+            if !down.contains(&name) {
+                self.wait_caught_up(&name, STEP_LIMIT).await?;
+            }
         }
         current.is_confirmed = true;
         Ok(TOO_SHORT)
@@ -174,7 +233,7 @@ impl Nemesis {
 
 #[cfg(test)]
 mod tests {
-    use checker::history::{ClusterRequest, LockRequest};
+    use checker::history::LockRequest;
     use scenarios::plan::Action;
 
     use super::ErrorKind::{Decision, NoResponse, Rejection};
@@ -227,6 +286,26 @@ mod tests {
         }
         let own = error(ErrorOrigin::Client, 7, "etcdserver: permission denied");
         assert_eq!(kind_of_error(&step, &REMOVE, &own, false), NoResponse);
+    }
+
+    #[test]
+    fn an_outage_justifies_rejecting_a_member_only_if_its_addition_would_cost_the_quorum() {
+        for (running, voters, expected) in
+            [(2, 3, false), (3, 4, true), (4, 5, true), (3, 5, false)]
+        {
+            assert_eq!(
+                has_quorum_after_addition(running, voters),
+                expected,
+                "{running} of {voters}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_known_bug_has_the_text_of_a_rejection_despite_a_quorum() {
+        let outcome = error(ErrorOrigin::Server, 14, "etcdserver: unhealthy cluster");
+        let text = format!("{} {DESPITE_QUORUM}", checker::run::error_text(&outcome));
+        assert_eq!(bugs::find("PR 21641").unwrap().shows[0].says, text);
     }
 
     #[test]
