@@ -5,6 +5,7 @@
 //! and the exit code from all of these. `parts` merges the parts of a run.
 
 mod decision;
+mod early_end;
 mod excuses;
 mod majority;
 mod mixed_restore;
@@ -14,6 +15,8 @@ mod rest;
 mod rulings;
 pub(crate) mod summary;
 
+pub use self::early_end::early_end;
+pub(crate) use self::early_end::shows_damage;
 // Earlier names of the items in `crate::known`.
 pub use crate::known::{
     Failure as Shown, Frequency as Often, KnownBug as Bug, PRECONDITIONS as CAUSES,
@@ -259,13 +262,15 @@ fn judge_reports(
     if run.earlier.end.is_some() {
         remove_absent_citations(run, &mut checks);
     }
+    let early_end = early_end::find(run, &checks);
     let explained = if rulings.new > 0 || rulings.known.is_empty() || !options.planted.is_empty() {
         Explained::No
-    } else if summary::has_open_check(&checks, &rulings.tainted) {
+    } else if early_end.is_some() || summary::has_open_check(&checks, &rulings.tainted) {
         Explained::Violations
     } else {
         Explained::Everything
     };
+    listed.extend(early_end.map(|why| (early_end::EARLY_END.to_owned(), why)));
     let complete = run.recorded.is_whole();
     let (verdict, guarantee, exit) = decide(
         &checks,

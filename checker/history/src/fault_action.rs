@@ -59,6 +59,10 @@ fault_actions! {
     DamageFiles "damage_files",
     RestoreBackup "restore_backup",
     RollBack "roll_back",
+    /// The rest of the run was skipped.
+    Run "run",
+    /// The rest of the traffic and its steps were skipped.
+    Traffic "traffic",
 }
 
 impl FaultAction {

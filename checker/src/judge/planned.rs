@@ -170,6 +170,15 @@ pub(crate) fn carry(run: &Run<'_>) -> (PlanProgress, Vec<FaultRecord>) {
     (progress, records.cloned().collect())
 }
 
+/// Whether a step of the last round failed, and another was never run.
+pub(super) fn has_given_up(run: &Run<'_>) -> bool {
+    let results = StepResults::of(run);
+    results.rounds.last().is_some_and(|round| {
+        results.failed.range(round.clone()).next().is_some()
+            && round.clone().any(|step| !results.noted.contains(&step))
+    })
+}
+
 /// Findings for everything that the plan requires and that did not happen. Whether enough rounds and requests succeeded
 /// is decided for the whole run, in its last segment.
 pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {

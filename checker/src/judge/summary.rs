@@ -93,6 +93,7 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     let rest = match (inconclusive.is_empty(), judgement.new > 0) {
         (false, _) => format!(" Inconclusive: {inconclusive}."),
         (true, true) => String::new(),
+        (true, false) if super::early_end(judgement).is_some() => " The run ended early.".into(),
         (true, false) => " All else holds.".into(),
     };
     let damaged =

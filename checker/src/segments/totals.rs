@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::history::words::{and, count};
-use crate::judge::{parts, summary};
+use crate::judge::{parts, shows_damage, summary};
 use crate::run::Run;
 use crate::verdict::{CheckReport, Exit, Finding, Guarantee, Judgement, Verdict};
 
@@ -39,11 +39,6 @@ pub fn conclude(run: &Run<'_>, own: Judgement) -> Judgement {
 /// Whether a run must stop after a segment with this judgement. It goes on after violations only if known bugs explain
 /// all of them, and have left the members' data and processes intact.
 pub fn ends_run(own: &Judgement) -> bool {
-    let shows_damage = |check: &CheckReport| {
-        let is_unordered =
-            check.guarantee == Guarantee::Linearizable && check.rest != Some(Verdict::Holds);
-        check.verdict == Verdict::Violated && (check.guarantee.is_of_state() || is_unordered)
-    };
     Exit::of(own.exit) == Exit::Violated || own.checks.iter().any(shows_damage)
 }
 

@@ -131,6 +131,46 @@ fn a_known_bug_is_named_and_hides_nothing() {
     assert_eq!(checks.guarantee, Some(Durable));
 }
 
+#[test]
+fn a_known_crash_does_not_explain_all_of_a_run_that_ended_early() {
+    let crash = KnownBug {
+        shows: by_kind().shows,
+        ..bug("etcd #1", Frequency::Unknown, &[Guarantee::ProcessStaysUp])
+    };
+    // The plan has two steps.
+    let both = [("sleep", "end"), ("sleep", "end")];
+    let then_skipped = |action| [&both[..], &[(action, "skipped")]].concat();
+    for (records, expected) in [
+        (both.to_vec(), Exit::Known),
+        (vec![("sleep", "failed"), ("sleep", "end")], Exit::Known),
+        (vec![("sleep", "failed")], Exit::Inconclusive),
+        (then_skipped("run"), Exit::Inconclusive),
+        (then_skipped("traffic"), Exit::Inconclusive),
+        (then_skipped("heal"), Exit::Inconclusive),
+        (then_skipped("failed_start"), Exit::Inconclusive),
+    ] {
+        let mut recorded = sound_run();
+        for (step, (action, phase)) in records.iter().enumerate() {
+            let record = json!({"type": "fault", "step": step, "at": 1, "action": action, "targets": [], "phase": phase});
+            recorded
+                .faults
+                .list
+                .push(serde_json::from_value(record).unwrap());
+        }
+        let about = About {
+            steps: 2,
+            ..About::default()
+        };
+        let seen = vec![(Guarantee::ProcessStaysUp, known())];
+        let judgement = attribute(&recorded, about, seen, std::slice::from_ref(&crash));
+        assert_eq!(
+            (Exit::of(judgement.exit), judgement.new),
+            (expected, 0),
+            "{records:?}"
+        );
+    }
+}
+
 fn kill_of_m1(at: u64) -> Recorded {
     let step = json!([{"type": "fault", "step": 0, "at": at, "action": "kill", "targets": ["m1"], "phase": "begin"}]);
     Recorded {

@@ -145,6 +145,10 @@ fn choose_verdict(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Judgement> {
     let current = StoredRun::read(dir, folder, Sealed::Stored)?
         .judge()?
         .judgement;
+    // Earlier releases let known bugs explain all of a run that ended early.
+    if stored.exit == Exit::Known.code() && checker::judge::early_end(&current).is_some() {
+        return Ok(current);
+    }
     if stored.verdict == current.verdict {
         return Ok(stored);
     }

@@ -407,6 +407,9 @@ fn describe_doubt(judgement: &Judgement) -> Option<String> {
     if Exit::of(judgement.exit) != Exit::Inconclusive {
         return None;
     }
+    if let Some(why) = checker::judge::early_end(judgement) {
+        return Some(format!("The rest is inconclusive: {}.", clip(why)));
+    }
     let reasons: Vec<_> = judgement
         .checks
         .iter()

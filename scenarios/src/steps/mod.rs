@@ -363,7 +363,11 @@ mod tests {
         for action in FaultAction::ALL {
             let is_step = !matches!(
                 action,
-                FaultAction::Hit | FaultAction::NoEffect | FaultAction::FailedStart
+                FaultAction::Hit
+                    | FaultAction::NoEffect
+                    | FaultAction::FailedStart
+                    | FaultAction::Run
+                    | FaultAction::Traffic
             );
             assert_eq!(about(action.name()).is_some(), is_step, "{action:?}");
         }

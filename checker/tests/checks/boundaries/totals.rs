@@ -188,10 +188,9 @@ fn damage_ends_a_run_even_if_its_cause_is_known() {
         let mut run = long_run();
         run.options.bugs = vec![bug(guarantee, &[])];
         run.seal(true);
-        expect(
-            &violate(&mut run, guarantee, FindingKind::Content, true),
-            Exit::Known,
-        );
+        let total = violate(&mut run, guarantee, FindingKind::Content, true);
+        expect(&total, Exit::Inconclusive);
+        assert_eq!((total.known.len(), total.new), (1, 0));
         assert!(run.has_ended);
     }
 }
@@ -199,7 +198,7 @@ fn damage_ends_a_run_even_if_its_cause_is_known() {
 #[test]
 fn preconditions_of_earlier_segments_keep_their_order_and_member() {
     for (after, target, exit) in [
-        (["defragment", "killed"], "m2", Exit::Known),
+        (["defragment", "killed"], "m2", Exit::Inconclusive),
         (["defragment", "killed"], "m3", Exit::Violated),
         (["killed", "defragment"], "m2", Exit::Violated),
     ] {
@@ -220,7 +219,7 @@ fn preconditions_of_earlier_segments_keep_their_order_and_member() {
 #[test]
 fn effects_of_earlier_segments_are_evidence_and_without_them_a_finding_only_resembles() {
     use checker::history::{Effect, EffectKind, MaintenanceRequest, ObservationRecord, Request};
-    for (member, exit) in [("m2", Exit::Known), ("m3", Exit::Violated)] {
+    for (member, exit) in [("m2", Exit::Inconclusive), ("m3", Exit::Violated)] {
         let mut run = long_run();
         run.options.bugs = vec![bug(Durable, &["received-snapshot", "defragmented"])];
         let effect = Effect::new(0, "m2", EffectKind::ReceivedSnapshot);

@@ -388,6 +388,7 @@ fn is_explained(judgement: &Judgement) -> bool {
                 .any(|bug| bug.breaks.contains(&check.guarantee))
     };
     judgement.complete
+        && checker::judge::early_end(judgement).is_none()
         && judgement.verdict == Verdict::Violated
         && judgement.new == 0
         && !reproduced.is_empty()
@@ -695,6 +696,11 @@ mod tests {
         };
         assert!(is_explained(&judgement("live", 0)));
         assert!(!is_explained(&judgement("live", 1)));
+        let mut ended_early = judgement("live", 0);
+        ended_early
+            .options
+            .push(("early_end".into(), "m1 crashed".into()));
+        assert!(!is_explained(&ended_early));
         assert!(!is_explained(&judgement("permitted", 0)));
     }
 

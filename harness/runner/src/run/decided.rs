@@ -8,14 +8,14 @@
 use std::time::Duration;
 
 use checker::checks::{crash_site, fatal_message};
-use checker::history::FaultPhase;
 use checker::history::words::and;
-use checker::known::Signature;
-use checker::verdict::Guarantee;
+use checker::history::{FaultAction, FaultPhase};
+use checker::known::{Precondition, Signature};
+use checker::verdict::{FindingKind, Guarantee};
 use scenarios::bugs;
 use scenarios::plan::{ExpectedVerdict, Plan};
 
-use crate::cluster::{Cluster, MemberExit};
+use crate::cluster::Cluster;
 use crate::crash::{self, Focus};
 use crate::nemesis::Nemesis;
 use crate::workload::admin::Admin;
@@ -90,7 +90,7 @@ impl EarlyEnd {
         let step = plan.first_unplanned_step();
         let recorder = admin.recorder();
         Ok(recorder
-            .fault(step, "run", &[], FaultPhase::Skipped, why)
+            .fault(step, FaultAction::Run.name(), &[], FaultPhase::Skipped, why)
             .await?)
     }
 }
@@ -138,26 +138,88 @@ async fn find_deciding_crash(cluster: &Cluster, plan: &Plan) -> Option<String> {
     {
         return None;
     }
+    let voters = cluster.voters().await;
     let exit = cluster.unplanned_exits().await.into_iter().find(|exit| {
-        exit.event.is_crash() && exit.event.causes.is_empty() && !may_be_known(exit, plan)
+        let is_voter = voters.contains(&exit.event.member);
+        exit.event.is_crash()
+            && exit.event.causes.is_empty()
+            && !may_be_known(&exit.final_lines(LINES_MAX), is_voter, plan)
     })?;
     // The other members often crash on the same entry.
     tokio::time::sleep(POLL_INTERVAL).await;
     Some(exit.event.member)
 }
 
-/// Only the checker knows a crash's preconditions, so they count as met.
-fn may_be_known(exit: &MemberExit, plan: &Plan) -> bool {
-    let lines = exit.final_lines(LINES_MAX);
-    let site = crash_site(lines.iter().map(String::as_str));
-    let may_match = |signature: &Signature| {
-        let has_message = |line: &String| fatal_message(line).contains(&signature.says);
-        let is_of_crash = !signature.says.is_empty() || !signature.site.is_empty();
-        is_of_crash && signature.has_site(&site) && lines.iter().any(has_message)
-    };
+/// Whether a known bug may explain the crash of a member with these last log lines.
+fn may_be_known(lines: &[String], is_voter: bool, plan: &Plan) -> bool {
     bugs::of(plan).into_iter().any(|(bug, _)| {
-        bug.shows.iter().any(may_match)
+        let mut signatures = bug.shows.iter().chain(&bug.causes);
+        signatures.any(|signature| admits_crash(signature, lines, is_voter))
             || bug.breaks.contains(&Guarantee::ProcessStaysUp)
                 && (bug.lists(&bug.scenarios, plan) || bug.lists(&bug.sometimes, plan))
     })
+}
+
+/// Only the checker knows a crash's preconditions, so they count as met, unless one is about another kind of member.
+fn admits_crash(signature: &Signature, lines: &[String], is_voter: bool) -> bool {
+    let has_kind = if signature.what.is_empty() {
+        !signature.says.is_empty() || !signature.site.is_empty()
+    } else {
+        signature.what.iter().any(|name| {
+            matches!(
+                FindingKind::from_name(name),
+                Some(FindingKind::Exit | FindingKind::FatalLine)
+            )
+        })
+    };
+    let needs_learner =
+        |name: &String| Precondition::from_name(name) == Some(Precondition::LearnerLeft);
+    let has_message = |line: &String| fatal_message(line).contains(&signature.says);
+    has_kind
+        && !(is_voter && signature.after.iter().any(needs_learner))
+        && signature.has_site(&crash_site(lines.iter().map(String::as_str)))
+        && (signature.says.is_empty() || lines.iter().any(has_message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn panic() -> Vec<String> {
+        vec!["panic: out of luck".into()]
+    }
+
+    #[test]
+    fn a_signature_admits_a_crash_by_its_kind_or_its_message() {
+        for (signature, expected) in [
+            (json!({"what": "exit", "after": "defragmented"}), true),
+            (json!({"what": "fatal-line"}), true),
+            (json!({"says": "luck"}), true),
+            (json!({"what": "exit", "says": "disk"}), false),
+            (json!({"what": "exit", "site": "wal.Save"}), false),
+            (json!({"what": "expectation", "says": "luck"}), false),
+            (json!({"after": "defragmented"}), false),
+        ] {
+            let signature = from_value(signature).unwrap();
+            assert_eq!(
+                admits_crash(&signature, &panic(), true),
+                expected,
+                "{signature:?}"
+            );
+        }
+    }
+
+    /// Such a signature would keep every run on its releases from ending at a new crash.
+    #[test]
+    fn no_built_in_signature_admits_every_crash_of_a_voter() {
+        for bug in bugs::record() {
+            let mut signatures = bug.shows.iter().chain(&bug.causes);
+            assert!(
+                !signatures.any(|signature| admits_crash(signature, &panic(), true)),
+                "{bug}"
+            );
+        }
+    }
 }

@@ -122,7 +122,7 @@ async fn record(
     let (action, why) = if let Some(exit) = proven {
         // The error may have another cause than the crash.
         admin.recorder().note(format!("{error:#}")).await?;
-        ("run", describe(exit))
+        (FaultAction::Run.name(), describe(exit))
     } else if let Some(exit) = exits.iter().find(|exit| is_usage_error(exit)) {
         return Err(usage(format!(
             "the store's command line is wrong: {}",
@@ -137,11 +137,11 @@ async fn record(
     } else if let Some(unresponsive) = error.downcast_ref() {
         let why = error.to_string();
         match record_hang(admin, plan, waits, unresponsive).await? {
-            Some(doubt) => ("run", format!("{why}; {doubt}")),
+            Some(doubt) => (FaultAction::Run.name(), format!("{why}; {doubt}")),
             None => return Ok(why),
         }
     } else if error.is::<BlockedSetup>() {
-        ("run", error.to_string())
+        (FaultAction::Run.name(), error.to_string())
     } else {
         return Err(error);
     };

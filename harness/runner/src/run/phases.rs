@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use checker::history::{FaultPhase, Phase};
+use checker::history::{FaultAction, FaultPhase, Phase};
 use futures_util::future::{BoxFuture, try_join};
 use scenarios::plan::{Action, Plan, StepPhase, about};
 use scenarios::stores::{Feature, lacks};
@@ -255,7 +255,13 @@ impl<'a> Traffic<'a> {
             let why = format!("traffic was stopped early, since {why}");
             let step = self.plan.first_unplanned_step();
             recorder
-                .fault(step, "traffic", &[], FaultPhase::Skipped, why)
+                .fault(
+                    step,
+                    FaultAction::Traffic.name(),
+                    &[],
+                    FaultPhase::Skipped,
+                    why,
+                )
                 .await?;
         }
         Ok(())
@@ -280,7 +286,13 @@ pub(crate) async fn come_to_rest(
             );
             admin
                 .recorder()
-                .fault(step, "heal", &[], FaultPhase::Skipped, why)
+                .fault(
+                    step,
+                    FaultAction::Heal.name(),
+                    &[],
+                    FaultPhase::Skipped,
+                    why,
+                )
                 .await?;
             return wind_down::enter(admin, Phase::Stop).await;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use checker::history::{Bytes, FaultPhase, Purpose, RangeRequest, Request};
+use checker::history::{Bytes, FaultAction, FaultPhase, Purpose, RangeRequest, Request};
 use futures_util::future::try_join_all;
 use scenarios::plan::{Act, Action, Plan};
 
@@ -53,7 +53,13 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
             let recorder = admin.recorder();
             let step = plan.first_unplanned_step();
             return Ok(recorder
-                .fault(step, "traffic", &[], FaultPhase::Skipped, why)
+                .fault(
+                    step,
+                    FaultAction::Traffic.name(),
+                    &[],
+                    FaultPhase::Skipped,
+                    why,
+                )
                 .await?);
         }
     }

@@ -1,0 +1,63 @@
+//! Detects a run that stopped before the end of its plan. Known bugs cannot explain all of such a run, since the skipped part
+//! might have had a new violation.
+
+use super::planned;
+use crate::history::{FaultAction, FaultPhase, FaultRecord, ObservationRecord, Purpose};
+use crate::run::Run;
+use crate::verdict::{CheckReport, Guarantee, Judgement, Verdict};
+
+/// The key in [`Judgement::options`] under which the reason for an early end is recorded.
+pub(super) const EARLY_END: &str = "early_end";
+
+/// A clause that says why the judged run ended early, if it did.
+#[doc(hidden)]
+pub fn early_end(judgement: &Judgement) -> Option<&str> {
+    super::listed_option(judgement, EARLY_END)
+}
+
+/// Whether a violation leaves a state from which a long run cannot go on.
+pub(crate) fn shows_damage(check: &CheckReport) -> bool {
+    let is_unordered =
+        check.guarantee == Guarantee::Linearizable && check.rest != Some(Verdict::Holds);
+    check.verdict == Verdict::Violated && (check.guarantee.is_of_state() || is_unordered)
+}
+
+/// The value of [`early_end`] for a run whose checks have these results.
+pub(super) fn find(run: &Run<'_>, checks: &[CheckReport]) -> Option<String> {
+    if let Some(why) = run.recorded.faults.list.iter().find_map(skipped_rest) {
+        return Some(why.to_owned());
+    }
+    let is_hang = |record: &ObservationRecord| matches!(record, ObservationRecord::Hang(_));
+    let is_sealed = run.boundary().is_some();
+    let cause = if run.recorded.observations.list.iter().any(is_hang) {
+        "a member hung while it started or stopped"
+    } else if !is_sealed && planned::has_given_up(run) {
+        "its last steps were skipped after one failed"
+    } else if is_sealed && run.boundary_reads(Purpose::Boundary).is_empty() {
+        "no member served a read at the end of a segment"
+    } else if is_sealed && checks.iter().any(shows_damage) {
+        "a segment ended with damaged data or members"
+    } else {
+        return None;
+    };
+    Some(format!("the run ended early, since {cause}"))
+}
+
+/// The runner's reason, if it recorded that it skipped the rest of the run.
+fn skipped_rest(record: &FaultRecord) -> Option<&str> {
+    use FaultAction::{FailedStart, Heal, Run, Traffic};
+    let FaultRecord::Fault {
+        action,
+        phase: FaultPhase::Skipped,
+        detail,
+        ..
+    } = record
+    else {
+        return None;
+    };
+    matches!(
+        FaultAction::from_name(action)?,
+        Run | Traffic | Heal | FailedStart
+    )
+    .then_some(detail)
+}
