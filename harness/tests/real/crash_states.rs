@@ -281,6 +281,6 @@ fn the_commands_without_gauntlet_print_the_reported_result() {
             "{output:?}"
         );
         assert!(processes_naming(etcd.to_str().unwrap()).is_empty());
-        assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 1);
     }
 }

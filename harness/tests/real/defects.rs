@@ -18,11 +18,20 @@ env = ["GOMAXPROCS=8", "GOGC=off"]
 "#;
 
 /// Runs these steps on three members. Returns the verdict, and the member and symptom of each recorded defect.
-fn run(release: &str, flag: &str, steps: &str) -> (Gauntlet, Judgement, Vec<(String, DefectSymptom)>) {
+fn run(
+    release: &str,
+    flag: &str,
+    steps: &str,
+) -> (Gauntlet, Judgement, Vec<(String, DefectSymptom)>) {
     let gauntlet = Gauntlet::new();
     let scenario = format!("step = [{steps}]{SETTINGS}flags = ['{flag}']\n");
     std::fs::write(gauntlet.out.path().join("s.toml"), scenario).unwrap();
-    gauntlet.run(&["./s.toml", "--store", &format!("etcd@{release}"), "--seed=1"]);
+    gauntlet.run(&[
+        "./s.toml",
+        "--store",
+        &format!("etcd@{release}"),
+        "--seed=1",
+    ]);
     let dir = gauntlet.out.path().join("runs/latest");
     let observations = Recorded::read(&dir).unwrap().observations.list;
     let defects = observations.into_iter().filter_map(|record| match record {
@@ -33,11 +42,19 @@ fn run(release: &str, flag: &str, steps: &str) -> (Gauntlet, Judgement, Vec<(Str
         _ => None,
     });
     let defects = defects.collect();
-    (gauntlet, runner::judging::read_verdict(&dir).unwrap(), defects)
+    (
+        gauntlet,
+        runner::judging::read_verdict(&dir).unwrap(),
+        defects,
+    )
 }
 
 fn known(judgement: &Judgement) -> Vec<&str> {
-    judgement.known.iter().map(|known| known.issue.as_str()).collect()
+    judgement
+        .known
+        .iter()
+        .map(|known| known.issue.as_str())
+        .collect()
 }
 
 const DEFRAGMENT_AND_KILL: &str = r#"
@@ -64,10 +81,17 @@ fn skip_put_on(member: &str) -> String {
 #[ignore = "needs etcd releases and ptrace"]
 fn a_known_bug_explains_its_member_and_no_other() {
     let flag = "--backend-batch-interval=60s";
-    for (more, exit) in [(String::new(), Exit::Known), (skip_put_on("m2"), Exit::Violated)] {
-        let (_files, judgement, defects) = run("3.5.5", flag, &format!("{DEFRAGMENT_AND_KILL}{more}"));
+    for (more, exit) in [
+        (String::new(), Exit::Known),
+        (skip_put_on("m2"), Exit::Violated),
+    ] {
+        let (_files, judgement, defects) =
+            run("3.5.5", flag, &format!("{DEFRAGMENT_AND_KILL}{more}"));
         assert_eq!(defects, [("m1".to_owned(), DefectSymptom::AppliedTwice)]);
-        assert_eq!((Exit::of(judgement.exit), known(&judgement)), (exit, vec!["etcd #14685"]));
+        assert_eq!(
+            (Exit::of(judgement.exit), known(&judgement)),
+            (exit, vec!["etcd #14685"])
+        );
     }
 }
 
@@ -75,8 +99,13 @@ fn a_known_bug_explains_its_member_and_no_other() {
 #[ignore = "needs etcd releases and ptrace"]
 fn a_lost_entry_is_a_defect_only_at_the_consistent_index() {
     let flag = "--backend-batch-interval=100ms";
-    let restart = r#"{ do = "kill", after = "1 s", target = "m1" }, { do = "restart", target = "m1" },"#;
-    let (_files, judgement, defects) = run("3.5.1", flag, &format!("{}{restart}", skip_put_on("m1")));
-    assert_eq!((Exit::of(judgement.exit), defects), (Exit::Violated, vec![]));
+    let restart =
+        r#"{ do = "kill", after = "1 s", target = "m1" }, { do = "restart", target = "m1" },"#;
+    let (_files, judgement, defects) =
+        run("3.5.1", flag, &format!("{}{restart}", skip_put_on("m1")));
+    assert_eq!(
+        (Exit::of(judgement.exit), defects),
+        (Exit::Violated, vec![])
+    );
     assert_eq!(known(&judgement), [""; 0]);
 }

@@ -33,7 +33,13 @@ fn a_known_file_keeps_its_preconditions() {
     unpack_archive("4404ce5e/defragments.tar.gz", dir.path());
     // No listed bug of this release explains the divergence.
     let plan = dir.path().join("plan.toml");
-    fs::write(&plan, fs::read_to_string(&plan).unwrap().replace("3.5.5", "3.5.16")).unwrap();
+    fs::write(
+        &plan,
+        fs::read_to_string(&plan)
+            .unwrap()
+            .replace("3.5.5", "3.5.16"),
+    )
+    .unwrap();
     checked(dir.path(), &[], 1);
 
     let known = released("4404ce5e/known.toml");

@@ -5,8 +5,7 @@ use checker::history::{FaultPhase, Purpose};
 use checker::known::{Frequency, KnownBug, Signature};
 use checker::run::Conformance;
 use checker::verdict::Guarantee::{
-    self, AuthConsistent, Converges, Durable, Headers, Live, ProcessStaysUp,
-    Serializable, Watch,
+    self, AuthConsistent, Converges, Durable, Headers, Live, ProcessStaysUp, Serializable, Watch,
 };
 use checker::verdict::{Exit, Finding, FindingKind, Judgement, Kind, Verdict};
 use testkit::cluster::{ALL, End, everything, get, put};
