@@ -200,6 +200,7 @@ fn find_order(run: &Run<'_>) -> Result<Vec<OrderStep>, Ordering> {
         foreign_compactions: true,
         partial: run.about.partial,
         steps_max: search_steps_max(run),
+        stop: run.stop.as_deref(),
         ..Default::default()
     };
     let recorded = run.recorded;

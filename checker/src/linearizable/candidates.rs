@@ -98,6 +98,11 @@ impl MaybeWrites {
         Self { maybe, tied }
     }
 
+    /// The revision that reads prove this write to have produced.
+    pub(super) fn tied_to(&self, op: Op) -> Option<i64> {
+        self.tied.get(&op).copied()
+    }
+
     /// The number of indeterminate writes invoked at or before `time`.
     pub(super) fn called_by(&self, operations: &Operations, time: u64) -> usize {
         self.maybe
@@ -120,7 +125,7 @@ impl MaybeWrites {
         let events = operations.events_at(revision);
         for index in &self.maybe[..self.called_by(operations, deadline)] {
             let op = &operations.all[*index];
-            if self.tied.get(index).is_some_and(|gap| *gap != revision)
+            if self.tied_to(*index).is_some_and(|gap| gap != revision)
                 || !operations.implied.allows(op.id, revision)
                 || cannot_write(op.request, facts, revision, !shown.is_empty())
             {

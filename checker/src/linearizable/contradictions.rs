@@ -88,7 +88,7 @@ pub(super) fn contradictions<'a>(
     contradictions.reads_against_reads();
     contradictions.values();
     contradictions.lost_writes();
-    if tolerance.declared.may_skip_any() {
+    if tolerance.declared.may_skip_any() || contradictions.found.is_empty() {
         contradictions.lost_indeterminate_writes();
     }
     contradictions.pins();

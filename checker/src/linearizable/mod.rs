@@ -12,7 +12,8 @@
 //!    versions, leases, counts, branches and previous key-values.
 //!
 //! A single replay in revision order, which guesses how the gaps were filled, decides most histories. If it fails, the
-//! search decides. A history of only puts and gets can be ordered in [little memory](Dense).
+//! search decides. If there are too many gaps to try all combinations, a local search tells it what to try first.
+//! A history of only puts and gets can be ordered in [little memory](Dense).
 //!
 //! Revisions are trusted only for ordering; wrong ones appear as contradictions. Serializable reads are compared with
 //! the state at their revision, and may be arbitrarily stale. Compactions, and errors about compacted or future
@@ -22,6 +23,8 @@
 //!
 //! A later segment of a long run starts from the [`StartState`](crate::history::StartState) among its observations.
 
+mod blame;
+mod budget;
 mod calls;
 mod candidates;
 mod carry;
@@ -33,6 +36,7 @@ mod explain;
 mod facts;
 mod footprint;
 mod gaps;
+mod guess;
 mod implied;
 mod layout;
 mod leases;
@@ -41,7 +45,9 @@ mod members;
 mod misreported;
 mod operation;
 mod places;
+mod position;
 mod revisions;
+mod round;
 mod rounds;
 mod search;
 mod start;
@@ -56,6 +62,8 @@ pub(crate) use carry::{end_of_segment, payload};
 pub use dense::{Dense, Ordered};
 pub(crate) use dropped::{WHY as DROPPED_WRITE, add as add_dropped_write, has_stray_event};
 pub use operation::OperationId;
+#[doc(hidden)]
+pub use position::{Observed, Position};
 pub(crate) use rounds::has_order_with;
 pub(crate) use tolerance::Protection;
 pub use verify::verify;
@@ -180,6 +188,8 @@ struct Progress {
     unknown_past_reads: usize,
     /// The revision of a contradiction that a write dropped from an earlier segment can explain.
     dropped_write_at: Option<i64>,
+    /// Whether the search reached a limit before it had met any contradiction.
+    is_cut_short: bool,
 }
 
 /// Checks a history, or a prefix of one. An invocation without a return may still take effect.
@@ -274,6 +284,7 @@ pub(crate) fn report_with_details(
         steps,
         unknown_past_reads,
         dropped_write_at,
+        is_cut_short,
     } = progress;
     let (mut left, mut linearization) = (None, Vec::new());
     let (verdict, summary, findings) = match outcome {
@@ -298,11 +309,20 @@ pub(crate) fn report_with_details(
             (Verdict::Violated, summary, witness)
         }
         Outcome::Inconclusive { reached, why } => {
+            let mut explanation = vec![
+                "Neither an order of all operations nor a contradiction was found.".to_owned(),
+            ];
+            if is_cut_short {
+                explanation.push(format!(
+                    "No operations contradict each other directly, and one order of the writes explains every \
+                     response about a revision before {reached}. The history has {}, {gaps} of them without an \
+                     acknowledged write.",
+                    count(revisions as usize, "revision")
+                ));
+            }
             let finding = Finding {
                 title: format!("no verdict from revision {reached} on: {why}"),
-                explanation: vec![
-                    "Neither an order of all operations nor a contradiction was found.".to_owned(),
-                ],
+                explanation,
                 revisions: vec![reached],
                 ..Finding::default()
             };

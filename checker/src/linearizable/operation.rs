@@ -25,6 +25,8 @@ pub(super) struct Operation<'a> {
     pub call: u64,
     /// The return time; [`NEVER`] if the operation may still take effect.
     pub ret: u64,
+    /// When the client got a response or gave up; [`NEVER`] if it did neither.
+    pub until: u64,
     pub request: &'a Request,
     pub seen: CallResult<'a>,
     pub role: Role,
@@ -341,6 +343,7 @@ impl<'a> Operation<'a> {
             member: call.member,
             call: call.at,
             ret,
+            until: call.until,
             request,
             seen,
             role,

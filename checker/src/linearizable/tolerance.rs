@@ -182,9 +182,9 @@ impl<'a, 's> Tolerance<'a, 's> {
         }
     }
 
-    /// The model's first state. It includes keys outside the harness's first reads that responses show to have
-    /// existed before the run.
-    pub(super) fn new_store(&self) -> Store {
+    /// The keys of the model's first state, some repeatedly. They include keys outside the harness's first reads that
+    /// responses show to have existed before the run.
+    pub(super) fn initial_keys(&self) -> Vec<&'a KeyValue> {
         let initial = &self.declared.initial;
         let was_read = |key: &Bytes| {
             let mut ranges = initial.ranges.iter();
@@ -196,9 +196,13 @@ impl<'a, 's> Tolerance<'a, 's> {
                 && initial.revision > 1
                 && !was_read(&shown.kv.key)
         });
-        let keys = shown
-            .map(|shown| shown.kv)
-            .chain(initial.keys.values().copied());
+        let shown = shown.map(|shown| shown.kv);
+        shown.chain(initial.keys.values().copied()).collect()
+    }
+
+    /// The model's first state.
+    pub(super) fn new_store(&self) -> Store {
+        let keys = self.initial_keys().into_iter();
         let start = self.declared.start;
         let leases = start.leases.iter().map(|lease| lease.id);
         Store::holding(start.revision, keys.cloned().collect(), leases)

@@ -62,7 +62,8 @@ pub(crate) use window::{LocalWindows, Window};
 pub(crate) use writes::Write;
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hashbrown::HashMap;
@@ -135,6 +136,9 @@ pub struct Run<'a> {
     pub oddities: Oddities,
     /// Responses that the linearizability check excluded. The other checks do not use them as evidence.
     pub left_out: LeftOut,
+    /// Stops the searches of callers that take only a run. [`judge`](crate::judge::judge) has a flag in its options.
+    #[doc(hidden)]
+    pub stop: Option<Arc<AtomicBool>>,
     /// What the lease check must report about the expiries that the linearizability check needed.
     pub(crate) early_expiry: Option<Box<Finding>>,
     /// The members whose final state is not judged, because the records [leave them out](Self::records_without).

@@ -61,6 +61,7 @@ impl<'a> Run<'a> {
             watches: watches.collect(),
             oddities,
             left_out: LeftOut::default(),
+            stop: None,
             early_expiry: None,
             unjudged_members: Default::default(),
             traffic,

@@ -5,5 +5,6 @@ mod against_oracle;
 mod by_hand;
 mod oracle;
 mod simulated;
+mod unknown_writes;
 mod zones;
 mod zones_history;

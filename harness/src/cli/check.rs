@@ -9,8 +9,9 @@ use checker::verdict::{Exit, Judgement, Verdict};
 use clap::Args;
 use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
 use reports::quoted;
+use runner::judging::search::SearchStatus;
+use runner::judging::{self, Sealed, StoredRun};
 use runner::run::archive::{Archive, TruncatedArchive};
-use runner::run::judging;
 use runner::run::run_dir::if_readable;
 use runner::run::{measurements, segments};
 use runner::system::console::{errln, out, out_painted, outln};
@@ -116,14 +117,17 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         None => Folder::Dir(&dir),
     };
     let before = read_stored_verdict(&dir, folder)?;
+    let status = SearchStatus::show();
+    let stored =
+        StoredRun::read_with_timeout(&dir, folder, Sealed::Rechecked, args.file.timeout())?;
+    let judged = stored.judge()?;
+    drop(status);
     let judgement = if args.json {
         let (judgement, measured) = if args.write {
-            (
-                judging::judge_and_write(&dir, false)?.0,
-                measurements::read(&dir)?,
-            )
+            (judged.write(false)?.0, measurements::read(&dir)?)
         } else {
-            judging::judge_and_measure(&dir, folder)?
+            let measured = judged.measurements();
+            (judged.judgement, measured)
         };
         let mut object = serde_json::to_value(&judgement)?;
         object["measurements"] = measurements::to_json(&measured);
@@ -131,9 +135,10 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         judgement
     } else {
         let (judgement, story) = if args.write {
-            judging::judge_and_write(&dir, false)?
+            judged.write(false)?
         } else {
-            judging::judge_in(&dir, folder)?
+            let story = judged.story()?;
+            (judged.judgement, story)
         };
         let report = match archive {
             Some(_) => String::new(),

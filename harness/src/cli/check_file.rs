@@ -17,6 +17,7 @@ use foreign::import::{
 };
 use reports::quoted;
 use runner::campaign::runtime;
+use runner::judging::search::{self, SearchStatus, SearchTimer};
 use runner::run::archive::Archive;
 use runner::system::console::{errln, out, outln};
 use runner::system::signals;
@@ -44,7 +45,7 @@ pub(super) struct Args {
     /// Number of independent objects to check in parallel [default: the number of CPUs].
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Stop the search after this time, for example 90s. Unfinished checks are inconclusive.
+    /// Stop the search after this time, for example 90s. Unfinished checks are inconclusive [default: 2m].
     #[arg(long, value_parser = checker::history::parse_duration)]
     timeout: Option<Duration>,
     /// Assert that an etcd history is complete: it starts from an empty store and includes every request.
@@ -82,9 +83,13 @@ impl Args {
             .collect()
     }
 
-    /// Fails if the user passed any of these flags.
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(search::TIMEOUT)
+    }
+
+    /// Fails if the user passed a flag that is only for history files.
     pub(super) fn reject_for_run(&self) -> anyhow::Result<()> {
-        match self.passed().first() {
+        match self.passed().iter().find(|(flag, _)| *flag != "--timeout") {
             Some((flag, _)) => Err(usage(format!(
                 "{flag} applies only to history files, not to run directories"
             ))),
@@ -104,7 +109,7 @@ impl Args {
         words.join(" ")
     }
 
-    pub(super) fn options<'a>(&'a self, stop: &'a AtomicBool) -> Options<'a> {
+    fn options<'a>(&'a self, stop: &'a AtomicBool) -> Options<'a> {
         let processors = || std::thread::available_parallelism().map_or(1, usize::from);
         Options {
             model: self.model.as_deref(),
@@ -118,20 +123,16 @@ impl Args {
     }
 }
 
-/// A flag that `--timeout` or a signal sets.
-pub(super) fn stop_flag(args: &Args) -> anyhow::Result<Arc<AtomicBool>> {
-    let limit = args.timeout.unwrap_or(Duration::MAX);
-    let stop = Arc::new(AtomicBool::new(limit.is_zero()));
+/// A stop flag that a signal sets.
+pub(super) fn stop_flag() -> anyhow::Result<Arc<AtomicBool>> {
+    let stop = Arc::new(AtomicBool::new(false));
     let (runtime, is_over) = (runtime()?, stop.clone());
     std::thread::spawn(move || {
-        let signal =
-            runtime.block_on(async { tokio::time::timeout(limit, signals::ended()).await });
+        let signal = runtime.block_on(async { signals::ended().await });
         is_over.store(true, Ordering::Relaxed);
         // The flag stops only the search, not the reading of a long file.
-        if let Ok(signal) = signal {
-            std::thread::sleep(signals::CHECK_GRACE);
-            signals::exit(signal);
-        }
+        std::thread::sleep(signals::CHECK_GRACE);
+        signals::exit(signal);
     });
     Ok(stop)
 }
@@ -141,7 +142,7 @@ pub(super) fn read_and_judge(
     path: &Path,
     archive: Option<&Archive>,
     args: &Args,
-    options: &Options,
+    stop: &Arc<AtomicBool>,
 ) -> anyhow::Result<Option<(Read, History)>> {
     let read = match archive {
         Some(archive) => in_archive(path, archive, args.format),
@@ -155,12 +156,14 @@ pub(super) fn read_and_judge(
         read => read?,
     };
     tracing::debug!(?format, operations = history.len(), "checking a history");
+    let _timer = SearchTimer::with_flag(args.timeout(), stop.clone());
+    let _status = SearchStatus::show();
     let read = Read {
         format,
         operations: history.len(),
         lines,
         cut: history.cut().map(ToString::to_string),
-        judged: judge(&history, options).map_err(|e| usage(e.to_string()))?,
+        judged: judge(&history, &args.options(stop)).map_err(|e| usage(e.to_string()))?,
     };
     Ok(Some((read, history)))
 }
@@ -171,10 +174,9 @@ pub(super) fn check(
     args: &Args,
     json: bool,
 ) -> anyhow::Result<Conclusion> {
-    let stop = stop_flag(args)?;
-    let options = args.options(&stop);
+    let stop = stop_flag()?;
     let plain = match archive {
-        None => plainly_holds(path, args, &options),
+        None => plainly_holds(path, args, &stop),
         Some(_) => None,
     };
     let read = if let Some((judged, operations)) = plain {
@@ -185,7 +187,7 @@ pub(super) fn check(
             lines: None,
             judged,
         }
-    } else if let Some((read, _)) = read_and_judge(path, archive, args, &options)? {
+    } else if let Some((read, _)) = read_and_judge(path, archive, args, &stop)? {
         read
     } else {
         return Ok(Conclusion::failure(Exit::Inconclusive));
@@ -240,13 +242,14 @@ pub(super) fn describe_lines(LogLines { events, total }: LogLines) -> String {
 
 /// A fast path for files of plain puts and gets, which avoids building records. Returns `None` unless the history
 /// passes the check.
-fn plainly_holds(path: &Path, args: &Args, options: &Options) -> Option<(Judged, usize)> {
+fn plainly_holds(path: &Path, args: &Args, stop: &Arc<AtomicBool>) -> Option<(Judged, usize)> {
     let format = matches!(args.format, None | Some(Format::CompactJsonl));
     let model = matches!(args.model.as_deref(), None | Some("etcd"));
     if !format || !model || args.initial.is_some() || !path.is_file() {
         return None;
     }
-    let holds = judge_bare(open_lines(path).ok()?, options).ok()??;
+    let _timer = SearchTimer::with_flag(args.timeout(), stop.clone());
+    let holds = judge_bare(open_lines(path).ok()?, &args.options(stop)).ok()??;
     file_compression_cut(path).ok()?.is_none().then_some(holds)
 }
 

@@ -1,6 +1,7 @@
 //! `gauntlet report`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use checker::history::Folder;
 use checker::history::words::printable;
@@ -8,6 +9,7 @@ use checker::verdict::{Exit, Judgement, Verdict};
 use foreign::import::History;
 use foreign::import::judge::list_operations;
 use reports::imported;
+use runner::judging::search::SearchStatus;
 use runner::judging::{self, Sealed, StoredRun};
 use runner::run::archive::Archive;
 use runner::system::console::{errln, outln};
@@ -49,7 +51,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
                 "a run directory has its own report.html: omit --out, and copy that file",
             ));
         }
-        return regenerate(&args.path);
+        return regenerate(args);
     }
     let path = match &args.out {
         Some(path) => path.clone(),
@@ -57,7 +59,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     };
     let output = Output::create(&path, OutputKind::Page, std::slice::from_ref(&args.path))?;
     let page = match &archive {
-        Some(archive) if is_run => Some(render_archived_run(&args.path, archive)?),
+        Some(archive) if is_run => Some(render_archived_run(args, archive)?),
         archive => render_history(args, archive.as_ref())?,
     };
     let Some(page) = page else {
@@ -85,17 +87,17 @@ fn default_output(input: &Path) -> anyhow::Result<PathBuf> {
     }
 }
 
-fn render_archived_run(path: &Path, archive: &Archive) -> anyhow::Result<String> {
+fn render_archived_run(args: &Args, archive: &Archive) -> anyhow::Result<String> {
+    let path = &args.path;
     let folder = Folder::Files(&archive.files);
-    let judgement = choose_verdict(path, folder)?;
+    let judgement = choose_verdict(path, folder, args.file.timeout())?;
     judging::render_report(path, folder, &judgement)
 }
 
 /// `None` if too little of a truncated file is left.
 fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Option<String>> {
-    let stop = file::stop_flag(&args.file)?;
-    let options = args.file.options(&stop);
-    let Some((read, history)) = file::read_and_judge(&args.path, archive, &args.file, &options)?
+    let stop = file::stop_flag()?;
+    let Some((read, history)) = file::read_and_judge(&args.path, archive, &args.file, &stop)?
     else {
         return Ok(None);
     };
@@ -129,22 +131,25 @@ fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Opti
     })))
 }
 
-fn regenerate(path: &Path) -> anyhow::Result<Conclusion> {
-    let dir = run_directory(path)?;
-    let judgement = choose_verdict(&dir, Folder::Dir(&dir))?;
+fn regenerate(args: &Args) -> anyhow::Result<Conclusion> {
+    let dir = run_directory(&args.path)?;
+    let judgement = choose_verdict(&dir, Folder::Dir(&dir), args.file.timeout())?;
     judging::write_report(&dir, &judgement)?;
     outln!("{}", dir.join("report.html").display());
     Ok(Conclusion::DONE)
 }
 
 /// A report has the stored verdict, unless that hides a violation or is a pass that the records do not support.
-fn choose_verdict(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Judgement> {
-    let Some(stored) = read_stored_verdict(dir, folder)? else {
-        return Ok(judging::judge_in(dir, folder)?.0);
+fn choose_verdict(dir: &Path, folder: Folder<'_>, timeout: Duration) -> anyhow::Result<Judgement> {
+    let judge = |sealed| -> anyhow::Result<Judgement> {
+        let _status = SearchStatus::show();
+        let stored = StoredRun::read_with_timeout(dir, folder, sealed, timeout)?;
+        Ok(stored.judge()?.judgement)
     };
-    let current = StoredRun::read(dir, folder, Sealed::Stored)?
-        .judge()?
-        .judgement;
+    let Some(stored) = read_stored_verdict(dir, folder)? else {
+        return judge(Sealed::Rechecked);
+    };
+    let current = judge(Sealed::Stored)?;
     // Earlier releases let known bugs explain all of a run that ended early.
     if stored.exit == Exit::Known.code() && checker::judge::early_end(&current).is_some() {
         return Ok(current);

@@ -9,6 +9,7 @@ use super::calls::NEVER;
 use super::facts::Facts;
 use super::operation::{Op, Operation, OperationId, Operations};
 use super::revisions::Revisions;
+use super::search::SearchInput;
 use crate::history::words::timestamp;
 use crate::history::{Bytes, Request, TxnOp};
 use crate::verdict::Finding;
@@ -23,7 +24,15 @@ pub(super) struct Explainer<'a, 's> {
     pub facts: &'s Facts<'a>,
 }
 
-impl<'a> Explainer<'a, '_> {
+impl<'a, 's> Explainer<'a, 's> {
+    pub(super) fn of(input: SearchInput<'a, 's>) -> Self {
+        Self {
+            operations: input.operations,
+            revisions: input.revisions,
+            facts: input.facts,
+        }
+    }
+
     pub(super) fn op(&self, op: Op) -> &Operation<'a> {
         &self.operations.all[op]
     }

@@ -95,6 +95,11 @@ impl<'a> Search<'a, '_> {
             });
             conflict.merge(&self.culprits(domain.leases, revision));
         }
+        if self.only_guessed {
+            candidates.retain(|candidate| self.guess.is(candidate.step, revision));
+        } else if self.guess.at(revision).is_some() {
+            candidates.sort_by_key(|candidate| !self.guess.is(candidate.step, revision));
+        }
         let mark = self.mark();
         self.advance(Frame {
             revision,
@@ -173,9 +178,19 @@ impl<'a> Search<'a, '_> {
             return domain.clone();
         }
         let deadline = self.gap_deadline(revision, None);
-        let mut domain = self
-            .domains
-            .at(self.operations, self.facts, revision, deadline);
+        let mut domain = match self.guess.at(revision) {
+            Some(Step::Op(op))
+                if self.only_guessed && self.operations.all[op].role == Role::MaybeWrite =>
+            {
+                return Rc::new(GapCandidates {
+                    candidates: vec![Candidate::first(Step::Op(op))],
+                    ..GapCandidates::default()
+                });
+            }
+            _ => self
+                .domains
+                .at(self.operations, self.facts, revision, deadline),
+        };
         let is_observed = self.facts.gap_values.contains_key(&revision);
         if self.tolerance.may_skip(revision) && !is_observed {
             let all = &self.operations.all;

@@ -6,26 +6,29 @@
 //! is compared. On a contradiction, the search jumps back to the latest gap that could have affected the keys involved
 //! and that has an untried candidate.
 
+mod attempts;
 mod conflict;
 mod fill;
 mod lease;
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 use hashbrown::{HashMap, HashSet};
 
+use super::budget::Budget;
 use super::candidates::{Candidate, GapCandidates, MaybeWrites, Step};
 use super::content::Checks;
 use super::facts::{Facts, ObservedKv};
 use super::footprint::Footprints;
+use super::guess::Guess;
 use super::leases::Leases;
 use super::operation::{Op, Operations, Role};
+use super::position;
 use super::revisions::Revisions;
 use super::tolerance::Tolerance;
-use super::{Options, Progress};
 use crate::history::{Bytes, Request, TxnOpResponse};
 use crate::model::{Checkpoint, Difference, Refusal, Store, WrongBranch};
+pub(super) use attempts::fill_gaps;
 use conflict::Conflict;
 pub(super) use fill::is_data_only;
 
@@ -66,6 +69,19 @@ pub(super) struct SearchResult<'a> {
     pub noted: Vec<Mismatch<'a>>,
     /// The largest number of choice points that had untried alternatives at one time.
     pub choices: usize,
+    /// Whether the search ended because of its budget.
+    pub is_cut_short: bool,
+    /// The highest revision before which the search had replayed everything.
+    reached: i64,
+    pub steps: u64,
+    /// The memory that the search held at its end.
+    bytes: usize,
+}
+
+impl SearchResult<'_> {
+    pub(super) fn is_contradicted(&self) -> bool {
+        !self.noted.is_empty() || matches!(self.found, SearchOutcome::Contradiction(_))
+    }
 }
 
 pub(super) enum SearchOutcome<'a> {
@@ -128,7 +144,7 @@ struct Fill {
     frame: Option<usize>,
 }
 
-pub(super) struct Search<'a, 's> {
+struct Search<'a, 's> {
     operations: &'s Operations<'a>,
     revisions: &'s Revisions,
     facts: &'s Facts<'a>,
@@ -137,6 +153,9 @@ pub(super) struct Search<'a, 's> {
     leases: &'s Leases,
     checks: &'s Checks<'a>,
     tolerance: &'s Tolerance<'a, 's>,
+    /// The steps to try first.
+    guess: &'s Guess,
+    only_guessed: bool,
     /// Acknowledged lease grants, by the revision in their response.
     grants: HashMap<i64, Vec<Op>>,
     gaps: HashMap<i64, Rc<GapCandidates>>,
@@ -157,6 +176,9 @@ pub(super) struct Search<'a, 's> {
     /// Dead ends: pairs of a revision and a hash of the store's state for which every candidate write has failed.
     failed: HashSet<(i64, u128)>,
     steps: u64,
+    /// See [`SearchResult`].
+    choices: usize,
+    reached: i64,
     /// Set if the search did not try every order of lease operations, with the reason.
     lossy: Option<&'static str>,
     /// Whether to backtrack to the latest choice instead of jumping to the one that a contradiction depends on.
@@ -178,8 +200,16 @@ pub(super) struct SearchInput<'a, 's> {
     pub tolerance: &'s Tolerance<'a, 's>,
 }
 
+impl SearchInput<'_, '_> {
+    /// The revision at which the store had the keys that the replay starts with.
+    pub(super) fn first_revision(&self) -> i64 {
+        let initial = self.tolerance.declared.initial.revision;
+        self.revisions.first.max(initial)
+    }
+}
+
 impl<'a, 's> Search<'a, 's> {
-    pub(super) fn new(known: SearchInput<'a, 's>) -> Self {
+    fn new(known: SearchInput<'a, 's>, guess: &'s Guess) -> Self {
         let mut grants: HashMap<i64, Vec<Op>> = HashMap::new();
         for (index, op) in known.operations.all.iter().enumerate() {
             if let (Role::Read(revision), Request::LeaseGrant { .. }) = (op.role, op.request) {
@@ -195,6 +225,8 @@ impl<'a, 's> Search<'a, 's> {
             leases: known.leases,
             checks: known.checks,
             tolerance: known.tolerance,
+            guess,
+            only_guessed: false,
             grants,
             gaps: HashMap::new(),
             store: known.tolerance.new_store(),
@@ -210,6 +242,8 @@ impl<'a, 's> Search<'a, 's> {
             held: 0,
             failed: HashSet::new(),
             steps: 0,
+            choices: 0,
+            reached: known.revisions.first,
             lossy: None,
             step_by_step: false,
             noted: Vec::new(),
@@ -219,18 +253,29 @@ impl<'a, 's> Search<'a, 's> {
 
     /// Makes the search use plain backtracking, which is slower than backjumping but does not rely on the analysis of
     /// which choices a contradiction depends on.
-    pub(super) fn step_by_step(mut self) -> Self {
+    fn step_by_step(mut self) -> Self {
         self.step_by_step = true;
         self
     }
 
-    pub(super) fn run(mut self, options: &Options, progress: &mut Progress) -> SearchResult<'a> {
-        let mut choices = 0;
-        let found = self.search(options, progress, &mut choices);
+    /// Makes the search try only the guessed step of each gap, so that a contradiction proves nothing.
+    fn only_guessed(mut self) -> Self {
+        self.only_guessed = true;
+        self
+    }
+
+    fn run(mut self, budget: Budget) -> SearchResult<'a> {
+        let found = self.search(budget);
+        let is_cut_short = found.is_err();
+        let reached = self.reached;
         SearchResult {
-            found,
+            found: found.unwrap_or_else(|why| SearchOutcome::Inconclusive { reached, why }),
+            is_cut_short,
+            reached,
+            choices: self.choices,
+            steps: self.steps,
+            bytes: self.bytes(),
             noted: self.noted,
-            choices,
         }
     }
 
@@ -252,30 +297,24 @@ impl<'a, 's> Search<'a, 's> {
         Ok(())
     }
 
-    fn search(
-        &mut self,
-        options: &Options,
-        progress: &mut Progress,
-        choices: &mut usize,
-    ) -> SearchOutcome<'a> {
+    /// Fails with the reason if the budget is exceeded.
+    fn search(&mut self, budget: Budget) -> Result<SearchOutcome<'a>, String> {
         let mut revision = self.revisions.first;
         let mut deepest: Option<Mismatch<'a>> = None;
         loop {
-            progress.steps = self.steps;
-            *choices = self.frames.len().max(*choices);
-            if let Some(why) = self.over_budget(options) {
-                return SearchOutcome::Inconclusive {
-                    reached: revision,
-                    why,
-                };
+            self.choices = self.choices.max(self.frames.len());
+            self.reached = self.reached.max(revision);
+            position::publish(self.reached, self.revisions.last);
+            if let Some(why) = budget.exceeded(self.steps, self.bytes()) {
+                return Err(why);
             }
             let (mismatch, conflict) = match self.fill(revision) {
                 Ok(()) if revision == self.revisions.last => {
-                    return SearchOutcome::Complete(Placement {
+                    return Ok(SearchOutcome::Complete(Placement {
                         writes: std::mem::take(&mut self.writes),
                         between: std::mem::take(&mut self.between),
                         lossy: self.lossy,
-                    });
+                    }));
                 }
                 Ok(()) => {
                     if self.frames.is_empty() {
@@ -301,32 +340,23 @@ impl<'a, 's> Search<'a, 's> {
                 Some(from) => revision = from + 1,
                 None => {
                     let mismatch = deepest.expect("just set");
-                    return match self.lossy {
+                    return Ok(match self.lossy {
                         Some(why) => SearchOutcome::Inconclusive {
                             reached: mismatch.revision,
                             why: why.to_owned(),
                         },
                         None => SearchOutcome::Contradiction(mismatch),
-                    };
+                    });
                 }
             }
         }
     }
 
-    fn over_budget(&self, options: &Options) -> Option<String> {
+    /// An estimate of the memory that the search holds.
+    fn bytes(&self) -> usize {
         const CHANGE_BYTES: usize = 160;
-        if self.steps > options.steps_max {
-            return Some(format!("more than {} steps were needed", options.steps_max));
-        }
-        let bytes = self.store.changes() * CHANGE_BYTES
-            + (self.undo.len() + self.fills.len() + self.held + self.failed.len()) * 64;
-        if bytes > options.bytes_max {
-            return Some(format!("more than {} bytes were needed", options.bytes_max));
-        }
-        let stopped = options
-            .stop
-            .is_some_and(|stop| stop.load(Ordering::Relaxed));
-        stopped.then(|| "stopped by the caller".to_owned())
+        self.store.changes() * CHANGE_BYTES
+            + (self.undo.len() + self.fills.len() + self.held + self.failed.len()) * 64
     }
 
     /// Backtracks to the latest choice point in `conflict` that has an untried candidate that fits. Applies that

@@ -219,7 +219,9 @@ pub(crate) fn judge(
     options: &RunOptions,
 ) -> anyhow::Result<JudgedRun> {
     judging::write_test_record(dir, record)?;
+    let status = judging::search::SearchStatus::show();
     let (judgement, story) = judging::judge_and_write(dir, true)?;
+    drop(status);
     put_away_judged(dir, options, &judgement)?;
     Ok(JudgedRun {
         dir: dir.to_owned(),

@@ -18,6 +18,7 @@ use super::acknowledged::{self, Acknowledged};
 use super::served::Served;
 use super::voters::Voters;
 use crate::judging::sealed;
+use crate::judging::search::{self, SearchTimer};
 
 /// The keys of a store other than etcd are compared only in a run with at most this many operations.
 const MODELLED_MAX: usize = 50_000;
@@ -177,11 +178,13 @@ impl Expectations {
             observations,
             ..
         } = run.recorded;
-        let Outcome::Holds { order } = linearizable::check(
-            &history.list,
-            &observations.list,
-            &linearizable::Options::default(),
-        ) else {
+        let timer = SearchTimer::start(search::TIMEOUT);
+        let options = linearizable::Options {
+            stop: Some(&timer.stop),
+            ..Default::default()
+        };
+        let outcome = linearizable::check(&history.list, &observations.list, &options);
+        let Outcome::Holds { order } = outcome else {
             return;
         };
         let mut store = Store::new();

@@ -27,6 +27,8 @@ mod member_files;
 mod raft_states;
 mod results;
 pub(crate) mod sealed;
+#[doc(hidden)]
+pub mod search;
 mod segment;
 mod story;
 mod symptoms;
@@ -36,6 +38,7 @@ mod wrong_writes;
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use checker::history::{CrashStates, Folder, ObservationRecord, read_text};
@@ -51,6 +54,7 @@ use tracing::debug;
 
 pub(crate) use self::member_files::blocked_functions;
 pub use self::results::Judged;
+use self::search::SearchTimer;
 pub use self::segment::Sealed;
 use self::segment::Segment;
 pub(crate) use self::segment::judge_sealed;
@@ -77,8 +81,19 @@ impl<'a> StoredRun<'a> {
     /// Reads the files of `folder`, which may be an archive. `dir` is the name to display. Fails if a stream is
     /// malformed or was written by a newer build.
     pub fn read(dir: &'a Path, folder: Folder<'a>, sealed: Sealed) -> anyhow::Result<Self> {
+        Self::read_with_timeout(dir, folder, sealed, search::TIMEOUT)
+    }
+
+    /// Like [`Self::read`], with another time limit for the search in each segment.
+    #[doc(hidden)]
+    pub fn read_with_timeout(
+        dir: &'a Path,
+        folder: Folder<'a>,
+        sealed: Sealed,
+        timeout: Duration,
+    ) -> anyhow::Result<Self> {
         debug!(dir = %dir.display(), "reading a run");
-        let segment = Segment::decisive(dir, folder, sealed)?;
+        let segment = Segment::decisive(dir, folder, sealed, timeout)?;
         segment.recorded.judgeable()?;
         Ok(Self {
             dir,
@@ -231,7 +246,12 @@ fn judge_segment(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgem
     } else {
         usual.steps_max
     };
-    let linearizable = linearizable::Options { steps_max, ..usual };
+    let timer = SearchTimer::start(segment.timeout);
+    let linearizable = linearizable::Options {
+        steps_max,
+        stop: Some(&timer.stop),
+        ..usual
+    };
     let options = checker::judge::Options {
         linearizable,
         seen,

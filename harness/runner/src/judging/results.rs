@@ -9,6 +9,7 @@ use measure::Measurements;
 use reports::test_result::{self, TestResult};
 use reports::{MemberFiles, Report, SealedSegments, Story, focus};
 
+use super::search::SearchTimer;
 use super::{StoredRun, command, measurements, read_target, story, test_record};
 use crate::system::output::{self, OutputKind};
 
@@ -34,10 +35,13 @@ pub struct Judged<'a> {
 impl<'a> Judged<'a> {
     pub(super) fn new(
         stored: &'a StoredRun<'a>,
-        run: Run<'a>,
+        mut run: Run<'a>,
         mut judgement: Judgement,
     ) -> anyhow::Result<Self> {
         let (files, plan) = ((stored.dir, stored.folder), &stored.segment.plan);
+        // The check of external clients searches for an order again.
+        let timer = SearchTimer::start(stored.segment.timeout);
+        run.stop = Some(timer.stop.clone());
         let test = test_record::conclude(files, plan, &run, &mut judgement)?;
         Ok(Self {
             judgement,

@@ -1,6 +1,7 @@
 //! Loads one segment of a run for checking. A short run is a single segment.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use checker::history::{Folder, ObservationRecord, Reader, Record, StreamRecord as _};
@@ -12,7 +13,7 @@ use measure::{Measurements, SegmentSummary, Totals};
 use scenarios::plan::Plan;
 use tracing::debug;
 
-use super::{Evidence, conformance, judge_segment, plan_in};
+use super::{Evidence, conformance, judge_segment, plan_in, search};
 use crate::judging::measurements::limit_settings;
 use crate::judging::sealed::{START_COMPRESSED, SegmentStart, kept};
 use crate::system::usage::usage;
@@ -27,6 +28,8 @@ pub(super) struct Segment {
     numbering: Numbering,
     /// The minor version of the records' format.
     minor: Option<u32>,
+    /// The time limit of the search.
+    pub timeout: Duration,
 }
 
 /// Which verdicts of a long run's sealed segments to use.
@@ -51,12 +54,17 @@ pub(crate) fn judge_sealed(
     dir: &Path,
     start: Option<SegmentStart>,
 ) -> anyhow::Result<CheckedSegment> {
-    Segment::read(dir, Folder::Dir(dir), start)?.check()
+    Segment::read(dir, Folder::Dir(dir), start, search::TIMEOUT)?.check()
 }
 
 impl Segment {
     /// Loads the segment that decides a run's verdict: the first that fails, or else the last.
-    pub(super) fn decisive(dir: &Path, folder: Folder<'_>, sealed: Sealed) -> anyhow::Result<Self> {
+    pub(super) fn decisive(
+        dir: &Path,
+        folder: Folder<'_>,
+        sealed: Sealed,
+        timeout: Duration,
+    ) -> anyhow::Result<Self> {
         let mut chain = match folder {
             Folder::Dir(dir) => kept(dir),
             Folder::Files(_) => Vec::new(),
@@ -78,7 +86,7 @@ impl Segment {
                 None => SegmentStart::read(folder).with_context(name)?,
                 start => start,
             };
-            let segment = Self::read(&dir, folder, start)
+            let segment = Self::read(&dir, folder, start, timeout)
                 .map_err(|error| usage(format!("{}: {error:#}", name())))?;
             derived = segment.check().with_context(name)?.next;
             if derived.is_none() {
@@ -86,13 +94,15 @@ impl Segment {
             }
         }
         let starts = stored.into_iter().chain(derived);
-        Self::read(dir, folder, starts.max_by_key(|start| start.checker.sealed))
+        let start = starts.max_by_key(|start| start.checker.sealed);
+        Self::read(dir, folder, start, timeout)
     }
 
     fn read(
         dir: &Path,
         folder: Folder<'_>,
         mut start: Option<SegmentStart>,
+        timeout: Duration,
     ) -> anyhow::Result<Self> {
         let (plan, mut recorded) = (plan_in(dir, folder)?, Recorded::read_in(folder)?);
 
@@ -134,6 +144,7 @@ impl Segment {
             start,
             numbering,
             minor: format_minor(folder),
+            timeout,
         })
     }
 

@@ -135,7 +135,11 @@ async fn run_and_judge(
 
     progress.now("judging");
     let judged_dir = dir.clone();
-    let judged = signals::abandon_on_signal(move || judge(&judged_dir));
+    let search = progress.search();
+    let judged = signals::abandon_on_signal(move || {
+        let _observed = search.observe();
+        judge(&judged_dir)
+    });
     let (judgement, story) = match judged.await {
         Ok(result) => result?,
         Err(signal) => return Err(Interrupted { signal, dir }.into()),

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use checker::linearizable::Position;
 use indicatif::style::TemplateError;
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 
@@ -37,6 +38,7 @@ struct ProgressStatus {
     counters: Arc<Counters>,
     now: Mutex<String>,
     long_run: Arc<LongRun>,
+    search: Arc<Position>,
 }
 
 impl ProgressStatus {
@@ -52,8 +54,9 @@ impl ProgressStatus {
         } else {
             String::new()
         };
+        let search = describe_search(&self.search);
         format!(
-            "  {at:.2} s  {label}{now}   {} requests{more}",
+            "  {at:.2} s  {label}{now}{search}   {} requests{more}",
             succeeded + errors
         )
     }
@@ -69,6 +72,7 @@ impl Progress {
             counters: Arc::default(),
             now: Mutex::default(),
             long_run: Arc::default(),
+            search: Arc::default(),
         });
         let terminal = std::io::stderr().is_terminal();
         let lines = (!terminal && !quiet).then(|| {
@@ -92,6 +96,11 @@ impl Progress {
         self.live.long_run.clone()
     }
 
+    /// The position of the checker's search, which the status includes.
+    pub(crate) fn search(&self) -> Arc<Position> {
+        self.live.search.clone()
+    }
+
     /// Sets the current activity: a phase or a nemesis step.
     pub fn now(&self, what: &str) {
         let mut now = self.live.now.lock().unwrap_or_else(PoisonError::into_inner);
@@ -103,6 +112,13 @@ impl Progress {
             bar.finish_and_clear();
         }
     }
+}
+
+/// The end of a status line; empty before the first search.
+pub(crate) fn describe_search(position: &Position) -> String {
+    position.get().map_or_else(String::new, |(revision, last)| {
+        format!(", at revision {revision} of {last}")
+    })
 }
 
 fn lines(live: &ProgressStatus, ended: &Receiver<()>) {

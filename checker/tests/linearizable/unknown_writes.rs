@@ -1,0 +1,168 @@
+//! Histories in which hundreds of writes have no response.
+
+use std::sync::atomic::AtomicBool;
+
+use checker::history::{self, ErrorOrigin, Event, Record, Request, Response};
+use checker::linearizable::{Options, Outcome, check, report, verify};
+use checker::verdict::Verdict;
+use testkit::mutate::{Mutation, mutate};
+use testkit::simulate::{History, Shape, simulate};
+use testkit::{Rng, seeds};
+
+use super::oracle::is_linearizable;
+
+/// A small fraction of the default budget.
+fn few_steps() -> Options<'static> {
+    Options {
+        steps_max: 1_000_000,
+        ..Options::default()
+    }
+}
+
+/// A history of 1,200 requests. From the 250th on, two of the three members apply requests but do not respond. For a
+/// hundred requests the third does not respond either, so that dozens of consecutive revisions are gaps.
+fn with_silent_members(seed: u64, watched: bool) -> History {
+    let mut history = simulate(&Shape {
+        clients: 9,
+        keys: 10,
+        unknown: 0,
+        watched,
+        ..Shape::large(seed, 1_200)
+    });
+    for (index, op) in history.ops.iter_mut().enumerate().skip(250) {
+        if op.member != "m2" || (400..500).contains(&index) {
+            op.outcome = Some(history::Outcome::Error {
+                code: 2,
+                message: "transport error".to_owned(),
+                origin: ErrorOrigin::Client,
+            });
+        }
+    }
+    history
+}
+
+#[track_caller]
+fn assert_holds(records: &[Record], seed: u64) {
+    match check(records, &[], &few_steps()) {
+        Outcome::Holds { order } => verify(records, &[], &order).expect("confirmed"),
+        other => panic!("seed {seed}: {other:#?}"),
+    }
+}
+
+#[test]
+fn history_with_two_silent_members_holds() {
+    for seed in 0..seeds(30) {
+        assert_holds(&with_silent_members(seed, false).records(), seed);
+    }
+}
+
+#[test]
+fn history_in_which_half_of_the_responses_are_lost_holds() {
+    for seed in 0..seeds(30) {
+        let shape = Shape {
+            unknown: 50,
+            ..Shape::large(seed, 1_000)
+        };
+        assert_holds(&simulate(&shape).records(), seed);
+    }
+}
+
+/// Makes the last plain read of one key return the first key-value that such a read returned for that key. Returns the
+/// index of the read.
+fn make_last_read_stale(history: &mut History) -> usize {
+    let mut first = Vec::new();
+    let mut last = None;
+    for (index, op) in history.ops.iter_mut().enumerate() {
+        if let (Request::Range(range), Some(history::Outcome::Ok { response })) =
+            (&op.request, &mut op.outcome)
+            && let Response::Range(response) = response
+            && range.range_end.is_empty()
+            && range.revision == 0
+            && let [kv] = &mut response.kvs[..]
+        {
+            first.push(kv.clone());
+            let old = first.iter().find(|old| old.key == kv.key);
+            if let Some(old) = old.filter(|old| old.mod_revision < kv.mod_revision) {
+                last = Some((index, old.clone(), kv));
+            }
+        }
+    }
+    let (index, old, kv) = last.expect("a key changed between two reads");
+    *kv = old;
+    index
+}
+
+#[test]
+fn stale_read_among_silent_members_is_blamed_alone() {
+    for seed in 0..seeds(20) {
+        let mut history = with_silent_members(seed, false);
+        let read = make_last_read_stale(&mut history) as u64;
+        let Outcome::Violated { witness, rest } = check(&history.records(), &[], &few_steps())
+        else {
+            panic!("seed {seed}: not violated");
+        };
+        assert!(witness[0].operations.contains(&read), "{witness:#?}");
+        assert_eq!(rest.left_out.answers(), 1, "seed {seed}");
+        assert!(rest.order.is_ok(), "seed {seed}: {:?}", rest.order);
+    }
+}
+
+/// A member that has lost a write reports every later event one revision early.
+#[test]
+fn events_that_contradict_the_history_change_no_verdict() {
+    let mut history = with_silent_members(1, true);
+    let shift = |event: &mut Event| event.kv.mod_revision -= 1;
+    history.events.iter_mut().for_each(shift);
+    assert_holds(&history.records(), 1);
+    make_last_read_stale(&mut history);
+    let outcome = check(&history.records(), &[], &few_steps());
+    assert!(matches!(outcome, Outcome::Violated { .. }), "{outcome:#?}");
+}
+
+#[test]
+fn verdicts_with_up_to_half_of_the_responses_lost_agree_with_the_oracle() {
+    let (mut held, mut violated) = (0, 0);
+    for seed in 0..seeds(3_000) {
+        let mut rng = Rng(seed);
+        let mut history = simulate(&Shape {
+            unknown: *rng.pick(&[30, 40, 50]),
+            leases: 0,
+            ..Shape::small(seed, 14)
+        });
+        mutate(&mut history, *rng.pick(&Mutation::ALL), &mut rng);
+        let expected = is_linearizable(&history);
+        match check(&history.records(), &[], &Options::default()) {
+            Outcome::Holds { .. } if expected => held += 1,
+            Outcome::Violated { .. } if !expected => violated += 1,
+            other => panic!("seed {seed}: {other:#?}\n{history}"),
+        }
+    }
+    assert!(held.min(violated) > seeds(500), "{held} {violated}");
+}
+
+#[test]
+fn search_that_is_cut_short_says_how_far_it_came() {
+    let records = with_silent_members(0, false).records();
+    let stop = AtomicBool::new(true);
+    let stopped = Options {
+        stop: Some(&stop),
+        ..Options::default()
+    };
+    let limited = Options {
+        steps_max: 2_000,
+        ..Options::default()
+    };
+    for (options, why, least) in [(stopped, "time limit", 1), (limited, "2000 steps", 100)] {
+        let (report, _) = report(&records, &[], &options);
+        assert_eq!(report.verdict, Verdict::Inconclusive);
+        assert!(report.summary.contains(why), "{}", report.summary);
+        let finding = &report.findings[0];
+        let reached = finding.revisions[0];
+        assert!(reached >= least, "{finding:#?}");
+        let established = format!("every response about a revision before {reached}");
+        assert!(
+            finding.explanation[1].contains(&established),
+            "{finding:#?}"
+        );
+    }
+}
