@@ -38,6 +38,25 @@ fn json(output: &Output) -> serde_json::Value {
     serde_json::from_slice(&output.stdout).expect("one JSON object")
 }
 
+#[test]
+fn timeout_applies_to_a_run_directory_and_its_archive() {
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/recorded/3.6.17/defrag-crash.tar.gz"
+    );
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut tar = tar::Archive::new(GzDecoder::new(File::open(archive).expect("the archive")));
+    tar.unpack(dir.path().join("run")).expect("the run");
+    for path in [archive, "run"] {
+        let check = |timeout| gauntlet(&["check", path, "--timeout", timeout], dir.path());
+        assert_eq!(code(&check("1h")), 0);
+        let stopped = check("0s");
+        let text = stdout(&stopped);
+        assert_eq!(code(&stopped), 2, "{text}");
+        assert!(text.contains("the search reached its time limit"), "{text}");
+    }
+}
+
 /// Creates a temporary directory with these files.
 fn files(all: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");

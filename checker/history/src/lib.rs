@@ -35,6 +35,7 @@ mod request;
 mod response;
 mod samples;
 mod segments;
+mod stored_revisions;
 mod tagged;
 pub mod words;
 
@@ -81,6 +82,7 @@ pub use samples::{
     SchedulerSample,
 };
 pub use segments::{Boundary, DroppedWrites, ReplacedVersion, StartLease, StartState};
+pub use stored_revisions::StoredRevisions;
 
 use serde::{Deserialize, Serialize};
 

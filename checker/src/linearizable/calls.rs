@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::implied::ImpliedRevisions;
 use crate::history::{
     Bytes, Event, ObservationRecord, Outcome, RangeRequest, Record, Request, Response, StartState,
-    TxnOp, TxnRequest,
+    StoredRevisions, TxnOp, TxnRequest,
 };
 use crate::model::is_serializable;
 use crate::run::OperationId;
@@ -236,6 +236,13 @@ impl<'a> Calls<'a> {
     /// Lease requests, serializable reads, and requests that read at a past revision or began in an earlier segment.
     pub(super) fn aside(&self) -> impl Iterator<Item = Call<'a>> {
         self.aside.iter().filter_map(|id| self.get(*id))
+    }
+
+    pub(super) fn stored_revisions(&self) -> impl Iterator<Item = &'a StoredRevisions> {
+        self.observations.iter().filter_map(|record| match record {
+            ObservationRecord::StoredRevisions(list) => Some(list),
+            _ => None,
+        })
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &'a Event> {

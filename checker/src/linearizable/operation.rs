@@ -8,7 +8,7 @@ use super::implied::ImpliedRevisions;
 use super::start::role_in_segment;
 use crate::history::{
     Bytes, ErrorOrigin, Event, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response,
-    ResponseHeader, StartState, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    ResponseHeader, StartState, StoredRevisions, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::model::is_serializable;
 pub use crate::run::OperationId;
@@ -89,6 +89,8 @@ pub(super) struct Operations<'a> {
     pub aside: Vec<Op>,
     /// Watch events by revision, used only as hints.
     pub events: HashMap<i64, Vec<&'a Event>>,
+    /// The members' own lists of their revisions, also used only as hints.
+    pub stored: Vec<&'a StoredRevisions>,
     /// Responses that etcd could never send, with the reason. They are treated as missing.
     pub malformed: Vec<(usize, &'static str)>,
     /// A description of the defect if the recording itself is invalid, in which case it cannot be checked.
@@ -108,6 +110,7 @@ impl<'a> Operations<'a> {
     pub(super) fn read(calls: &Calls<'a>) -> Self {
         let mut this = Self::of(calls.start, calls.all());
         this.implied = calls.implied_revisions();
+        this.stored = calls.stored_revisions().collect();
         if let Some(damaged) = &calls.damaged {
             this.damaged = Some(damaged.clone());
         }
@@ -128,6 +131,7 @@ impl<'a> Operations<'a> {
             of_leases: Vec::new(),
             aside: Vec::new(),
             events: HashMap::new(),
+            stored: Vec::new(),
             malformed: Vec::new(),
             damaged: None,
             partial: false,

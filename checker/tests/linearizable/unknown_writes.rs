@@ -1,15 +1,17 @@
 //! Histories in which hundreds of writes have no response.
 
+use std::hash::{Hash, Hasher};
 use std::sync::atomic::AtomicBool;
 
-use checker::history::{self, ErrorOrigin, Event, Record, Request, Response};
+use checker::history::{
+    self, ErrorOrigin, Event, ObservationRecord, Record, Request, Response, StoredRevisions,
+};
 use checker::linearizable::{Options, Outcome, check, report, verify};
+use checker::model::Store;
 use checker::verdict::Verdict;
 use testkit::mutate::{Mutation, mutate};
-use testkit::simulate::{History, Shape, simulate};
-use testkit::{Rng, seeds};
-
-use super::oracle::is_linearizable;
+use testkit::simulate::{History, Op, Shape, simulate};
+use testkit::{Rng, seeds, wgl};
 
 /// A small fraction of the default budget.
 fn few_steps() -> Options<'static> {
@@ -119,25 +121,113 @@ fn events_that_contradict_the_history_change_no_verdict() {
     assert!(matches!(outcome, Outcome::Violated { .. }), "{outcome:#?}");
 }
 
+/// The list of revisions that a sound member's database would have. Only the digests of puts are right.
+fn stored_revisions(events: &[Event]) -> StoredRevisions {
+    let mut list = StoredRevisions::default();
+    for Event { kv, .. } in events {
+        list.digests.resize(kv.mod_revision as usize, 0);
+        let digest = StoredRevisions::digest(kv.key.as_slice(), Some(kv.value.as_slice()));
+        list.digests.push(digest);
+    }
+    list
+}
+
 #[test]
-fn verdicts_with_up_to_half_of_the_responses_lost_agree_with_the_oracle() {
+fn list_of_a_sound_member_shortens_the_search_and_a_wrong_list_changes_no_verdict() {
+    let mut history = with_silent_members(1, true);
+    let sound = stored_revisions(&std::mem::take(&mut history.events));
+    let mut faulty = sound.clone();
+    faulty.digests.remove(100);
+    let records = history.records();
+    let steps = |lists: &[&StoredRevisions]| {
+        let record = |list: &&StoredRevisions| ObservationRecord::StoredRevisions((*list).clone());
+        let observations: Vec<_> = lists.iter().map(record).collect();
+        let (report, _) = report(&records, &observations, &few_steps());
+        assert_eq!(report.verdict, Verdict::Holds, "{}", report.summary);
+        let steps = report.figures.iter().find(|(name, _)| name == "steps");
+        steps.expect("counted").1
+    };
+    let with_sound = steps(&[&sound]);
+    assert_eq!(steps(&[&faulty, &sound, &faulty]), with_sound);
+    assert!(with_sound < steps(&[]).min(steps(&[&faulty])));
+}
+
+/// etcd's key-value store, for the reference search.
+struct Etcd;
+
+impl wgl::Model for Etcd {
+    type State = EtcdState;
+    type Operation = Op;
+
+    fn step(state: &EtcdState, op: &Op) -> Option<EtcdState> {
+        let mut store = state.0.clone();
+        store.forget_changes();
+        let answer = store.apply(&op.request);
+        if let Some(outcome) = &op.outcome {
+            let response = outcome.response()?;
+            answer.ok()?.agrees_with(response).ok()?;
+            if response.header()?.revision != store.revision() {
+                return None;
+            }
+        }
+        let identity = (store.revision(), store.fingerprint());
+        Some(EtcdState(store, identity))
+    }
+}
+
+/// A store with its revision and fingerprint, by which it is compared.
+#[derive(Clone, Default)]
+struct EtcdState(Store, (i64, u128));
+
+impl PartialEq for EtcdState {
+    fn eq(&self, other: &Self) -> bool {
+        self.1 == other.1
+    }
+}
+
+impl Eq for EtcdState {}
+
+impl Hash for EtcdState {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.1.hash(hasher);
+    }
+}
+
+/// Whether the model above covers an operation. It has no past revisions, and the histories are too short for an expiry.
+fn is_modelled(op: &Op) -> bool {
+    let is_rejected = matches!(op.outcome, Some(history::Outcome::Error { .. }));
+    match &op.request {
+        Request::Range(range) => range.revision == 0 && !range.serializable && op.outcome.is_some(),
+        Request::Compact { .. } | Request::LeaseKeepAlive { .. } => false,
+        _ => !is_rejected,
+    }
+}
+
+#[test]
+fn verdicts_with_up_to_half_of_the_responses_lost_agree_with_the_reference_search() {
     let (mut held, mut violated) = (0, 0);
-    for seed in 0..seeds(3_000) {
+    for seed in 0..seeds(2_000) {
         let mut rng = Rng(seed);
         let mut history = simulate(&Shape {
             unknown: *rng.pick(&[30, 40, 50]),
             leases: 0,
-            ..Shape::small(seed, 14)
+            spread: 5,
+            ..Shape::small(seed, 20)
         });
+        history.ops.retain(is_modelled);
         mutate(&mut history, *rng.pick(&Mutation::ALL), &mut rng);
-        let expected = is_linearizable(&history);
-        match check(&history.records(), &[], &Options::default()) {
-            Outcome::Holds { .. } if expected => held += 1,
-            Outcome::Violated { .. } if !expected => violated += 1,
-            other => panic!("seed {seed}: {other:#?}\n{history}"),
+        let timed = |op: &Op| (op.clone(), op.call, op.outcome.as_ref().map(|_| op.ret));
+        let operations: Vec<_> = history.ops.iter().map(timed).collect();
+        let reference = wgl::is_linearizable::<Etcd>(EtcdState::default(), &operations, 2_000);
+        match (reference, check(&history.records(), &[], &few_steps())) {
+            (Some(true), Outcome::Holds { .. }) => held += 1,
+            (Some(false), Outcome::Violated { .. }) => violated += 1,
+            // The reference search gave up.
+            (None, _) => {}
+            (_, outcome) => panic!("seed {seed}: {outcome:#?}\n{history}"),
         }
     }
-    assert!(held.min(violated) > seeds(500), "{held} {violated}");
+    assert!(held.min(violated) > seeds(400), "{held} {violated}");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Makes the first assignment: from the hints where there are any, and otherwise in the order of time.
 
 use super::assignment::Assignment;
-use super::problem::{FillerIndex, GapIndex, Hint};
+use super::hints::Hint;
+use super::problem::{FillerIndex, GapIndex};
 use crate::linearizable::budget::Budget;
 
 /// How many unused fillers are considered for one gap, in the order of time.
@@ -12,8 +13,8 @@ const COMPARED_MAX: usize = 16;
 
 pub(super) fn fill(assignment: &mut Assignment, budget: Budget) {
     let gaps = 0..assignment.problem.gaps.len();
-    // Known values come first, so that earlier gaps do not take their writes.
-    for fill_gap in [fill_by_value, fill_by_time] {
+    // Hints come first, so that earlier gaps do not take their writes.
+    for fill_gap in [fill_by_hint, fill_by_time] {
         for gap in gaps.clone() {
             if budget.exceeded(assignment.steps(), 0).is_some() {
                 return;
@@ -25,21 +26,32 @@ pub(super) fn fill(assignment: &mut Assignment, budget: Budget) {
     }
 }
 
-/// Fills a gap with the latest write that puts a hinted value.
-fn fill_by_value(assignment: &mut Assignment, gap: GapIndex) {
+/// Fills a gap with the latest write that makes a hinted change.
+fn fill_by_hint(assignment: &mut Assignment, gap: GapIndex) {
     let problem = assignment.problem;
-    let invoked = problem.invoked_by(gap);
     for hint in &problem.gaps[gap].hints {
-        let Hint::Put(key, Some(_)) = *hint else {
-            continue;
+        let (key, is_put) = match *hint {
+            Hint::Put(key, Some(_)) => (key, true),
+            Hint::Delete(key) => (key, false),
+            Hint::Put(_, None) => continue,
         };
-        let fillers = &problem.by_key[key];
-        let fillers = &fillers[..fillers.partition_point(|filler| *filler < invoked)];
-        let found = fillers.iter().rev().copied().find(|filler| {
-            assignment.allows(*filler, gap)
-                && assignment.gap_of(*filler).is_none()
-                && problem.fillers[*filler].agrees_with(*hint)
-        });
+        let mut found = None;
+        for &filler in problem.invoked_for_key(key, gap).iter().rev() {
+            if !assignment.allows(filler, gap)
+                || assignment.gap_of(filler).is_some()
+                || !problem.fillers[filler].agrees_with(*hint)
+            {
+                continue;
+            }
+            if assignment.takes_effect(filler, gap) {
+                found = Some(filler);
+                break;
+            }
+            // Its comparisons may fail only because earlier gaps are still empty. The value is evidence enough.
+            if is_put {
+                found.get_or_insert(filler);
+            }
+        }
         if found.is_some() {
             assignment.apply(&vec![(gap, found)]);
             return;

@@ -74,6 +74,10 @@ impl<'a> Keys<'a> {
         self.names.len() + self.leases.len()
     }
 
+    pub(super) fn names(&self) -> &[&'a Bytes] {
+        &self.names
+    }
+
     /// `None` for a key that no request puts.
     pub(super) fn find(&self, name: &Bytes) -> Option<Key> {
         self.names.binary_search(&name).ok()

@@ -131,11 +131,8 @@ impl Proposer<'_, '_, '_> {
 
     /// Fills a gap with a write to this key.
     fn add_write(&mut self, key: Key, gap: GapIndex) -> Option<Move> {
-        let problem = self.assignment.problem;
-        let fillers = &problem.by_key[key];
-        let invoked = problem.invoked_by(gap);
-        let invoked = fillers.partition_point(|filler| *filler < invoked);
-        let filler = fillers[self.random.before(invoked)?];
+        let fillers = self.assignment.problem.invoked_for_key(key, gap);
+        let filler = fillers[self.random.before(fillers.len())?];
         let spare = if self.random.below(2) == 0 {
             self.nearby(gap)
         } else {

@@ -1,18 +1,16 @@
 //! The gaps, the writes that can fill them, and the rules for pairing the two that do not depend on other gaps.
 
-use hashbrown::HashMap;
-
 use super::condition::Key;
+use super::hints::{self, Hint};
 use super::keys::{Effect, Keys};
 use super::responses::ITEM_BYTES;
 use super::timeline::{Change, Timeline};
-use crate::history::{Bytes, EventKind, Request};
+use crate::history::Request;
 use crate::linearizable::calls::NEVER;
 use crate::linearizable::candidates::Step;
 use crate::linearizable::leases::{lease_of, time_to_live};
 use crate::linearizable::operation::{Op, Role};
 use crate::linearizable::search::SearchInput;
-use crate::linearizable::tolerance::required_versions;
 
 /// An index into [`Problem::gaps`].
 pub(super) type GapIndex = usize;
@@ -28,13 +26,6 @@ pub(super) struct Gap<'a> {
     puts: Vec<Key>,
     /// What the records say about this revision, most reliable first.
     pub hints: Vec<Hint<'a>>,
-}
-
-/// A change that a record attributes to a revision. It may be wrong.
-#[derive(Clone, Copy)]
-pub(super) enum Hint<'a> {
-    Put(Key, Option<&'a Bytes>),
-    Delete(Key),
 }
 
 /// One way to fill a gap: an indeterminate write that takes certain branches, a revocation, or a lease expiry.
@@ -105,14 +96,14 @@ impl<'a, 's> Problem<'a, 's> {
 
     fn add_gaps(&mut self, timelines: &[Timeline<'a>]) {
         let revisions = self.input.revisions;
-        let mut hints = self.hints();
+        let mut hints = hints::by_revision(self.input, self.keys);
         let first = self.input.first_revision();
         for revision in revisions.gaps().filter(|gap| *gap > first) {
             let slot = revisions.slot(revision);
             self.gaps.push(Gap {
                 revision,
                 started: revisions.started[slot],
-                deadline: revisions.deadline[slot],
+                deadline: revisions.deadline_with[slot],
                 puts: Vec::new(),
                 hints: hints.remove(&revision).unwrap_or_default(),
             });
@@ -127,33 +118,6 @@ impl<'a, 's> Problem<'a, 's> {
                 }
             }
         }
-    }
-
-    /// The hints of events, and of the mod revisions that transactions compare, by gap.
-    fn hints(&self) -> HashMap<i64, Vec<Hint<'a>>> {
-        let (operations, revisions) = (self.input.operations, self.input.revisions);
-        let mut hints: HashMap<i64, Vec<Hint>> = HashMap::new();
-        for revision in revisions.gaps() {
-            let events = operations.events_at(revision).iter().filter_map(|event| {
-                let key = self.keys.find(&event.kv.key)?;
-                Some(match event.kind {
-                    EventKind::Put => Hint::Put(key, Some(&event.kv.value)),
-                    EventKind::Delete => Hint::Delete(key),
-                })
-            });
-            hints.insert(revision, events.collect());
-        }
-        for op in &operations.all {
-            let Request::Txn(txn) = op.request else {
-                continue;
-            };
-            for (name, modified) in required_versions(txn) {
-                if let (Some(key), Some(hints)) = (self.keys.find(name), hints.get_mut(&modified)) {
-                    hints.push(Hint::Put(key, None));
-                }
-            }
-        }
-        hints
     }
 
     /// Adds the fillers of a step, and returns their number of changes.
@@ -239,10 +203,21 @@ impl<'a, 's> Problem<'a, 's> {
             .partition_point(|filler| filler.call <= deadline)
     }
 
+    /// The fillers that may change a key and are early enough for a gap.
+    pub(super) fn invoked_for_key(&self, key: Key, gap: GapIndex) -> &[FillerIndex] {
+        let fillers = &self.by_key[key];
+        let invoked = self.invoked_by(gap);
+        &fillers[..fillers.partition_point(|filler| *filler < invoked)]
+    }
+
     /// The first gap for which a filler is early enough.
     pub(super) fn first_gap_of(&self, filler: FillerIndex) -> GapIndex {
         let call = self.fillers[filler].call;
         self.gaps.partition_point(|gap| gap.deadline < call)
+    }
+
+    pub(super) fn last_revision(&self) -> i64 {
+        self.input.revisions.last
     }
 
     /// The number of gaps up to and including `revision`.

@@ -7,12 +7,13 @@
 use super::assignment::{Assignment, Move};
 use super::moves::{Causes, Proposer, Random};
 use crate::linearizable::budget::Budget;
+use crate::linearizable::position;
 
 /// The number of proposals from which one move is chosen.
-const PROPOSALS: usize = 32;
+const PROPOSALS: usize = 64;
 
 /// The search gives up on a requirement after this many rounds of proposals, times the effort, that do not get past it.
-const ROUNDS: u64 = 1_000;
+const ROUNDS: u64 = 500;
 
 /// The search ends once it has given up on this many requirements.
 const FAILURES_MAX: usize = 4;
@@ -48,6 +49,7 @@ fn get_past(
     random: &mut Random,
     budget: Budget,
 ) -> bool {
+    let last = assignment.problem.last_revision();
     let mut undo = Vec::new();
     let mut is_past = false;
     for _ in 0..rounds {
@@ -55,6 +57,7 @@ fn get_past(
             is_past = true;
             break;
         };
+        position::publish(assignment.requirements[target].revision, last);
         if budget.exceeded(assignment.steps(), 0).is_some() {
             break;
         }

@@ -52,7 +52,7 @@ use scenarios::plan::Plan;
 use serde::de::DeserializeOwned;
 use tracing::debug;
 
-pub(crate) use self::member_files::blocked_functions;
+pub(crate) use self::member_files::{blocked_functions, member_dirs};
 pub use self::results::Judged;
 use self::search::SearchTimer;
 pub use self::segment::Sealed;

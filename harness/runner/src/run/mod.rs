@@ -13,6 +13,7 @@ mod kept_state;
 mod phases;
 pub mod progress;
 pub mod run_dir;
+mod stored_revisions;
 
 /// The files of a long run's sealed segments.
 pub mod segments {
@@ -322,6 +323,7 @@ async fn drive<T>(
     stop_members(cluster).await?;
     let result = result?;
     cluster.record_fatal_lines().await?;
+    stored_revisions::record(&cluster.options().dir, admin.recorder()).await?;
     crash::check(admin, plan, &cluster.options().dir, &|text| {
         progress.now(text)
     })

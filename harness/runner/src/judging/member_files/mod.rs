@@ -71,7 +71,7 @@ fn logged_values(report: &Report<'_>) -> Option<Values> {
     }
 }
 
-pub(super) fn member_dirs(dir: &Path) -> Vec<(String, PathBuf)> {
+pub(crate) fn member_dirs(dir: &Path) -> Vec<(String, PathBuf)> {
     let entries = dir.join("members").read_dir().into_iter().flatten();
     let mut dirs: Vec<_> = entries
         .flatten()

@@ -1,0 +1,34 @@
+//! A member's own list of its revisions, which shows where writes without a response took effect.
+
+use serde::{Deserialize, Serialize};
+
+/// The revisions in the databases of these members, after they were stopped. A faulty member's list may be wrong, so the
+/// checker takes it only as a hint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoredRevisions {
+    pub members: Vec<String>,
+    /// The revision of the first digest.
+    pub first: i64,
+    /// For each of consecutive revisions, the [digest](Self::digest) of its first change.
+    pub digests: Vec<u32>,
+}
+
+impl StoredRevisions {
+    /// The CRC-32 of the key, followed for a put by a zero byte and the value. `value` is `None` for a delete.
+    pub fn digest(key: &[u8], value: Option<&[u8]>) -> u32 {
+        let mut crc = flate2::Crc::new();
+        crc.update(key);
+        if let Some(value) = value {
+            crc.update(&[0]);
+            crc.update(value);
+        }
+        crc.sum()
+    }
+
+    /// The digest of a revision, if the list has it.
+    pub fn at(&self, revision: i64) -> Option<u32> {
+        let index = usize::try_from(revision.checked_sub(self.first)?).ok()?;
+        self.digests.get(index).copied()
+    }
+}
