@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::condition::{Condition, Key};
 use super::problem::{FillerIndex, GapIndex, Problem};
 use super::timeline::Timeline;
+use crate::linearizable::budget::Budget;
 
 /// Skipping this many unaffected requirements, or looking up this many keys, counts as one step of the search budget.
 const LOOKUPS_PER_STEP: u64 = 16;
@@ -45,11 +46,22 @@ pub(super) struct Assignment<'a, 's> {
 }
 
 impl<'a, 's> Assignment<'a, 's> {
+    /// `None` if evaluating every condition once would exceed the budget.
     pub(super) fn empty(
         problem: &'s Problem<'a, 's>,
         timelines: Vec<Timeline<'a>>,
         conditions: Vec<(i64, Condition<'a>)>,
-    ) -> Self {
+        budget: Budget,
+    ) -> Option<Self> {
+        let lookups = conditions
+            .iter()
+            .map(|(_, condition)| condition.size() as u64);
+        if budget
+            .exceeded(lookups.sum::<u64>() / LOOKUPS_PER_STEP, 0)
+            .is_some()
+        {
+            return None;
+        }
         let responses = conditions.into_iter();
         let responses =
             responses.map(|(revision, condition)| (revision, Need::Response(condition)));
@@ -78,7 +90,7 @@ impl<'a, 's> Assignment<'a, 's> {
             lookups: 0,
         };
         (0..this.requirements.len()).for_each(|index| this.update(index));
-        this
+        Some(this)
     }
 
     /// The work done so far, in steps of the search budget.

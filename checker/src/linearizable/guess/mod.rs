@@ -62,8 +62,8 @@ impl Guess {
             && !input.operations.partial
     }
 
-    /// A higher `effort` makes the search try longer, with other random choices. Guesses nothing if the budget has too
-    /// little memory.
+    /// A higher `effort` makes the search try longer, with other random choices. Guesses nothing if the history is too
+    /// large for the budget.
     pub(super) fn of(input: SearchInput, budget: Budget, effort: u64) -> Self {
         Self::search(input, budget, effort).unwrap_or_default()
     }
@@ -73,7 +73,8 @@ impl Guess {
         let keys = Keys::of(input.operations, &initial);
         let responses = Responses::read(input, &keys, &initial, budget.bytes_max / 2)?;
         let problem = Problem::of(input, &keys, &responses.timelines, budget.bytes_max / 2)?;
-        let mut assignment = Assignment::empty(&problem, responses.timelines, responses.conditions);
+        let mut assignment =
+            Assignment::empty(&problem, responses.timelines, responses.conditions, budget)?;
         draft::fill(&mut assignment, budget);
         let is_complete = repair::repair(&mut assignment, budget, effort);
         let filled = problem.gaps.iter().zip(&assignment.filler_at);

@@ -18,6 +18,9 @@ const ROUNDS: u64 = 500;
 /// The search ends once it has given up on this many requirements.
 const FAILURES_MAX: usize = 4;
 
+/// The memory for one move that may have to be undone.
+const MOVE_BYTES: usize = 128;
+
 /// Returns whether every requirement is satisfied.
 pub(super) fn repair(assignment: &mut Assignment, budget: Budget, effort: u64) -> bool {
     let rounds = effort.saturating_mul(ROUNDS);
@@ -58,7 +61,10 @@ fn get_past(
             break;
         };
         position::publish(assignment.requirements[target].revision, last);
-        if budget.exceeded(assignment.steps(), 0).is_some() {
+        if budget
+            .exceeded(assignment.steps(), undo.len() * MOVE_BYTES)
+            .is_some()
+        {
             break;
         }
         let best = best_move(assignment, requirement, random);

@@ -21,7 +21,7 @@ const GRANTED: State = Some(KeyState {
     lease: None,
 });
 
-/// An upper bound on the memory for one change or condition of one key.
+/// An estimate of the memory for one change or condition of one key.
 pub(super) const ITEM_BYTES: usize = 512;
 
 /// A range, alone or in a transaction, with its response.
@@ -39,11 +39,12 @@ pub(super) struct Responses<'a, 's> {
     pub timelines: Vec<Timeline<'a>>,
     /// Each condition with the revision whose state it is about.
     pub conditions: Vec<(i64, Condition<'a>)>,
-    changes: usize,
+    /// The memory in use, in units of [`ITEM_BYTES`].
+    items: usize,
 }
 
 impl<'a, 's> Responses<'a, 's> {
-    /// `None` if the acknowledged writes need more than `bytes_max` bytes, as many deletes of large ranges do.
+    /// `None` if the responses need more than `bytes_max` bytes.
     pub(super) fn read(
         input: SearchInput<'a, '_>,
         keys: &'s Keys<'a>,
@@ -55,8 +56,12 @@ impl<'a, 's> Responses<'a, 's> {
             start: input.first_revision(),
             timelines: vec![Timeline::default(); keys.count()],
             conditions: Vec::new(),
-            changes: 0,
+            items: 2 * input.facts.shown.len(),
         };
+        let items_max = bytes_max / ITEM_BYTES;
+        if this.items > items_max {
+            return None;
+        }
         for kv in initial {
             this.timelines[keys.find(&kv.key)?].initial = Some(KeyState::of(kv, true));
         }
@@ -70,7 +75,7 @@ impl<'a, 's> Responses<'a, 's> {
         }
         for op in &input.operations.all {
             this.add_operation(op);
-            if this.changes > bytes_max / ITEM_BYTES {
+            if this.items > items_max {
                 return None;
             }
         }
@@ -166,7 +171,7 @@ impl<'a, 's> Responses<'a, 's> {
             self.require(before, condition);
         }
         if before < revision {
-            self.changes += effect.changes.len();
+            self.items += effect.changes.len();
             for (key, change) in effect.changes {
                 self.timelines[key].add(revision, Some(change), None);
             }
