@@ -17,7 +17,8 @@ use foreign::import::{
 };
 use reports::quoted;
 use runner::campaign::runtime;
-use runner::judging::search::{self, SearchStatus, SearchTimer};
+use runner::judging::search::{self, SearchTimer};
+use runner::run::SearchStatus;
 use runner::run::archive::Archive;
 use runner::system::console::{errln, out, outln};
 use runner::system::signals;

@@ -9,7 +9,7 @@ use client::rpc::Credentials;
 use reports::Story;
 use reports::test_result::{TestRecord, TestResult};
 use runner::nemesis::ClientUsage;
-use runner::run::{RunOptions, StoreFailed, judging, put_away_judged, runtime};
+use runner::run::{RunOptions, SearchStatus, StoreFailed, judging, put_away_judged, runtime};
 use runner::tap::drive::{TestCluster, drive};
 use scenarios::plan::{Plan, StepPhase};
 use tokio::sync::Notify;
@@ -219,7 +219,7 @@ pub(crate) fn judge(
     options: &RunOptions,
 ) -> anyhow::Result<JudgedRun> {
     judging::write_test_record(dir, record)?;
-    let status = judging::search::SearchStatus::show();
+    let status = SearchStatus::show();
     let (judgement, story) = judging::judge_and_write(dir, true)?;
     drop(status);
     put_away_judged(dir, options, &judgement)?;

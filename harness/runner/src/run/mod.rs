@@ -13,6 +13,7 @@ mod kept_state;
 mod phases;
 pub mod progress;
 pub mod run_dir;
+mod search_status;
 mod stored_revisions;
 
 /// The files of a long run's sealed segments.
@@ -41,6 +42,8 @@ pub use self::failure::{StoreFailed, unless_store_fails};
 pub use self::kept_state::{KEPT_FILES, copy_kept_files, restart_kept};
 pub use self::phases::phases;
 pub(crate) use self::phases::{come_to_rest, set_up};
+#[doc(hidden)]
+pub use self::search_status::SearchStatus;
 use crate::BUILD;
 use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;

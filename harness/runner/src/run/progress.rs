@@ -115,7 +115,7 @@ impl Progress {
 }
 
 /// The end of a status line; empty before the first search.
-pub(crate) fn describe_search(position: &Position) -> String {
+pub(super) fn describe_search(position: &Position) -> String {
     position.get().map_or_else(String::new, |(revision, last)| {
         format!(", at revision {revision} of {last}")
     })
