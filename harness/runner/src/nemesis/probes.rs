@@ -308,6 +308,9 @@ impl Nemesis {
                 match steadiness.await? {
                     Steadiness::Steady(error) => (unmet(error), earlier.had_no_response),
                     Steadiness::Unproven(why) => {
+                        if matches!(request, Request::Cluster(ClusterRequest::Add { .. })) {
+                            error = self.explain_failed_addition(&error).await?;
+                        }
                         (Reading::Unknown(format!("{error}, but {why}")), false)
                     }
                 }

@@ -148,8 +148,8 @@ impl Nemesis {
         voters
     }
 
-    /// Adds to the error of a `member_add` step the known bug that it resembles, if only an outage can be the reason. The
-    /// text is the same for every release, since it is part of the failure's identity.
+    /// Adds to the error of an addition that is not judged the known bug that it resembles, if dispensable voters are down.
+    /// The text is the same for every release, since it is part of the failure's identity.
     pub(super) async fn explain_failed_addition(&self, error: &str) -> anyhow::Result<String> {
         let down = self.dispensable_voters().await;
         if down.is_empty() || self.has_fault_besides(&down).await? {
@@ -161,7 +161,7 @@ impl Nemesis {
             messages.any(|says| says.contains(DESPITE_QUORUM) && text.contains(says))
         });
         Ok(match resembled {
-            Some(bug) => format!("{text}; this resembles {bug} ({})", bug.releases),
+            Some(bug) => format!("{text} (resembles {bug} of {})", bug.releases),
             None => text,
         })
     }
