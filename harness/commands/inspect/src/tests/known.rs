@@ -9,6 +9,7 @@ use crate::inspect;
 
 const LOST: Files = Files {
     lost: Some(20),
+    before_gap: 10,
     version: "3.5.0",
     ..HEALTHY
 };
