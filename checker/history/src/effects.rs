@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::DefectSymptom;
+use super::{DefectSymptom, StoredRevisions};
 
 /// Something that happened to one member, or that it was asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,6 +81,8 @@ pub enum EffectKind {
     },
     /// The member restarted after the exit at this time, and its files were not checked. Derived from other records.
     UnreadFiles,
+    /// The member's database had these revisions at the end of the run. Of members with equal lists, only the first has this.
+    StoredRevisions(StoredRevisions),
 
     /// An effect of a newer format.
     #[serde(other)]

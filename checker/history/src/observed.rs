@@ -10,7 +10,6 @@ use super::ended::{NoExit, ProcessEvent};
 use super::large::{Page, Preload};
 use super::machine::Exhaustion;
 use super::samples::{Expectation, Hang, HealthProbe, LogMatches, ResourceSample, SchedulerSample};
-use super::stored_revisions::StoredRevisions;
 use super::{Boundary, FileEvent, Footer, Header, Outcome, Request, StartState};
 
 /// One line of `faults.jsonl`.
@@ -85,7 +84,6 @@ pub enum ObservationRecord {
     Page(Page),
     /// The revisions that changed the run's keys, in a cluster that has other writers.
     OwnRevisions(OwnRevisions),
-    StoredRevisions(StoredRevisions),
     /// The last record of a sealed segment.
     Boundary(Boundary),
     /// The first record of a later segment, which cannot be checked without the state that the earlier ones left.

@@ -2,12 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The revisions in the databases of these members, after they were stopped. A faulty member's list may be wrong, so the
-/// checker takes it only as a hint.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The revisions in a stopped member's database. A faulty member's list may be wrong, so the checker takes it only as a hint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredRevisions {
-    pub members: Vec<String>,
     /// The revision of the first digest.
     pub first: i64,
     /// For each of consecutive revisions, the [digest](Self::digest) of its first change.

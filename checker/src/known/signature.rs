@@ -112,6 +112,7 @@ impl Signature {
         "old-term",
         "progress",
         "created",
+        "replaced_permission",
     ];
 
     /// Describes a bug's defect, and the events that must precede it, as an element of

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::implied::ImpliedRevisions;
 use crate::history::{
-    Bytes, Event, ObservationRecord, Outcome, RangeRequest, Record, Request, Response, StartState,
-    StoredRevisions, TxnOp, TxnRequest,
+    Bytes, Effect, EffectKind, Event, ObservationRecord, Outcome, RangeRequest, Record, Request,
+    Response, StartState, StoredRevisions, TxnOp, TxnRequest,
 };
 use crate::model::is_serializable;
 use crate::run::OperationId;
@@ -240,7 +240,10 @@ impl<'a> Calls<'a> {
 
     pub(super) fn stored_revisions(&self) -> impl Iterator<Item = &'a StoredRevisions> {
         self.observations.iter().filter_map(|record| match record {
-            ObservationRecord::StoredRevisions(list) => Some(list),
+            ObservationRecord::Effect(Effect {
+                effect: EffectKind::StoredRevisions(list),
+                ..
+            }) => Some(list),
             _ => None,
         })
     }

@@ -4,7 +4,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::atomic::AtomicBool;
 
 use checker::history::{
-    self, ErrorOrigin, Event, ObservationRecord, Record, Request, Response, StoredRevisions,
+    self, Effect, EffectKind, ErrorOrigin, Event, ObservationRecord, Record, Request, Response,
+    StoredRevisions,
 };
 use checker::linearizable::{Options, Outcome, check, report, verify};
 use checker::model::Store;
@@ -140,7 +141,10 @@ fn list_of_a_sound_member_shortens_the_search_and_a_wrong_list_changes_no_verdic
     faulty.digests.remove(100);
     let records = history.records();
     let steps = |lists: &[&StoredRevisions]| {
-        let record = |list: &&StoredRevisions| ObservationRecord::StoredRevisions((*list).clone());
+        let record = |list: &&StoredRevisions| {
+            let kind = EffectKind::StoredRevisions((*list).clone());
+            ObservationRecord::Effect(Effect::new(0, "m1", kind))
+        };
         let observations: Vec<_> = lists.iter().map(record).collect();
         let (report, _) = report(&records, &observations, &few_steps());
         assert_eq!(report.verdict, Verdict::Holds, "{}", report.summary);

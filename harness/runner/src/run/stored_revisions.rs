@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use checker::history::{ObservationRecord, StoredRevisions};
+use checker::history::{Effect, EffectKind, ObservationRecord, StoredRevisions};
 use client::recorder::Recorder;
 use datadir::{Database, Member};
 
@@ -15,27 +15,22 @@ const DATABASE_BYTES_MAX: u64 = 32 << 20;
 /// Records each distinct list once. `dir` is the run directory.
 pub(super) async fn record(dir: &Path, recorder: &Recorder) -> anyhow::Result<()> {
     let dir = dir.to_owned();
-    for list in tokio::task::spawn_blocking(move || read_all(&dir)).await? {
-        let record = ObservationRecord::StoredRevisions(list);
-        recorder.observe(record).await?;
+    for (name, list) in tokio::task::spawn_blocking(move || read_all(&dir)).await? {
+        let kind = EffectKind::StoredRevisions(list);
+        let effect = Effect::new(recorder.clock().now(), &name, kind);
+        recorder.observe(ObservationRecord::Effect(effect)).await?;
     }
     Ok(())
 }
 
-fn read_all(dir: &Path) -> Vec<StoredRevisions> {
-    let mut lists: Vec<StoredRevisions> = Vec::new();
+/// Each distinct list, with the first member that has it.
+fn read_all(dir: &Path) -> Vec<(String, StoredRevisions)> {
+    let mut lists = Vec::new();
     for (name, member_dir) in member_dirs(dir) {
-        let Some(mut list) = read(&member_dir.join("data")) else {
-            continue;
-        };
-        let is_same = |other: &&mut StoredRevisions| {
-            (other.first, &other.digests) == (list.first, &list.digests)
-        };
-        if let Some(same) = lists.iter_mut().find(is_same) {
-            same.members.push(name);
-        } else {
-            list.members.push(name);
-            lists.push(list);
+        if let Some(list) = read(&member_dir.join("data"))
+            && lists.iter().all(|(_, other)| *other != list)
+        {
+            lists.push((name, list));
         }
     }
     lists
@@ -120,15 +115,12 @@ mod tests {
         let lists = read_all(run.path());
         let lists = lists
             .iter()
-            .map(|list| (list.members.join(" "), list.first, list.digests.clone()));
+            .map(|(name, list)| (name.as_str(), list.first, list.digests.clone()));
         let put = StoredRevisions::digest(b"k", Some(b"b"));
         let delete = StoredRevisions::digest(b"k", None);
         assert_eq!(
             lists.collect::<Vec<_>>(),
-            [
-                ("m1 m3".to_owned(), 4, vec![put, delete]),
-                ("m2".to_owned(), 4, vec![delete])
-            ]
+            [("m1", 4, vec![put, delete]), ("m2", 4, vec![delete])]
         );
     }
 }
