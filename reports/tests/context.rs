@@ -242,6 +242,15 @@ fn the_databases_decide_headline_proof_and_context_together() {
         assert_eq!(proof.requests[0].operation, Some(write.id.number()));
         assert!(proof.requests[1].odd && proof.requests[1].member == "m3");
     }
+
+    let databases = DatabaseEvidence {
+        faulty: vec!["m1".into(), "m2".into(), "m3".into()],
+        write: None,
+    };
+    assert_eq!(
+        report_with(&made, Vec::new(), &databases).0.sentence,
+        "m1, m2 and m3 have different data from what the WAL yields."
+    );
 }
 
 #[test]

@@ -251,15 +251,18 @@ pub(super) fn changed<'a>(recorded: &Recorded<'a>, user: &str) -> Option<&'a his
 }
 
 pub(super) fn others(recorded: &Recorded<'_>, odd: &[String]) -> String {
+    and(other_members(recorded, odd))
+}
+
+fn other_members(recorded: &Recorded<'_>, odd: &[String]) -> Vec<String> {
     let roster = recorded.run.roster();
     let mut members: Vec<_> = roster.members().into_iter().collect();
     // A history without observations has no member list.
     if members.is_empty() {
         members.clone_from(&recorded.members);
     }
-    and(members
-        .into_iter()
-        .filter(|name| !odd.iter().any(|odd| odd == name)))
+    members.retain(|name| !odd.iter().any(|odd| odd == name));
+    members.into_iter().map(str::to_owned).collect()
 }
 
 fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind) -> Option<String> {
@@ -280,7 +283,8 @@ fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind)
                 .map(ToString::to_string),
         );
     }
-    let others = others(recorded, &excluded);
+    let others = other_members(recorded, &excluded);
+    let (is_everyone, others) = (others.is_empty(), and(others));
     let is_data = |finding| is_different_data(Guarantee::Converges, finding);
     if violation.odd.is_empty() {
         return is_data(violation.finding).then(|| format!("{others} have different data."));
@@ -289,7 +293,7 @@ fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind)
     let has = verb(violation.odd.len(), "has", "have");
     let is = verb(violation.odd.len(), "is", "are");
     Some(match kind {
-        _ if others.is_empty() => format!("{odd} {has} different data from what the WAL yields."),
+        _ if is_everyone => format!("{odd} {has} different data from what the WAL yields."),
         FindingKind::Revision | FindingKind::Content => {
             format!("{odd} {has} different data from {others}.")
         }
