@@ -82,8 +82,8 @@ impl Exclusions {
         writes.find(|write| write.may_explain(mismatch, facts))
     }
 
-    /// Handles a response that lacks a key that the model still has. If only an earlier, probably stale response rules out
-    /// that the key was deleted or expired, reports and excludes that earlier response.
+    /// Handles a response that lacks a key that the model still has. If only an earlier, probably stale response rules
+    /// out that the key was deleted or expired, reports and excludes that earlier response.
     fn blame_outdated(&mut self, mismatch: &Mismatch, input: SearchInput) -> Option<Finding> {
         let SearchInput {
             operations,

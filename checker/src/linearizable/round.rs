@@ -1,4 +1,4 @@
-//! One round of the check, from the cheapest step to the dearest. The first step with a result ends the round.
+//! One round of the check, from the cheapest step to the most expensive. The first step with a result ends the round.
 //!
 //! 1. Replay the history once in revision order. If that works, it holds.
 //! 2. Reject damaged records and malformed responses.

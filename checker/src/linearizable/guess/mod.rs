@@ -8,15 +8,14 @@
 //!
 //! | module | step |
 //! | --- | --- |
-//! | [`keys`], [`responses`] | turn the responses into a [`timeline`] for each key, and [conditions](condition) on those |
+//! | [`keys`], [`responses`] | turn the responses into each key's [`timeline`], and [conditions](condition) on those |
 //! | [`problem`] | lists the gaps, and the writes that can fill them |
 //! | [`draft`] | makes the first [`assignment`], from [`hints`] and the order of time |
 //! | [`repair`] | exchanges writes, by random [`moves`], until every condition is met |
 //!
 //! The result proves nothing: it only tells the exhaustive search what to try first. So this module may simplify the
-//! store's behaviour, and may rely on records that can be wrong, such as a member's database, watch events, or
-//! the time at which a client gave up. A mistake here costs time,
-//! and cannot turn one conclusive verdict into the other.
+//! store's behaviour, and may rely on records that can be wrong, such as a member's database, watch events, or the
+//! time at which a client gave up. A mistake here costs time, and cannot turn one conclusive verdict into the other.
 
 mod assignment;
 mod condition;

@@ -1,8 +1,7 @@
 //! Improves an assignment by local search, always working on the violated requirement with the lowest revision.
 //!
 //! A move is made if it does not increase the weighted cost. While a requirement stays violated, its weight grows,
-//! until satisfying it is worth violating others, which are then repaired in turn. See P. Morris, *The breakout method
-//! for escaping from local minima*, AAAI 1993.
+//! until satisfying it is worth violating others, which are then repaired in turn. This is the breakout method.
 
 use super::assignment::{Assignment, Move};
 use super::moves::{Causes, Proposer, Random};

@@ -206,8 +206,8 @@ impl<'a, 's> Responses<'a, 's> {
         None
     }
 
-    /// Adds what a range says about the keys that it did not return. Its request made `changes`, and so led from the first
-    /// of `revisions` to the second.
+    /// Adds what a range says about the keys that it did not return. Its request made `changes`, and so led from the
+    /// first of `revisions` to the second.
     fn add_range(&mut self, read: &RangeRead<'a>, changes: &[(Key, Change)], revisions: [i64; 2]) {
         let RangeRead {
             request, response, ..

@@ -4,7 +4,7 @@
 //! For each revision, the acknowledged write is applied and its response compared. At a gap, the search instead tries
 //! each indeterminate write and lease expiry that real time and the responses allow. Then every read of that revision
 //! is compared. On a contradiction, the search jumps back to the latest gap that could have affected the keys involved
-//! and that has an untried candidate.
+//! and that has an untried candidate. If that takes too long, it starts again with a guess: see [`attempts`].
 
 mod attempts;
 mod conflict;
