@@ -481,16 +481,31 @@ impl DirectChecks<'_, '_> {
         }
     }
 
-    /// Like [`Self::lost_writes`], for puts that got no response but whose value a read returned. Without this step, a
+    /// Like [`Self::lost_writes`], for puts that got no response but whose result a read returned. Without this step, a
     /// stale response would rule out the put, and the search would blame correct responses.
     fn lost_indeterminate_writes(&mut self) {
         let facts = self.explainer.facts;
-        let mut newer: Vec<_> = facts.gap_values.values().flatten().collect();
-        newer.sort_by_key(|shown| (shown.kv.mod_revision, shown.op));
+        let is_put = |shown: &&ObservedKv| {
+            let key = &shown.kv.key;
+            facts.maybe_puts.contains_key(&(key, &shown.kv.value))
+                || facts.maybe_ignore_value.contains(key)
+        };
+        let is_only_evidence = |shown: &&ObservedKv| {
+            let revision = shown.kv.mod_revision;
+            let mut values = facts.gap_values.get(&revision).into_iter().flatten();
+            self.explainer.revisions.is_gap(revision)
+                && !self.tolerance.is_initial(revision)
+                && !values.any(|other| other.kv.key == shown.kv.key)
+        };
+        let with_value = facts.gap_values.values().flatten().filter(is_put);
+        let keys_only = facts.keys.values().flat_map(|key| &key.shown);
+        let mut newer: Vec<_> = with_value
+            .chain(keys_only.filter(is_only_evidence))
+            .collect();
+        newer.sort_by_key(|shown| (shown.kv.mod_revision, shown.op, &shown.kv.key));
         for newer in newer {
             let (key, revision) = (&newer.kv.key, newer.kv.mod_revision);
             if let Some(older) = facts.unchanged(key, revision)
-                && facts.maybe_puts.contains_key(&(key, &newer.kv.value))
                 && !self.blamed[older.op]
                 && !self.blamed[newer.op]
             {

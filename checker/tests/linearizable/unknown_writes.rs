@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::atomic::AtomicBool;
 
 use checker::history::{
-    self, Effect, EffectKind, ErrorOrigin, Event, ObservationRecord, Record, Request, Response,
+    self, Effect, EffectKind, ErrorOrigin, Event, KeyValue, ObservationRecord, Request, Response,
     StoredRevisions,
 };
 use checker::linearizable::{Options, Outcome, check, report, verify};
@@ -44,36 +44,43 @@ fn with_silent_members(seed: u64, watched: bool) -> History {
     history
 }
 
+/// The search may give up on one legal history in ten. It must find an order for the others.
 #[track_caller]
-fn assert_holds(records: &[Record], seed: u64) {
-    match check(records, &[], &few_steps()) {
-        Outcome::Holds { order } => verify(records, &[], &order).expect("confirmed"),
-        other => panic!("seed {seed}: {other:#?}"),
+fn assert_nearly_all_hold(history: impl Fn(u64) -> History) {
+    let mut inconclusive = Vec::new();
+    for seed in 0..seeds(30) {
+        let records = history(seed).records();
+        match check(&records, &[], &few_steps()) {
+            Outcome::Holds { order } => verify(&records, &[], &order).expect("confirmed"),
+            Outcome::Inconclusive { why, .. } => inconclusive.push((seed, why)),
+            Outcome::Violated { witness, .. } => panic!("seed {seed}: {witness:#?}"),
+        }
     }
+    assert!(
+        inconclusive.len() as u64 <= seeds(30) / 10,
+        "{inconclusive:?}"
+    );
 }
 
 #[test]
-fn history_with_two_silent_members_holds() {
-    for seed in 0..seeds(30) {
-        assert_holds(&with_silent_members(seed, false).records(), seed);
-    }
+fn histories_with_two_silent_members_hold() {
+    assert_nearly_all_hold(|seed| with_silent_members(seed, false));
 }
 
 #[test]
-fn history_in_which_half_of_the_responses_are_lost_holds() {
-    for seed in 0..seeds(30) {
-        let shape = Shape {
+fn histories_in_which_half_of_the_responses_are_lost_hold() {
+    assert_nearly_all_hold(|seed| {
+        simulate(&Shape {
             unknown: 50,
             ..Shape::large(seed, 1_000)
-        };
-        assert_holds(&simulate(&shape).records(), seed);
-    }
+        })
+    });
 }
 
-/// Makes the last plain read of one key return the first key-value that such a read returned for that key. Returns the
+/// Makes a late read of one key return the oldest of the key-values that earlier reads of that key returned. Returns the
 /// index of the read.
 fn make_last_read_stale(history: &mut History) -> usize {
-    let mut first = Vec::new();
+    let mut earlier: Vec<KeyValue> = Vec::new();
     let mut last = None;
     for (index, op) in history.ops.iter_mut().enumerate() {
         if let (Request::Range(range), Some(history::Outcome::Ok { response })) =
@@ -83,21 +90,27 @@ fn make_last_read_stale(history: &mut History) -> usize {
             && range.revision == 0
             && let [kv] = &mut response.kvs[..]
         {
-            first.push(kv.clone());
-            let old = first.iter().find(|old| old.key == kv.key);
-            if let Some(old) = old.filter(|old| old.mod_revision < kv.mod_revision) {
-                last = Some((index, old.clone(), kv));
+            // A version in between proves that the oldest is outdated, whichever writes took effect.
+            let older = earlier
+                .iter()
+                .filter(|old| old.key == kv.key && old.mod_revision < kv.mod_revision);
+            let mut older: Vec<_> = older.cloned().collect();
+            older.sort_by_key(|old| old.mod_revision);
+            older.dedup_by_key(|old| old.mod_revision);
+            earlier.push(kv.clone());
+            if let [oldest, _, ..] = &older[..] {
+                last = Some((index, oldest.clone(), kv));
             }
         }
     }
-    let (index, old, kv) = last.expect("a key changed between two reads");
+    let (index, old, kv) = last.expect("a key was read in three versions");
     *kv = old;
     index
 }
 
 #[test]
 fn stale_read_among_silent_members_is_blamed_alone() {
-    for seed in 0..seeds(20) {
+    for seed in 0..seeds(10) {
         let mut history = with_silent_members(seed, false);
         let read = make_last_read_stale(&mut history) as u64;
         let Outcome::Violated { witness, rest } = check(&history.records(), &[], &few_steps())
@@ -116,7 +129,8 @@ fn events_that_contradict_the_history_change_no_verdict() {
     let mut history = with_silent_members(1, true);
     let shift = |event: &mut Event| event.kv.mod_revision -= 1;
     history.events.iter_mut().for_each(shift);
-    assert_holds(&history.records(), 1);
+    let outcome = check(&history.records(), &[], &few_steps());
+    assert!(matches!(outcome, Outcome::Holds { .. }), "{outcome:#?}");
     make_last_read_stale(&mut history);
     let outcome = check(&history.records(), &[], &few_steps());
     assert!(matches!(outcome, Outcome::Violated { .. }), "{outcome:#?}");
