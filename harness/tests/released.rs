@@ -180,7 +180,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     };
     let list = get("/");
     assert!(
-        list.contains("9 runs") && !list.contains("was interrupted"),
+        list.contains("10 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");

@@ -187,7 +187,7 @@ fn unrecorded_since(
     (!is_logged).then_some(since)
 }
 
-/// The members that meet a signature's preconditions for a finding, and whose defect the run cannot show.
+/// The members that meet a signature's preconditions, before or after a finding, and whose defect the run cannot show.
 fn suspected_damage(
     run: &Run<'_>,
     bug: &KnownBug,
@@ -201,7 +201,9 @@ fn suspected_damage(
         return with_copies(run, &run.damaged_databases());
     }
     let of_member = |member: &String| {
-        let triggers = signature.triggers(run, &finding.clone().accusing(&[member]))?;
+        let mut blame = finding.clone().accusing(&[member]);
+        blame.at = None;
+        let triggers = signature.triggers(run, &blame)?;
         let since = unrecorded_since(run, symptom, member, triggers.last()?.at)?;
         Some(Damage::from_time(member, since))
     };

@@ -119,7 +119,7 @@ preconditions! {
         = membership::promoted_in_upgrade;
     KilledBeforeCommit "killed-before-commit" "the same as killed; a crash state must precede the first commit after a defragmentation"
         = killed;
-    DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it received a snapshot, and stopped later"
+    DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it was behind the others, and stopped later"
         = defragmented_behind;
     KilledCompactingDelete "killed-compacting-delete" "the same as killed-in-compaction"
         = killed_in_compaction;

@@ -1,11 +1,14 @@
 //! Leaves damaged members out of a run's records, as if they had not responded while they were damaged.
 //!
-//! Their requests stay, since the other members may have applied them. Each has an unknown outcome.
+//! Their requests stay, since the other members may have applied them. Each has an unknown outcome, and is not made to fail by
+//! a read: before 3.7, only the member that responds executes the reads of a transaction.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{Damage, Op, OperationId, Recorded, Roster, Run};
-use crate::history::{ErrorOrigin, ObservationRecord, Outcome, Record, Request, Return};
+use crate::history::{
+    ErrorOrigin, ObservationRecord, Outcome, Record, Request, Return, TxnOp, TxnRequest,
+};
 
 impl<'a> Run<'a> {
     /// The records without any response that may depend on this damage.
@@ -51,6 +54,12 @@ impl<'a> Run<'a> {
                 }
                 true
             }
+            Record::Invoke(invoke) => {
+                if dropped.contains_key(&OperationId::History(invoke.id)) {
+                    remove_reads(&mut invoke.request);
+                }
+                true
+            }
             Record::Watch(delivery) => {
                 let since = dropped.get(&OperationId::History(delivery.id));
                 since.is_none_or(|since| delivery.at < *since)
@@ -71,6 +80,7 @@ impl<'a> Run<'a> {
                 && dropped.contains_key(&OperationId::Observation(asked.id))
             {
                 asked.outcome = no_response();
+                remove_reads(&mut asked.request);
             }
         }
         records
@@ -103,6 +113,22 @@ fn was_never_sent(op: &Op<'_>) -> bool {
             ..
         })
     )
+}
+
+fn remove_reads(request: &mut Request) {
+    fn remove_from(txn: &mut TxnRequest) {
+        for branch in [&mut txn.success, &mut txn.failure] {
+            branch.retain(|op| !matches!(op, TxnOp::Range(_)));
+            for op in branch {
+                if let TxnOp::Txn(nested) = op {
+                    remove_from(nested);
+                }
+            }
+        }
+    }
+    if let Request::Txn(txn) = request {
+        remove_from(txn);
+    }
 }
 
 fn no_response() -> Outcome {

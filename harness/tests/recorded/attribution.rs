@@ -211,11 +211,11 @@ fn a_loss_beyond_the_limit_of_a_bug_is_new() {
 fn only_a_users_entry_names_a_scenario_that_shadows_a_built_in_one() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(
-        &Path::new(RUNS).join("3.7.4/force-new-cluster.tar.gz"),
+        &Path::new(RUNS).join("3.5.1/watch-tombstone.tar.gz"),
         dir.path(),
     );
     let row = "[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"data\"\nsource = \"run\"\n\
-               breaks = [\"linearizable\", \"durable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"force-new-cluster\"]\n";
+               breaks = [\"watch\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"watch-tombstone\"]\n";
     write(dir.path(), "bugs.toml", row);
     let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
     let by_scenario = |plan: &scenarios::plan::Plan, args| {

@@ -146,7 +146,7 @@ impl Script {
             "refused-read-in-txn" => {
                 let message = "etcdserver: mvcc: required revision has been compacted";
                 self.fail(
-                    txn(json!([read, {"op": "delete", "key": "b"}])),
+                    txn(json!([read, {"op": "put", "key": "b", "value": "v"}])),
                     11,
                     message,
                 );

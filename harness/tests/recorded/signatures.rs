@@ -16,6 +16,8 @@ use super::{runs, unpack};
 /// Pairs in which a violation of the first bug also matches the second, because its records have both causes. The first cause
 /// includes the second, such as a kill under load, or one request has both.
 const OVERLAPS: &[(&str, &str)] = &[
+    ("14370", "13766"),
+    ("14571", "13883"),
     ("14685", "13766"),
     ("17780", "13766"),
     ("19179", "18089"),
@@ -23,6 +25,7 @@ const OVERLAPS: &[(&str, &str)] = &[
     ("CVE-2026-33343", "CVE-2026-44283"),
     ("CVE-2026-44283", "CVE-2026-33343"),
     ("PR 13676", "13766"),
+    ("force-new-cluster-loses", "13766"),
     ("force-new-cluster-loses", "14370"),
 ];
 
@@ -250,6 +253,7 @@ fn without(recorded: &Recorded, cause: &str) -> Recorded {
         "endless-ttl" => remove(&mut run, r#""ttl":9223372036"#),
         "killed" | "killed-alone" | "killed-before-commit" | "killed-under-load" => {
             remove(&mut run, r#""signal":9"#);
+            remove(&mut run, r#""kind":"exited""#);
             remove(&mut run, r#""type":"crash_states""#);
         }
         "leader-changed" => {

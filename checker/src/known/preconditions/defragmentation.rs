@@ -1,8 +1,8 @@
 //! Preconditions about what happened during a defragmentation, or directly after it.
 
 use super::effects::of_kind;
-use super::stops::has_committed_after;
-use super::{SECOND_NS, Trigger, crash_states, is_named};
+use super::stops::{DELAY_MAX_NS, has_committed_after};
+use super::{Trigger, crash_states, is_named};
 use crate::history::words::moment;
 use crate::history::{EffectKind, MaintenanceRequest, ProcessEventKind, Request};
 use crate::run::{Op, Run};
@@ -26,14 +26,19 @@ pub(super) fn has_committed(run: &Run<'_>, member: &str, at: u64) -> bool {
 
 pub(super) fn defragmented_behind(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let meets_snapshot = |op: &&Op<'_>| {
-        let start = op.call.saturating_sub(SECOND_NS);
-        !run.records_snapshots(op.member)
-            || of_kind(run, EffectKind::ReceivedSnapshot, start)
-                .any(|effect| effect.member == op.member && effect.at <= op.latest())
+        let start = op.call.saturating_sub(DELAY_MAX_NS);
+        of_kind(run, EffectKind::ReceivedSnapshot, start)
+            .any(|effect| effect.member == op.member && effect.at <= op.latest())
+    };
+    let is_behind = |op: &&Op<'_>| {
+        let until = |at: u64| run.all_ops().filter(move |other| other.latest() <= at);
+        let own = until(op.call).filter(|other| other.member == op.member);
+        let all = until(op.call.saturating_sub(DELAY_MAX_NS));
+        own.filter_map(Op::revision).max() < all.filter_map(Op::revision).max()
     };
     let own = defragmentations(run)
         .filter(|op| op.latest() >= since)
-        .filter(meets_snapshot)
+        .filter(|op| is_behind(op) || meets_snapshot(op))
         .map(|op| (op.member, op.call));
     // When those of earlier segments ended is forgotten.
     let earlier = of_kind(run, EffectKind::Defragmented, 0)
@@ -49,7 +54,7 @@ pub(super) fn defragmented_behind(run: &Run<'_>, finding: &Finding, since: u64) 
             let stops = exits.map(|exit| exit.at).chain(crash);
             let at = stops.filter(|at| *at >= began.max(since)).min()?;
             let text = format!(
-                "{member} defragmented at {}, and stopped at {}",
+                "{member} defragmented while it was behind at {}, and stopped at {}",
                 moment(began),
                 moment(at)
             );

@@ -8,8 +8,8 @@ use crate::history::{EffectKind, How, MaintenanceRequest, ProcessEventKind, Requ
 use crate::run::{Class, Op, Run};
 use crate::verdict::Finding;
 
-/// How late a healthy member may commit its backend.
-const DELAY_MAX_NS: u64 = 250_000_000;
+/// How late a healthy member may commit its backend or apply an entry.
+pub(super) const DELAY_MAX_NS: u64 = 250_000_000;
 
 /// Whether a member has certainly committed a write from after `start` by `at`. It has if it applied such a write, and another
 /// one a batch interval after that.
