@@ -15,8 +15,8 @@ mod rest;
 mod rulings;
 pub(crate) mod summary;
 
-pub use self::early_end::early_end;
 pub(crate) use self::early_end::shows_damage;
+pub use self::early_end::{AFTER_FAILURE, early_end};
 // Earlier names of the items in `crate::known`.
 pub use crate::known::{
     Failure as Shown, Frequency as Often, KnownBug as Bug, PRECONDITIONS as CAUSES,
@@ -31,7 +31,7 @@ use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug, Rejudged};
 use crate::linearizable::{self, Details};
-use crate::run::{LeftOut, OperationId, OptionalRule, Run};
+use crate::run::{LeftOut, Names, OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{
     CheckReport, Coverage, Exit, FINDINGS_MAX, Finding, Gap, Guarantee, Judgement, Verdict,
@@ -237,9 +237,14 @@ fn judge_reports(
 
     let mut reports = reports.to_vec();
     let mut listed = listed_options(run, options);
+    let mut damaged = Names::new();
     if rulings.has_damaged_member {
+        damaged = rest.damaged_by_bugs();
         rulings.tainted.extend(rest.settle(run, &mut reports));
-        listed.push((DAMAGED_MEMBERS.to_owned(), rest.describe()));
+        listed.push((
+            DAMAGED_MEMBERS.to_owned(),
+            rest.describe(rulings.known.len() > 1),
+        ));
     }
 
     let decide_report = |report: &CheckReport| {
@@ -262,7 +267,7 @@ fn judge_reports(
     if run.earlier.end.is_some() {
         remove_absent_citations(run, &mut checks);
     }
-    let early_end = early_end::find(run, &checks);
+    let early_end = early_end::find(run, &checks, &damaged);
     let explained = if rulings.new > 0 || rulings.known.is_empty() || !options.planted.is_empty() {
         Explained::No
     } else if early_end.is_some() || summary::has_open_check(&checks, &rulings.tainted) {

@@ -79,7 +79,7 @@ pub enum EffectKind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         entry: Option<u64>,
     },
-    /// The member restarted after the exit at this time, and its files were not checked. Derived from other records.
+    /// The member restarted after the exit at this time, and its files were not checked in full.
     UnreadFiles,
     /// The member's database had these revisions at the end of the run. Of members with equal lists, only the first has this.
     StoredRevisions(StoredRevisions),

@@ -3,11 +3,15 @@
 
 use super::planned;
 use crate::history::{FaultAction, FaultPhase, FaultRecord, ObservationRecord, Purpose};
-use crate::run::Run;
+use crate::run::{Names, Run};
 use crate::verdict::{CheckReport, Guarantee, Judgement, Verdict};
 
 /// The key in [`Judgement::options`] under which the reason for an early end is recorded.
 pub(super) const EARLY_END: &str = "early_end";
+
+/// Why an expectation is skipped once a step has failed or another expectation was not met.
+#[doc(hidden)]
+pub const AFTER_FAILURE: &str = "an earlier step failed";
 
 /// A clause that says why the judged run ended early, if it did.
 #[doc(hidden)]
@@ -22,8 +26,8 @@ pub(crate) fn shows_damage(check: &CheckReport) -> bool {
     check.verdict == Verdict::Violated && (check.guarantee.is_of_state() || is_unordered)
 }
 
-/// The value of [`early_end`] for a run whose checks have these results.
-pub(super) fn find(run: &Run<'_>, checks: &[CheckReport]) -> Option<String> {
+/// The value of [`early_end`] for a run whose checks have these results. Known bugs have `damaged` these members.
+pub(super) fn find(run: &Run<'_>, checks: &[CheckReport], damaged: &Names) -> Option<String> {
     if let Some(why) = run.recorded.faults.list.iter().find_map(skipped_rest) {
         return Some(why.to_owned());
     }
@@ -33,9 +37,11 @@ pub(super) fn find(run: &Run<'_>, checks: &[CheckReport]) -> Option<String> {
         "a member hung while it started or stopped"
     } else if !is_sealed && planned::has_given_up(run) {
         "its last steps were skipped after one failed"
+    } else if !damaged.is_empty() && skips_expectation_beyond(run, damaged) {
+        "expectations on sound members were skipped after one failed"
     } else if is_sealed && run.boundary_reads(Purpose::Boundary).is_empty() {
         "no member served a read at the end of a segment"
-    } else if is_sealed && checks.iter().any(shows_damage) {
+    } else if is_sealed && (!damaged.is_empty() || checks.iter().any(shows_damage)) {
         "a segment ended with damaged data or members"
     } else {
         return None;
@@ -60,4 +66,11 @@ fn skipped_rest(record: &FaultRecord) -> Option<&str> {
         Run | Traffic | Heal | FailedStart
     )
     .then_some(detail)
+}
+
+fn skips_expectation_beyond(run: &Run<'_>, damaged: &Names) -> bool {
+    run.recorded.faults.list.iter().any(|record| {
+        matches!(record, FaultRecord::Fault { detail, targets, .. }
+            if detail.ends_with(AFTER_FAILURE) && !targets.iter().all(|name| damaged.contains(name)))
+    })
 }

@@ -138,6 +138,12 @@ impl<'b> Rest<'b> {
         lasting.map(|damage| damage.member).collect()
     }
 
+    /// The members that known bugs have damaged at any time.
+    pub(super) fn damaged_by_bugs(&self) -> Names {
+        let damage = self.occurrences().flat_map(|own| &own.damage);
+        damage.map(|damage| damage.member.clone()).collect()
+    }
+
     fn judge(&mut self, run: &Run<'_>, options: &Options<'_>) {
         let records = run.records_without(&self.damage());
         let mut rest = run.part(&records);
@@ -246,11 +252,15 @@ impl<'b> Rest<'b> {
     pub(super) fn without_own_scenarios(&self, bugs: &[KnownBug]) -> Vec<KnownBug> {
         let mut bugs = bugs.to_vec();
         for bug in &mut bugs {
-            if self.occurrences().any(|own| own.cause.bug.name == bug.name) {
+            if self.has_occurred(&bug.name) {
                 bug.here = Frequency::Unknown;
             }
         }
         bugs
+    }
+
+    pub(super) fn has_occurred(&self, bug: &str) -> bool {
+        self.occurrences().any(|own| own.cause.bug.name == bug)
     }
 
     fn occurrences(&self) -> impl Iterator<Item = &Occurrence<'b>> {
@@ -271,7 +281,7 @@ impl<'b> Rest<'b> {
     }
 
     /// Sentences that give the first recorded defect, and say who was not judged and when.
-    pub(super) fn describe(&self) -> String {
+    pub(super) fn describe(&self, has_several_bugs: bool) -> String {
         let mut damage = self.damage();
         damage.sort_by_key(|damage| (damage.since, damage.until.is_some()));
         let mut periods: BTreeMap<_, Vec<&str>> = BTreeMap::new();
@@ -293,9 +303,12 @@ impl<'b> Rest<'b> {
             )
         });
         let periods = periods.collect::<Vec<_>>().join("; ");
-        let mut defects = self.occurrences().filter_map(|own| own.defect.as_ref());
-        match defects.next() {
-            Some(defect) => format!("Its defect: {defect}. {periods}."),
+        let mut occurrences = self.occurrences();
+        match occurrences.find_map(|own| Some((&own.cause.bug.name, own.defect.as_ref()?))) {
+            Some((bug, defect)) if has_several_bugs => {
+                format!("The defect of {bug}: {defect}. {periods}.")
+            }
+            Some((_, defect)) => format!("Its defect: {defect}. {periods}."),
             None => format!("{periods}."),
         }
     }

@@ -124,7 +124,9 @@ pub(super) fn rule(
             (_, Attribution::Candidates(_)) if !by_scenario.is_empty() => Ruling::Stands,
             (_, Attribution::Candidates(_)) => {
                 rulings.new += 1;
-                Ruling::New(known::resembled(run, violation, bugs))
+                let mut resembled = known::resembled(run, violation, bugs);
+                resembled.retain(|bug| !rest.has_occurred(bug));
+                Ruling::New(resembled)
             }
         };
         rulings.each.push(ruling);

@@ -1,7 +1,7 @@
 //! Which members a finding suspects, and which members a cause affects.
 
 use super::preconditions::{AWAY, all_effects, steps};
-use crate::history::{EffectKind, Request};
+use crate::history::{EffectKind, FaultPhase, FaultRecord, Request};
 use crate::run::{Class, Damage, Op, Run, Write};
 pub(crate) use crate::run::{Members, Names};
 use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
@@ -72,7 +72,31 @@ pub(crate) fn with_copies(run: &Run<'_>, damage: &[Damage]) -> Vec<Damage> {
             }
         }
     }
+    end_at_restores(run, &mut all);
     all
+}
+
+/// A restore from a sound member replaces the state of all members.
+fn end_at_restores(run: &Run<'_>, all: &mut [Damage]) {
+    for (action, sources, begin) in steps(run, &["restore"], 0) {
+        let is_copied =
+            |damage: &Damage| sources.contains(&damage.member) && damage.lasts_at(begin);
+        if all.iter().any(is_copied) {
+            continue;
+        }
+        let end = run.all_faults().find_map(|record| match record {
+            FaultRecord::Fault {
+                at,
+                action: own,
+                phase: FaultPhase::End,
+                ..
+            } if own == action && *at >= begin => Some(*at),
+            _ => None,
+        });
+        for damage in all.iter_mut().filter(|damage| damage.since < begin) {
+            damage.until = damage.until.or(end);
+        }
+    }
 }
 
 /// The members that the cluster had at any time.

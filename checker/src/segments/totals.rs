@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::history::words::{and, count};
-use crate::judge::{parts, shows_damage, summary};
+use crate::judge::{damaged_members, parts, shows_damage, summary};
 use crate::run::Run;
 use crate::verdict::{CheckReport, Exit, Finding, Guarantee, Judgement, Verdict};
 
@@ -39,7 +39,9 @@ pub fn conclude(run: &Run<'_>, own: Judgement) -> Judgement {
 /// Whether a run must stop after a segment with this judgement. It goes on after violations only if known bugs explain
 /// all of them, and have left the members' data and processes intact.
 pub fn ends_run(own: &Judgement) -> bool {
-    Exit::of(own.exit) == Exit::Violated || own.checks.iter().any(shows_damage)
+    Exit::of(own.exit) == Exit::Violated
+        || !own.known.is_empty() && damaged_members(own).is_some()
+        || own.checks.iter().any(shows_damage)
 }
 
 /// The totals for the next segment. Their findings name their segment, and cite no operations.

@@ -1,11 +1,13 @@
 //! A bug with a defect is recognised by it, and explains only what is gone without the damaged members.
 
 use checker::history::{
-    DefectSymptom, Effect, EffectKind, ObservationRecord, ProcessEventKind, Purpose,
+    DefectSymptom, Effect, EffectKind, FaultPhase, FaultRecord, ObservationRecord,
+    ProcessEventKind, Purpose,
 };
 use checker::judge::{Options, damaged_members, judge};
 use checker::known::{Frequency, KnownBug, Signature};
 use checker::run::{About, Run};
+use checker::segments::ends_run;
 use checker::verdict::{Exit, Finding, FindingKind, Guarantee, Judgement};
 use testkit::cluster::{ALL, End, Sim, get, put, status};
 
@@ -271,6 +273,45 @@ fn a_single_member_that_lost_its_last_write_is_judged_again_after_its_restart() 
             sim.stores.get_mut("m1").unwrap().keys = current;
         }
         let judgement = judged_with(sim, DefectSymptom::LostWrites, Vec::new());
+        // The next segment would take the lost write for certain.
+        assert!(ends_run(&judgement));
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
+fn step(sim: &mut Sim, action: &str, member: &str, phase: FaultPhase, detail: &str) {
+    let at = sim.tick();
+    sim.faults.push(FaultRecord::Fault {
+        step: 0,
+        at,
+        action: action.into(),
+        targets: vec![member.into()],
+        phase,
+        detail: detail.into(),
+    });
+}
+
+#[test]
+fn an_expectation_that_is_skipped_on_a_sound_member_is_not_explained() {
+    for (member, exit) in [("m1", Exit::Known), ("m2", Exit::Inconclusive)] {
+        let mut sim = diverged(Files::LostEntry);
+        let detail = "not checked: an earlier step failed";
+        step(&mut sim, "expect", member, FaultPhase::End, detail);
+        let judgement = judged(sim);
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
+#[test]
+fn a_restore_from_a_sound_member_ends_the_damage() {
+    for (source, exit) in [("m1", Exit::Known), ("m2", Exit::Violated)] {
+        let mut sim = diverged(Files::LostEntry);
+        step(&mut sim, "restore", source, FaultPhase::Begin, "");
+        sim.stores.insert("m1", sim.stores["m2"].clone());
+        step(&mut sim, "restore", source, FaultPhase::End, "");
+        put_through_all(&mut sim);
+        read_stale_value(&mut sim, "m1");
+        let judgement = judged(sim);
         assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
     }
 }

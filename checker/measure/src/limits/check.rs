@@ -29,7 +29,7 @@ const ENGINE: &str = "stated-limits 1";
 pub const NOT_CHECKED: &str = "not checked: ";
 
 /// The reason for skipping an expectation after a step has failed or an expectation was not met.
-pub const AFTER_FAILURE: &str = "an earlier step failed";
+pub const AFTER_FAILURE: &str = checker::judge::AFTER_FAILURE;
 
 const CUT_SHORT: &str = "a segment ended while the step was measured";
 

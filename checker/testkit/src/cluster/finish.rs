@@ -148,6 +148,7 @@ impl Sim {
         Recorded {
             history: Records::whole(self.history),
             observations: Records::whole(self.observations),
+            faults: Records::whole(self.faults),
             ..Recorded::default()
         }
     }

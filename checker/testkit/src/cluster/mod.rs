@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{
-    Asked, Bytes, DeleteResponse, ErrorOrigin, HashKvResponse, Invoke, KeyValue,
+    Asked, Bytes, DeleteResponse, ErrorOrigin, FaultRecord, HashKvResponse, Invoke, KeyValue,
     MaintenanceRequest, MemberInfo, ObservationRecord, Outcome, Phase, ProcessEvent,
     ProcessEventKind, Purpose, PutResponse, RangeResponse, Record, Request, Response,
     ResponseHeader, Return, StatusResponse, WatchDelivery, WatchRequest, WatchResponse,
@@ -78,6 +78,7 @@ pub struct Sim {
     pub now: u64,
     pub history: Vec<Record>,
     pub observations: Vec<ObservationRecord>,
+    pub faults: Vec<FaultRecord>,
     pub stores: BTreeMap<&'static str, Store>,
     pub learners: BTreeSet<&'static str>,
     pub applied: BTreeMap<&'static str, u64>,
@@ -107,6 +108,7 @@ impl Sim {
             now: 0,
             history: vec![],
             observations: vec![],
+            faults: vec![],
             stores: ["m1", "m2", "m3"].map(|m| (m, store.clone())).into(),
             learners: BTreeSet::new(),
             applied: ["m1", "m2", "m3"].map(|m| (m, 10)).into(),

@@ -14,7 +14,8 @@ use crate::replay::{self, ReplaySource, Verification};
 
 /// Checks a stopped member's data directory. `is_forced` says whether it will start with `--force-new-cluster`.
 ///
-/// Returns an [`EffectKind::Defect`] for each defect, and [`EffectKind::ReadFiles`] if the files can show all of them.
+/// Returns an [`EffectKind::Defect`] for each defect, and [`EffectKind::ReadFiles`] if the WAL could be replayed.
+/// If the files may still hide a defect, it also returns [`EffectKind::UnreadFiles`].
 #[doc(hidden)]
 pub fn find_defects(data_dir: &Path, is_forced: bool) -> Result<Vec<EffectKind>, Error> {
     let member = Member::from_database(Database::find(data_dir)?)?;
@@ -47,7 +48,7 @@ pub fn find_defects(data_dir: &Path, is_forced: bool) -> Result<Vec<EffectKind>,
     };
     match index_defect(&member, &wal, &verification)? {
         Some(found) => effects.push(found),
-        None if may_hide_index_defect(&wal, applied)? => return Ok(effects),
+        None if may_hide_index_defect(&wal, applied)? => effects.push(EffectKind::UnreadFiles),
         None => {}
     }
 

@@ -32,6 +32,8 @@ pub(super) struct DefectSearch {
     symptoms: Vec<DefectSymptom>,
     /// Whether the run's last processes are being killed, which no restart follows.
     is_over: Arc<AtomicBool>,
+    /// The members in whose files a defect has been found.
+    defective: Arc<Mutex<Vec<String>>>,
     checks: Mutex<JoinSet<anyhow::Result<()>>>,
 }
 
@@ -52,6 +54,7 @@ impl DefectSearch {
         Self {
             symptoms: symptoms.collect(),
             is_over: Arc::default(),
+            defective: Arc::default(),
             checks: Mutex::default(),
         }
     }
@@ -194,6 +197,7 @@ impl Cluster {
             return;
         };
         let symptoms = search.symptoms.clone();
+        let defective = search.defective.clone();
         let recorder = self.inner.recorder.clone();
         let check = async move {
             let found = spawn_blocking(move || inspect::find_defects(copy.dir.path(), is_forced));
@@ -202,9 +206,12 @@ impl Cluster {
                 Vec::new()
             });
             for effect in effects {
-                if matches!(&effect, EffectKind::Defect { symptom, .. } if !symptoms.contains(symptom))
-                {
-                    continue;
+                if let EffectKind::Defect { symptom, .. } = &effect {
+                    if !symptoms.contains(symptom) {
+                        continue;
+                    }
+                    let mut defective = defective.lock().unwrap_or_else(PoisonError::into_inner);
+                    defective.push(exit.member.clone());
                 }
                 let effect = Effect::new(exit.at, &exit.member, effect);
                 recorder.observe(ObservationRecord::Effect(effect)).await?;
@@ -213,6 +220,15 @@ impl Cluster {
         };
         let mut checks = search.checks.lock().unwrap_or_else(PoisonError::into_inner);
         checks.spawn(check);
+    }
+
+    /// These members without those that are known to have a defect, unless that leaves none.
+    pub(crate) fn prefer_sound(&self, members: Vec<String>) -> Vec<String> {
+        let defective = &self.inner.defects.defective;
+        let defective = defective.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sound = members.clone();
+        sound.retain(|member| !defective.contains(member));
+        if sound.is_empty() { members } else { sound }
     }
 
     /// Waits until the files of all restarts so far have their records.

@@ -156,11 +156,12 @@ impl Nemesis {
         Ok(())
     }
 
-    /// The highest revision that a serving member reports. Waits until at least one responds.
+    /// The highest revision that a serving member reports, preferably a sound one. Waits until at least one responds.
     pub(super) async fn highest_revision(&self) -> anyhow::Result<i64> {
         loop {
             let mut highest = None;
-            for member in self.admin.cluster().serving().await {
+            let cluster = self.admin.cluster();
+            for member in cluster.prefer_sound(cluster.serving().await) {
                 let status = self.status_of(&member).await?;
                 highest = highest.max(status.map(|status| status.header.revision));
             }

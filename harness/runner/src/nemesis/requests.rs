@@ -315,7 +315,8 @@ impl Nemesis {
     /// Compacts the store. Also succeeds if the revision has already been compacted.
     pub(super) async fn compact(&self, behind: i64, physical: bool) -> anyhow::Result<String> {
         let mut revision = 0;
-        let serving = self.admin.receivers().await;
+        let receivers = self.admin.receivers().await;
+        let serving = self.admin.cluster().prefer_sound(receivers);
         for member in &serving {
             if let Some(status) = self.admin.status(Purpose::Nemesis, 0, member).await? {
                 revision = revision.max(status.header.revision);
