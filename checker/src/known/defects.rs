@@ -59,7 +59,9 @@ fn of_defect<'b>(
     // After a change of release, either the process that wrote the files or the one that loads them can have the bug.
     let restart = next_start(run, member, *at).filter(|_| symptom.is_in_files());
     // A process runs a moment before its start is recorded.
-    let loaded = starts(run, member).next().map_or(*at, |first| first.max(*at));
+    let loaded = starts(run, member)
+        .next()
+        .map_or(*at, |first| first.max(*at));
     let blame = Finding::default()
         .accusing(&[member])
         .seen(restart.unwrap_or(loaded));
