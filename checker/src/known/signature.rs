@@ -585,7 +585,7 @@ mod tests {
     #[test]
     fn a_rejected_transaction_is_a_precondition_only_if_its_write_can_be_applied() {
         let read = json!({"op": "range", "key": "a", "revision": 90});
-        let write = json!({"op": "delete", "key": "b"});
+        let write = json!({"op": "delete", "key": "a"});
         let txn =
             |ops: &[&Value]| json!({"op": "txn", "compare": [], "failure": [], "success": ops});
         let future = error(
