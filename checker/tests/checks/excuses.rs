@@ -1,7 +1,8 @@
 //! No excuse covers an earlier time, an unaffected member or another part of the state.
 
 use checker::history::{
-    FaultPhase, FaultRecord, FileChange, FileEvent, How, ObservationRecord, ProcessEventKind,
+    FaultPhase, FaultRecord, FileChange, FileEvent, How, MaintenanceRequest, ObservationRecord,
+    Outcome, ProcessEventKind, Record, Request, Response, Return,
 };
 use checker::judge::{Options, judge_restored};
 use checker::known::{Frequency, KnownBug, Signature};
@@ -310,12 +311,55 @@ fn damage_is_read_from_the_sentences_of_released_runs() {
     }
 }
 
+fn defragment(sim: &mut Sim, member: &str) {
+    let id = sim.invoke(
+        member,
+        None,
+        Request::Maintenance(MaintenanceRequest::Defragment),
+    );
+    let response = Response::Defragment {
+        header: sim.header(member),
+    };
+    let at = sim.tick();
+    sim.history.push(Record::Return(Return {
+        id,
+        at,
+        outcome: Outcome::Ok { response },
+    }));
+}
+
+/// Sends puts through a member, one every 100 ms.
+fn write(sim: &mut Sim, member: &str, puts: usize) {
+    for _ in 0..puts {
+        sim.now += 100_000_000;
+        sim.put(member, "k", &sim.now.to_string());
+    }
+}
+
+/// Kills m1, and returns whether its divergence then meets a precondition.
+fn kill_meets(mut sim: Sim, precondition: &str) -> bool {
+    sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
+    sim.process("m1", ProcessEventKind::Started, true);
+    divergence_meets(sim, precondition)
+}
+
 fn divergence_meets(mut sim: Sim, precondition: &str) -> bool {
     let seen = vec![(G::Converges, violation(K::Revision, "m1", sim.tick(), None))];
     let bugs = vec![bug_after(precondition, K::Revision, &[G::Converges])];
     !judged(&sim.finish(), About::default(), seen, bugs)
         .known
         .is_empty()
+}
+
+#[test]
+fn only_a_member_that_is_behind_can_defragment_over_a_snapshot() {
+    for (writer, is_cause) in [("m2", true), ("m1", false)] {
+        let mut sim = Sim::new();
+        write(&mut sim, "m1", 1);
+        write(&mut sim, writer, 10);
+        defragment(&mut sim, "m1");
+        assert_eq!(kill_meets(sim, "defragmented-behind"), is_cause, "{writer}");
+    }
 }
 
 #[test]
