@@ -86,13 +86,14 @@ fn maps(
                     continue;
                 }
                 return Err(place.error(format!(
-                    "process {name:?} performs a client operation: a client's :process must be a number"
+                    "process {name:?} performs a client operation: a client's :process must be a whole number"
                 )));
             }
             _ => None,
         };
-        let process = process
-            .ok_or_else(|| place.error("an event needs a :process, a number or a keyword"))?;
+        let process = process.ok_or_else(|| {
+            place.error("an event needs a :process: a keyword, or a whole number from 0 on, without a decimal point")
+        })?;
         let word = |name: &str| form.get(name).and_then(Form::word);
         let require = |name: &str| place.error(format!("an event needs a keyword :{name}"));
         let value = form.get("value").cloned().unwrap_or(Form::Nil);

@@ -164,7 +164,8 @@ pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
         );
     }
     let is_logged = |line: &str| line.contains("INFO") && line.contains("jepsen");
-    if text.lines().any(|line| is_logged(line) || has_event(line)) {
+    let mut lines = text.split(['\n', '\r']);
+    if lines.any(|line| is_logged(line) || has_event(line)) {
         return Ok(Format::JepsenLog);
     }
     Err(unrecognised("it does not start like any known format"))

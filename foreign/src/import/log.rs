@@ -43,13 +43,15 @@ pub(super) fn read(
         bytes.clear();
         let mut limited = (&mut input).take(FORM_MAX as u64 + 1);
         let read = limited.read_until(b'\n', &mut bytes);
-        match read.map_err(|error| start.error(format!("cannot be read: {error}")))? {
-            0 => return Ok(None),
-            read if read > FORM_MAX => {
-                return Err(start.error(format!("a line is longer than {FORM_MAX} bytes")));
-            }
-            _ => lines.total = line,
+        let read = read.map_err(|error| start.error(format!("cannot be read: {error}")))?;
+        if read == 0 {
+            return Ok(None);
         }
+        reject_carriage_returns(&bytes, start)?;
+        if read > FORM_MAX {
+            return Err(start.error(format!("a line is longer than {FORM_MAX} bytes")));
+        }
+        lines.total = line;
         if !bytes.ends_with(b"\n") {
             let what = "the last line is unterminated: if nothing is missing, add a line break";
             return Ok(Some(start.cut(what)));
@@ -128,6 +130,18 @@ fn event_text(line: &str) -> Option<&str> {
     let (process, rest) = message.split_once(char::is_whitespace)?;
     let is_event = process.parse::<u64>().is_ok() && rest.trim_start().starts_with(':');
     is_event.then_some(message)
+}
+
+/// Rejects a line in which a carriage return separates an event from more text.
+fn reject_carriage_returns(line: &[u8], place: Position) -> Result<(), ImportError> {
+    let parts = line.trim_ascii_end().rsplit(|byte| *byte == b'\r');
+    let mut followed = parts.skip(1);
+    if !followed.any(|part| has_event(&String::from_utf8_lossy(part))) {
+        return Ok(());
+    }
+    Err(place.error(
+        "lines end with carriage returns alone: convert them to line feeds, as `tr '\\r' '\\n'` does",
+    ))
 }
 
 fn reject_hidden_event(text: &str, place: Position) -> Result<(), ImportError> {

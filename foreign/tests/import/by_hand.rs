@@ -449,3 +449,16 @@ fn formats_are_recognised() {
         assert_eq!(format.name().parse(), Ok(format));
     }
 }
+
+#[test]
+fn a_log_with_carriage_returns_is_rejected_by_name() {
+    let lines = ["starting", "0 :invoke :write 1", "0 :ok :write 1", ""];
+    let mixed = "0 :invoke :write 1\n0 :ok :write 1\r1 :invoke :read nil\n".to_owned();
+    for text in [lines.join("\r"), lines.join("\r") + "\n", mixed] {
+        assert_eq!(recognise(text.as_bytes()), Ok(Format::JepsenLog));
+        let error = jepsen_log(text.as_bytes()).expect_err("no history");
+        assert!(error.what.contains("carriage returns"), "{error}");
+    }
+    let windows = jepsen_log(lines.join("\r\n").as_bytes()).expect("a history");
+    assert_eq!(windows.operations.len(), 1);
+}

@@ -335,6 +335,185 @@ fn watches_of_a_report_are_checked() {
     }
 }
 
+/// A report in which no read shows a version, and revision 5 has no acknowledged writer. Returns its operations and the
+/// events of each revision from 2 on.
+fn unread_writes() -> (Vec<Op>, Vec<String>) {
+    let write = |key: &str, value: &str, lease| operation("put", key, &text(value), lease);
+    let deleted = r#"{"Failure": false, "Results": [{"Deleted": 1}]}"#;
+    let lease = "{\"LeaseID\": 7}";
+    let steps = [
+        (range("a", "", 0, 0, false), shown(&[], 0, 1)),
+        (put("a", "1"), put_done(2)),
+        (put("a", "2"), put_done(3)),
+        (
+            txn("null", &[operation("delete", "a", "", 0)], &[]),
+            output("Txn", deleted, 4),
+        ),
+        (put("z", "never applied"), failed("timed out")),
+        (
+            txn("null", &[write("a", "3", 0), write("b", "4", 0)], &[]),
+            failed("timed out"),
+        ),
+        (
+            input("leaseGrant", "LeaseGrant", lease),
+            output("LeaseGrant", "{}", 5),
+        ),
+        (txn("null", &[write("c", "5", 7)], &[]), put_done(6)),
+        (
+            input("leaseRevoke", "LeaseRevoke", lease),
+            output("LeaseRevoke", "{}", 7),
+        ),
+        (put("c", "6"), put_done(8)),
+    ];
+    let ops = (0..)
+        .zip(steps)
+        .map(|(step, (input, output))| (1, 100 * step + 10, 100 * step + 20, input, output));
+    let event = |kind: &str, key: &str, value: &str, revision: i64, is_create: bool| {
+        format!(
+            r#"{{"Type":"{kind}-operation","Key":"{key}","Value":{{"Value":"{value}"}},"Revision":{revision},"IsCreate":{is_create}}}"#
+        )
+    };
+    let events = vec![
+        event("put", "a", "1", 2, true),
+        event("put", "a", "2", 3, false),
+        event("delete", "a", "", 4, false),
+        event("put", "a", "3", 5, true) + "," + &event("put", "b", "4", 5, true),
+        event("put", "c", "5", 6, true),
+        event("delete", "c", "", 7, false),
+        event("put", "c", "6", 8, true),
+    ];
+    (ops.collect(), events)
+}
+
+/// A watch of a prefix with one response for each element: a list of events, or the revision of a progress notification.
+fn watch_of(prefix: &str, start: i64, responses: &[String]) -> String {
+    let responses = responses.iter().filter(|events| !events.is_empty());
+    let responses = responses.map(|events| {
+        if events.parse::<i64>().is_ok() {
+            return format!(r#"{{"IsProgressNotify":true,"Revision":{events},"Time":5000}}"#);
+        }
+        let (_, last) = events.rsplit_once("\"Revision\":").expect("an event");
+        let (revision, _) = last.split_once(',').expect("IsCreate");
+        format!(r#"{{"Events":[{events}],"Revision":{revision},"Time":5000}}"#)
+    });
+    format!(
+        r#"{{"Request":{{"Key":"{prefix}","Revision":{start},"WithPrefix":true,"WithPrevKV":true}},"Responses":[{}]}}"#,
+        responses.collect::<Vec<_>>().join(",")
+    )
+}
+
+/// The kind of the first violation, or the verdict. Asserts that converting the report does not change the verdict.
+fn outcome(name: &str, ops: &[Op], watch: &str) -> String {
+    let history = read(name, ops, watch);
+    let result = judged(&history);
+    let mut bytes = Vec::new();
+    own_jsonl(&history, Format::EtcdRobustness, "a test", &mut bytes).expect("JSONL");
+    let again = read_bytes(&bytes, Format::HistoryJsonl).expect("our own JSONL");
+    assert_eq!(judged(&again).verdict(), result.verdict(), "{name}");
+    let violated = result
+        .checks()
+        .find(|check| check.verdict == Verdict::Violated);
+    match violated.and_then(|check| check.findings[0].kind.as_ref()) {
+        Some(kind) => kind.what.clone(),
+        None => format!("{:?}", result.verdict()),
+    }
+}
+
+#[test]
+fn each_rule_of_etcds_watch_validation_applies_without_reads() {
+    let (ops, events) = unread_writes();
+    let replace = |revision: usize, from: &str, to: &str| {
+        assert!(events[revision - 2].contains(from), "{from}");
+        (revision, events[revision - 2].replacen(from, to, 1))
+    };
+    let previous = |revision: usize, value: &str, mod_revision: i64, version: i64| {
+        let field = format!(
+            r#""PrevValue":{{"Value":{{"Value":"{value}"}},"ModRevision":{mod_revision},"Version":{version}}},"Key""#
+        );
+        replace(revision, "\"Key\"", &field)
+    };
+    let split = events[3].find(",{").expect("two events");
+    let (first, second) = (&events[3][..split], &events[3][split + 1..]);
+    let stray = events[6].replace(":8,", ":9,").replace("true", "false");
+    let cases = [
+        (previous(4, "2", 3, 2), "Holds"),
+        (replace(2, "true", "false"), "is-create"),
+        (replace(3, "false", "true"), "is-create"),
+        (replace(5, "true", "false"), "is-create"),
+        (replace(8, "true", "false"), "is-create"),
+        (replace(4, "false", "true"), "reliable"),
+        (previous(4, "2", 3, 1), "prev-kv"),
+        (previous(4, "1", 2, 1), "prev-kv"),
+        (previous(4, "9", 3, 2), "prev-kv"),
+        (replace(5, "\"3\"", "\"9\""), "reliable"),
+        ((5, String::new()), "reliable"),
+        ((5, first.to_owned()), "reliable"),
+        ((7, String::new()), "reliable"),
+        ((8, format!("{},{stray}", events[6])), "reliable"),
+        ((5, format!("{first},{first},{second}")), "unique"),
+        ((3, format!("{},{first}", events[1])), "ordered"),
+        ((3, "3".to_owned()), "reliable"),
+    ];
+    let mut wrong = Vec::new();
+    for ((revision, changed), expected) in cases {
+        let mut events = events.clone();
+        events[revision - 2].clone_from(&changed);
+        let found = outcome("rules", &ops, &watch_of("", 1, &events));
+        if found != expected {
+            wrong.push(format!("{revision} {changed}: {found}, not {expected}"));
+        }
+    }
+    assert_eq!(wrong, [""; 0]);
+
+    let after_progress = ["2".to_owned(), events[2].clone()];
+    let skipped = outcome("rules", &ops, &watch_of("", 0, &after_progress));
+    assert_eq!(skipped, "resumable");
+    let of_other_key = outcome("rules", &ops, &watch_of("b", 0, &events[..1]));
+    assert_eq!(of_other_key, "filtered");
+}
+
+#[test]
+fn a_watch_is_right_if_any_order_explains_it() {
+    let (ops, events) = unread_writes();
+    // Either of the two writes with an unknown result may have made revision 5.
+    let silent = ["8".to_owned()];
+    let of_z = events[0]
+        .replace("\"a\"", "\"z\"")
+        .replace("\"1\"", "\"never applied\"")
+        .replace(":2,", ":5,");
+    let watches = [
+        (watch_of("b", 1, &silent), "Holds"),
+        (watch_of("z", 1, &silent), "Holds"),
+        (watch_of("z", 1, &[of_z]), "Holds"),
+        (watch_of("", 6, &events[4..]), "Holds"),
+        (
+            watch_of("b", 1, &silent) + &watch_of("z", 1, &silent),
+            "reliable",
+        ),
+    ];
+    for (watch, expected) in watches {
+        assert_eq!(outcome("any-order", &ops, &watch), expected, "{watch}");
+    }
+    let old_format = watch_of("", 1, &events)
+        .replace(",\"WithPrevKV\":true", "")
+        .replace(",\"IsCreate\":true", "");
+    assert_eq!(outcome("any-order", &ops, &old_format), "Holds");
+}
+
+#[test]
+fn a_number_that_one_key_value_lacks_is_wrong() {
+    for (from, to) in [
+        ("\"Version\": 2", "\"Version\": 0"),
+        ("\"ModRevision\": 3", "\"ModRevision\": 0"),
+    ] {
+        let mut ops = legal();
+        ops[3].4 = ops[3].4.replace(from, to);
+        assert_eq!(outcome("lacking", &ops, WATCH), "content", "{to}");
+    }
+    let watch = WATCH.replace("\"Version\": 2", "\"Version\": 0");
+    assert_eq!(outcome("lacking", &legal(), &watch), "content");
+}
+
 #[test]
 fn a_legal_report_holds() {
     let history = read("legal", &legal(), WATCH);

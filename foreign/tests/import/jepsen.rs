@@ -230,6 +230,10 @@ fn unsupported_input_is_rejected_with_a_reason() {
     }
     let nobody = refused("[{:type :invoke, :f :read}]");
     assert!(nobody.contains("needs a :process"), "{nobody}");
+    for process in ["0.0", "-1", "\"0.0\""] {
+        let error = refused(&format!("{{:process {process}, :type :invoke, :f :read}}"));
+        assert!(error.contains("whole number"), "{error}");
+    }
     for (text, named) in [
         ("<!DOCTYPE html>", "an HTML page"),
         ("{:valid? true}", "verdict"),
@@ -323,7 +327,6 @@ fn a_log_line_that_resembles_an_event_is_never_ignored() {
         "p6 :ok :read nil",
         ":ok :read nil",
         "{:process 6, :type :ok, :f :read, :value nil}",
-        "7 :invoke :read nil\r6 :ok :read nil",
         ":nemesis :info :start nil 6 :ok :read nil",
         "6 :ok :read nil INFO jepsen.util - 7 :invoke :read nil",
     ] {
@@ -354,9 +357,9 @@ fn other_log_lines_are_ignored_and_counted() {
 #[test]
 fn other_formats_drop_no_operation() {
     let named = "{:process :c1, :type :invoke, :f :read, :value nil}\n";
-    assert!(refused(named).contains("must be a number"));
+    assert!(refused(named).contains("must be a whole number"));
     let named = r#"{"process": "c1", "type": "invoke", "value": [["r", 1, null]]}"#;
-    assert!(refused(named).contains("must be a number"));
+    assert!(refused(named).contains("must be a whole number"));
     let misspelt = r#"{"c":1,"call":6,"return":7,"op":"get","k":"a","v":2}"#;
     assert!(refused(misspelt).contains("no field \"ret\""));
     for result in [

@@ -114,6 +114,13 @@ impl Converter {
         let id = self.next_id();
         self.record_lines(id, client, file, place);
         let key = Bytes::from(watch.request.key);
+        // A watch of the current revision has no recorded start, but a first progress notification gives it one.
+        let start_revision = match watch.responses.first() {
+            Some(first) if watch.request.revision == 0 && first.is_progress_notify => {
+                first.revision.saturating_add(1)
+            }
+            _ => watch.request.revision,
+        };
         let mut start = None;
         let mut deliveries = Vec::new();
         for response in watch.responses {
@@ -132,8 +139,6 @@ impl Converter {
                     "delete-operation" => EventKind::Delete,
                     other => return Err(place.error(format!("unknown event type {other:?}"))),
                 };
-                // The report only records whether this is the key's first version.
-                let created = kind == EventKind::Put && event.is_create;
                 let key = Bytes::from(event.key);
                 let prev_kv = event.prev_value.map(|before| KeyValue {
                     key: key.clone(),
@@ -148,7 +153,8 @@ impl Converter {
                         key,
                         value: value(event.value),
                         mod_revision: event.revision,
-                        version: i64::from(created),
+                        // The report only records whether this is the key's first version.
+                        version: i64::from(event.is_create),
                         ..KeyValue::default()
                     },
                     prev_kv,
@@ -170,7 +176,7 @@ impl Converter {
                 Bytes::default()
             },
             key,
-            start_revision: watch.request.revision,
+            start_revision,
             prev_kv: watch.request.with_prev_kv,
             progress_notify: watch.request.with_progress_notify,
             filter_put: false,

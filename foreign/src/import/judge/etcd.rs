@@ -3,13 +3,13 @@
 
 use std::collections::HashSet;
 
-use super::{Judged, Options, make_inconclusive, regardless};
+use super::{Judged, Options, implied, make_inconclusive, regardless};
 use crate::import::EtcdHistory;
 use checker::checks;
 use checker::history::{Outcome, Record};
 use checker::linearizable::{self, LeftOut, OperationId, OrderStep};
 use checker::run::{About, Run};
-use checker::verdict::{CheckReport, Guarantee, Verdict};
+use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
 use checker::zones;
 
 pub(super) fn judge(history: &EtcdHistory, options: &Options<'_>) -> Judged {
@@ -61,7 +61,18 @@ pub(super) fn judge(history: &EtcdHistory, options: &Options<'_>) -> Judged {
         report.summary = "no violation could be detected: that needs a successful request".into();
     }
     let left_out = rest.map_or_else(LeftOut::default, |rest| rest.left_out);
-    let mut watches = watches(history, left_out);
+    let run = run_of(history, left_out);
+    let mut watches =
+        checks::one(&run, Guarantee::Watch).filter(|report| report.verdict != Verdict::NotRun);
+    if history.is_partial && report.verdict == Verdict::Holds {
+        let is_whole = options.is_whole || history.is_whole && history.cut.is_none();
+        if let Some(watches) = &mut watches {
+            check_implied_states(&run, &bounds, is_whole, watches);
+        }
+        if let Some(finding) = implied::omitted_number(&run) {
+            make_violated(&mut report, vec![finding]);
+        }
+    }
     for report in [&mut report].into_iter().chain(&mut watches) {
         place(history, report);
     }
@@ -77,9 +88,9 @@ fn is_success(record: &Record) -> bool {
     matches!(record, Record::Return(end) if matches!(end.outcome, Outcome::Ok { .. }))
 }
 
-/// Checks the watch events against the responses, except those in `left_out`. `None` if no watch delivered anything.
-/// Compactions that the file does not record are tolerated.
-fn watches(history: &EtcdHistory, left_out: LeftOut) -> Option<CheckReport> {
+/// The run whose watch events are checked against the responses, except those in `left_out`. Compactions that the file
+/// does not record are tolerated.
+fn run_of(history: &EtcdHistory, left_out: LeftOut) -> Run<'_> {
     let about = About {
         foreign_compactions: true,
         partial: true,
@@ -87,8 +98,36 @@ fn watches(history: &EtcdHistory, left_out: LeftOut) -> Option<CheckReport> {
     };
     let mut run = Run::of(&history.recorded, about);
     run.left_out = left_out;
-    let report = checks::one(&run, Guarantee::Watch)?;
-    (report.verdict != Verdict::NotRun).then_some(report)
+    run
+}
+
+/// Checks what a report's watches imply about the store's state, unless they are already known to be wrong.
+fn check_implied_states(
+    run: &Run<'_>,
+    bounds: &linearizable::Options<'_>,
+    is_whole: bool,
+    watches: &mut CheckReport,
+) {
+    if watches.verdict == Verdict::Violated {
+        return;
+    }
+    let why = match implied::violations(run, bounds) {
+        Ok(findings) if findings.is_empty() => return,
+        Ok(findings) if is_whole => return make_violated(watches, findings),
+        Ok(findings) => format!(
+            "the report may lack requests; if nothing is missing, pass --whole: {}",
+            findings[0].title
+        ),
+        Err(why) => format!("the search for an order that fits the events was inconclusive: {why}"),
+    };
+    make_inconclusive(watches, why);
+}
+
+/// `findings` must not be empty.
+fn make_violated(report: &mut CheckReport, findings: Vec<Finding>) {
+    report.verdict = Verdict::Violated;
+    report.summary.clone_from(&findings[0].title);
+    report.findings.splice(0..0, findings);
 }
 
 /// Checks that the linearization includes every request that etcd's robustness test marked as `Persisted`.

@@ -2,6 +2,7 @@
 
 mod bare;
 mod etcd;
+mod implied;
 mod initial;
 mod listing;
 mod lists;
