@@ -152,20 +152,38 @@ fn cgroups(root: &Path, controller: &str) -> Vec<PathBuf> {
     dirs
 }
 
-fn memory_limit(root: &Path) -> Option<u64> {
-    let limit = |dir: &PathBuf| number(dir, "memory.max").or(number(dir, "memory.limit_in_bytes"));
-    cgroups(root, "memory").iter().filter_map(limit).min()
+/// What is left of a cgroup's memory limit. Its usage includes the page cache, which the kernel evicts on demand. Files
+/// in tmpfs cannot be evicted, and are not on the lists of file pages.
+fn memory_left(dir: &Path) -> Option<u64> {
+    // In version 1, only the `total_` counters include the cgroup's descendants.
+    let (limit, usage, prefix) = match number(dir, "memory.max") {
+        Some(limit) => (limit, "memory.current", ""),
+        None => (
+            number(dir, "memory.limit_in_bytes")?,
+            "memory.usage_in_bytes",
+            "total_",
+        ),
+    };
+    let stat = read(dir, "memory.stat").unwrap_or_default();
+    let counter = |name| {
+        field(&stat, &format!("{prefix}{name} "))?
+            .parse::<u64>()
+            .ok()
+    };
+    let counters = ["active_file", "inactive_file", "slab_reclaimable"];
+    let reclaimable = counters.into_iter().filter_map(counter).sum();
+    let used = number(dir, usage).unwrap_or(0).saturating_sub(reclaimable);
+    Some(limit.saturating_sub(used))
 }
 
-/// The memory that new processes can get without swapping, within the limit of the cgroup.
+/// The memory that new processes can get without swapping, within the limits of the cgroup and its ancestors.
 pub(crate) fn available_memory(root: &Path) -> Option<u64> {
     let info = read(root, "proc/meminfo").unwrap_or_default();
     let kib = field(&info, "MemAvailable:")
         .and_then(|text| text.strip_suffix(" kB")?.parse::<u64>().ok());
-    kib.map(|kib| kib << 10)
-        .into_iter()
-        .chain(memory_limit(root))
-        .min()
+    let dirs = cgroups(root, "memory");
+    let left = dirs.iter().filter_map(|dir| memory_left(dir));
+    left.chain(kib.map(|kib| kib << 10)).min()
 }
 
 /// The lowest processor quota, and the processor seconds used by the cgroup that has it.
@@ -235,6 +253,40 @@ mod tests {
             let file = format!("sys/fs/cgroup/{file}");
             write(root.path(), &[("proc/self/cgroup", cgroup), (&file, limit)]);
             assert_eq!(Capacity::at(root.path(), 16).max_runs, runs, "{limit}");
+        }
+    }
+
+    #[test]
+    fn memory_in_use_counts_against_a_limit_but_the_page_cache_does_not() {
+        let version_2 = [
+            ("proc/self/cgroup", "0::/pod/job"),
+            ("sys/fs/cgroup/pod/job/memory.max", "800\n"),
+            ("sys/fs/cgroup/pod/job/memory.current", "100\n"),
+            ("sys/fs/cgroup/pod/memory.max", "1000\n"),
+            (
+                "sys/fs/cgroup/pod/memory.stat",
+                "anon 500\nfile 380\nshmem 100\ninactive_file 200\nactive_file 80\nslab_reclaimable 20\n",
+            ),
+        ];
+        let version_1 = [
+            ("proc/self/cgroup", "4:memory:/on/the/host\n0::/"),
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1000\n"),
+            (
+                "sys/fs/cgroup/memory/memory.stat",
+                "inactive_file 1\ntotal_cache 400\ntotal_inactive_file 200\ntotal_active_file 100\n",
+            ),
+        ];
+        for (files, usage) in [
+            (&version_2[..], "sys/fs/cgroup/pod/memory.current"),
+            (&version_1[..], "sys/fs/cgroup/memory/memory.usage_in_bytes"),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            write(root.path(), files);
+            write(root.path(), &[("proc/meminfo", "MemAvailable: 1000 kB")]);
+            for (used, available) in [("900\n", 400), ("1400\n", 0)] {
+                write(root.path(), &[(usage, used)]);
+                assert_eq!(available_memory(root.path()), Some(available), "{usage}");
+            }
         }
     }
 
