@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
 use semver::Version;
@@ -19,8 +19,10 @@ use crate::http::{self, REDIRECTS_MAX, Url};
 use crate::probe::hex;
 use crate::{BASE_URL_VARIABLE, InstallError};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the system's resolver waits for a response before it asks again, or asks the next server: resolv.conf(5).
+const RESOLVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit for a lookup, and for connecting. It outlasts two lost queries.
+const CONNECT_TIMEOUT: Duration = RESOLVER_TIMEOUT.saturating_mul(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
@@ -46,9 +48,9 @@ pub(crate) fn display_url(url: &str) -> String {
 /// Checks that the release server works, by requesting a file that is known to exist.
 pub(crate) fn probe(base_url: &str) -> Result<String, String> {
     let url = format!("{}/v3.5.0/SHA256SUMS", base_url.trim_end_matches('/'));
-    match first_request(&url, base_url) {
+    match get(&url, MAX_CHECKSUMS_BYTES) {
         Ok(_) => Ok(format!("{} responds", display_url(base_url))),
-        Err(failure) => Err(failure.to_string()),
+        Err(failure) => Err(failure.describe(&url).to_string()),
     }
 }
 
@@ -69,13 +71,7 @@ pub(crate) fn fetch(
     let sums_url = format!("{base}/SHA256SUMS");
     let url = format!("{base}/{name}");
 
-    let sums = with_retries(progress, || {
-        let mut sums = String::new();
-        first_request(&sums_url, base_url)?
-            .read_to_string(&mut sums)
-            .map_err(|error| interrupted(&sums_url, &error))?;
-        Ok(sums)
-    })?;
+    let sums = checksums(&sums_url, base_url, progress)?;
     let sums_url = display_url(&sums_url);
     let expected = listed_sum(&sums, &name)
         .ok_or_else(|| SourceError::Next(format!("{sums_url} does not list {name}")))?;
@@ -107,7 +103,7 @@ fn architecture() -> Option<&'static str> {
     }
 }
 
-/// Retries after a delay if the server is busy or the download is interrupted.
+/// Retries after a delay if the failure is transient.
 fn with_retries<T>(
     progress: &mut dyn FnMut(&str),
     mut attempt: impl FnMut() -> Result<T, SourceError>,
@@ -122,26 +118,45 @@ fn with_retries<T>(
     attempt()
 }
 
-/// Sends the first request to a server, and remembers if the server is unreachable.
-fn first_request(url: &str, base_url: &str) -> Result<impl Read + use<>, SourceError> {
-    get(url, MAX_CHECKSUMS_BYTES).map_err(|error| {
-        let failure = describe(url, &error);
-        if !matches!(error, ureq::Error::StatusCode(_)) && !is_dropped(&error) {
-            let mut unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
-            unreachable_reason.insert(base_url.to_owned(), failure.to_string());
-        }
-        failure
+/// Downloads the checksums. This is the first request to a server, so it also remembers if no attempt reached it.
+fn checksums(
+    url: &str,
+    base_url: &str,
+    progress: &mut dyn FnMut(&str),
+) -> Result<String, SourceError> {
+    let mut was_reached = false;
+    let sums = with_retries(progress, || {
+        let body = get(url, MAX_CHECKSUMS_BYTES);
+        was_reached |= body
+            .as_ref()
+            .err()
+            .is_none_or(FailedRequest::reached_server);
+        io::read_to_string(body.map_err(|failure| failure.describe(url))?)
+            .map_err(|error| interrupted(url, &error))
+    });
+    if !was_reached && let Err(failure) = &sums {
+        let mut unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
+        unreachable_reason.insert(base_url.to_owned(), failure.to_string());
+    }
+    sums
+}
+
+fn get(url: &str, limit: u64) -> Result<impl Read + use<>, FailedRequest> {
+    let began = Instant::now();
+    follow_redirects(url, limit).map_err(|error| FailedRequest {
+        error,
+        waited: began.elapsed(),
     })
 }
 
-fn get(url: &str, limit: u64) -> Result<impl Read + use<>, ureq::Error> {
+fn follow_redirects(url: &str, limit: u64) -> Result<impl Read + use<>, ureq::Error> {
     let invalid = |why: &str| ureq::Error::BadUri(why.to_owned());
     let mut url = Url::parse(url).map_err(invalid)?;
     for _ in 0..=REDIRECTS_MAX {
         let config = Agent::config_builder()
             .timeout_resolve(Some(CONNECT_TIMEOUT))
             .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_recv_response(Some(RESPONSE_TIMEOUT))
+            .timeout_recv_response(Some(READ_TIMEOUT))
             .timeout_per_read(Some(READ_TIMEOUT))
             .timeout_global(Some(DOWNLOAD_TIMEOUT));
         let response = http::send(config, Request::builder(), &url, ())?;
@@ -160,36 +175,57 @@ fn get(url: &str, limit: u64) -> Result<impl Read + use<>, ureq::Error> {
     Err(ureq::Error::TooManyRedirects)
 }
 
-/// Whether the server or the proxy accepted the connection, and then did not respond.
-fn is_dropped(error: &ureq::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    match error {
-        ureq::Error::Io(error) => matches!(
-            error.kind(),
-            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
-        ),
-        ureq::Error::ConnectProxyFailed(reason) => reason.contains("did not respond"),
-        _ => false,
-    }
+struct FailedRequest {
+    error: ureq::Error,
+    waited: Duration,
 }
 
-fn describe(url: &str, error: &ureq::Error) -> SourceError {
-    let cause = Url::parse(url).map_or_else(str::to_owned, |url| http::describe(error, &url));
-    let url = display_url(url);
-    let what = format!("could not get {url}: {cause}");
-    match error {
-        ureq::Error::StatusCode(404) => {
-            SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))
+impl FailedRequest {
+    fn reached_server(&self) -> bool {
+        matches!(self.error, ureq::Error::StatusCode(_)) || self.is_dropped()
+    }
+
+    /// Whether the server or the proxy accepted the connection, and then closed it without a response.
+    fn is_dropped(&self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        match &self.error {
+            ureq::Error::Io(error) => matches!(
+                error.kind(),
+                BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+            ),
+            ureq::Error::ConnectProxyFailed(reason) => reason.contains("did not respond"),
+            _ => false,
         }
-        ureq::Error::StatusCode(408 | 429 | 500..) => SourceError::Transient(what),
-        _ if is_dropped(error) => SourceError::Transient(what),
-        _ => SourceError::Next(what),
+    }
+
+    fn is_transient(&self) -> bool {
+        match &self.error {
+            ureq::Error::StatusCode(status) => matches!(status, 408 | 429 | 500..),
+            ureq::Error::ConnectProxyFailed(reason) if reason.contains("responded 5") => true,
+            ureq::Error::Timeout(_) => true,
+            // The resolver, the kernel and proxies report their own timeouts as other errors.
+            _ => self.is_dropped() || self.waited >= RESOLVER_TIMEOUT,
+        }
+    }
+
+    fn describe(&self, url: &str) -> SourceError {
+        let cause =
+            Url::parse(url).map_or_else(str::to_owned, |url| http::describe(&self.error, &url));
+        let url = display_url(url);
+        let what = format!("could not get {url}: {cause}");
+        match self.error {
+            ureq::Error::StatusCode(404) => {
+                SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))
+            }
+            _ if self.is_transient() => SourceError::Transient(what),
+            _ => SourceError::Next(what),
+        }
     }
 }
 
 /// Downloads `url` to the file `into` and returns its SHA-256.
 fn download(url: &str, into: &Path) -> Result<String, SourceError> {
-    let body = get(url, MAX_ARCHIVE_BYTES).map_err(|error| describe(url, &error))?;
+    let body = get(url, MAX_ARCHIVE_BYTES).map_err(|failure| failure.describe(url))?;
     let mut digest = Sha256::new();
     copy(
         body,
@@ -275,6 +311,29 @@ mod tests {
             error.to_string().contains("could not write /dev/full"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_request_is_retried_after_any_timeout_but_not_after_a_rejection() {
+        use ureq::{Error, Timeout};
+
+        let lookup = || Error::Io(io::Error::other("failed to lookup address information"));
+        let proxy = |status| Error::ConnectProxyFailed(format!("proxy server responded {status}"));
+        for (error, seconds, is_retried) in [
+            (Error::Timeout(Timeout::Resolve), 15, true),
+            (Error::Timeout(Timeout::Connect), 15, true),
+            (Error::Timeout(Timeout::RecvResponse), 30, true),
+            (lookup(), 10, true),
+            (lookup(), 0, false),
+            (proxy(503), 0, true),
+            (proxy(407), 0, false),
+            (Error::StatusCode(403), 10, false),
+        ] {
+            let waited = Duration::from_secs(seconds);
+            let failure = FailedRequest { error, waited }.describe("https://mirror.test/");
+            let is_transient = matches!(failure, SourceError::Transient(_));
+            assert_eq!(is_transient, is_retried, "{failure}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::{fmt, io};
 
+use scenarios::bugs::FIRST;
 use semver::Version;
 use serde::Serialize;
 
@@ -122,6 +123,13 @@ pub enum InstallError {
         "{path} crashes, so no cluster was started: {detail}. Run `{path} --version` to repeat the crash"
     )]
     Crashed { path: PathBuf, detail: String },
+    /// The release or branch is older than any that gauntlet can judge.
+    #[error(
+        "etcd {version} is too old: gauntlet supports etcd {}.{} and later",
+        FIRST.major,
+        FIRST.minor
+    )]
+    TooOld { version: String },
 }
 
 impl InstallError {
@@ -137,6 +145,7 @@ impl InstallError {
                 | Self::NoRelease { .. }
                 | Self::NoBranch { .. }
                 | Self::NotInstalled { .. }
+                | Self::TooOld { .. }
         )
     }
 }

@@ -65,7 +65,11 @@ use self::error::SourceError;
 pub use self::error::{Attempt, InstallError};
 pub use self::flag_set::{FlagSet, Spelling};
 pub use self::module::{Block, coverage_tool, reached};
+#[doc(hidden)]
+pub use self::names::check_supported;
 pub use self::names::{Wanted, exact_spec, parse_version, releases};
+#[doc(hidden)]
+pub use self::probe::version_of;
 pub use self::probe::{has_gofail, is_wrapper, output_of, release_among, sha256_of};
 pub use self::store::{Resolved, Store};
 
@@ -203,14 +207,15 @@ pub struct Listing {
 /// Installs `version` unless it is already installed, and reports each step to `progress`.
 ///
 /// An installed binary that has been modified is replaced.
-/// Fails with [`InstallError::NoSource`] if no source had this version; [`InstallError::ChecksumMismatch`] if an
-/// archive had the wrong checksum; [`InstallError::Busy`] if another process kept installing it; [`InstallError::Io`]
-/// if the cache could not be read or written.
+/// Fails with [`InstallError::TooOld`] before etcd 3.4; [`InstallError::NoSource`] if no source had this version;
+/// [`InstallError::ChecksumMismatch`] if an archive had the wrong checksum; [`InstallError::Busy`] if another process
+/// kept installing it; [`InstallError::Io`] if the cache could not be read or written.
 pub fn install(
     version: &Version,
     options: &Options,
     progress: &mut dyn FnMut(&str),
 ) -> Result<Installed, InstallError> {
+    check_supported(version)?;
     let cache = Cache::new(&options.cache);
     let from_allowed_source = |found: &Installed| {
         options.sources == Source::ALL

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 
-use scenarios::bugs::NEWEST;
+use scenarios::bugs::{FIRST, NEWEST};
 use semver::{BuildMetadata, Version};
 
 use crate::{InstallError, Options, installable};
@@ -52,6 +52,7 @@ impl Wanted {
                 build,
             } => (*major, *minor, build),
         };
+        check_branch(major, minor, format!("{major}.{minor}"))?;
         let newest = newest(options);
         match newest.get(&(major, minor)) {
             Some(patch) => Ok(Version {
@@ -67,6 +68,18 @@ impl Wanted {
             }),
         }
     }
+}
+
+/// Rejects etcd before 3.4. Its responses lack fields that the checks rely on, so it would get false violations.
+pub fn check_supported(version: &Version) -> Result<(), InstallError> {
+    check_branch(version.major, version.minor, version.to_string())
+}
+
+fn check_branch(major: u64, minor: u64, version: String) -> Result<(), InstallError> {
+    if (major, minor) < (FIRST.major, FIRST.minor) {
+        return Err(InstallError::TooOld { version });
+    }
+    Ok(())
 }
 
 /// Replaces a branch, such as `etcd@3.5`, with its newest release. Returns any other store unchanged.
@@ -193,7 +206,8 @@ mod tests {
             ("newest", "three numbers"),
             ("3.7.4+debug", "+race and +cover"),
             ("3.7+debug", "+race and +cover"),
-            ("2.3", "3.4, 3.5, 3.6, 3.7"),
+            ("3.99", "3.4, 3.5, 3.6, 3.7"),
+            ("3.3", "etcd 3.3 is too old"),
         ] {
             let error = wanted(name).unwrap_err();
             assert!(error.contains(refusal), "{name}: {error}");

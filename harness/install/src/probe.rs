@@ -21,7 +21,7 @@ use crate::{InstallError, command};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs `binary --version` in an empty directory and reads the version it states.
-pub(crate) fn version_of(binary: &Path) -> Result<Version, InstallError> {
+pub fn version_of(binary: &Path) -> Result<Version, InstallError> {
     let path = binary.to_path_buf();
     let metadata = match fs::metadata(binary) {
         Ok(metadata) => metadata,

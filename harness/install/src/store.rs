@@ -7,7 +7,7 @@ use std::str::FromStr;
 use semver::Version;
 use serde::Serialize;
 
-use crate::{InstallError, Options, install, parse_version, probe};
+use crate::{InstallError, Options, check_supported, install, parse_version, probe};
 
 /// A store under test, as named on a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,8 +56,8 @@ impl Store {
     /// Makes the store ready: installs a release that is not installed yet, or checks that a
     /// binary is an etcd that runs here.
     /// For a release, fails like [`install`]. For a binary, fails with [`InstallError::Missing`],
-    /// [`InstallError::NotAFile`], [`InstallError::NotExecutable`] or [`InstallError::NotEtcd`], or
-    /// [`InstallError::Io`] if it cannot be read.
+    /// [`InstallError::NotAFile`], [`InstallError::NotExecutable`], [`InstallError::NotEtcd`] or
+    /// [`InstallError::TooOld`], or [`InstallError::Io`] if it cannot be read.
     pub fn resolve(
         &self,
         options: &Options,
@@ -76,6 +76,7 @@ impl Store {
             }
             Self::Binary(path) => {
                 let version = probe::version_of(path)?;
+                check_supported(&version)?;
                 let binary = std::path::absolute(path).map_err(|source| InstallError::Io {
                     action: "find",
                     path: path.clone(),

@@ -185,8 +185,15 @@ fn releases_in(arguments: &[String]) -> anyhow::Result<Vec<Release>> {
                         .to_owned(),
                 )
             };
-            let binary = resolve(argument, &[]).map_err(without_flag)?;
-            releases.push((binary.pin.version.parse()?, argument.clone()));
+            let version = match install::version_of(Path::new(argument)) {
+                // A binary that is too old to run still gets the advice to upgrade.
+                Ok(version) if install::check_supported(&version).is_err() => version,
+                _ => {
+                    let binary = resolve(argument, &[]).map_err(without_flag)?;
+                    binary.pin.version.parse()?
+                }
+            };
+            releases.push((version, argument.clone()));
         } else if let Ok(Store::Release(version)) = Store::parse(argument)
             && !version.build.is_empty()
         {

@@ -52,3 +52,77 @@ fn a_proxy_forwards_a_download_despite_a_dropped_connection_and_no_password_is_k
         assert!(head.iter().any(|sent| sent == line), "{line}: {head:?}");
     }
 }
+
+/// Serves a release over TLS with a self-signed certificate. Returns the base URL and the certificate.
+fn tls_mirror(name: &str, is_ca: rcgen::IsCa) -> (String, String) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+    params.is_ca = is_ca;
+    let certificate = params.self_signed(&key).unwrap();
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = config.with_single_cert(vec![certificate.der().clone()], key);
+    let config = std::sync::Arc::new(config.unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        let archive = archive("3.9.1", &etcd_script("3.9.1"));
+        let sums = format!("{}  {}\n", sha256(&archive), archive_name("3.9.1"));
+        for (stream, body) in listener.incoming().zip([sums.into_bytes(), archive]) {
+            let connection = rustls::ServerConnection::new(config.clone()).unwrap();
+            let mut stream = rustls::StreamOwned::new(connection, stream.unwrap());
+            let mut lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
+            if lines.any(|line| line.is_empty()) {
+                let length = body.len();
+                write!(
+                    stream,
+                    "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n"
+                )
+                .unwrap();
+                stream.write_all(&body).unwrap();
+            }
+        }
+    });
+    (url, certificate.pem())
+}
+
+#[test]
+fn a_setting_that_works_with_curl_works_or_gets_advice() {
+    let leaf = || rcgen::IsCa::NoCa;
+    let ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let local = "127.0.0.1";
+    for (name, is_ca, variable, value, expected) in [
+        (local, leaf(), "CURL_CA_BUNDLE", "ca.pem", "installed from"),
+        (local, leaf(), "CURL_CA_BUNDLE", "no.pem", "unset CURL_CA"),
+        (local, ca, "SSL_CERT_FILE", "ca.pem", "CA:FALSE"),
+        (
+            "b.test",
+            leaf(),
+            "SSL_CERT_FILE",
+            "ca.pem",
+            "subjectAltName",
+        ),
+        (
+            local,
+            leaf(),
+            "https_proxy",
+            "me:a b@127.0.0.1:1",
+            "percent-encode",
+        ),
+    ] {
+        let (url, certificate) = tls_mirror(name, is_ca);
+        let home = TempDir::new().unwrap();
+        fs::write(home.path().join("ca.pem"), certificate).unwrap();
+        let output = Command::new(env!("CARGO_BIN_EXE_gauntlet"))
+            .args(["etcd", "install", "3.9.1", "--from", "archive"])
+            .current_dir(home.path())
+            .env_clear()
+            .env("XDG_CACHE_HOME", home.path())
+            .env(BASE_URL_VARIABLE, url)
+            .env(variable, value)
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(printed.contains(expected), "{variable}={value}: {printed}");
+    }
+}

@@ -13,6 +13,7 @@ use ureq::unversioned::transport::{
 use ureq::{Agent, Error, Proxy, ProxyProtocol};
 
 use super::Url;
+use super::url::encode_credentials;
 
 /// Addresses a request, and returns it with the agent that must send it.
 pub(super) fn route(
@@ -51,8 +52,10 @@ pub(super) fn route(
     }
 }
 
-pub(super) fn is_configured_for(url: &Url) -> bool {
-    !matches!(choose(url, |name| std::env::var(name).ok()), Ok(None))
+/// The host and port of the proxy that applies to a URL.
+pub(super) fn address_for(url: &Url) -> Option<String> {
+    let proxy = choose(url, |name| std::env::var(name).ok()).ok()??;
+    Some(format!("{}:{}", proxy.host(), proxy.port()))
 }
 
 /// Fails if the variable that applies is invalid. A direct connection might break the user's policy.
@@ -73,12 +76,14 @@ fn choose(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Result<Option
         return Ok(None);
     };
     let exceptions = first_of(&["no_proxy", "NO_PROXY"]).unwrap_or_default();
+    let exceptions = exceptions.to_ascii_lowercase();
     let entries: Vec<_> = exceptions
         .split([',', ' '])
         .map(|entry| entry.trim_end_matches('.'))
         .filter(|entry| !entry.is_empty())
         .collect();
-    let target: Uri = url.text().parse().map_err(ureq::http::Error::from)?;
+    let target = url.text().to_ascii_lowercase();
+    let target: Uri = target.parse().map_err(ureq::http::Error::from)?;
     // Only the matcher's exceptions are used: it ignores an invalid proxy, and applies `*` only to names.
     let matcher = Matcher::builder()
         .all("proxy")
@@ -87,7 +92,20 @@ fn choose(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Result<Option
     if exceptions == "*" || matcher.intercept(&target).is_none() {
         return Ok(None);
     }
-    Proxy::new(&proxy).map(Some)
+    parse(&proxy).map(Some)
+}
+
+/// The default port is 1080, except for an HTTPS proxy.
+fn parse(text: &str) -> Result<Proxy, Error> {
+    let proxy = Proxy::new(&encode_credentials(text))?;
+    match proxy.uri().authority() {
+        Some(authority)
+            if authority.port().is_none() && proxy.protocol() == ProxyProtocol::Http =>
+        {
+            Proxy::new(&format!("http://{authority}:1080"))
+        }
+        _ => Ok(proxy),
+    }
 }
 
 /// Connects to a proxy that forwards one request to `origin`.
@@ -151,6 +169,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_proxy_has_the_port_and_login_that_it_has_for_curl() {
+        for (text, port, login) in [
+            ("gate.test", 1080, None),
+            ("https://gate.test", 443, None),
+            ("http://gate.test:80/", 80, None),
+            (
+                r"http://CORP\me:a^b@gate.test/",
+                1080,
+                Some((r"CORP\me", "a^b")),
+            ),
+            (
+                "me@corp:p%40ss:[ü]@gate.test:3128",
+                3128,
+                Some(("me@corp", "p@ss:[ü]")),
+            ),
+        ] {
+            let proxy = parse(text).unwrap();
+            assert_eq!((proxy.host(), proxy.port()), ("gate.test", port), "{text}");
+            assert_eq!(proxy.username().zip(proxy.password()), login, "{text}");
+        }
+    }
+
+    #[test]
     fn variables_mean_what_they_mean_to_curl() {
         for (url, variables, expected) in [
             ("http://m.corp.test", "https_proxy=a;HTTP_PROXY=b", "direct"),
@@ -186,6 +227,11 @@ mod tests {
                 "direct",
             ),
             ("https://127.0.0.2", "https_proxy=a;no_proxy=*", "direct"),
+            (
+                "https://M.corp.test",
+                "https_proxy=a;no_proxy=.Corp.test",
+                "direct",
+            ),
             ("https://m.corp.test", "https_proxy=ftp://a", "invalid"),
         ] {
             let variable = |name: &str| {

@@ -2,7 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{
+    AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode,
+};
 use ureq::http::Uri;
 
 #[derive(Clone)]
@@ -24,7 +26,7 @@ impl Url {
             return Err("the URL must begin with https:// or http://");
         }
         const INVALID: &str = "not a valid URL; check its host and port, and percent-encode spaces and a password's punctuation";
-        let uri: Uri = text.parse().map_err(|_| INVALID)?;
+        let uri: Uri = encode_credentials(text).parse().map_err(|_| INVALID)?;
         let authority = uri.authority().ok_or(INVALID)?;
         let has_port = !authority.as_str().ends_with(authority.host());
         if authority.host().is_empty() || has_port && authority.port().is_none() {
@@ -38,7 +40,7 @@ impl Url {
             scheme,
             authority: address.to_owned(),
             authorization: (!credentials.is_empty()).then(|| basic_authorization(credentials)),
-            path: uri.path().to_owned(),
+            path: remove_dot_segments(uri.path()),
             query: uri
                 .query()
                 .map_or(String::new(), |query| format!("?{query}")),
@@ -65,9 +67,11 @@ impl Url {
             path,
             ..
         } = self;
+        const UNSAFE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
+        let location = utf8_percent_encode(location, UNSAFE).to_string();
         let first_segment = location.split(['/', '?']).next().unwrap_or_default();
         let target = if first_segment.contains(':') {
-            location.to_owned()
+            location
         } else if location.starts_with("//") {
             format!("{scheme}:{location}")
         } else if location.starts_with('/') {
@@ -98,6 +102,47 @@ impl Url {
             self.scheme, self.authority, self.path, self.query
         )
     }
+}
+
+/// Percent-encodes the user and password of a URL, whose scheme is optional. What is already encoded stays as it is.
+pub(super) fn encode_credentials(url: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'%');
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
+    // Whitespace ends a URL for `without_credentials`, so it must stay invalid in a password.
+    let mut parts = rest.split(|next: char| "/?#".contains(next) || next.is_whitespace());
+    let Some((credentials, _)) = parts
+        .next()
+        .and_then(|authority| authority.rsplit_once('@'))
+    else {
+        return url.to_owned();
+    };
+    let encoded: Vec<_> = credentials
+        .splitn(2, ':')
+        .map(|part| utf8_percent_encode(part, RESERVED).to_string())
+        .collect();
+    format!(
+        "{scheme}{}{}",
+        encoded.join(":"),
+        &rest[credentials.len()..]
+    )
+}
+
+/// Resolves `.` and `..` in an absolute path: RFC 3986, section 5.2.4.
+fn remove_dot_segments(path: &str) -> String {
+    let mut kept = Vec::new();
+    for segment in path.split('/').skip(1) {
+        match segment {
+            "." => {}
+            ".." => {
+                kept.pop();
+            }
+            name => kept.push(name),
+        }
+    }
+    if path.ends_with("/.") || path.ends_with("/..") {
+        kept.push("");
+    }
+    format!("/{}", kept.join("/"))
 }
 
 fn basic_authorization(credentials: &str) -> String {
@@ -151,6 +196,8 @@ mod tests {
             "Basic bWU6cEBzcw=="
         );
         assert_eq!(authorization("https://b.test/"), None);
+        let unencoded = Url::parse("https://me:p^ss@a.test/").unwrap();
+        assert_eq!(unencoded.authorization.unwrap(), "Basic bWU6cF5zcw==");
     }
 
     #[test]
@@ -161,6 +208,9 @@ mod tests {
             ("//other.test/c?x", "https://other.test/c?x"),
             ("/c?to=http://x", "https://store.test/c?to=http://x"),
             ("c", "https://store.test/a/c"),
+            ("../c/./d?x=../", "https://store.test/c/d?x=../"),
+            ("/../c//d/..", "https://store.test/c//"),
+            ("c d/ü%2F#part", "https://store.test/a/c%20d/%C3%BC%2F"),
             ("?sig=2", "https://store.test/a/b?sig=2"),
         ] {
             assert_eq!(url.redirect(location).unwrap().text(), target);

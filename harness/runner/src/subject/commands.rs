@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use dialect::wording::{self, Wordings};
-use install::FlagSet;
+use install::{FlagSet, InstallError};
 use scenarios::plan::{StoreKind, StorePin};
 use scenarios::stores::file::StoreFile;
 use scenarios::stores::{Feature, Without};
@@ -17,7 +17,7 @@ pub(super) fn resolve(
     command: &str,
     lacks: &mut Without,
 ) -> Result<(StorePin, Program), SubjectError> {
-    let wrapped = wrapped_etcd([command], Path::new(""));
+    let wrapped = wrapped_etcd([command], Path::new(""))?;
     let flags = match &wrapped {
         Some(etcd) => etcd.flags_for(command),
         None => FlagSet::of_release(&embedded_release()),
@@ -60,19 +60,23 @@ impl WrappedEtcd {
     }
 }
 
-/// The etcd binary that the store's commands run, or name by its path.
+/// The etcd binary that the store's commands run, or name by its path. Fails if it is too old.
 pub(super) fn wrapped_etcd<'a>(
     commands: impl IntoIterator<Item = &'a str>,
     dir: &Path,
-) -> Option<WrappedEtcd> {
+) -> Result<Option<WrappedEtcd>, InstallError> {
     let commands = commands.into_iter().filter_map(shlex::split);
     let words = commands.flat_map(|words| words.into_iter().enumerate());
     let names = words.filter(|(index, word)| *index == 0 || word.contains('/'));
     let mut files = names.filter_map(|(_, name)| deploy::find_program(&name, dir).ok());
-    files.find_map(|binary| {
+    let etcd = files.find_map(|binary| {
         let release = install::release_among([binary.clone()])?;
         Some(WrappedEtcd { binary, release })
-    })
+    });
+    if let Some(etcd) = &etcd {
+        install::check_supported(&etcd.release)?;
+    }
+    Ok(etcd)
 }
 
 pub(super) fn resolve_file(

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use client::connect::ConnectOptions;
 use deploy::{Deployment, RunningCluster, find_program};
-use install::{FlagSet, sha256_of};
+use install::{FlagSet, InstallError, sha256_of};
 use scenarios::plan::{Action, Clients, Network, Plan, Shape, StoreKind, StorePin};
 use scenarios::stores::file::StoreFile;
 use scenarios::stores::{Feature, Without};
@@ -37,8 +37,8 @@ pub(super) fn resolve(
     let release = etcd_release(file)?;
     let of_services = file.services.iter().map(|service| &service.command);
     let local_commands = file.command.iter().chain(of_services).map(String::as_str);
-    let wrapped = wrapped_etcd(local_commands, &deployment.dir).map(|etcd| etcd.release);
-    let flags = match wrapped_etcd(file.command.as_deref(), &deployment.dir) {
+    let wrapped = wrapped_etcd(local_commands, &deployment.dir)?.map(|etcd| etcd.release);
+    let flags = match wrapped_etcd(file.command.as_deref(), &deployment.dir)? {
         Some(etcd) => etcd.flags_for(file.command.as_deref().unwrap_or_default()),
         None => FlagSet::of_release(
             release
@@ -110,6 +110,7 @@ fn etcd_release(file: &StoreFile) -> anyhow::Result<Option<Version>> {
     let release = file.version.trim_start_matches('v').parse().ok();
     let release =
         release.context("version: must be an etcd release, such as \"3.7.4\", because the file sets name = \"etcd\"")?;
+    install::check_supported(&release)?;
     Ok(Some(release))
 }
 
@@ -172,6 +173,10 @@ pub fn running_cluster_with_budget(
     );
     let cluster = crate::system::runtime(1)?.block_on(connecting);
     let cluster = cluster.map_err(|error| usage(format!("{error:#}")))?;
+    for member in &cluster.members {
+        check_reported_version(&member.version)
+            .map_err(|error| usage(format!("{}: {error}", member.url)))?;
+    }
     errln!(
         "gauntlet: the write budget is {}",
         cluster.describe_budget()
@@ -205,6 +210,14 @@ pub fn running_cluster_with_budget(
         program,
         without: lacks,
     })
+}
+
+/// Rejects a running member of an old etcd. Only etcd 3 serves this API, so any other version is another store's own.
+fn check_reported_version(version: &str) -> Result<(), InstallError> {
+    match Version::parse(version) {
+        Ok(release) if release.major == 3 => install::check_supported(&release),
+        _ => Ok(()),
+    }
 }
 
 /// Adapts a plan to how its store is deployed. Returns the reasons why it cannot be run there.
@@ -327,6 +340,41 @@ mod tests {
             let reasons = fit_topology(&mut plan(step), &subject.program).join("; ");
             let is_expected = reason.map_or(reasons.is_empty(), |reason| reasons.contains(reason));
             assert!(is_expected, "{step}: {reasons}");
+        }
+    }
+
+    #[test]
+    fn etcd_before_3_4_is_rejected_however_it_is_named() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let dir = tempfile::tempdir().unwrap();
+        let binary = dir.path().join("etcd");
+        std::fs::write(&binary, "#!/bin/sh\necho etcd Version: 3.3.15\n").unwrap();
+        std::fs::set_permissions(&binary, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let binary = binary.to_str().unwrap();
+        let command = format!("env {binary} {{etcd_flags}}");
+        let mut errors = Vec::new();
+        for spec in ["etcd@3.3.15", "etcd@3.3", binary, &format!("cmd:{command}")] {
+            let error = crate::subject::resolve(spec, &[], &mut |_| {}).unwrap_err();
+            assert!(error.is_usage(), "{error}");
+            errors.push(error.to_string());
+        }
+        for file in [
+            format!("command = '{command}'"),
+            format!("members = 3\ncommand = '{command}'"),
+            "name = 'etcd'\nversion = '3.3.15'\ncommand = 'sh {etcd_flags}'".to_owned(),
+        ] {
+            errors.push(subject(&file).unwrap_err());
+        }
+        errors.push(check_reported_version("3.3.15").unwrap_err().to_string());
+        for error in errors {
+            assert!(
+                error.contains("etcd 3.3") && error.contains("supports etcd 3.4 and later"),
+                "{error}"
+            );
+        }
+        for version in ["3.4.0-rc.1", "0.7.0", ""] {
+            check_reported_version(version).unwrap();
         }
     }
 
