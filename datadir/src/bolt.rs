@@ -48,8 +48,9 @@ pub struct Database {
     meta: Meta,
     /// Whether one of the two meta pages is damaged, so that the other is used.
     pub torn: bool,
-    /// Whether the snapshot checksum is correct. `None` if the file has none.
+    /// Whether the snapshot checksum is correct. `None` if the file does not end with one.
     pub checksum: Option<bool>,
+    extra_bytes: u64,
 }
 
 pub(crate) type Page = Rc<Vec<u8>>;
@@ -146,10 +147,17 @@ impl Database {
             meta,
             torn: first.is_none() || second.is_none(),
             checksum: None,
+            extra_bytes: 0,
         };
-        if length % meta.page_size == CHECKSUM {
+        // A snapshot's checksum follows its last page, whatever was appended later.
+        let allocated = meta.high_water.saturating_mul(meta.page_size);
+        let extra_bytes = length.saturating_sub(allocated).saturating_sub(CHECKSUM);
+        if extra_bytes > 0 && database.has_checksum_at(allocated)? {
+            database.length = allocated;
+            database.extra_bytes = extra_bytes;
+        } else if length % meta.page_size == CHECKSUM {
             database.length -= CHECKSUM;
-            database.checksum = Some(database.checksum_matches()?);
+            database.checksum = Some(database.has_checksum_at(database.length)?);
         }
         Ok(database)
     }
@@ -185,6 +193,7 @@ impl Database {
             meta,
             torn: true,
             checksum: None,
+            extra_bytes: 0,
         })
     }
 
@@ -210,21 +219,32 @@ impl Database {
         self.length
     }
 
-    fn checksum_matches(&self) -> Result<bool, Error> {
+    /// The number of bytes that follow a correct snapshot checksum. etcd does not restore a file that has any.
+    #[doc(hidden)]
+    pub fn extra_bytes(&self) -> u64 {
+        self.extra_bytes
+    }
+
+    /// Whether the SHA-256 of the file's first `end` bytes follows them.
+    fn has_checksum_at(&self, end: u64) -> Result<bool, Error> {
+        let mut saved = [0; CHECKSUM as usize];
+        let read = self.file.read_exact_at(&mut saved, end);
+        read.map_err(Error::io(&self.path))?;
+        // A member's database has zeros here, and need not be hashed.
+        if saved == [0; CHECKSUM as usize] {
+            return Ok(false);
+        }
         let mut hash = Sha256::new();
         let mut chunk = vec![0; 1 << 20];
         let mut at = 0;
-        while at < self.length {
-            let length = (self.length - at).min(chunk.len() as u64) as usize;
+        while at < end {
+            let length = (end - at).min(chunk.len() as u64) as usize;
             let part = &mut chunk[..length];
             let read = self.file.read_exact_at(part, at);
             read.map_err(Error::io(&self.path))?;
             hash.update(&*part);
             at += length as u64;
         }
-        let mut saved = [0; CHECKSUM as usize];
-        let read = self.file.read_exact_at(&mut saved, self.length);
-        read.map_err(Error::io(&self.path))?;
         Ok(hash.finalize().as_slice() == saved)
     }
 

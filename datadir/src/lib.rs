@@ -13,6 +13,8 @@
 
 mod bolt;
 mod compare;
+mod decoding;
+mod entry_kind;
 #[cfg(test)]
 mod fuzz;
 mod layout;
@@ -31,10 +33,12 @@ use std::path::{Path, PathBuf};
 
 pub use bolt::{Database, Row, Rows};
 pub use compare::{Compared, Difference, compare};
+pub use decoding::{RowKind, UndecodableRow};
+pub use entry_kind::EntryKind;
 pub use layout::{Layout, is_member};
 pub use log::{Entry, Log};
 pub use member::{Member, Meta, Revision};
-pub use membership::{MemberChange, Membership, Peer};
+pub use membership::{ConfState, MemberChange, Membership, Peer};
 pub use restore::restore;
 pub use salvage::{
     Evidence, ExclusiveData, Inventory, MemberWal, Recovered, Reference, SalvageInput,

@@ -103,28 +103,61 @@ impl Membership {
 
     /// Applies a membership change, unless etcd would reject it.
     pub fn apply(&mut self, entry: &Entry) {
+        self.try_apply(entry);
+    }
+
+    /// Like [`Self::apply`], and returns whether the change was accepted.
+    #[doc(hidden)]
+    pub fn try_apply(&mut self, entry: &Entry) -> bool {
         let Ok(change) = ConfChange::decode(entry.data.as_slice()) else {
-            return;
+            return false;
         };
         let id = change.node_id;
-        if change.kind == REMOVE_NODE && self.peers.remove(&id).is_some() {
-            self.removed.insert(id);
+        if change.kind == REMOVE_NODE {
+            let is_listed = self.peers.remove(&id).is_some();
+            self.removed.extend(is_listed.then_some(id));
+            return is_listed;
         }
         let Ok(ChangeContext { peer, is_promotion }) = serde_json::from_slice(&change.context)
         else {
-            return;
+            return false;
         };
         let others = self.peers.values().filter(|other| other.id != id);
         let mut urls = others.flat_map(|other| &other.peer_urls);
         if self.removed.contains(&id) || urls.any(|url| peer.peer_urls.contains(url)) {
-            return;
+            return false;
         }
         match (change.kind, self.peers.get_mut(&id)) {
-            (ADD_NODE | ADD_LEARNER, Some(known)) if is_promotion => known.is_learner = false,
+            (ADD_NODE | ADD_LEARNER, Some(known)) if is_promotion && known.is_learner => {
+                known.is_learner = false;
+            }
             (ADD_NODE | ADD_LEARNER, None) if !is_promotion => _ = self.peers.insert(id, peer),
             (UPDATE_NODE, Some(known)) => known.peer_urls = peer.peer_urls,
-            _ => {}
+            _ => return false,
         }
+        true
+    }
+}
+
+/// Raft's own record of who votes (`raftpb.ConfState`). etcd keeps its member list separately, so the two can disagree.
+#[doc(hidden)]
+#[derive(Message, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ConfState {
+    #[prost(uint64, repeated, packed = "false", tag = "1")]
+    pub voters: Vec<u64>,
+    #[prost(uint64, repeated, packed = "false", tag = "2")]
+    pub learners: Vec<u64>,
+}
+
+impl ConfState {
+    /// The state after the last change that the database has applied. `None` if it is unreadable, or if the release
+    /// does not save it. After a restore, it is the old cluster's until the first change.
+    pub fn read(database: &Database) -> Option<Self> {
+        let mut rows = database.rows("meta").ok()?.map_while(Result::ok);
+        let row = rows.find(|row| row.key() == b"confState")?;
+        serde_json::from_slice(row.value()).ok()
     }
 }
 
@@ -181,6 +214,20 @@ impl Entry {
             _ => return None,
         };
         Some((kind, change.node_id))
+    }
+
+    /// Whether the entry is a membership change of a known type, with the member's record if that type needs one.
+    pub(crate) fn is_well_formed_change(&self) -> bool {
+        let Ok(change) = ConfChange::decode(self.data.as_slice()) else {
+            return false;
+        };
+        match change.kind {
+            REMOVE_NODE => true,
+            ADD_NODE | ADD_LEARNER | UPDATE_NODE => {
+                Peer::parse(&change.context).is_some_and(|peer| peer.id == change.node_id)
+            }
+            _ => false,
+        }
     }
 
     /// The ID of the member that this entry removes, if `--force-new-cluster` wrote the entry. Such a removal is

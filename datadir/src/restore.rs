@@ -13,18 +13,12 @@ use prost::Message;
 use serde_json::{Value, json};
 
 use crate::wal::{ENTRY, SNAPSHOT, STATE};
-use crate::{Database, Peer, Rows, WalWriter, Writer};
+use crate::{ConfState, Database, Peer, Rows, WalWriter, Writer};
 
 const TERM: u64 = 1;
 
 /// The length of the SHA-256 that follows the database in a snapshot.
 const CHECKSUM_BYTES: u64 = 32;
-
-#[derive(Message)]
-struct ConfState {
-    #[prost(uint64, repeated, packed = "false", tag = "1")]
-    voters: Vec<u64>,
-}
 
 /// raftpb.ConfChange, of the default type, which adds a voter.
 #[derive(Message)]
@@ -163,6 +157,7 @@ fn write_log(member_dir: &Path, (id, cluster_id): (u64, u64), voters: &[Peer]) -
     let conf_state = || {
         Some(ConfState {
             voters: voters.iter().map(|voter| voter.id).collect(),
+            learners: Vec::new(),
         })
     };
     let mut wal = WalWriter::create(&member_dir.join("wal"), id, cluster_id, 0)?;

@@ -5,6 +5,7 @@ use api::pb::mvccpb::KeyValue;
 use api::pb::{authpb, storagepb};
 use prost::Message as _;
 
+use crate::decoding::is_json;
 use crate::membership::{Peer, parse_id};
 use crate::{Database, Meta, Row};
 
@@ -54,7 +55,6 @@ impl<'b> RowChecker<'b> {
 
     pub(crate) fn check(&mut self, row: &Row) -> Result<(), String> {
         let (key, value) = (row.key(), row.value());
-        let is_json = || serde_json::from_slice::<serde_json::Value>(value).is_ok();
         let is_valid = match (self.bucket, key) {
             _ if row.is_bucket => false,
             (b"key", _) => return self.check_revision(key, value),
@@ -74,7 +74,7 @@ impl<'b> RowChecker<'b> {
             }
             (b"members_removed", _) => parse_id(key).is_some(),
             (b"cluster", b"clusterVersion") | (b"meta", b"storageVersion") => is_version(value),
-            (b"cluster", b"downgrade") | (b"meta", b"confState") => is_json(),
+            (b"cluster", b"downgrade") | (b"meta", b"confState") => is_json(value),
             (b"meta", b"scheduledCompactRev" | b"finishedCompactRev") => {
                 parse_revision(value).is_some()
             }
@@ -84,9 +84,7 @@ impl<'b> RowChecker<'b> {
             return Ok(());
         }
         let bucket = self.bucket.escape_ascii();
-        Err(format!(
-            "a row of the bucket \"{bucket}\" cannot be decoded"
-        ))
+        Err(format!("a row of the bucket \"{bucket}\" is malformed"))
     }
 
     fn check_revision(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
@@ -128,7 +126,7 @@ impl<'b> RowChecker<'b> {
     }
 }
 
-fn is_version(value: &[u8]) -> bool {
+pub(crate) fn is_version(value: &[u8]) -> bool {
     let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
     let parts = || value.split(|byte| *byte == b'.');
     parts().count() == 3 && parts().all(is_number)

@@ -9,7 +9,7 @@ use prost::Message;
 use serde::Deserialize;
 
 use crate::membership::parse_id;
-use crate::{Error, Membership, Peer, SnapshotRecord};
+use crate::{ConfState, Error, Membership, Peer, SnapshotRecord};
 
 /// The maximum size of a snapshot file that is loaded. Without v2 data, such a file has a few kilobytes.
 const SIZE_MAX: u64 = 256 << 20;
@@ -45,6 +45,8 @@ struct RaftSnapshot {
 
 #[derive(Message)]
 struct SnapshotMetadata {
+    #[prost(message, optional, tag = "1")]
+    conf_state: Option<ConfState>,
     #[prost(uint64, tag = "2")]
     index: u64,
     #[prost(uint64, tag = "3")]
@@ -90,27 +92,9 @@ pub fn snap_files(dir: &Path) -> Vec<PathBuf> {
 
 impl SnapFile {
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let damaged = |why: &str| Error::Damaged {
-            path: path.to_owned(),
-            at: 0,
-            why: why.into(),
-        };
-        match path.metadata().map_err(Error::io(path))?.len() {
-            0 => return Err(damaged("the file is empty")),
-            SIZE_MAX.. => {
-                let why = "the file is larger than 256 MiB";
-                return Err(Error::io(path)(std::io::Error::other(why)));
-            }
-            _ => {}
-        }
-        let bytes = std::fs::read(path).map_err(Error::io(path))?;
-        let snapshot = Envelope::decode(bytes.as_slice())
-            .ok()
-            .filter(|envelope| envelope.crc != 0 && envelope.crc == crc32c::crc32c(&envelope.data))
-            .and_then(|envelope| RaftSnapshot::decode(envelope.data.as_slice()).ok())
-            .ok_or_else(|| damaged("the checksum is wrong"))?;
+        let snapshot = read_snapshot(path)?;
         let V2Store { root } = serde_json::from_slice(&snapshot.data).unwrap_or_default();
-        let SnapshotMetadata { index, term } = snapshot.metadata;
+        let SnapshotMetadata { index, term, .. } = snapshot.metadata;
         let has_v2_data = root.children().any(|(name, node)| match name.as_str() {
             "0" => false,
             // The directories of users and roles remain when they are empty.
@@ -126,6 +110,34 @@ impl SnapFile {
             has_v2_data,
         })
     }
+
+    /// Reads Raft's voters and learners at the snapshot's index from the file.
+    #[doc(hidden)]
+    pub fn conf_state(&self) -> Result<Option<ConfState>, Error> {
+        Ok(read_snapshot(&self.path)?.metadata.conf_state)
+    }
+}
+
+fn read_snapshot(path: &Path) -> Result<RaftSnapshot, Error> {
+    let damaged = |why: &str| Error::Damaged {
+        path: path.to_owned(),
+        at: 0,
+        why: why.into(),
+    };
+    match path.metadata().map_err(Error::io(path))?.len() {
+        0 => return Err(damaged("the file is empty")),
+        SIZE_MAX.. => {
+            let why = "the file is larger than 256 MiB";
+            return Err(Error::io(path)(std::io::Error::other(why)));
+        }
+        _ => {}
+    }
+    let bytes = std::fs::read(path).map_err(Error::io(path))?;
+    Envelope::decode(bytes.as_slice())
+        .ok()
+        .filter(|envelope| envelope.crc != 0 && envelope.crc == crc32c::crc32c(&envelope.data))
+        .and_then(|envelope| RaftSnapshot::decode(envelope.data.as_slice()).ok())
+        .ok_or_else(|| damaged("the checksum is wrong"))
 }
 
 fn read_membership(root: &V2Node) -> Membership {

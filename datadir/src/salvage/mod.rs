@@ -270,7 +270,11 @@ impl SalvageInput<'_> {
                 });
             }
         };
-        match database.as_ref().map(|database| database.checksum) {
+        let checksum = |database: &Database| match database.extra_bytes() {
+            0 => database.checksum,
+            _ => Some(true),
+        };
+        match database.as_ref().map(checksum) {
             Some(Some(true)) => report.verification = Verification::SnapshotChecksum,
             Some(None) if self.wal_dir.is_none() => report.problems.push(
                 "There is no WAL (member/wal, or --wal-dir), and no snapshot checksum. Writes that were acknowledged but not yet saved in the database are lost, if there are any.".into(),

@@ -152,7 +152,7 @@ fn may_lag(
 /// Whether the member lists differ, although both members have committed the same entries.
 fn have_different_members(left: &Participant<'_>, right: &Participant<'_>) -> bool {
     let list = |participant: &Participant<'_>| {
-        let peers = participant.member.membership.peers.values();
+        let peers = participant.member.configuration.list().peers.values();
         peers
             .map(|peer| (peer.id, peer.is_learner, peer.peer_urls.clone()))
             .collect::<Vec<_>>()

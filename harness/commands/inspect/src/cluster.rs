@@ -10,12 +10,17 @@ use datadir::{Error, Membership, Peer};
 use prost::Message as _;
 use reports::inspection::{Answer, Coverage, FindingKind, Left, bytes};
 
+use crate::advice::peer_name;
+use crate::configuration::{Configuration, Disagreement, Role, UPDATE_MARKS_VOTER};
 use crate::member::InspectedMember;
+use crate::startup_bugs::bug_with_id;
 
 /// The state of the cluster, according to its most advanced member.
 #[derive(Default)]
 pub(crate) struct Cluster {
+    /// Raft's members, with their roles in Raft.
     pub(crate) membership: Membership,
+    pub(crate) disagreements: Vec<Disagreement>,
     pub(crate) alarms: Alarms,
 }
 
@@ -153,10 +158,15 @@ pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluste
         .iter()
         .filter(|member| member.is_in_cluster && in_cluster().next().is_some());
     let newest = newest.or_else(|| backups.max_by_key(|member| member.report.revision));
+    let mut configuration = newest
+        .map(|member| eventual_configuration(member, members))
+        .unwrap_or_default();
+    for member in in_cluster().filter(|member| !member.has(FindingKind::Removed)) {
+        configuration.adopt_stuck_learners(&member.configuration);
+    }
     let cluster = Cluster {
-        membership: newest
-            .map(|member| eventual_membership(member, members))
-            .unwrap_or_default(),
+        membership: configuration.membership(),
+        disagreements: configuration.disagreements(),
         alarms: with_store
             .max_by_key(rank)
             .map(read_alarms)
@@ -173,6 +183,7 @@ pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluste
         }
         if member.is_data_dir() && member.is_in_cluster {
             report_alarms(member, &cluster.alarms);
+            report_disagreements(member, &cluster);
         } else {
             let alarms = read_alarms(member)?;
             report_alarms(member, &alarms);
@@ -182,21 +193,53 @@ pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluste
     Ok(cluster)
 }
 
-/// A member's member list, with the last changes that a quorum has logged. The commit index is saved lazily.
-fn eventual_membership(newest: &InspectedMember, members: &[InspectedMember]) -> Membership {
-    let mut cluster = Cluster {
-        membership: newest.membership.clone(),
-        ..Cluster::default()
-    };
+/// A member's configuration, with the last changes that a quorum has logged. The commit index is saved lazily.
+fn eventual_configuration(newest: &InspectedMember, members: &[InspectedMember]) -> Configuration {
+    let mut configuration = newest.configuration.clone();
     let changes = newest.wal.iter().flat_map(|wal| &wal.changes);
     for change in changes.filter(|change| change.index > newest.committed()) {
+        let cluster = Cluster {
+            membership: configuration.membership(),
+            ..Cluster::default()
+        };
         let has_change =
             |member: &InspectedMember| member.wal.iter().any(|wal| wal.changes.contains(change));
         if cluster.count_voters(members, has_change) >= cluster.quorum() {
-            cluster.membership.apply(change);
+            configuration.apply(change);
         }
     }
-    cluster.membership
+    configuration
+}
+
+fn report_disagreements(member: &mut InspectedMember, cluster: &Cluster) {
+    if member.wal.is_none() {
+        return;
+    }
+    let describe = |role| match role {
+        Some(Role::Voter) => "a voter",
+        Some(Role::Learner) => "a learner",
+        None => "not a member",
+    };
+    for disagreement in &cluster.disagreements {
+        let id = disagreement.id;
+        let peer = cluster.membership.peers.get(&id);
+        let mut text = format!(
+            "the member list and Raft disagree: {} is {} in the list, but {} in Raft, which decides the quorum",
+            peer.map_or_else(|| format!("{id:x}"), peer_name),
+            describe(disagreement.listed),
+            describe(disagreement.in_raft)
+        );
+        let mut etcd_error = "";
+        if disagreement.is_stuck_learner() {
+            let bug = bug_with_id(UPDATE_MARKS_VOTER).name();
+            text += &format!(
+                ". It cannot be promoted. An update of a learner's peer URLs causes this, as in {bug}"
+            );
+            etcd_error = "can only promote a learner member";
+            member.is_stuck_learner |= member.id == Some(id);
+        }
+        member.add_finding(FindingKind::StaleMembers, text, etcd_error);
+    }
 }
 
 /// Adds a finding to each member if a quorum needs a voter that was added, but has never started.

@@ -1,7 +1,7 @@
 //! Diagnoses members from their files: will each start, will it take writes, and does it hold the right data?
 //!
 //! `startup` takes the steps that etcd takes on one member's files, `release` and `startup_bugs` add what only some
-//! releases do, and `cluster` relates the members' IDs, alarms and quorum.
+//! releases do, `configuration` computes who votes, and `cluster` relates the members' IDs, alarms and quorum.
 //! `replay` checks a database against a WAL, which identifies a faulty member without a majority, and
 //! `compare` checks the members against each other, with `lag` for members at different indexes. `advice` turns the
 //! findings into commands. The tests in `oracle` check all of this against real etcd.
@@ -11,6 +11,7 @@ mod advice;
 mod buckets;
 mod cluster;
 mod compare;
+mod configuration;
 mod defects;
 mod diagnosis;
 mod entries;

@@ -8,6 +8,7 @@ use reports::inspection::{self, Answer, Answers, Finding, FindingKind, InputKind
 use semver::Version;
 
 use crate::cluster::shares_url;
+use crate::configuration::Configuration;
 
 /// A major and minor version of etcd.
 pub(crate) type Branch = (u64, u64);
@@ -34,8 +35,16 @@ pub(crate) struct InspectedMember {
     /// The oldest release that starts on the files, if the one that the user will start does not.
     pub(crate) needed_release: Option<Version>,
     pub(crate) id: Option<u64>,
-    /// The member list after the last entry that is known to be committed.
+    /// The member list and Raft's roles after the last entry that is known to be committed.
+    pub(crate) configuration: Configuration,
+    /// Raft's members in that configuration.
     pub(crate) membership: Membership,
+    /// Whether the member is a learner that the cluster lists as a voter.
+    pub(crate) is_stuck_learner: bool,
+    /// Whether the database's member list is out of date in a way that the release cannot work with.
+    pub(crate) has_stale_members: bool,
+    /// The number of bytes after a backup's correct checksum.
+    pub(crate) extra_bytes: u64,
     /// The member's last known record in a member list, even if it has been removed since.
     pub(crate) former_peer: Option<Peer>,
     /// Whether the member belongs to the cluster that is being compared.
@@ -107,7 +116,11 @@ impl InspectedMember {
             branch: None,
             needed_release: None,
             id: None,
+            configuration: Configuration::default(),
             membership: Membership::default(),
+            is_stuck_learner: false,
+            has_stale_members: false,
+            extra_bytes: 0,
             former_peer: None,
             is_in_cluster: true,
             position: 0,
@@ -233,11 +246,13 @@ impl InspectedMember {
 
     /// The highest index in the member's WAL that is known to be committed.
     pub(crate) fn committed(&self) -> u64 {
-        let known = |wal: &Wal| {
-            let applied = Some(self.meta.consistent_index).filter(|index| *index <= wal.last());
-            wal.commit.max(applied.unwrap_or(0)).min(wal.last())
-        };
-        self.wal.as_ref().map_or(0, known)
+        self.wal.as_ref().map_or(0, |wal| self.committed_in(wal))
+    }
+
+    /// Like [`Self::committed`], while the member's WAL is borrowed out of it.
+    pub(crate) fn committed_in(&self, wal: &Wal) -> u64 {
+        let applied = Some(self.meta.consistent_index).filter(|index| *index <= wal.last());
+        wal.commit.max(applied.unwrap_or(0)).min(wal.last())
     }
 
     /// The term and index of the member's last entry, which order members as a Raft election does.
@@ -282,6 +297,16 @@ impl InspectedMember {
             _ => Some(Wrong::Stuck { why }),
         };
         self.report.wrong = self.report.wrong.take().or(wrong);
+        self.add_finding(kind, text, etcd_error)
+    }
+
+    /// Like [`Self::find`], but does not make the member faulty.
+    pub(crate) fn add_finding(
+        &mut self,
+        kind: FindingKind,
+        text: String,
+        etcd_error: &str,
+    ) -> &mut Self {
         self.report.findings.push(Finding {
             kind,
             text,

@@ -1,7 +1,7 @@
 //! Checks whether a release can start on a member's files.
 
 use checker::known::DiskSymptom;
-use datadir::{Error, Membership, SnapFile};
+use datadir::{Error, Membership, RowKind, SnapFile};
 use reports::inspection::{Answer, FindingKind};
 use scenarios::bugs::{Bug, Range};
 use semver::Version;
@@ -70,6 +70,38 @@ impl<'v> Target<'v> {
             Self::Release(release) => *release >= Version::new(3, 5, 8),
             Self::Branch(branch) => branch >= (3, 5),
             Self::Unknown => false,
+        }
+    }
+
+    /// What etcd reports if it cannot decode such a row at startup, which may be no fixed text. `None` unless the target
+    /// is known to decode it then. A branch counts as its newest release.
+    pub(crate) fn decoding_error(self, kind: RowKind) -> Option<&'static str> {
+        let branch = self.branch();
+        let loads_accounts = match self {
+            Self::Release(release) if branch == Some((3, 4)) => release.patch >= 21,
+            Self::Release(release) => *release >= Version::new(3, 5, 5),
+            Self::Branch(branch) => branch >= (3, 4),
+            Self::Unknown => false,
+        };
+        // 3.4 has other messages, unless it runs with `--logger=zap`.
+        let by_logger = |of_3_4, later| match branch {
+            None => "",
+            Some((3, 4)) => of_3_4,
+            Some(_) => later,
+        };
+        match kind {
+            RowKind::KeyValue => Some(by_logger(
+                "cannot unmarshal event",
+                "failed to unmarshal mvccpb.KeyValue",
+            )),
+            RowKind::Lease => Some("lease proto item"),
+            RowKind::Alarm => Some(""),
+            RowKind::Account if loads_accounts => Some("failed to unmarshal"),
+            RowKind::Membership if branch >= Some((3, 6)) => Some(""),
+            RowKind::Downgrade if branch >= Some((3, 5)) => {
+                Some("failed to unmarshal downgrade information")
+            }
+            _ => None,
         }
     }
 }
@@ -159,6 +191,7 @@ pub(crate) fn check_upgrade(
             bug_names(DiskSymptom::StaleMember)
         );
         if branch >= Some((3, 6)) {
+            member.has_stale_members = true;
             member
                 .find(FindingKind::StaleMembers, text, "")
                 .takes_writes(Answer::Unknown);
@@ -193,6 +226,7 @@ fn check_stale_learners(
     let learners = stored.peers.len() - stored.voters().count() - corrected;
     if branch >= Some((3, 6)) && learners > 1 && stale.len() > corrected {
         let text = format!("{text}, and etcd 3.6 and later allow one learner by default");
+        member.has_stale_members = true;
         member
             .find(FindingKind::StaleMembers, text, "too many learner members")
             .starts(Answer::No);

@@ -302,6 +302,8 @@ impl<'m> Inputs<'m> {
                 | FindingKind::NoLeader
                 | FindingKind::NoSpaceAlarm
                 | FindingKind::WrongRelease => false,
+                // The checksum has verified the data before the extra bytes.
+                FindingKind::BackupDamaged if self.source.extra_bytes > 0 => false,
                 _ => !has_problems,
             };
             let problem = || format!("`gauntlet inspect` reports: {}.", finding.text);

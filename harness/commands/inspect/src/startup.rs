@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use checker::history::words::count;
 use datadir::{
-    Database, DefectKind, Error, Member, MemberChange, Membership, Meta, SnapFile, WAL_FILE_BYTES,
-    Wal, WalEnd, snap_files,
+    Database, DefectKind, EntryKind, Error, Member, Membership, Meta, RowKind, SnapFile,
+    WAL_FILE_BYTES, Wal, WalEnd, snap_files,
 };
 use reports::inspection::{Answer, FindingKind, InputKind};
 use semver::Version;
 
+use crate::configuration::{self, Configuration};
 use crate::member::{Branch, InspectedMember, describe_error, parse_branch};
 use crate::release::{self, Target};
-use crate::replay::may_change_state;
 use crate::startup_bugs::{self, StartupFiles};
 
 const PAGE_BYTES: u64 = 4096;
@@ -44,7 +44,8 @@ pub(crate) fn open(member: &mut InspectedMember) -> Result<(), Error> {
     }
     match Database::open(&layout.database) {
         Ok(database) => {
-            if database.checksum.is_some() && member.wal.is_none() {
+            let has_checksum = database.checksum.is_some() || database.extra_bytes() > 0;
+            if has_checksum && member.wal.is_none() {
                 member.report.input = InputKind::Snapshot;
             }
             read_meta(member, &database);
@@ -68,6 +69,7 @@ fn is_redb(path: &Path) -> bool {
 fn read_meta(member: &mut InspectedMember, database: &Database) {
     member.meta = Meta::read(database).unwrap_or_default();
     member.membership = Membership::read(database).unwrap_or_default();
+    member.configuration = Configuration::new(member.membership.clone(), None);
     let meta = &member.meta;
     member.branch = parse_branch(&meta.cluster_version).or(parse_branch(&meta.storage_version));
     let versions = [&meta.storage_version, &meta.cluster_version];
@@ -149,7 +151,6 @@ pub(crate) fn check(
             .find(FindingKind::DatabaseMissing, text, "")
             .right_data(Answer::No);
     }
-    check_unapplied_entries(member, &wal)?;
     if is_wal_usable {
         let files = StartupFiles {
             wal: &wal,
@@ -162,32 +163,50 @@ pub(crate) fn check(
     check_proxy_dir(member, layout.member_dir.as_deref());
     member.report.files.push(describe_wal(&wal));
     let stored = member.membership.clone();
+    configuration::resolve(member, &wal, snap.as_ref(), target)?;
+    check_unapplied_entries(member, &wal, target)?;
     member.wal = Some(wal);
-    resolve_membership(member, snap.as_ref(), branch);
     release::check_version(member, release);
     release::check_upgrade(member, release, snap.as_ref(), &stored)
 }
 
-/// Checks the entries that etcd applies at its next start. If it cannot apply one, it fails at every start.
-fn check_unapplied_entries(member: &mut InspectedMember, wal: &Wal) -> Result<(), Error> {
-    let mut requests = 0;
+/// Checks the entries that etcd applies at its next start. If it cannot apply one, it fails at every start, so each must
+/// be understood.
+fn check_unapplied_entries(
+    member: &mut InspectedMember,
+    wal: &Wal,
+    target: Target,
+) -> Result<(), Error> {
+    let mut configuration = member.configuration.clone();
+    let committed = member.committed_in(wal);
     for entry in wal.entries(member.meta.consistent_index.saturating_add(1)..=wal.last()) {
         let entry = entry?;
-        if entry.is_unmodelled() {
+        if entry.index > committed {
+            configuration.apply(&entry);
+        }
+        let is_understood = match entry.kind() {
+            EntryKind::Ordinary => true,
+            EntryKind::NeedsVersion(version) => {
+                parse_branch(&version).is_some_and(|needed| match target {
+                    Target::Release(_) => Some(needed) <= target.branch(),
+                    // The member that logged the entry may already run a newer release than its files state.
+                    Target::Branch(_) | Target::Unknown => true,
+                })
+            }
+            EntryKind::NeedsMember(id) => {
+                let Membership { peers, removed } = configuration.membership();
+                peers.is_empty() || peers.contains_key(&id) || removed.contains(&id)
+            }
+            _ => false,
+        };
+        if !is_understood {
             member.doubt(format_args!(
-                "it has yet to apply WAL entry {}, a request whose effect gauntlet does not model. If etcd does not start, use --salvage, which leaves that entry out",
+                "it has yet to apply WAL entry {}, a request whose effect gauntlet does not model. If etcd does not start, use --salvage",
                 entry.index
             ));
             member.starts(Answer::Unknown).right_data(Answer::Unknown);
-            return Ok(());
+            break;
         }
-        requests += usize::from(may_change_state(&entry));
-    }
-    if requests > 0 && member.store.is_some() {
-        member.leave_unchecked(format_args!(
-            "that etcd can apply the {} that only its WAL has so far",
-            count(requests, "request")
-        ));
     }
     Ok(())
 }
@@ -278,42 +297,73 @@ fn check_database(member: &mut InspectedMember, path: &Path, target: Target) -> 
         }
         Err((_, error @ Error::Io { .. })) => member.unreadable(&error),
         Err((kind, error)) => {
-            let is_tree = kind == Some(DefectKind::Tree);
-            let etcd_error = if is_tree {
-                "failed to get all reachable pages"
-            } else {
-                ""
+            let fatal = match kind {
+                Some(DefectKind::Tree) if target.checks_pages() => {
+                    Some((describe_error(&error), "failed to get all reachable pages"))
+                }
+                Some(DefectKind::Content) => find_fatal_row(member, path, target),
+                _ => None,
             };
-            member.find(
-                FindingKind::DatabaseDamaged,
-                describe_error(&error),
-                etcd_error,
-            );
-            let is_fatal = is_tree && target.checks_pages();
-            member.starts(if is_fatal {
-                Answer::No
-            } else {
-                Answer::Unknown
-            });
+            let (text, etcd_error, starts) = match fatal {
+                Some((text, etcd_error)) => (text, etcd_error, Answer::No),
+                None => (describe_error(&error), "", Answer::Unknown),
+            };
+            member
+                .find(FindingKind::DatabaseDamaged, text, etcd_error)
+                .starts(starts);
             member.right_data(Answer::No);
         }
     }
     true
 }
 
+/// Describes a row that the target cannot decode at startup, together with etcd's error.
+fn find_fatal_row(
+    member: &InspectedMember,
+    path: &Path,
+    target: Target,
+) -> Option<(String, &'static str)> {
+    let checks_types = target.branch().is_some_and(|branch| branch < (3, 7));
+    let rows = Database::open(path).ok()?.undecodable_rows(checks_types);
+    // A restore replaces the rows about the cluster.
+    let is_kept =
+        |kind| member.is_data_dir() || !matches!(kind, RowKind::Membership | RowKind::Downgrade);
+    let mut kept = rows.iter().filter(|row| is_kept(row.kind));
+    kept.find_map(|row| Some((describe_error(&row.error), target.decoding_error(row.kind)?)))
+}
+
 /// Checks what `etcdutl snapshot restore` checks.
 fn check_backup(member: &mut InspectedMember, database: &Database) {
     const NO_HASH: &str = "snapshot missing hash but --skip-hash-check=false";
+    const WRONG_HASH: &str = "expected sha256";
+    member.extra_bytes = database.extra_bytes();
+    if member.extra_bytes > 0 {
+        let text = format!(
+            "the snapshot is complete and its checksum is right, but the file has {} after the checksum, so etcd does not restore it",
+            count(member.extra_bytes as usize, "extra byte")
+        );
+        // The restore recognises a checksum by the file's size.
+        let is_aligned = member.extra_bytes.is_multiple_of(SECTOR_BYTES);
+        let etcd_error = if is_aligned { WRONG_HASH } else { NO_HASH };
+        member
+            .find(FindingKind::BackupDamaged, text, etcd_error)
+            .starts(Answer::No);
+        return;
+    }
     let allocated = database.page_count().saturating_mul(database.page_size());
     let is_aligned = database.size().is_multiple_of(database.page_size());
     let (text, etcd_error) = match database.checksum {
         Some(true) => return,
         Some(false) => (
             "the snapshot's checksum is wrong: the file was truncated or damaged after it was saved",
-            "expected sha256",
+            WRONG_HASH,
         ),
-        None if !is_aligned || database.size() < allocated => (
+        None if database.size() < allocated => (
             "the file is truncated, so it has no valid checksum",
+            NO_HASH,
+        ),
+        None if !is_aligned => (
+            "the file has all its pages, but no valid checksum follows them: its end is cut off, damaged, or has extra bytes",
             NO_HASH,
         ),
         // A member's database has room to grow, whereas a snapshot ends with its last page.
@@ -535,73 +585,5 @@ fn check_database_age(member: &mut InspectedMember, has_database: bool, wal: &Wa
         member
             .find(FindingKind::DatabaseStale, text, NO_SNAPSHOT)
             .starts(Answer::No);
-    }
-}
-
-/// Computes the member list that Raft uses. Before 3.7 it comes from the snapshot file or the WAL, because the
-/// database's may be out of date (etcd #19557 and #20967).
-fn resolve_membership(
-    member: &mut InspectedMember,
-    snap: Option<&SnapFile>,
-    branch: Option<Branch>,
-) {
-    let Some(wal) = &member.wal else { return };
-    let stored = &member.membership;
-    let (mut membership, from) = match snap {
-        _ if branch >= Some((3, 7)) && member.branch >= Some((3, 6)) && member.store.is_some() => {
-            (stored.clone(), member.meta.consistent_index)
-        }
-        Some(snap) if !snap.membership.peers.is_empty() => {
-            (snap.membership.clone(), snap.record.index)
-        }
-        _ if wal.first() == 1 && wal.last() > 0 => (Membership::default(), 0),
-        _ => (stored.clone(), member.meta.consistent_index),
-    };
-    let committed = member.committed();
-    let own = |membership: &Membership| membership.peers.get(&wal.member_id).cloned();
-    let mut former_peer = own(stored).or(snap.and_then(|snap| own(&snap.membership)));
-    let mut history = Membership::default();
-    for change in wal
-        .changes
-        .iter()
-        .filter(|change| change.index <= committed)
-    {
-        history.apply(change);
-        former_peer = former_peer.or(own(&history));
-        if let Some(peer) = &mut former_peer
-            && change.member_change() == Some((MemberChange::Promote, wal.member_id))
-        {
-            peer.is_learner = false;
-        }
-        if change.index > from {
-            membership.apply(change);
-        }
-    }
-    for peer in membership.peers.values_mut() {
-        if let Some(known) = stored
-            .peers
-            .get(&peer.id)
-            .filter(|known| !known.client_urls.is_empty())
-        {
-            peer.name.clone_from(&known.name);
-            peer.client_urls.clone_from(&known.client_urls);
-        }
-    }
-    // The database may lack client URLs, which only the advice needs.
-    let mut entries = wal.entries(0..=wal.last()).map_while(Result::ok);
-    while membership
-        .peers
-        .values()
-        .any(|peer| peer.client_urls.is_empty())
-        && let Some(published) = entries.find_map(|entry| entry.published_attributes())
-    {
-        if let Some(peer) = membership.peers.get_mut(&published.id) {
-            (peer.name, peer.client_urls) = (published.name, published.client_urls);
-        }
-    }
-    drop(entries);
-    member.former_peer = former_peer;
-    if !membership.peers.is_empty() {
-        member.membership = membership;
     }
 }

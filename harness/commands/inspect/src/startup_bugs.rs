@@ -2,16 +2,20 @@
 //!
 //! The known-bug list has the releases. The conditions are those of etcd's source before each fix.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use api::pb::authpb::User;
 use checker::known::DiskSymptom;
 use datadir::{Entry, Error, MemberChange, Membership, SnapFile, Wal, snap_files};
+use prost::Message as _;
 use reports::inspection::{Answer, FindingKind, bytes};
 use scenarios::bugs::{self, Bug, Range};
 use semver::Version;
 
 use crate::member::InspectedMember;
 use crate::release::Target;
+use crate::replay::changes_auth;
 
 /// The size of the smallest WAL record that triggers [`Trigger::LargeRecord`].
 const RECORD_LIMIT_BYTES: u64 = 10 << 20;
@@ -32,6 +36,10 @@ pub(crate) enum Trigger {
     LearnerAfterSkippedPromotion,
     /// `Apply` decodes every entry as a v3 request.
     V2Request,
+    /// `UserChangePassword` assumes that the user has options, which etcd 3.3 did not store.
+    PasswordOfOldUser,
+    /// The same, but the entry may still be overwritten or rejected.
+    PossiblePasswordOfOldUser,
     /// The lessor loads only leases with an ID of 0 or more.
     NegativeLease,
     /// `NewAuthStore` does not fill the cache of permissions.
@@ -51,7 +59,7 @@ enum Effect {
 
 impl Trigger {
     #[cfg(test)]
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::LargeRecord,
         Self::PartialRecord,
         Self::ReceivedSnapshot,
@@ -59,6 +67,8 @@ impl Trigger {
         Self::ChangeOfRemovedMember,
         Self::LearnerAfterSkippedPromotion,
         Self::V2Request,
+        Self::PasswordOfOldUser,
+        Self::PossiblePasswordOfOldUser,
         Self::NegativeLease,
         Self::AuthEnabled,
     ];
@@ -72,6 +82,9 @@ impl Trigger {
             Self::ChangeOfRemovedMember => DiskSymptom::ChangeOfRemovedMember,
             Self::LearnerAfterSkippedPromotion => DiskSymptom::LearnerAfterSkippedPromotion,
             Self::V2Request => DiskSymptom::V2Request,
+            Self::PasswordOfOldUser | Self::PossiblePasswordOfOldUser => {
+                return vec![bug_with_id("PR 15432")];
+            }
             Self::NegativeLease => DiskSymptom::NegativeLease,
             Self::AuthEnabled => DiskSymptom::AuthEnabled,
         };
@@ -84,10 +97,12 @@ impl Trigger {
                 Effect::Exits("wal: max entry size limit exceeded")
             }
             Self::ReceivedSnapshot => Effect::Exits("tx closed"),
-            Self::ChangeOfRemovedMember => Effect::Exits("nil pointer dereference"),
+            Self::ChangeOfRemovedMember | Self::PasswordOfOldUser => {
+                Effect::Exits("nil pointer dereference")
+            }
             Self::UncommittedSnapshot => Effect::Exits("is out of range"),
             Self::V2Request => Effect::Exits("unmarshal should never fail"),
-            Self::LearnerAfterSkippedPromotion => Effect::MayExit,
+            Self::LearnerAfterSkippedPromotion | Self::PossiblePasswordOfOldUser => Effect::MayExit,
             Self::NegativeLease | Self::AuthEnabled => Effect::MayDiverge,
         }
     }
@@ -102,6 +117,11 @@ impl Trigger {
 pub(crate) fn bugs_with(symptom: DiskSymptom) -> impl Iterator<Item = &'static Bug> {
     let bugs = bugs::record().iter();
     bugs.filter(move |bug| bug.on_disk.contains(&symptom))
+}
+
+pub(crate) fn bug_with_id(id: &str) -> &'static Bug {
+    let mut bugs = bugs::record().iter();
+    bugs.find(|bug| bug.id == id).expect("a built-in bug")
 }
 
 /// What etcd reads of a member's files at startup.
@@ -222,6 +242,10 @@ fn find_triggers(
             }
         }
     }
+    if let Some(trigger) = find_password_change(member, wal)? {
+        let cause = "it has yet to change the password of a user that etcd 3.3 or earlier created";
+        add(trigger, cause);
+    }
     let leases = member.store.iter().flat_map(|store| store.leases());
     if leases.flatten().any(|id| id < 0) {
         add(Trigger::NegativeLease, "it has a lease with a negative ID");
@@ -230,6 +254,48 @@ fn find_triggers(
         add(Trigger::AuthEnabled, "it has auth enabled");
     }
     Ok(triggers)
+}
+
+/// Finds an unapplied change of the password of a user without options.
+fn find_password_change(member: &InspectedMember, wal: &Wal) -> Result<Option<Trigger>, Error> {
+    let Some(store) = &member.store else {
+        return Ok(None);
+    };
+    let mut users = BTreeMap::new();
+    for row in store.database.rows("authUsers")? {
+        let user = User::decode(row?.value()).unwrap_or_default();
+        users.insert(user.name.clone(), user);
+    }
+    if users.values().all(|user| user.options.is_some()) {
+        return Ok(None);
+    }
+    let user = |name: &str| users.get(name.as_bytes());
+    let mut are_accounts_current = true;
+    for entry in wal.entries(member.meta.consistent_index.saturating_add(1)..=wal.last()) {
+        let entry = entry?;
+        let Some(request) = entry.request() else {
+            continue;
+        };
+        let change = request.auth_user_change_password.as_ref();
+        let changed = change.and_then(|change| user(&change.name));
+        if changed.is_none_or(|changed| changed.options.is_some()) {
+            are_accounts_current &= !changes_auth(&request);
+            continue;
+        }
+        let sender = request.header.and_then(|header| user(&header.username));
+        let is_root = sender.is_some_and(|sender| sender.roles.iter().any(|role| role == "root"));
+        if are_accounts_current && member.meta.auth && !is_root {
+            continue;
+        }
+        let will_commit =
+            entry.index <= member.committed_in(wal) || member.membership.voters().count() == 1;
+        return Ok(Some(if are_accounts_current && will_commit {
+            Trigger::PasswordOfOldUser
+        } else {
+            Trigger::PossiblePasswordOfOldUser
+        }));
+    }
+    Ok(None)
 }
 
 fn changes_removed_member(changes: &[(MemberChange, u64)], stored: &Membership) -> bool {

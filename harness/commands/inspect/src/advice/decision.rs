@@ -150,6 +150,7 @@ impl<'m> Outage<'m> {
             .find(|node| node.member.position == member.position);
         let is_plain_backup = member.report.input == InputKind::Snapshot
             && !member.is_unpacked
+            && member.extra_bytes == 0
             && !source.is_doubtful()
             && source.recovered.report.wal_writes == 0;
         match node {

@@ -45,7 +45,7 @@ pub(super) fn before_recovery(members: &[InspectedMember], keeps_cluster: bool) 
     procedures
 }
 
-/// The procedures for alarms and damaged backups.
+/// The procedures for alarms, learners that are listed as voters, and damaged backups.
 pub(super) fn after_recovery(
     members: &[InspectedMember],
     repaired: &RepairedCluster,
@@ -53,10 +53,53 @@ pub(super) fn after_recovery(
     let mut backups = Vec::from_iter(members.iter().filter(|member| !member.is_data_dir()));
     backups.sort_by_key(|backup| (std::cmp::Reverse(backup.progress()), backup.name()));
     let alarms = clear_alarms(members, repaired).or_else(|| disarm_after_restore(&backups));
+    let (extended, others): (Vec<_>, Vec<_>) = backups
+        .into_iter()
+        .partition(|backup| backup.extra_bytes > 0 && backup.store.is_some());
     alarms
         .into_iter()
-        .chain(use_other_backup(&backups, repaired.has_new_data))
+        .chain(remove_unread_learners(members, repaired))
+        .chain(extended.into_iter().map(drop_extra_bytes))
+        .chain(use_other_backup(&others, repaired.has_new_data))
         .collect()
+}
+
+/// Removes the learners that are listed as voters, if their files were not passed. The others are replaced.
+fn remove_unread_learners(members: &[InspectedMember], repaired: &RepairedCluster) -> Vec<Advice> {
+    let is_stuck = |peer: &&Peer| {
+        let mut disagreements = repaired.cluster.disagreements.iter();
+        disagreements.any(|found| found.id == peer.id && found.is_stuck_learner())
+            && members.iter().all(|member| member.id != Some(peer.id))
+    };
+    let voters = repaired.peers.iter().filter(|peer| !peer.is_learner);
+    let etcdctl = etcdctl(&voters.cloned().collect::<Vec<_>>());
+    let remove = |peer: &Peer| {
+        let name = peer_name(peer);
+        let steps = vec![
+            command(
+                format!("With the voters running, remove {name} from the cluster:"),
+                format!("{etcdctl} member remove {:x}", peer.id),
+            ),
+            step("Add it again as a learner, and start it with an empty data directory."),
+        ];
+        let advice = advice(AdviceKind::ReplaceMember, format!("Replace {name}"), steps);
+        with_platforms(advice, Task::RunEtcdctl)
+    };
+    repaired.peers.iter().filter(is_stuck).map(remove).collect()
+}
+
+fn drop_extra_bytes(backup: &InspectedMember) -> Advice {
+    let steps = vec![command(
+        "Write its data to a new snapshot, and restore that one:",
+        salvage_command(backup),
+    )];
+    let title = format!("Use {} without its extra bytes", backup.name());
+    advice(AdviceKind::UseOtherBackup, title, steps)
+}
+
+fn salvage_command(backup: &InspectedMember) -> String {
+    let path = quoted_path(&backup.shown);
+    format!("gauntlet inspect {path} --salvage salvaged.db")
 }
 
 fn clear_alarms(members: &[InspectedMember], repaired: &RepairedCluster) -> Option<Advice> {
@@ -208,7 +251,7 @@ fn change_release(members: &[InspectedMember]) -> Option<Advice> {
     if let Some(member) = having(FindingKind::V2Data) {
         steps.extend(delete_v2_data(member));
     }
-    if having(FindingKind::StaleMembers).is_some() {
+    if members.iter().any(|member| member.has_stale_members) {
         steps.push(step(
             "Start the members with etcd 3.5.32 or later, which corrects the member list in the database. Then upgrade.",
         ));
@@ -254,13 +297,9 @@ fn use_other_backup(backups: &[&InspectedMember], replaces_data: bool) -> Option
         },
     )];
     if intact.is_empty() && !replaces_data {
-        let salvage = format!(
-            "gauntlet inspect {} --salvage salvaged.db",
-            quoted_path(&first.shown)
-        );
         steps.push(command(
             "If there is none, write what can be read to a new snapshot:",
-            salvage,
+            salvage_command(first),
         ));
     }
     let title = format!(

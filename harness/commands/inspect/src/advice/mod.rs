@@ -46,7 +46,7 @@ const REPAIRABLE: [FindingKind; 8] = [
 
 fn needs_new_data(member: &InspectedMember) -> bool {
     let mut findings = member.report.findings.iter();
-    findings.any(|finding| !REPAIRABLE.contains(&finding.kind))
+    member.is_stuck_learner || findings.any(|finding| !REPAIRABLE.contains(&finding.kind))
 }
 
 /// Chooses the procedures, and adds a finding to each member that lacks the chosen data. `keep` names the input whose

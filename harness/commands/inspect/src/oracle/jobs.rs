@@ -28,8 +28,9 @@ pub(super) fn full(releases: &[String], states: usize, outages: usize) -> Vec<Jo
                 &Cause::MISTAKES[..],
                 &Cause::FAULTS,
                 &Cause::LEARNERS_AND_COMPACTIONS,
-            ][number % 3];
-            causes[number / 3 % causes.len()]
+                &Cause::REJECTED_CHANGES,
+            ][number % 4];
+            causes[number / 4 % causes.len()]
         };
         Job {
             release: release.into(),
@@ -41,6 +42,18 @@ pub(super) fn full(releases: &[String], states: usize, outages: usize) -> Vec<Jo
         }
     };
     releases.iter().enumerate().map(job).collect()
+}
+
+/// The outages with rejected membership changes, on one release.
+pub(super) fn rejected_changes(release: &str) -> Job {
+    Job {
+        release: release.into(),
+        sizes: vec![1],
+        uses_large_wal: false,
+        variations: Vec::new(),
+        damages: Vec::new(),
+        outages: Cause::REJECTED_CHANGES.into(),
+    }
 }
 
 /// A small set of jobs for CI, on one release that starts from snapshot files and one that does not.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::pb::etcdserverpb as pb;
+use tonic::Status;
 
 use super::etcd::{Process, Testbed, wait_for};
 
@@ -88,4 +89,70 @@ pub(super) fn remove(testbed: &Testbed, id: u64) {
         }
     };
     wait_for(attempt).unwrap();
+}
+
+/// Updates a member's peer URL to the one that it has, through m1.
+pub(super) fn update(testbed: &Testbed, id: u64, member: usize) {
+    let client = testbed.client(0);
+    let request = pb::MemberUpdateRequest {
+        id,
+        peer_urls: vec![testbed.peer_url(member)],
+    };
+    wait_for(|| {
+        client
+            .send(client.cluster().member_update(request.clone()))
+            .ok()
+    })
+    .unwrap();
+}
+
+/// Repeats a request until etcd rejects it with an error that ends with `error`.
+fn expect_rejection<T>(error: &str, send: impl Fn() -> Result<T, Status>) {
+    let is_rejected = || send().is_err_and(|status| status.message().ends_with(error));
+    wait_for(|| is_rejected().then_some(())).expect(error);
+}
+
+/// Requests the promotion of a member that is listed as a voter, through m1.
+pub(super) fn fail_to_promote(testbed: &Testbed, id: u64) {
+    let client = testbed.client(0);
+    expect_rejection("can only promote a learner member", || {
+        client.send(
+            client
+                .cluster()
+                .member_promote(pb::MemberPromoteRequest { id }),
+        )
+    });
+}
+
+/// Logs each kind of change that etcd rejects when it applies it. m1 and m2 must be voters, and m3 a learner.
+pub(super) fn log_rejected_changes(testbed: &Testbed) {
+    const UNKNOWN_ID: u64 = 1;
+    const UNUSED_URL: &str = "http://127.0.0.1:1";
+    let client = testbed.client(0);
+    let voter = testbed.client(1).member_id();
+    let add = |url: &str, is_learner| {
+        let request = pb::MemberAddRequest {
+            peer_urls: vec![url.into()],
+            is_learner,
+        };
+        client.send(client.cluster().member_add(request))
+    };
+    let update = |id, url: &str| {
+        let request = pb::MemberUpdateRequest {
+            id,
+            peer_urls: vec![url.into()],
+        };
+        client.send(client.cluster().member_update(request))
+    };
+    expect_rejection("already exists", || add(&testbed.peer_url(1), false));
+    expect_rejection("too many learner members in cluster", || {
+        add(UNUSED_URL, true)
+    });
+    expect_rejection("already exists", || update(voter, &testbed.peer_url(0)));
+    expect_rejection("not found", || update(UNKNOWN_ID, UNUSED_URL));
+    expect_rejection("not found", || {
+        let request = pb::MemberRemoveRequest { id: UNKNOWN_ID };
+        client.send(client.cluster().member_remove(request))
+    });
+    fail_to_promote(testbed, voter);
 }

@@ -270,3 +270,18 @@ fn inspect_predicts_what_etcd_does() {
         "no salvage was proven"
     );
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn repairs_work_after_rejected_membership_changes() {
+    let tally = Tally::default();
+    // 3.5.16 rejects the promotion of an updated learner, and 3.6.17 does so only in a replay.
+    for release in ["3.5.16", "3.6.17"] {
+        let seed = number_from_env("ORACLE_SEED").unwrap_or(1) as u64;
+        let job = jobs::rejected_changes(release);
+        run(&job, Testbed::new(release), seed, &tally);
+    }
+    tally.print();
+    let failures = tally.failures.lock().unwrap().len();
+    assert_eq!(failures, 0, "outages failed; see above");
+}

@@ -12,9 +12,14 @@ use rand_chacha::ChaCha8Rng;
 
 use super::damage::{Damage, replace_all};
 use super::etcd::{Process, Testbed, wait_for};
-use super::membership::{LENIENT, add_member, join_as_learner, promote, remove};
+use super::membership::{
+    LENIENT, add_member, fail_to_promote, join_as_learner, log_rejected_changes, promote, remove,
+    update,
+};
 use super::states::{SNAPSHOT_OFTEN, State};
 use super::workload::{compact, pad_wal, write};
+use crate::configuration::UPDATE_MARKS_VOTER;
+use crate::startup_bugs::bug_with_id;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
@@ -53,6 +58,15 @@ pub(super) enum Cause {
     VoterLostBesideLearner,
     /// A member that joined as a learner was promoted, and then removed.
     PromotedAndRemoved,
+    /// The WAL has each kind of rejected membership change, and a learner is damaged.
+    RejectedChanges,
+    /// A learner's peer URL was updated before its promotion, which some releases then reject.
+    UpdatedLearner {
+        /// Whether one of the two other voters is lost. It always is if the promotion lasts.
+        loses_voter: bool,
+        /// Whether a Raft snapshot follows the promotion.
+        has_snapshot: bool,
+    },
     /// A member lacks a lease, so its revocation deletes nothing there.
     LostLease(Compaction),
     /// Random damage to this many of three members.
@@ -152,6 +166,21 @@ impl Cause {
         LostLease(Compaction::Never),
         DamagedLearner,
     ];
+    pub(super) const REJECTED_CHANGES: [Self; 4] = [
+        RejectedChanges,
+        UpdatedLearner {
+            loses_voter: true,
+            has_snapshot: false,
+        },
+        UpdatedLearner {
+            loses_voter: true,
+            has_snapshot: true,
+        },
+        UpdatedLearner {
+            loses_voter: false,
+            has_snapshot: false,
+        },
+    ];
 
     /// Whether the outage can start from this healthy cluster.
     pub(super) fn fits(self, base: &State) -> bool {
@@ -159,6 +188,7 @@ impl Cause {
             UnstartedVoter | OnlyLearnerLeft | BackupAndWal | RestoredAndLost => 1,
             LearnerOverQuota | RunningLearnerOverQuota | DamagedLearner => 1,
             VoterLostBesideLearner | PromotedAndRemoved => 1,
+            RejectedChanges | UpdatedLearner { .. } => 1,
             Damaged(size, _) => size,
             _ => 3,
         };
@@ -177,7 +207,10 @@ impl Cause {
         outage.flags = match self {
             // The advice waits for a line of the learner's log.
             LearnerOverQuota | RunningLearnerOverQuota => vec![QUOTA_FLAG, "--log-level=info"],
-            VoterLostBesideLearner => vec![SNAPSHOT_OFTEN],
+            VoterLostBesideLearner
+            | UpdatedLearner {
+                has_snapshot: true, ..
+            } => vec![SNAPSHOT_OFTEN],
             _ => Vec::new(),
         };
         let mut operator = Operator {
@@ -260,10 +293,42 @@ impl Operator<'_> {
                 self.damage(1, Damage::NewestWalEmpty);
                 self.outage.learner = Some(1);
             }
+            RejectedChanges => {
+                self.add_voter_and_learner();
+                log_rejected_changes(self.testbed);
+                self.write(0);
+                self.shut_down();
+                self.damage(2, Damage::NewestWalEmpty);
+                self.outage.learner = Some(2);
+            }
+            UpdatedLearner {
+                loses_voter,
+                has_snapshot,
+            } => {
+                self.add_voter_and_learner();
+                let id = self.testbed.status(2).header.unwrap().member_id;
+                update(self.testbed, id, 2);
+                let bug = bug_with_id(UPDATE_MARKS_VOTER);
+                let is_rejected = bug.releases.affects(&self.testbed.release);
+                if is_rejected {
+                    fail_to_promote(self.testbed, id);
+                } else {
+                    promote(self.testbed, 2);
+                }
+                // 3.6 rejects the promotion when it replays it.
+                let is_stuck = is_rejected || (self.testbed.release.minor == 6 && !has_snapshot);
+                self.outage.learner = is_stuck.then_some(2);
+                if has_snapshot {
+                    pad_wal(self.testbed, 0, 45, 1);
+                }
+                self.write(0);
+                self.shut_down();
+                if loses_voter || !is_stuck {
+                    self.empty(&[1]);
+                }
+            }
             VoterLostBesideLearner => {
-                self.join_as_learner(1);
-                promote(self.testbed, 1);
-                self.join_as_learner(2);
+                self.add_voter_and_learner();
                 pad_wal(self.testbed, 0, 45, 1);
                 self.write(0);
                 self.shut_down();
@@ -447,6 +512,12 @@ impl Operator<'_> {
         let process = join_as_learner(self.testbed, state.path(), member, &voters, flags);
         self.processes[member] = Some(process);
         state.size = member + 1;
+    }
+
+    fn add_voter_and_learner(&mut self) {
+        self.join_as_learner(1);
+        promote(self.testbed, 1);
+        self.join_as_learner(2);
     }
 
     /// Overwrites one key through m1 until a NOSPACE alarm is active.

@@ -2,12 +2,15 @@
 
 use std::fs;
 
-use datadir::{SnapFile, snap_files};
+use api::pb::authpb::User;
+use api::pb::etcdserverpb as pb;
+use datadir::{Database, SnapFile, snap_files};
+use prost::Message as _;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use reports::inspection::{Answer, Inspection};
 
-use super::damage::{patch, record_offsets};
+use super::damage::{patch, record_offsets, replace_all};
 use super::etcd::{Process, Testbed, wait_for};
 use super::judge::summarize;
 use super::membership::{LENIENT, join_as_learner, promote, remove};
@@ -17,6 +20,8 @@ use super::workload::{pad_wal, write};
 use super::{Tally, number_from_env, recovery, releases};
 use crate::inspect;
 use crate::startup_bugs::Trigger;
+
+const OLD_USER: &str = "old";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Case {
@@ -65,6 +70,15 @@ impl Case {
                 }
                 state.size = processes.len();
             }
+            Self::Triggers(Trigger::PasswordOfOldUser) => {
+                let client = testbed.client(0);
+                let request = pb::AuthUserAddRequest {
+                    name: OLD_USER.into(),
+                    password: "first".into(),
+                    ..Default::default()
+                };
+                client.send(client.auth().user_add(request)).unwrap();
+            }
             Self::V2Read => testbed.read_v2(0),
             Self::Triggers(_) => {}
         }
@@ -110,6 +124,36 @@ fn change_stopped(
             } else {
                 *state = later;
             }
+        }
+        Trigger::PasswordOfOldUser => {
+            let path = state.database(0);
+            let database = Database::open(&path).unwrap();
+            let row = database.rows("authUsers").unwrap().next().unwrap().unwrap();
+            let user = User::decode(row.value()).unwrap();
+            let old = User {
+                options: None,
+                ..user
+            };
+            // An unknown field keeps the row's length.
+            let old_row = [old.encode_to_vec(), vec![0x28, 0]].concat();
+            let mut bytes = fs::read(&path).unwrap();
+            replace_all(&mut bytes, row.value(), &old_row);
+            fs::write(&path, &bytes).unwrap();
+
+            // A fixed release logs the request reliably. The old database makes it unapplied again.
+            testbed.switch_to("3.5.37");
+            let processes = state.start(testbed, &[]);
+            let client = testbed.client(0);
+            let request = pb::AuthUserChangePasswordRequest {
+                name: OLD_USER.into(),
+                password: "second".into(),
+                ..Default::default()
+            };
+            client
+                .send(client.auth().user_change_password(request))
+                .unwrap();
+            Process::stop_all(processes);
+            fs::write(path, bytes).unwrap();
         }
         Trigger::V2Request => {
             testbed.switch_to("3.6.17");
@@ -182,8 +226,11 @@ fn each_release_starts_as_predicted() {
         (Case::V2Read, "3.6.17".to_owned()),
     ];
     for trigger in Trigger::ALL {
-        // Every release starts on these, and `inspect` only adds a note.
-        if !matches!(trigger, Trigger::NegativeLease | Trigger::AuthEnabled) {
+        // `inspect` predicts no failure for these.
+        if !matches!(
+            trigger,
+            Trigger::NegativeLease | Trigger::AuthEnabled | Trigger::PossiblePasswordOfOldUser
+        ) {
             let releases = releases::for_trigger(trigger, &tally).into_iter();
             cases.extend(releases.map(|release| (Case::Triggers(trigger), release)));
         }

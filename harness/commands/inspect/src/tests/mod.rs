@@ -1,5 +1,6 @@
 //! Diagnoses of synthetic members of etcd 3.7, which needs no snapshot files. `oracle` tests real ones.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -16,9 +17,12 @@ use crate::{Options, inspect, inspect_with};
 mod defects;
 mod known;
 mod lag;
+mod membership;
+mod pending;
 mod releases;
 mod repair;
 mod restore;
+mod rows;
 mod salvage;
 mod startup;
 
@@ -172,6 +176,75 @@ fn write_members(dir: &Path, members: &[Files]) -> Vec<PathBuf> {
         path
     };
     (1..).zip(members).map(write).collect()
+}
+
+/// A bucket, a key and a value.
+type RawRow = (&'static str, Vec<u8>, Vec<u8>);
+
+/// A member whose rows and entries are given as bytes. Its WAL starts at entry 1.
+#[derive(Clone, Default)]
+struct RawFiles {
+    version: &'static str,
+    rows: Vec<RawRow>,
+    /// Whether each entry is a membership change, and its data.
+    entries: Vec<(bool, Vec<u8>)>,
+    applied: u64,
+    uncommitted: u64,
+}
+
+impl RawFiles {
+    fn write(&self, dir: &Path, id: u64) -> PathBuf {
+        const ENTRY_RECORD: i64 = 2;
+        let dir = dir.join(format!("m{id}"));
+        let mut wal = WalWriter::create(&dir.join("member/wal"), id, 0xc1, 0).unwrap();
+        for (index, (is_change, data)) in (1..).zip(&self.entries) {
+            let entry = api::pb::storagepb::Entry {
+                r#type: i32::from(*is_change),
+                term: 2,
+                index,
+                data: data.clone(),
+            };
+            wal.record(ENTRY_RECORD, entry.encode_to_vec()).unwrap();
+        }
+        wal.commit(2, self.entries.len() as u64 - self.uncommitted)
+            .unwrap();
+        wal.finish().unwrap();
+
+        let path = dir.join("member/snap/db");
+        fs::create_dir(dir.join("member/snap")).unwrap();
+        let defaults: [RawRow; 3] = [
+            ("cluster", "clusterVersion".into(), self.version.into()),
+            (
+                "meta",
+                "consistent_index".into(),
+                self.applied.to_be_bytes().into(),
+            ),
+            ("meta", "term".into(), 2_u64.to_be_bytes().into()),
+        ];
+        let mut writer = Writer::create(&path).unwrap();
+        for bucket in datadir::BUCKETS {
+            let rows = defaults.iter().chain(&self.rows);
+            let rows = rows.filter(|(name, ..)| *name == bucket);
+            let rows: BTreeMap<_, _> = rows.map(|(_, key, value)| (key, value)).collect();
+            writer.bucket(bucket).unwrap();
+            for (key, value) in rows {
+                writer.add(key, value).unwrap();
+            }
+        }
+        writer.finish().unwrap();
+        let database = startup::open_for_writing(&path);
+        database
+            .set_len(database.metadata().unwrap().len() - 32)
+            .unwrap();
+        dir
+    }
+
+    /// Inspects these members, which all have the same files.
+    fn inspect(&self, ids: &[u64], release: Option<&str>) -> Inspection {
+        let dir = tempfile::tempdir().unwrap();
+        let paths: Vec<_> = ids.iter().map(|id| self.write(dir.path(), *id)).collect();
+        releases::inspect_on(&paths, release)
+    }
 }
 
 /// Inspects the members, and checks that the order of the arguments does not change who is accused.

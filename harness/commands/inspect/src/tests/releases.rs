@@ -12,7 +12,7 @@ const OF_3_5: Files = Files {
     ..HEALTHY
 };
 
-fn inspect_on(paths: &[PathBuf], release: Option<&str>) -> Inspection {
+pub(super) fn inspect_on(paths: &[PathBuf], release: Option<&str>) -> Inspection {
     let release = release.map(|release| release.parse().unwrap());
     inspect(paths, release.as_ref(), false).unwrap()
 }
@@ -76,6 +76,8 @@ fn a_wrong_page_id_is_fatal_only_with_a_bbolt_that_checks_it() {
     open_for_writing(&path).write_all_at(&[99], page).unwrap();
     for (release, starts) in [("3.5.7", Answer::Unknown), ("3.5.8", Answer::No)] {
         let found = inspect_on(&paths, Some(release));
+        let etcd_error = &found.members[0].findings[0].etcd_error;
+        assert_eq!(etcd_error.is_some(), starts == Answer::No, "{found:?}");
         assert_eq!(found.members[0].answers.starts, starts, "{found:?}");
     }
 }

@@ -200,7 +200,11 @@ fn a_quorum_that_started_over_is_not_taken_for_laggards() {
     for (id, path) in (0xa2..).zip(&paths[1..]) {
         fs::remove_dir_all(path.join("member/wal")).unwrap();
         let mut wal = WalWriter::create(&path.join("member/wal"), id, 0xc1, 0).unwrap();
-        wal.request(2, 1, InternalRequest::default()).unwrap();
+        let list_alarms = InternalRequest {
+            alarm: Some(Default::default()),
+            ..Default::default()
+        };
+        wal.request(2, 1, list_alarms).unwrap();
         wal.commit(2, 1).unwrap();
         wal.finish().unwrap();
     }

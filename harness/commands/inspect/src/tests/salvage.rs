@@ -125,3 +125,15 @@ fn a_backup_verifies_the_data_if_the_wal_continues_from_it() {
         assert_mentions(&report.unverified, "Other members may have later writes");
     }
 }
+
+#[test]
+fn a_checksum_before_extra_bytes_proves_a_backup_complete() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("backup.db");
+    let members = write_members(dir.path(), &[HEALTHY]);
+    salvage_paths(&members, fs::File::create_new(&path).unwrap());
+    fs::write(&path, [fs::read(&path).unwrap(), "\n".into()].concat()).unwrap();
+    let report = salvage_paths(&[path], tempfile::tempfile().unwrap());
+    assert!(report.is_complete(), "{report:?}");
+    assert_eq!(report.verification, Verification::SnapshotChecksum);
+}
