@@ -233,7 +233,7 @@ fn permission_without_auth_is_rejected() {
 #[test]
 fn revoking_a_permission_that_was_never_granted_is_rejected() {
     refused(
-        "[auth.users]\nalice = [\"a/\"]\n\
+        "[auth.users]\nalice = [\"k/\"]\n\
          [[step]]\ndo = \"revoke_permission\"\nuser = \"alice\"\nprefix = \"b/\"\n",
         "my.toml:6:6: step 1: user \"alice\" has no permission on \"b/\" at this step",
     );
@@ -527,4 +527,45 @@ fn steps_that_expand_past_the_size_of_a_plan_are_rejected() {
         error.contains("a.toml:5") && error.contains("exceed 64 MiB"),
         "{error:.300}"
     );
+}
+
+#[test]
+fn traffic_that_no_client_may_access_gets_a_warning() {
+    let alice = "auth.users.alice = ['a/']";
+    let grant = "step = [{ do = 'grant_permission', user = 'alice', prefix = 'k' }]";
+    for (lines, is_denied) in [
+        (&[alice][..], true),
+        (&[alice, "traffic.prefixes = ['a']"], true),
+        (&[alice, "traffic.prefixes = ['k/', 'a/b/']"], false),
+        (&[alice, "traffic.users = ['root']"], false),
+        (&[alice, "traffic.profile = 'lists'"], true),
+        (&[alice, grant], false),
+        (&[alice, "step = [{ do = 'auth_disable' }]"], false),
+        (&[alice, "auth.write_only.alice = ['k/']"], false),
+        (
+            &[
+                alice,
+                "auth.users.bob = ['k/']",
+                "traffic.users = ['alice']",
+            ],
+            true,
+        ),
+        (&["auth.users.alice = ['k/']", "traffic.users = ['']"], true),
+        (&["auth.users.alice = ['k/9']"], false),
+        (&["auth.users.alice = ['k/10']"], true),
+        (
+            &["auth.users.alice = ['lists/']", "traffic.profile = 'lists'"],
+            false,
+        ),
+    ] {
+        let text = format!("name = 'my'\ntitle = 'Mine'\n{}", lines.join("\n"));
+        let scenario = Scenario::parse("my.toml", &text).unwrap();
+        let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
+        assert_eq!(plan.access_warning().is_some(), is_denied, "{lines:?}");
+        let has_warning = scenario
+            .passed_over
+            .iter()
+            .any(|warning| warning.message.contains("will be denied"));
+        assert_eq!(has_warning, is_denied, "{lines:?}");
+    }
 }

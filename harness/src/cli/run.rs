@@ -221,7 +221,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let first = args.seed.unwrap_or_else(random_seed);
     let overrides = args.overrides();
     for scenario in &scenarios {
-        scenarios::plan(scenario, first, &overrides)?;
+        let plan = scenarios::plan(scenario, first, &overrides)?;
+        let mut printed = scenario.passed_over.iter();
+        if let Some(warning) = plan.access_warning()
+            && !printed.any(|problem| problem.message.ends_with(&warning))
+        {
+            errln!("gauntlet: {}: {warning}", scenario.name);
+        }
     }
     let subject = args.subject()?;
     if args.dry_run {

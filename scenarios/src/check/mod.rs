@@ -33,6 +33,12 @@ impl Plan {
             Err(refuse(self, &flaws))
         }
     }
+
+    /// The warning that no client may access the traffic's keys, for a plan that the command line has changed.
+    #[doc(hidden)]
+    pub fn access_warning(&self) -> Option<String> {
+        access_warning(self).map(|flaw| flaw.message)
+    }
 }
 
 pub(crate) fn refuse(plan: &Plan, flaws: &[Flaw]) -> Error {
@@ -69,8 +75,65 @@ pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
     flaws
 }
 
-/// Finds the steps that are valid, but will probably act on another member than their author means.
+/// Finds what is valid, but will probably not do what its author means.
 pub(crate) fn warnings(plan: &Plan) -> Vec<Flaw> {
+    let mut warnings = target_warnings(plan);
+    warnings.extend(access_warning(plan));
+    warnings
+}
+
+/// Warns if the store will deny all reads and writes, because no client may access any of the traffic's keys.
+fn access_warning(plan: &Plan) -> Option<Flaw> {
+    let users = &plan.auth.as_ref()?.users;
+    let (clients, profile) = (&plan.traffic.clients, &plan.traffic.profile);
+    let is_client = |name: &str| {
+        let mut names = clients.iter().map(|client| client.user.as_deref());
+        names.any(|user| user == Some(name))
+    };
+    if clients.is_empty() || is_client("root") {
+        return None;
+    }
+    let mut permitted = Vec::new();
+    for user in users.iter().filter(|user| is_client(&user.name)) {
+        permitted.extend(user.prefixes.iter().chain(&user.write_only));
+    }
+    for step in &plan.steps {
+        match &step.action {
+            Action::AuthDisable => return None,
+            Action::GrantPermission { user, prefix } if is_client(user) => permitted.push(prefix),
+            _ => {}
+        }
+    }
+    // A key is a prefix and a number. The lowest number that begins with some digits is those digits.
+    let is_key_number = |digits: &str| {
+        let number = digits.parse::<u32>();
+        number.is_ok_and(|number| number < profile.keys && number.to_string() == digits)
+    };
+    let has_keys = |permitted: &str| {
+        let mut prefixes = profile.prefixes.iter();
+        profile.weights.list_append > 0 && "lists/".starts_with(permitted)
+            || prefixes.any(|prefix| {
+                prefix.starts_with(permitted)
+                    || permitted
+                        .strip_prefix(prefix.as_str())
+                        .is_some_and(is_key_number)
+            })
+    };
+    if permitted.iter().any(|prefix| has_keys(prefix)) {
+        return None;
+    }
+    Some(Flaw {
+        at: At::Auth,
+        message: format!(
+            "warning: no client has a permission on the traffic's keys, so every read and write will be denied; \
+             traffic.prefixes is {:?}, and the clients' users may access {permitted:?}",
+            profile.prefixes
+        ),
+    })
+}
+
+/// Warns of the steps that will probably act on another member than an earlier step did.
+fn target_warnings(plan: &Plan) -> Vec<Flaw> {
     let warn = |(index, step): (usize, &crate::plan::Step)| {
         let target = step
             .action
