@@ -296,11 +296,14 @@ impl State {
         progressed
     }
 
-    /// Retries the deliveries to watchers whose stream was full. Returns whether any succeeded.
+    /// Retries the deliveries to watchers whose stream was full. Returns whether any succeeded. The watcher that is furthest
+    /// behind comes first, so that none starves on a stream that stays full.
     pub(super) fn retry_victims(&mut self) -> bool {
         let notified = self.notified;
         let mut progressed = false;
-        for watcher in self.watchers.values_mut() {
+        let mut watchers: Vec<_> = self.watchers.values_mut().collect();
+        watchers.sort_by_key(|watcher| watcher.min_rev);
+        for watcher in watchers {
             match std::mem::replace(&mut watcher.sync_state, SyncState::Unsynced) {
                 SyncState::Victim(delivery) => match watcher.send(delivery) {
                     Ok(()) => {
@@ -319,6 +322,37 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_watch_gets_its_turn_on_a_stream_that_stays_full() {
+        let group = WatcherGroup::new(1, Bugs::default());
+        let (to, mut from) = mpsc::channel(1);
+        let spec = WatchSpec {
+            end: vec![0],
+            ..WatchSpec::default()
+        };
+        for _ in 0..3 {
+            group.lock().add(0, 0, &spec, 1, &to).expect("added");
+        }
+        let mut served = Vec::new();
+        for rev in 2..8 {
+            let kv = api::pb::mvccpb::KeyValue {
+                key: b"k".to_vec(),
+                mod_revision: rev,
+                ..Default::default()
+            };
+            let event = Event {
+                kv: Some(kv),
+                ..Event::default()
+            };
+            group.changed(rev, &[event]);
+            if let Ok(Delivery::Events { watch_id, .. }) = from.try_recv() {
+                served.push(watch_id);
+            }
+            group.lock().retry_victims();
+        }
+        assert_eq!(served[..3], [0, 1, 2]);
+    }
 
     #[test]
     fn progress_does_not_fall_behind_events_that_were_read_ahead() {
