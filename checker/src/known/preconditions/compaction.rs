@@ -125,8 +125,10 @@ pub(super) fn compacted_delete(run: &Run<'_>, finding: &Finding, since: u64) -> 
         let Request::Compact { revision, .. } = op.request else {
             return None;
         };
-        let concerns = may_have_acted(op) && own.clone().any(|own| own == revision);
-        let delete = deleted(*revision).filter(|_| concerns)?;
+        if !may_have_acted(op) || own.clone().all(|own| own != revision) {
+            return None;
+        }
+        let delete = deleted(*revision)?;
         Some(Trigger {
             at: op.call,
             text: format!(
