@@ -84,6 +84,9 @@ pub enum EffectKind {
     /// The member's database had these revisions at the end of the run. Of members with equal lists, only the first has this.
     StoredRevisions(StoredRevisions),
 
+    /// The member's log has etcd's `info` lines, and so shows every snapshot that it receives.
+    LogsSnapshots,
+
     /// An effect of a newer format.
     #[serde(other)]
     Other,

@@ -33,7 +33,7 @@ pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;
 pub(crate) use self::process_stays_up::describe_status;
 #[doc(hidden)]
-pub use self::process_stays_up::{fatal_message, site as crash_site};
+pub use self::process_stays_up::{fatal_message, site as crash_site, starts_stack};
 #[doc(hidden)]
 pub use self::recovers::crash_message;
 pub(crate) use self::watch::CarriedWatches;

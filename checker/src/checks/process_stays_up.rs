@@ -377,8 +377,7 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
     }));
     let shown = fatal.iter().take(LINES_MAX);
     explanation.extend(shown.map(|line| format!("Fatal line: {line}")));
-    let skipped = event.last_lines.len().saturating_sub(LINES_MAX);
-    let last = event.last_lines.iter().skip(skipped);
+    let last = event.last_lines.iter().take(LINES_MAX);
     explanation.extend(last.map(|line| format!("Last lines: {line}")));
     let races = |line: &String| line.contains("WARNING: DATA RACE");
     let mut broken = Finding::new(title, explanation)
@@ -390,8 +389,26 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
         .iter()
         .copied()
         .chain(event.last_lines.iter().map(String::as_str));
-    broken.facts.site = site(lines);
+    set_site(&mut broken, lines, fatal.len() + LINES_MAX);
     broken
+}
+
+/// Sets a finding's [`site`], and notes if the first `shallow` lines do not suffice for it.
+pub(super) fn set_site<'a>(
+    finding: &mut Finding,
+    lines: impl Iterator<Item = &'a str> + Clone,
+    shallow: usize,
+) {
+    let facts = &mut finding.facts;
+    facts.site = site(lines.clone());
+    facts.circumstances.is_site_deep =
+        !facts.site.is_empty() && site(lines.take(shallow)).is_empty();
+}
+
+/// Whether a line is the header of the stack trace of a Go program's running goroutine.
+#[doc(hidden)]
+pub fn starts_stack(line: &str) -> bool {
+    line.starts_with("goroutine ") && line.contains("[running") && line.ends_with("]:")
 }
 
 /// The two innermost etcd functions of the first stack trace in these lines.
@@ -403,10 +420,12 @@ pub fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
         let fields = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
         if let Some(stack) = fields["stacktrace"].as_str() {
             frames.extend(stack.lines().map(str::to_owned));
+        } else if in_stack && line.is_empty() {
+            break;
         } else if in_stack {
             frames.push(line.to_owned());
         }
-        in_stack |= line.ends_with("[running]:");
+        in_stack |= starts_stack(line);
     }
     let own = frames.iter().filter_map(|frame| {
         let (_, name) = frame
@@ -490,5 +509,14 @@ mod tests {
             "execute job failed: index out of range"
         );
         assert_eq!(site(std::iter::empty()), "");
+        // Another goroutine did not crash.
+        let other = [&plain[..3], &["", "goroutine 2 [select]:"], &plain[3..]].concat();
+        assert_eq!(site(other.into_iter()), "");
+        for (shallow, is_deep) in [(3, true), (4, false)] {
+            let mut finding = Finding::default();
+            set_site(&mut finding, plain.into_iter(), shallow);
+            assert_eq!(finding.facts.site, expected);
+            assert_eq!(finding.facts.circumstances.is_site_deep, is_deep);
+        }
     }
 }

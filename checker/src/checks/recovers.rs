@@ -5,7 +5,7 @@
 //! chosen state was compared with the cluster, or has a [tolerated reason](gap_of).
 
 use super::findings::Findings;
-use super::process_stays_up::{fatal_message, quote_message, site};
+use super::process_stays_up::{fatal_message, quote_message, set_site};
 use crate::history::words::{count, moment};
 use crate::history::{
     CrashProblem, CrashStates, CrashWindow, FileOperation, MachineProblem, Uncompared,
@@ -13,6 +13,9 @@ use crate::history::{
 };
 use crate::run::{Run, released};
 use crate::verdict::{Finding, FindingKind, Gap, Kind, WindowIdentity};
+
+/// The number of a member's log lines that run directories before format 1.13 have for a bad state.
+const SHALLOW_LINES: usize = 24;
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let Some(record) = run.crash_states() else {
@@ -253,7 +256,11 @@ fn describe(window: &CrashWindow) -> Finding {
         (_, field @ ("ahead" | "behind")) => general(FindingKind::Revision, field),
         _ => None,
     };
-    finding.facts.site = site(problem.lines.iter().map(String::as_str));
+    set_site(
+        &mut finding,
+        problem.lines.iter().map(String::as_str),
+        SHALLOW_LINES,
+    );
     finding.facts.circumstances.window = Some(Box::new(WindowIdentity::of(window)));
     Finding { says, ..finding }
 }

@@ -65,7 +65,7 @@ pub(crate) fn with_copies(run: &Run<'_>, damage: &[Damage]) -> Vec<Damage> {
             steps(run, AWAY, source.since).chain(steps(run, &["member_add"], source.since));
         let may_have_received = behind
             .flat_map(|(_, targets, at)| targets.iter().map(move |member| (member, at)))
-            .filter(|(member, _)| !run.records_snapshots(member));
+            .filter(|(member, _)| !logs_snapshots(run, member));
         for (member, at) in received.chain(may_have_received) {
             if at >= source.since && *member != source.member {
                 all.push(Damage::from_time(member, at));
@@ -74,6 +74,14 @@ pub(crate) fn with_copies(run: &Run<'_>, damage: &[Damage]) -> Vec<Damage> {
     }
     end_at_restores(run, &mut all);
     all
+}
+
+/// Whether a member's log shows every snapshot that it received. Behind a wrapper, only the log itself can tell.
+fn logs_snapshots(run: &Run<'_>, member: &str) -> bool {
+    let mut effects = all_effects(run).iter();
+    run.records_snapshots(member)
+        || effects
+            .any(|effect| effect.effect == EffectKind::LogsSnapshots && effect.member == member)
 }
 
 /// A restore from a sound member replaces the state of all members.

@@ -18,6 +18,10 @@ pub struct Circumstances {
     /// Whether the process exited without a panic or a fatal line. Its last log line then says nothing.
     #[serde(skip_serializing_if = "is_default")]
     pub is_silent: bool,
+    /// Whether the crashing function is below the log lines that run directories before format 1.13 have. IDs made from
+    /// those lack it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_site_deep: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub window: Option<Box<WindowIdentity>>,
     /// The action of a step that failed, or `start` if a member exited at its first start without a crash.

@@ -179,6 +179,33 @@ fn a_wrong_read_before_the_defect_is_new() {
 }
 
 #[test]
+fn a_member_behind_a_wrapper_may_have_copied_the_damage_unless_its_log_would_say_so() {
+    for (has_info_lines, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
+        let mut sim = diverged(Files::LostEntry);
+        sim.ask(Purpose::Watchdog, 0, "m1", None, status(), End::Ok);
+        step(&mut sim, "kill", "m2", FaultPhase::Begin, "");
+        step(&mut sim, "kill", "m2", FaultPhase::End, "");
+        restart(&mut sim, "m2", Files::Sound);
+        if has_info_lines {
+            record(&mut sim, "m2", EffectKind::LogsSnapshots);
+        }
+        sim.tick();
+        drop_write_on(&mut sim, &["m2"]);
+        let records = sim.finish();
+        let mut run = Run::of(&records, About::default());
+        run.conformance.release = "3.5.1".into();
+        run.conformance.format_minor = Some(13);
+        run.conformance.has_own_command = true;
+        let options = Options {
+            bugs: vec![bug_with(DefectSymptom::LostEntry)],
+            ..Options::default()
+        };
+        let judgement = judge(&mut run, &options);
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
+#[test]
 fn another_member_that_diverges_is_new_unless_it_copied_the_damage() {
     for (leader, has_snapshot, exit) in [
         ("m1", true, Exit::Known),

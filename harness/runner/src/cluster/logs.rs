@@ -5,12 +5,16 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::Path;
 
+use checker::checks::starts_stack;
 use checker::history::{DefectSymptom, Effect, EffectKind, LogLine, is_panic_line};
 use install::failure_cause::{UsageText, failure_cause};
 
 use crate::log_lines::{RACE, is_fatal, open_log, time as log_time, zone_of};
 
 const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// Go prints at most 100 frames of a goroutine, in two lines each, after the message and the runtime's own stack.
+const STACK_LINES_MAX: usize = 300;
 
 /// A process reports a rejected flag within this many lines of its log.
 const FLAG_ERROR_LINES: usize = 20;
@@ -162,6 +166,7 @@ pub(super) fn fatal_lines(
 fn effect_in(line: &str) -> Option<EffectKind> {
     let (_, rest) = line.split_once(r#""msg":""#)?;
     match rest.split('"').next()? {
+        "starting an etcd server" => Some(EffectKind::LogsSnapshots),
         "receiving database snapshot" => Some(EffectKind::ReceivedSnapshot),
         "purged" if line.contains(r#".wal""#) => Some(EffectKind::PurgedWal),
         "data-dir used by this member must be removed" => Some(EffectKind::LoggedRemoval),
@@ -174,8 +179,8 @@ fn effect_in(line: &str) -> Option<EffectKind> {
     }
 }
 
-/// At most `max` lines from the end of a process's log, which starts at `from`. They start at the last fatal line, if
-/// there is one, and include no usage text.
+/// At most `max` lines from the end of a process's log, which starts at `from`. They include no usage text. If there is a
+/// fatal line, they start at the last one, and go on to the end of its first stack trace.
 pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
     let read = || -> std::io::Result<Vec<String>> {
         let log = open_log(path, from)?;
@@ -190,7 +195,7 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
                 fatal.clear();
             }
             in_fatal_block = is_last;
-            if (is_last || !fatal.is_empty()) && fatal.len() < max {
+            if (is_last || !fatal.is_empty()) && fatal.len() < max.max(STACK_LINES_MAX) {
                 fatal.push(line.clone().into_owned());
             }
             if !usage.contains(&line) {
@@ -200,6 +205,17 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
                 last.pop_front();
             }
         }
+        let stack_end = fatal
+            .iter()
+            .position(|line| starts_stack(line))
+            .map_or(0, |start| {
+                start
+                    + fatal[start..]
+                        .iter()
+                        .take_while(|line| !line.is_empty())
+                        .count()
+            });
+        fatal.truncate(max.max(stack_end));
         Ok(if fatal.is_empty() { last.into() } else { fatal })
     };
     read().unwrap_or_default()
@@ -409,15 +425,16 @@ mod tests {
     }
 
     #[test]
-    fn the_last_lines_start_with_the_cause() {
+    fn the_last_lines_start_with_the_cause_and_have_its_whole_stack() {
         let mut log = tempfile::NamedTempFile::new().unwrap();
         let panic = "panic: runtime error: index out of range\n\ngoroutine 1 [running]:\n";
-        let text = format!("panic: of before\nfine\n{{\"level\":\"panic\"}}\n{panic}a\nb\nc\nd\n");
+        let text =
+            format!("panic: of before\nfine\n{{\"level\":\"panic\"}}\n{panic}a\nb\n\nc\nd\n");
         log.write_all(text.as_bytes()).unwrap();
         let words = final_lines(log.path(), 17, 4);
         assert_eq!(words[0], r#"{"level":"panic"}"#);
         assert_eq!(words[1], "panic: runtime error: index out of range");
-        assert_eq!(words.len(), 4);
+        assert_eq!(words[3..], ["goroutine 1 [running]:", "a", "b"]);
         assert_eq!(final_lines(log.path(), text.len() as u64 - 4, 1), ["d"]);
     }
 }

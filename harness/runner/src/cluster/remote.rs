@@ -143,7 +143,7 @@ impl Cluster {
         if let Err(error) = &started {
             self.fetch_log(name).await?;
             // A crash shows that the command did start the store.
-            let first = logs::final_lines(&log, log_from, 1).pop();
+            let first = logs::final_lines(&log, log_from, 1).into_iter().next();
             if !first.is_some_and(|line| is_fatal_line(&line) || is_panic_line(&line)) {
                 let mut lines = vec![format!("{error:#}")];
                 lines.extend(logs::exit_cause(&log, log_from));
