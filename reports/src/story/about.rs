@@ -381,25 +381,12 @@ fn describe_new(report: &Report<'_>, judgement: &Judgement) -> String {
     if let Some(text) = describe_resemblance(judgement) {
         return text;
     }
-    let mut unchecked = bugs::of(report.plan);
-    unchecked.retain(|(bug, _)| !bug.is_recognisable());
-    if unchecked.is_empty() {
-        return "Not a known bug.".into();
+    let listed = bugs::of(report.plan);
+    if listed.iter().all(|(bug, _)| bug.is_recognisable()) {
+        "Not a known bug.".into()
+    } else {
+        "Matches no known bug's signature.".into()
     }
-    let guarantee = leading(judgement).map(|(check, _)| check.guarantee);
-    let names: Vec<_> = unchecked
-        .iter()
-        .filter(|(bug, _)| guarantee.is_some_and(|guarantee| bug.breaks.contains(&guarantee)))
-        .map(|(bug, _)| bug.name().trim_start_matches("etcd ").to_owned())
-        .collect();
-    if names.is_empty() {
-        return "Matches no known bug's signature.".into();
-    }
-    let has = verb(names.len(), "has", "have");
-    format!(
-        "Matches no known bug's signature, but {} {has} none.",
-        and(&names)
-    )
 }
 
 /// Says why a run with only known bugs is inconclusive. The reason that most checks share is the likeliest cause.
