@@ -3,34 +3,30 @@
 use std::collections::BTreeSet;
 
 use checker::history::words::{and, count};
-use checker::verdict::Exit;
+use checker::verdict::{Exit, Guarantee};
 use reports::suite::Problem;
-use reports::suite::comparison::record::{LedgerEntry, Resolution};
+use reports::suite::comparison::record::{Build, LedgerEntry, Resolution};
 use reports::suite::comparison::{Comparison, Difference, Effect, Status};
 
 use crate::Options;
 
-/// The work that was left at the end, and that rules out a pass.
-#[derive(Debug, Default)]
-pub(crate) struct Unresolved {
-    /// Probable regressions whose tests did not finish.
-    pub(crate) tests: BTreeSet<String>,
-    /// The names of the required trials that did not finish in time.
-    pub(crate) trials: BTreeSet<String>,
-}
-
+/// `unresolved` are the IDs of the probable regressions whose tests did not finish.
 pub(crate) fn problems(
     comparison: &Comparison,
-    unresolved: &Unresolved,
+    unresolved: &BTreeSet<String>,
     options: &Options<'_>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     if comparison.differences.iter().any(Difference::is_regression) {
         return problems;
     }
-    problems.extend(unresolved_problem(&comparison.failures, unresolved));
     if options.strict {
         problems.extend(change_problem(comparison));
+    }
+    if let Some(problem) = unresolved_problem(comparison, unresolved) {
+        // Retests have taken the time of other trials, so the coverage says nothing more.
+        problems.push(problem);
+        return problems;
     }
     problems.extend(coverage_problem(comparison, options));
     problems.extend(reach_problem(comparison, options));
@@ -38,49 +34,55 @@ pub(crate) fn problems(
     problems
 }
 
-/// A sentence for each failure that only the new build had, and that retests cleared.
+/// A sentence for each failure that only the new build had, and that does not rule out a pass.
 pub(crate) fn describe_cleared(entries: &[LedgerEntry]) -> BTreeSet<String> {
     let cleared = entries
         .iter()
         .filter(|entry| entry.resolution == Resolution::Cleared);
-    let sentences = cleared.map(
-        |LedgerEntry {
-             scenario, failure, ..
-         }| {
-            let bug = failure
-                .violation
-                .as_ref()
-                .and_then(|violation| violation.known.first());
-            let name = bug.unwrap_or(&failure.id);
-            format!("The new build had {name} in {scenario}, but passed most runs of that plan.")
-        },
-    );
+    let sentences = cleared.map(|entry| {
+        let LedgerEntry {
+            scenario, failure, ..
+        } = entry;
+        let mut bugs = failure
+            .violation
+            .iter()
+            .flat_map(|violation| &violation.known);
+        let name = bugs.next().unwrap_or(&failure.id);
+        if failure.has_listed_cause {
+            format!("The new build had {name} in {scenario}, a known bug of base's release.")
+        } else {
+            format!("The new build had {name} once in {scenario}, and passed its retests.")
+        }
+    });
     sentences.collect()
 }
 
-fn unresolved_problem(entries: &[LedgerEntry], unresolved: &Unresolved) -> Option<Problem> {
+fn unresolved_problem(comparison: &Comparison, unresolved: &BTreeSet<String>) -> Option<Problem> {
     let open = || {
-        entries
-            .iter()
-            .filter(|entry| entry.resolution == Resolution::Open)
+        let entries = comparison.failures.iter();
+        entries.filter(|entry| entry.resolution == Resolution::Open)
     };
-    let mut tests = unresolved.tests.clone();
-    tests.extend(open().map(|entry| entry.failure.id.clone()));
-    let (title, message) = if open().any(|entry| !entry.failure.is_timed) {
+    let has_base_crashed = |entry: &LedgerEntry| {
+        let runs = comparison.runs.iter();
+        runs.filter(|run| run.build == Build::Base && run.plan == entry.plan)
+            .flat_map(|run| &run.failures)
+            .filter_map(|failure| failure.violation.as_ref())
+            .any(|violation| violation.guarantee == Some(Guarantee::ProcessStaysUp))
+    };
+    let mut ids = unresolved.clone();
+    ids.extend(open().map(|entry| entry.failure.id.clone()));
+    let (title, message) = if open().any(has_base_crashed) {
+        let message = "Base crashes on the same plan, so its runs cannot show whether it has this too. Read the report";
+        ("rare violation", message.to_owned())
+    } else if open().any(|entry| entry.failure.violation.is_some()) {
         let message = "There were too few runs to prove that base lacks this. Pass a longer --for";
         ("rare violation", message.to_owned())
-    } else if !tests.is_empty() {
+    } else if !ids.is_empty() {
         let message = format!(
-            "The time was up while differences were retested. Pass a longer --for. Still open: {}",
-            and(&tests)
+            "There were too few retests to decide on {}. Pass a longer --for",
+            and(&ids)
         );
         ("unfinished test", message)
-    } else if !unresolved.trials.is_empty() {
-        let message = format!(
-            "The time was up before {} finished, because a member hung or retests took their time. Pass a longer --for",
-            and(&unresolved.trials)
-        );
-        ("unfinished suite", message)
     } else {
         return None;
     };

@@ -98,10 +98,9 @@ pub(crate) fn effect_of_number(
             Some(Worse::Higher) => worse_if(new > base, Effect::Better),
             Some(Worse::Different) | None => Effect::Worse,
         },
-        DifferenceId::Violation(_)
-        | DifferenceId::Hang
-        | DifferenceId::RunFailure
-        | DifferenceId::StepFailure(_) => worse_if(new > base, Effect::Better),
+        DifferenceId::Violation(_) | DifferenceId::RunFailure | DifferenceId::StepFailure(_) => {
+            worse_if(new > base, Effect::Better)
+        }
         DifferenceId::Response { .. } | DifferenceId::FileMode(_) | DifferenceId::ProcessExit => {
             Effect::Worse
         }

@@ -30,8 +30,6 @@ pub(crate) enum DifferenceId {
     FileMode(String),
     ProcessExit,
     RunFailure,
-    /// A run was stopped at its deadline, long after it should have finished.
-    Hang,
     StepFailure(String),
     CheckFailure(Guarantee),
     /// A measurement of the whole run, or of the steps with an action.
@@ -142,7 +140,7 @@ impl DifferenceId {
             Self::Endpoint { .. } | Self::Metric { .. } | Self::FileMode(_) | Self::ProcessExit => {
                 DifferenceKind::Endpoint
             }
-            Self::RunFailure | Self::Hang | Self::StepFailure(_) | Self::CheckFailure(_) => {
+            Self::RunFailure | Self::StepFailure(_) | Self::CheckFailure(_) => {
                 DifferenceKind::Failure
             }
             Self::Measurement { .. } | Self::MetricValue(_) => DifferenceKind::Measurement,
@@ -150,14 +148,26 @@ impl DifferenceId {
         }
     }
 
-    /// The texts by which an `[[accept]]` entry can name this ID. That of a crash also matches without its details.
-    pub(crate) fn accepted_names(&self) -> impl Iterator<Item = String> + use<> {
-        let text = self.to_string();
-        let short = text
-            .split_once(" (")
-            .filter(|_| self.is_violation_of(Guarantee::ProcessStaysUp));
-        let short = short.map(|(short, _)| short.to_owned());
-        std::iter::once(text).chain(short)
+    /// The texts by which an `[[accept]]` entry can name this ID. That of a crash also matches without its details, and
+    /// without a function that is deep in its stack.
+    pub(crate) fn accepted_names(&self) -> Vec<String> {
+        let mut names = vec![self.to_string()];
+        if let Self::Violation(failure) = self
+            && failure.circumstances.is_site_deep
+        {
+            let mut without_site = failure.clone();
+            without_site.site.clear();
+            names.push(Self::Violation(without_site).to_string());
+        }
+        if self.is_crash() {
+            let short = names.last().and_then(|name| name.split_once(" ("));
+            names.extend(short.map(|(short, _)| short.to_owned()));
+        }
+        names
+    }
+
+    pub(crate) fn is_crash(&self) -> bool {
+        self.is_violation_of(Guarantee::ProcessStaysUp)
     }
 
     pub(crate) fn is_violation_of(&self, wanted: Guarantee) -> bool {
@@ -165,7 +175,7 @@ impl DifferenceId {
             .is_some_and(|failure| failure.guarantee == Some(wanted))
     }
 
-    /// Whether this is a failure that can depend on a time limit, so that a single one may be due to load.
+    /// Whether this is a failure that can depend on a time limit, so that delays added to its plan could cause it.
     pub(crate) fn is_timed(&self) -> bool {
         let is_deadlock = self
             .violation()
@@ -200,6 +210,15 @@ impl DifferenceId {
     }
 }
 
+/// Whether a violation has nothing but its kind, such as a lost write, to identify it. It then differs from a violation
+/// that has the evidence of another known bug.
+pub(crate) fn needs_same_cause(violation: &Failure) -> bool {
+    !matches!(
+        violation.guarantee,
+        Some(Guarantee::ProcessStaysUp | Guarantee::Recovers | Guarantee::Limits)
+    )
+}
+
 impl fmt::Display for DifferenceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let optional =
@@ -226,7 +245,6 @@ impl fmt::Display for DifferenceId {
             Self::FileMode(path) => write!(f, "file:{path}:mode"),
             Self::ProcessExit => f.write_str("process:exit"),
             Self::RunFailure => f.write_str("failure:run"),
-            Self::Hang => f.write_str("failure:hang"),
             Self::StepFailure(action) => write!(f, "failure:step:{action}"),
             Self::CheckFailure(guarantee) => write!(f, "failure:check:{guarantee}"),
             Self::Measurement { name, action } => {
@@ -253,9 +271,33 @@ mod tests {
         }));
         let short = "violation:process-stays-up:exit";
         assert_eq!(
-            Vec::from_iter(crash.accepted_names()),
+            crash.accepted_names(),
             [&format!("{short} (signal 6)"), short]
         );
+    }
+
+    #[test]
+    fn a_crash_deep_in_a_library_keeps_its_released_ids() {
+        let mut crash = Failure::from(&Symptom {
+            by: "process-stays-up".into(),
+            what: "exit".into(),
+            says: "fatal error: sync".into(),
+            site: "v3rpc.Txn".into(),
+            ..Symptom::default()
+        });
+        crash.circumstances.phase = Some(checker::verdict::FailurePhase::Serving);
+        crash.circumstances.exit = "status 2".into();
+        let names = [
+            "violation:process-stays-up:exit:v3rpc.Txn",
+            "violation:process-stays-up:exit (status 2, fatal error: sync)",
+            "violation:process-stays-up:exit",
+        ];
+        assert_eq!(
+            DifferenceId::of_violation(&crash).accepted_names(),
+            names[..1]
+        );
+        crash.circumstances.is_site_deep = true;
+        assert_eq!(DifferenceId::of_violation(&crash).accepted_names(), names);
     }
 
     #[test]

@@ -12,12 +12,13 @@ use runner::run::{judging, run_dir};
 
 use crate::builds::{BASE, Builds, NEW};
 use crate::changes::Changes;
+use crate::comparable::stops_before;
 use crate::evidence::ErrorBudget;
 use crate::execution::Aim;
 use crate::harm::is_fault_in_any_release;
 use crate::id::DifferenceId;
 use crate::ledger::Ledger;
-use crate::observation::Observation;
+use crate::observation::{Observation, RunStatus};
 use crate::pursuit::Pursuit;
 use crate::stories::Stories;
 use crate::suspect::Suspect;
@@ -109,6 +110,16 @@ impl Investigation {
             finished: BTreeMap::new(),
             pursuits: BTreeMap::new(),
             examples: BTreeMap::new(),
+        }
+    }
+
+    /// Lets retests go on after a crash, if one ended the base build's run before it could have one of these failures.
+    pub(crate) fn outlast_crash_of_base(&mut self, suspects: &[Suspect]) {
+        let [new, base] = &self.first_pair;
+        let is_later =
+            |suspect: &Suspect| suspect.effect == Effect::Worse && stops_before(base, new, suspect);
+        if base.early_crash().is_some() && suspects.iter().any(is_later) {
+            Arc::make_mut(&mut self.trial).outlasts_crashes = true;
         }
     }
 
@@ -246,6 +257,9 @@ impl Investigation {
         let mut decided = Vec::new();
         while let Some((attempt, pair)) = self.finished.remove(&self.recorded) {
             self.recorded += 1;
+            if pair.iter().any(|run| run.status == RunStatus::OutOfTime) {
+                continue;
+            }
             let is_plain = attempt.as_ref().is_none_or(|attempt| {
                 attempt.window.is_none() && !self.variant(Some(attempt)).0.is_derived
             });
@@ -352,9 +366,9 @@ impl Investigation {
 
     /// A step that the base build fails, unless that keeps it from reaching the suspect's step.
     fn later_failed_step(&self, suspect: &Suspect) -> anyhow::Result<Option<Failure>> {
-        let base = &self.first_pair[BASE];
+        let [new, base] = &self.first_pair;
         match &base.dir {
-            Some(dir) if !base.stops_before(&suspect.signal.origin) => {
+            Some(dir) if !stops_before(base, new, suspect) => {
                 let failures = Failure::with_failed_step(&judging::read_verdict(dir)?);
                 Ok(failures.into_iter().find(Failure::is_failed_step))
             }

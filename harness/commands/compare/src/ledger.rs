@@ -1,8 +1,11 @@
 //! Decides which failures of the new build rule out a pass.
 //!
 //! Every run is recorded before the scheduler sees it. Whatever went wrong on the new build is an *entry*, which is open
-//! until runs of the same plan close it. [`entries`] is a pure function of those runs, and ignores their order. So the
-//! scheduler can waste time or run out of it, but it cannot lose a failure.
+//! unless it is accepted, the base build had it on the same plan, or [it is only a warning](PlanRuns::is_cleared).
+//! [`entries`] is a pure function of the runs, and ignores their order. So the scheduler can waste time or run out of
+//! it, but it cannot lose a failure.
+//!
+//! Retests can still confirm that the new build has a shared or cleared failure more often. That is a regression.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +15,19 @@ use reports::suite::comparison::record::{
     Build, LedgerEntry, RecordedFailure, Resolution, RunEnd, RunPurpose, RunRecord,
 };
 
+use crate::id::needs_same_cause;
+
+/// The number of retests that an open failure gets however late it occurs. As many passes clear a single timeout.
+pub(crate) const RECHECKS: u32 = 2;
+
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// By plan.
     runs: BTreeMap<u64, Vec<RunRecord>>,
     /// The [`entries`] of each plan.
     entries: BTreeMap<u64, Vec<LedgerEntry>>,
+    /// The failures of the base build on all plans.
+    of_base: BTreeSet<RecordedFailure>,
 }
 
 impl Ledger {
@@ -25,7 +35,17 @@ impl Ledger {
         let plan = run.plan;
         let runs = self.runs.entry(plan).or_default();
         runs.push(run);
-        self.entries.insert(plan, entries(runs));
+        let known = self.of_base.len();
+        self.of_base
+            .extend(PlanRuns(runs).failures(Build::Base).cloned());
+        let affected = if self.of_base.len() > known {
+            0..=u64::MAX
+        } else {
+            plan..=plan
+        };
+        for (plan, runs) in self.runs.range(affected) {
+            self.entries.insert(*plan, entries(runs, &self.of_base));
+        }
     }
 
     pub(crate) fn entries_of(&self, plan: u64) -> &[LedgerEntry] {
@@ -54,7 +74,7 @@ impl Ledger {
 }
 
 /// Resolves each failure of the new build in the runs of one plan.
-fn entries(runs: &[RunRecord]) -> Vec<LedgerEntry> {
+fn entries(runs: &[RunRecord], of_base: &BTreeSet<RecordedFailure>) -> Vec<LedgerEntry> {
     let plan = PlanRuns(runs);
     let failures: BTreeSet<_> = plan.failures(Build::New).collect();
     let mut own = failures.clone();
@@ -67,7 +87,7 @@ fn entries(runs: &[RunRecord]) -> Vec<LedgerEntry> {
             Resolution::Accepted
         } else if !own.contains(failure) {
             Resolution::Shared
-        } else if plan.is_cleared(failure, &own) {
+        } else if plan.is_cleared(failure, &own, of_base) {
             Resolution::Cleared
         } else {
             Resolution::Open
@@ -116,23 +136,36 @@ impl<'a> PlanRuns<'a> {
             .any(|run| has(run, failure))
     }
 
+    /// Whether a failure is a known bug of the base build, or a single one that is a timeout or that the base build had on
+    /// another plan.
+    ///
     /// `own` are the failures that only the new build had. A run with any of them is not a pass, so that two failures that
     /// take turns do not clear each other.
-    fn is_cleared(self, failure: &RecordedFailure, own: &BTreeSet<&RecordedFailure>) -> bool {
+    fn is_cleared(
+        self,
+        failure: &RecordedFailure,
+        own: &BTreeSet<&RecordedFailure>,
+        of_base: &BTreeSet<RecordedFailure>,
+    ) -> bool {
+        if failure.has_listed_cause {
+            return true;
+        }
         let mut passes = 0;
         let mut occurrences = 0;
         for run in self.relevant(Build::New, failure) {
             if has(run, failure) {
                 occurrences += 1;
             } else if could_have(run, failure)
-                && !run.failures.iter().any(|other| own.contains(other))
+                && run
+                    .failures
+                    .iter()
+                    .all(|other| other.has_listed_cause || !own.contains(other))
             {
                 passes += 1;
             }
         }
-        let is_bug_of_base =
-            failure.has_listed_cause || self.of(Build::Base).any(|run| has(run, failure));
-        passes > occurrences && (failure.is_timed || is_bug_of_base && occurrences == 1)
+        let may_be_chance = failure.is_timed || of_base.iter().any(|other| is_same(failure, other));
+        may_be_chance && occurrences == 1 && passes >= RECHECKS
     }
 }
 
@@ -142,12 +175,15 @@ fn as_window(failure: &RecordedFailure) -> Option<&Failure> {
 }
 
 fn has(run: &RunRecord, failure: &RecordedFailure) -> bool {
-    run.failures
-        .iter()
-        .any(|other| match (&failure.violation, &other.violation) {
-            (Some(violation), Some(other)) => violation.is_shared_with(other),
-            _ => failure.id == other.id,
-        })
+    run.failures.iter().any(|other| is_same(failure, other))
+}
+
+fn is_same(failure: &RecordedFailure, other: &RecordedFailure) -> bool {
+    let (Some(ours), Some(theirs)) = (&failure.violation, &other.violation) else {
+        return failure.id == other.id;
+    };
+    let has_other_cause = other.has_listed_cause && ours.known.first() != theirs.known.first();
+    ours.is_shared_with(theirs) && !(has_other_cause && needs_same_cause(ours))
 }
 
 /// Whether a run was checked for a failure.
@@ -173,12 +209,16 @@ mod tests {
     use super::*;
 
     /// Parses a run. Its letters are the build (`n`, `b`), its failures (`V` a violation, `L` one with a listed cause, `S`
-    /// and `T` failures of timing), and `v` for a variant, `k` for a kept state, `u` for unchecked and `x` for stopped.
+    /// and `T` timeouts), and `v` for a variant, `o` for another plan, `k` for a kept state, `u` for unchecked and `x` for stopped.
     fn run(letters: &str) -> RunRecord {
         let failure = |letter: char| RecordedFailure {
             id: letter.into(),
             violation: "VL".contains(letter).then(|| Failure {
                 guarantee: Some(Guarantee::Durable),
+                known: (letter == 'L')
+                    .then(|| "listed".into())
+                    .into_iter()
+                    .collect(),
                 ..Failure::default()
             }),
             is_timed: "ST".contains(letter),
@@ -193,7 +233,7 @@ mod tests {
             },
             scenario: String::new(),
             seed: String::new(),
-            plan: 0,
+            plan: letters.contains('o').into(),
             is_variant: letters.contains('v'),
             aimed_at: None,
             pair: 0,
@@ -219,29 +259,41 @@ mod tests {
     }
 
     #[test]
-    fn only_evidence_on_the_plan_closes_an_entry_in_any_order() {
+    fn only_evidence_closes_an_entry_in_any_order() {
         for (runs, expected) in [
             ("nV b n n n n", Open),
             ("nV b bV", Shared),
             ("nV bkV", Open),
             ("nV bvV", Open),
             ("nV bvV n n", Cleared),
+            ("nV boV n n", Cleared),
+            ("nV nV boV n n", Open),
+            ("nV boL n n", Open),
             ("nvV bvV", Shared),
-            ("nL", Open),
-            ("nL b n", Open),
-            ("nL b n n", Cleared),
-            ("nL nv nv nu nu nx nx", Open),
-            ("nL nL n n n n", Open),
+            ("nV bvV nv nv nu nu nx nx", Open),
+            ("nV bL", Open),
+            ("nV nL bL", Open),
+            ("nL bL", Shared),
+            ("nL", Cleared),
+            ("nL nL b b", Cleared),
+            ("nS n", Open),
             ("nS n n", Cleared),
-            ("nS nS n n", Open),
-            ("nS nS n n n", Cleared),
+            ("nS nS n n n n n n", Open),
             ("nS nT nT", Open),
             ("nST nT nT bT", Cleared),
         ] {
             let mut records: Vec<_> = runs.split(' ').map(run).collect();
             for _ in 0..records.len() {
                 records.rotate_left(1);
-                assert_eq!(entries(&records)[0].resolution, expected, "{runs}");
+                let mut ledger = Ledger::default();
+                for run in &records {
+                    ledger.record(run.clone());
+                }
+                let mut entries = ledger.entries_of(0).iter();
+                let first = entries.find(|entry| {
+                    runs.matches(char::is_uppercase).next() == Some(&entry.failure.id)
+                });
+                assert_eq!(first.unwrap().resolution, expected, "{runs}");
             }
         }
     }

@@ -47,7 +47,9 @@ pub(crate) struct Signal {
     pub(crate) known_bug: Option<String>,
     /// Whether the run has the signature of that bug. Otherwise the bug is merely likely in its scenario.
     pub(crate) matches_signature: bool,
-    /// Empty unless this is a violation or a failed step.
+    /// Whether a run, step or check ended without a definite result, as a busy machine can cause.
+    pub(crate) is_timeout: bool,
+    /// Empty unless this is a violation or a failure.
     pub(crate) origin: Origin,
 }
 
@@ -59,7 +61,15 @@ impl Signal {
             measurement: None,
             known_bug: None,
             matches_signature: false,
+            is_timeout: false,
             origin: Origin::default(),
+        }
+    }
+
+    pub(crate) fn timeout(text: &str) -> Self {
+        Self {
+            is_timeout: true,
+            ..Self::event(text)
         }
     }
 
@@ -104,6 +114,8 @@ pub(crate) struct Observation {
     pub(crate) status: RunStatus,
     /// Whether the cluster crashed, exited or hung before it served clients.
     pub(crate) never_served: bool,
+    /// Whether the run stopped before the end of its plan.
+    pub(crate) has_ended_early: bool,
     /// Whether the run was ended early because an idle member did not serve.
     pub(crate) has_stalled: bool,
     /// The run's compared values, keyed by the ID under which a difference in them would be reported.
@@ -149,7 +161,7 @@ fn blamed_members(judgement: &Judgement, guarantee: Guarantee) -> BTreeSet<&Stri
 
 impl Observation {
     pub(crate) fn failed(why: String) -> Self {
-        let signal = Signal::event(&format!("The run fails: {why}"));
+        let signal = Signal::timeout(&format!("The run fails: {why}"));
         Self {
             status: RunStatus::Failed(why),
             signals: [(DifferenceId::RunFailure, signal)].into(),
@@ -177,7 +189,14 @@ impl Observation {
                 violation.known.clone(),
             );
         }
-        observation.add_logs(&transcript.dir);
+        // Each request counts as a step, and the run ends at a crash.
+        observation.has_ended_early = observation.has_crashed();
+        for signal in observation.signals.values_mut() {
+            signal.origin.step = Some(transcript.responses.len());
+        }
+        if observation.is_whole() {
+            observation.add_logs(&transcript.dir);
+        }
         observation.dir = Some(transcript.dir.clone());
         observation.transcript = Some(transcript);
         Ok(observation)
@@ -214,8 +233,10 @@ impl Observation {
         }
         // A search slows members down, so its measurements and logs say little.
         if !trial.is_search() && observation.has_verdict() {
-            observation.add_logs(dir);
             observation.add_surveys(Surveyed::read(dir)?)?;
+        }
+        if !trial.is_search() && observation.is_whole() {
+            observation.add_logs(dir);
             let measurements = measurements::read(dir)?;
             observation.starved = measurements.starved;
             // A survey sends too few requests for its speed to mean anything.
@@ -242,6 +263,7 @@ impl Observation {
         if judgement.verdict == Verdict::Inconclusive {
             observation.status = RunStatus::Inconclusive;
         }
+        observation.has_ended_early = checker::judge::early_end(judgement).is_some();
         observation.not_checked = reports::not_checked(judgement);
         let checks = judgement.checks.iter();
         let undecided =
@@ -352,6 +374,7 @@ impl Observation {
             {
                 let reason = detail.split_whitespace().collect::<Vec<_>>().join(" ");
                 let mut signal = Signal::event(&format!("The step {action} fails: {reason}"));
+                signal.is_timeout = !runner::nemesis::is_rejection(&reason);
                 signal.origin.step = Some(step);
                 let id = DifferenceId::StepFailure(action);
                 let crashed = blamed_members(judgement, Guarantee::ProcessStaysUp);
@@ -376,19 +399,21 @@ impl Observation {
             )
         });
         for (id, text) in inconclusive {
-            let signal = Signal::event(&text);
+            let mut signal = Signal::timeout(&text);
+            // Checks follow all steps.
+            signal.origin.step = Some(usize::MAX);
             self.signals.insert(id, signal);
         }
         Ok(())
     }
 
-    /// Removes the effects of the run's crashes if all of those are accepted.
-    pub(crate) fn excuse_crash_effects(&mut self, is_accepted: impl Fn(&DifferenceId) -> bool) {
-        let crashes: Vec<_> = self
-            .violations()
-            .filter(|id| id.is_violation_of(Guarantee::ProcessStaysUp))
-            .collect();
-        if !crashes.is_empty() && crashes.into_iter().all(is_accepted) {
+    /// Removes the effects of the run's crashes if all of those are excused.
+    pub(crate) fn excuse_crash_effects(
+        &mut self,
+        is_excused: impl Fn(&DifferenceId, &Signal) -> bool,
+    ) {
+        let mut crashes = self.signals.iter().filter(|(id, _)| id.is_crash());
+        if self.has_crashed() && crashes.all(|(id, signal)| is_excused(id, signal)) {
             self.signals
                 .retain(|id, _| !self.crash_effects.contains(id));
         }
@@ -490,18 +515,13 @@ impl Observation {
             })
     }
 
-    /// Whether a failed step or expectation kept the run from reaching the step in which a failure arose.
-    pub(crate) fn stops_before(&self, origin: &Origin) -> bool {
-        self.signals.iter().any(|(id, signal)| {
-            let skips_steps = match id {
-                DifferenceId::StepFailure(_) => {
-                    self.status == RunStatus::Inconclusive
-                        || self.has_kind(DifferenceKind::Violation)
-                }
-                _ => id.is_violation_of(Guarantee::Limits) && self.skipped_expectations > 0,
-            };
-            skips_steps && signal.origin.step < origin.step
-        })
+    fn has_crashed(&self) -> bool {
+        self.signals.keys().any(DifferenceId::is_crash)
+    }
+
+    /// Whether the run did all the work of its plan. Only such runs have measurements and counts of log lines.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.has_verdict() && !self.has_ended_early && !self.has_crashed()
     }
 
     pub(crate) fn hit_counts(&self) -> &BTreeMap<u64, u64> {
@@ -536,8 +556,7 @@ impl Observation {
         if self.never_served || !is_unchecked {
             return None;
         }
-        self.violations()
-            .find(|id| id.is_violation_of(Guarantee::ProcessStaysUp))
+        self.violations().find(|id| id.is_crash())
     }
 
     pub(crate) fn has_kind(&self, kind: DifferenceKind) -> bool {
@@ -574,9 +593,8 @@ impl Observation {
             DifferenceKind::Violation if self.violations().any(|own| id.is_repeated_by(own)) => {
                 return Some(1.0);
             }
-            DifferenceKind::Violation | DifferenceKind::Failure | DifferenceKind::Log => {
-                self.has_verdict()
-            }
+            DifferenceKind::Violation | DifferenceKind::Failure => self.has_verdict(),
+            DifferenceKind::Log => self.is_whole(),
             // A metric is absent only if the others could be read.
             DifferenceKind::Endpoint => {
                 matches!(id, DifferenceId::Metric { .. }) && self.metrics().next().is_some()

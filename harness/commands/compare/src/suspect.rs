@@ -15,7 +15,7 @@ use crate::builds::{BASE, BUILD_NAMES, NEW};
 use crate::comparable;
 use crate::evidence::{ErrorBudget, PairResult, SequentialTest};
 use crate::harm::{self, Severity};
-use crate::id::DifferenceId;
+use crate::id::{DifferenceId, needs_same_cause};
 use crate::logs::without_numbers;
 use crate::noise::Noise;
 use crate::observation::{Observation, Signal};
@@ -29,6 +29,8 @@ const VIOLATION_PATIENCE: u32 = 4;
 const APPEARANCES_NEEDED: u32 = 10;
 /// A suspected difference is dismissed once its e-value (the evidence for it) falls below this.
 const EVIDENCE_MIN: f64 = 0.1;
+/// The e-value from which a comparison cannot pass until the test has finished.
+const PROBABLE_EVIDENCE: f64 = 8.0;
 
 /// A difference between the builds that one pair of runs showed, and that retests must confirm.
 #[derive(Clone, Debug)]
@@ -140,6 +142,13 @@ pub(crate) fn find(
     suspects
 }
 
+/// Whether the `other` violation has the evidence of a known bug that does not explain the violation with this ID.
+fn has_other_cause(id: &DifferenceId, signal: &Signal, other: &Signal) -> bool {
+    other.matches_signature
+        && other.known_bug != signal.known_bug
+        && id.violation().is_some_and(needs_same_cause)
+}
+
 impl Suspect {
     fn new(id: DifferenceId, effect: Effect, signal: Signal, values: [f64; 2]) -> Self {
         Self {
@@ -165,9 +174,16 @@ impl Suspect {
         let is_violation = id.kind() == DifferenceKind::Violation;
         let new = pair[NEW].value(id)?;
         // A failure counts even if the base build's run has no verdict.
-        let base = pair[BASE]
+        let mut base = pair[BASE]
             .value(id)
             .or(harm::is_fault_in_any_release(id).then_some(0.0))?;
+        if is_violation && pair[NEW].signals.contains_key(id) {
+            let mut of_base = pair[BASE].signals.iter();
+            let is_shared = of_base.any(|(other, other_signal)| {
+                id.is_repeated_by(other) && !has_other_cause(id, signal, other_signal)
+            });
+            base = is_shared.into();
+        }
         if !signal.tolerance().is_exceeded(new, base) {
             return None;
         }
@@ -251,11 +267,10 @@ impl Suspect {
         run.violations()
             .filter(|id| self.is_retested_by(id) && !self.background.contains(id))
             .filter(|id| {
-                self.id.is_repeated_by(id)
-                    || !id.is_violation_of(Guarantee::ProcessStaysUp)
-                    || run.signals[*id].known_bug.is_none()
+                self.id.is_repeated_by(id) || !id.is_crash() || run.signals[*id].known_bug.is_none()
             })
             .map(|id| &run.signals[id])
+            .filter(|other| !has_other_cause(&self.id, &self.signal, other))
     }
 
     /// About how many more pairs of runs would confirm a violation.
@@ -331,9 +346,10 @@ impl Suspect {
     }
 
     fn compare_values(&mut self, pair: &[Observation; 2]) -> PairResult {
-        let values = pair.each_ref().map(|run| {
+        let [new, base] = pair;
+        let values = [(new, base), (base, new)].map(|(run, other)| {
             self.value_in(run)
-                .filter(|value| *value > 0.0 || !run.stops_before(&self.signal.origin))
+                .filter(|value| *value > 0.0 || !comparable::stops_before(run, other, self))
         });
         let threshold = self.threshold();
         let is_like_new = |value: f64| (value > threshold) == self.new_is_higher;
@@ -421,7 +437,12 @@ impl Suspect {
         }
     }
 
-    pub(crate) fn evidence(&self) -> f64 {
+    /// Whether this is probably a regression, although its test has not finished.
+    pub(crate) fn is_probable_regression(&self) -> bool {
+        self.effect == Effect::Worse && self.evidence() >= PROBABLE_EVIDENCE
+    }
+
+    fn evidence(&self) -> f64 {
         self.test.as_ref().map_or(1.0, SequentialTest::evidence)
     }
 
@@ -441,7 +462,10 @@ impl Suspect {
     }
 
     pub(crate) fn has_retests_left(&self) -> bool {
-        self.retests < PAIRS_MAX
+        // Runs of the base build that stop before a violation cannot confirm it.
+        let is_futile = self.kind() == DifferenceKind::Violation
+            && self.retests >= VIOLATION_PATIENCE * self.samples[BASE].len() as u32;
+        self.retests < PAIRS_MAX && !is_futile
     }
 
     pub(crate) fn runs_with_event(&self, build: usize) -> usize {

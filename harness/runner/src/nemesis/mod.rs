@@ -42,6 +42,8 @@ use tokio::sync::{Mutex, watch};
 
 pub use self::clients::{ClientActivity, ClientUsage};
 pub(crate) use self::custom_call::check_calls;
+#[doc(hidden)]
+pub use self::rejections::is_rejection;
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
 use crate::cluster::ShutdownHang;

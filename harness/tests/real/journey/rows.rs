@@ -26,6 +26,9 @@ pub(super) struct Row {
     /// Whether both builds also fail the scenario through another bug.
     #[serde(default)]
     pub(super) shares_bug: bool,
+    /// Whether the sound build is also compared with the faulty one as its base. The two must differ in nothing else.
+    #[serde(default)]
+    pub(super) compares_fix: bool,
     /// Changes to [`BRIEF_SCENARIO`].
     #[serde(default)]
     settings: String,

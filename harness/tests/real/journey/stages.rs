@@ -15,7 +15,7 @@ use crate::support::shell_in;
 
 type Stage = fn(&mut Journey<'_>) -> Result<()>;
 
-pub(super) const STAGES: [(&str, Stage); 13] = [
+pub(super) const STAGES: [(&str, Stage); 14] = [
     ("control run", |journey| journey.run_control()),
     ("job", |journey| journey.run_job()),
     ("printed command", |journey| journey.paste(&journey.job_log)),
@@ -29,6 +29,7 @@ pub(super) const STAGES: [(&str, Stage); 13] = [
     ("proof, faulty", |journey| journey.fails("job.tar.gz")),
     ("proof, broken", |journey| journey.skips("job.tar.gz")),
     ("proof, sound", |journey| journey.passes("job.tar.gz")),
+    ("fix, compared", |journey| journey.compare_fix()),
 ];
 
 /// `shrink` gets the time of this many runs, so that it tries as many plans on a busy machine.
@@ -174,6 +175,17 @@ impl<'a> Journey<'a> {
     fn passes(&self, run: &str) -> Result<()> {
         let script = format!("gauntlet reproduce {run} --store ./sound --expect holds --runs 1");
         self.expect(&script, 0, "")
+    }
+
+    /// The change that fixes a crash is no regression, whatever the faulty build's runs did not reach.
+    fn compare_fix(&self) -> Result<()> {
+        if !self.row.compares_fix {
+            return Ok(());
+        }
+        fs::write(self.dir.join("journey.toml"), self.row.scenario())?;
+        let script =
+            "gauntlet ci journey.toml --store ./sound --against ./faulty --seed 1 --out fixed";
+        self.expect(script, 0, "No regression")
     }
 
     fn skips(&self, run: &str) -> Result<()> {

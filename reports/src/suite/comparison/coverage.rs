@@ -1,11 +1,16 @@
 //! Says what a comparison covered and what it did not: in a line each, and in detail.
 
+use std::collections::BTreeSet;
+
 use checker::history::words::count;
 
 use super::outline::Outline;
 use super::{Coverage, Results};
 use crate::suite::rows;
 use crate::{clock, grouped};
+
+/// Every comparison of a whole suite leaves parts of more scenarios unchecked, so only its details list those.
+const PARTLY_CHECKED_MAX: usize = 4;
 
 fn borrow_pairs(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
     pairs
@@ -43,9 +48,15 @@ impl Results {
         let coverage = &self.comparison.coverage;
         let mut gaps = Vec::new();
         gaps.extend(self.comparison.describe_unreached());
+        let scenarios: BTreeSet<_> = coverage.not_checked.iter().map(|(name, _)| name).collect();
+        let partly_checked = if scenarios.len() <= PARTLY_CHECKED_MAX {
+            coverage.not_checked.as_slice()
+        } else {
+            &[]
+        };
         gaps.extend(rows::summarize_gaps(
             borrow_pairs(&coverage.skipped),
-            borrow_pairs(&coverage.not_checked),
+            borrow_pairs(partly_checked),
         ));
         if let unconfirmed @ 1.. = Outline::new(&self.comparison.differences).unconfirmed.len() {
             gaps.push(count(unconfirmed, "unconfirmed difference"));

@@ -69,7 +69,7 @@ pub struct RecordedFailure {
     /// `None` for a run, step or check that did not complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub violation: Option<Failure>,
-    /// Whether a busy machine can cause it.
+    /// Whether it is a timeout or an inconclusive check, which a busy machine can cause.
     pub is_timed: bool,
     /// Whether the run matches the signature of a known bug of the base build.
     pub has_listed_cause: bool,
@@ -94,7 +94,7 @@ pub enum Resolution {
     /// The base build had it on this plan.
     Shared,
     Accepted,
-    /// Retests showed that the new build is no worse.
+    /// It is only a warning: a known bug of the base build, or a single failure that may be chance.
     Cleared,
 }
 

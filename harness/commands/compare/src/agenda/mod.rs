@@ -32,8 +32,6 @@ const REPLACED_SEQUENCES_MAX: u32 = 8;
 const RUNS_PER_SCENARIO: u32 = 6;
 /// How many times a required scenario is retried if it could not be compared.
 const RETRIES_MAX: u32 = 2;
-/// How long a step may wait for a member that an added fault has stopped. A run that is cut off meanwhile would count as a hang.
-const UPSET_STEP_TIME: Duration = Duration::from_secs(20);
 /// Surveys touch everything briefly, so they are slightly relevant to any change.
 const SURVEY_RELEVANCE: f64 = 0.1;
 
@@ -229,11 +227,6 @@ impl<'a> Agenda<'a> {
     /// A trial from the best source that has one. Unless it is required, its plan takes at most `time_left`.
     pub(crate) fn next(&mut self, changes: &Changes, time_left: Duration) -> Option<Trial> {
         self.sources.ranked().into_iter().find_map(|source| {
-            let may_upset_steps =
-                matches!(source.treatment(), Treatment::Kill | Treatment::FailedCall);
-            if may_upset_steps && self.has_search() && time_left < UPSET_STEP_TIME {
-                return None;
-            }
             let mut trial = self.trial_of(source, changes)?;
             if !trial.is_required && trial.planned_time() > time_left {
                 return None;

@@ -1,40 +1,34 @@
-//! Decides which runs can still finish within the time limit, and stops those that do not.
+//! Decides which runs may still start, and stops those whose result no longer matters.
 //!
-//! Only a suite that does not fit may run longer, and only until there is a violation or a run hangs.
+//! The time limit ends the search, and decides nothing. A search on the new build alone that is still running soon after it is
+//! stopped, and counts for nothing. Every other run finishes, unless a pass is ruled out already.
 
 use std::time::{Duration, Instant};
 
 use runner::system::deadline::Deadline;
 
-/// The search ends at the time limit, and retests at this multiple of it.
+/// Trials start until the time limit, and should end with their retests by this multiple of it.
 const RETESTS_END: f64 = 1.1;
 /// A suite that ends by this multiple of the time limit still fits.
 const SUITE_END: f64 = 1.15;
-/// A failure that is probably not a regression may be retested until `SUITE_END`, and for at least this long after the limit.
-const OVERTIME_MIN: Duration = Duration::from_secs(15);
-/// How long differences are still retested after a suite that overran.
+/// For how long retests that decide the result may start after the time limit, or after a suite that overran.
 const GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// The required trials should have started by this fraction of the time limit, and at the latest by `REQUIRED_BY`.
 const REQUIRED_SHARE: f64 = 0.8;
 const REQUIRED_BY: Duration = Duration::from_secs(300);
 /// The fraction of the time limit after which enough runs have finished to estimate the machine's pace.
 const PACE_SHARE: f64 = 0.3;
-/// A run hangs if it takes this many times as long as expected, and at least `HANG_MIN`.
-const HANG_FACTOR: f64 = 3.0;
-const HANG_MIN: Duration = Duration::from_secs(25);
+/// A trial needs time for its own run, for that of the base build, and for a retest.
+const RUNS_IN_SEQUENCE: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    /// The end of all runs, except for those of a suite that does not fit.
-    end: Deadline,
-    suite_end: Deadline,
-    /// The end of the required runs that should fit, but start too late to be recognized as hanging by `end`.
-    late_end: Deadline,
-    is_suite_limited: bool,
-    /// The end of the optional searches that are running.
+    /// The instant of [`Self::retests_end`], or that at which all runs were stopped.
+    end: Option<Instant>,
+    /// The deadline of the optional searches that are running.
     pub(super) searches_end: Deadline,
-    /// The end of the retests that may close a late failure.
-    pub(super) overtime_end: Deadline,
+    /// The deadline of all other runs.
+    pub(super) runs_end: Deadline,
     limit: Option<Duration>,
     pub(super) elapsed: Duration,
     /// When the latest required trial finished.
@@ -46,26 +40,13 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn new(start: Instant, limit: Option<Duration>) -> Self {
-        let clock = Self {
+        let mut clock = Self {
             limit,
             ..Self::default()
         };
-        clock.end.set(start.checked_add(clock.retests_end()));
-        clock.searches_end.set(clock.end.get());
+        clock.end = start.checked_add(clock.retests_end());
+        clock.searches_end.set(clock.end);
         clock
-            .overtime_end
-            .set(start.checked_add(clock.limit_with_overtime()));
-        clock
-    }
-
-    fn limit_with_overtime(&self) -> Duration {
-        self.limit.map_or(Duration::MAX, |limit| {
-            limit.saturating_add(limit.mul_f64(SUITE_END - 1.0).max(OVERTIME_MIN))
-        })
-    }
-
-    pub(super) fn fits_in_overtime(&self, takes: Duration) -> bool {
-        !self.has_overrun() && self.elapsed + takes < self.limit_with_overtime()
     }
 
     fn retests_end(&self) -> Duration {
@@ -79,46 +60,19 @@ impl Clock {
         self.elapsed >= self.retests_end()
     }
 
-    /// The time after which a run with this plan counts as hanging.
-    pub(super) fn hang_time(&self, planned: Duration) -> Duration {
-        planned.mul_f64(HANG_FACTOR * self.slowdown()).max(HANG_MIN)
-    }
-
-    /// The deadline of a run that starts now. A required run is stopped only if it hangs.
-    pub(super) fn deadline(&self, planned: Duration, is_required: bool) -> Deadline {
-        if self.has_overrun() {
-            return self.suite_end.clone();
-        }
-        let lateness = (self.elapsed + self.hang_time(planned)).saturating_sub(self.retests_end());
-        if !is_required || self.is_suite_limited || lateness.is_zero() {
-            return self.end.clone();
-        }
-        if self.search_time_left().is_none_or(|left| left < planned) {
-            return self.suite_end.clone();
-        }
-        let hangs_at = self.end.get().map(|end| end + lateness);
-        self.late_end.set(hangs_at.max(self.late_end.get()));
-        self.late_end.clone()
-    }
-
-    pub(super) fn set_suite_limited(&mut self, is_limited: bool) {
-        if self.is_suite_limited || is_limited {
-            let end = if is_limited { self.end.get() } else { None };
-            self.suite_end.set(end);
-            self.late_end.set(end);
-        }
-        self.is_suite_limited = is_limited;
+    pub(super) fn set_pass_ruled_out(&self, is_ruled_out: bool) {
+        self.runs_end
+            .set(if is_ruled_out { self.end } else { None });
     }
 
     pub(super) fn stop_searches(&mut self) {
         std::mem::take(&mut self.searches_end).set(Some(Instant::now()));
-        self.searches_end.set(self.end.get());
+        self.searches_end.set(self.end);
     }
 
     pub(super) fn stop_runs(&mut self) {
-        self.end.set(Some(Instant::now()));
-        self.overtime_end.set(self.end.get());
-        self.set_suite_limited(true);
+        self.end = Some(Instant::now());
+        self.set_pass_ruled_out(true);
         self.stop_searches();
     }
 
@@ -150,10 +104,14 @@ impl Clock {
             .is_some_and(|limit| self.required_end.as_secs_f64() >= SUITE_END * limit.as_secs_f64())
     }
 
-    /// The longest plan that would end in time at the machine's current speed. `None` if the time is up.
+    /// The longest plan for which there is time at the machine's current speed. `None` if the time is up.
     pub(super) fn search_time_left(&self) -> Option<Duration> {
-        self.has_time()
-            .then(|| (self.limit.unwrap_or_default() - self.elapsed).div_f64(self.slowdown()))
+        if !self.has_time() {
+            return None;
+        }
+        let per_run = self.retests_end().saturating_sub(self.elapsed) / RUNS_IN_SEQUENCE;
+        let left = self.limit?.saturating_sub(self.elapsed).min(per_run);
+        Some(left.div_f64(self.slowdown()))
     }
 
     /// The share of the required trials that should have started. Most start late, after more relevant ones.
@@ -182,11 +140,16 @@ impl Clock {
 
     /// Whether a retest that takes this long may start.
     pub(super) fn allows_retest(&self, takes: Duration) -> bool {
-        if self.has_overrun() {
-            self.elapsed < self.required_end + GRACE_PERIOD
-        } else {
-            self.elapsed + takes <= self.retests_end()
-        }
+        self.elapsed + takes <= self.retests_end() || self.has_overrun() && self.allows_overtime()
+    }
+
+    /// Whether a retest on which the result depends may start.
+    pub(super) fn allows_overtime(&self) -> bool {
+        self.elapsed
+            < self
+                .retests_end()
+                .max(self.required_end)
+                .saturating_add(GRACE_PERIOD)
     }
 }
 
@@ -205,20 +168,12 @@ mod tests {
     }
 
     #[test]
-    fn a_required_run_has_a_deadline_unless_it_does_not_fit() {
-        let start = Instant::now();
-        let mut clock = Clock::new(start, Some(Duration::from_secs(100)));
-        let seconds = |deadline: &Deadline| deadline.get().map(|end| (end - start).as_secs());
-        let deadlines = [0, 90, 98].map(|elapsed| {
+    fn a_trial_leaves_time_for_the_base_build_and_a_retest() {
+        let mut clock = Clock::new(Instant::now(), Some(Duration::from_secs(100)));
+        clock.record_run(Duration::from_secs(5), Duration::from_secs(10), false);
+        for (elapsed, longest) in [(50, Some(10)), (90, Some(3)), (100, None)] {
             clock.elapsed = Duration::from_secs(elapsed);
-            clock.deadline(Duration::from_secs(5), true)
-        });
-        clock.set_suite_limited(false);
-        assert_eq!(
-            deadlines.each_ref().map(seconds),
-            [Some(110), Some(115), None]
-        );
-        clock.set_suite_limited(true);
-        assert_eq!(deadlines.each_ref().map(seconds), [Some(110); 3]);
+            assert_eq!(clock.search_time_left().map(|left| left.as_secs()), longest);
+        }
     }
 }

@@ -24,7 +24,7 @@ use crate::agenda::Agenda;
 use crate::builds::{BASE, Builds, NEW};
 use crate::changes::Changes;
 use crate::comparable::is_comparable;
-use crate::conclusion::{Unresolved, describe_cleared};
+use crate::conclusion::describe_cleared;
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
 use crate::harm::{self, Severity};
 use crate::id::DifferenceId;
@@ -44,8 +44,6 @@ const INVESTIGATIONS_MAX: usize = 40;
 const SUITE_LAG_MAX: f64 = 0.25;
 /// The share by which other trials may delay them. It lets the most relevant trials start first.
 const SUITE_LAG_MIN: f64 = 0.001;
-/// The comparison is inconclusive if it ends while an unconfirmed regression has at least this e-value.
-const OPEN_EVIDENCE_MIN: f64 = 8.0;
 /// The activity under which the time of retests is reported.
 const RETESTS: &str = "Retests";
 
@@ -79,8 +77,6 @@ pub(crate) struct Scheduler<'a> {
     sightings: Vec<(DifferenceId, Difference)>,
     /// Whether a search has executed a changed line.
     search_reaches_change: bool,
-    /// The required trials that were stopped at their deadline.
-    unfinished: BTreeSet<String>,
     gaps: Gaps,
     pub(crate) coverage: Coverage,
 }
@@ -109,7 +105,6 @@ impl<'a> Scheduler<'a> {
             differences: Vec::new(),
             sightings: Vec::new(),
             search_reaches_change: false,
-            unfinished: BTreeSet::new(),
             gaps: Gaps::default(),
             coverage: Coverage::default(),
         }
@@ -147,12 +142,11 @@ impl<'a> Scheduler<'a> {
     /// The next run, or `None` if there is none until another finishes.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Job> {
         self.clock.elapsed = now.saturating_duration_since(self.options.start);
-        let is_over = self.clock.is_past_end() && self.is_suite_limited();
-        if self.jobs.is_empty() {
-            let may_start = |id: &u64| !is_over || self.gets_overtime(&self.investigations[id]);
-            if let Some(id) = self.next_retest().filter(may_start) {
+        let is_over = self.clock.is_past_end() && self.is_pass_ruled_out();
+        if self.jobs.is_empty() && !is_over {
+            if let Some(id) = self.next_retest() {
                 self.start_retest(id)?;
-            } else if is_over || self.is_about_to_end() || self.awaits_base() {
+            } else if self.is_about_to_end() || self.awaits_base() {
                 return None;
             } else if let Some(trial) = self.next_trial() {
                 self.start_trial(trial);
@@ -163,16 +157,11 @@ impl<'a> Scheduler<'a> {
         self.take_job()
     }
 
-    /// Whether the suite gets no extra time, because a pass is ruled out already.
-    fn is_suite_limited(&self) -> bool {
-        self.has_violation() || !self.unfinished.is_empty()
-    }
-
     fn update_deadlines(&mut self) {
         if self.worst_regression() == Some(Severity::Violation) && self.changes.is_patch() {
             self.clock.stop_runs();
         } else {
-            self.clock.set_suite_limited(self.is_suite_limited());
+            self.clock.set_pass_ruled_out(self.is_pass_ruled_out());
         }
     }
 
@@ -217,6 +206,8 @@ impl<'a> Scheduler<'a> {
         suspects.retain(|suspect| {
             suspect.is_surveyed() || !self.exported.iter().all(|ids| ids.contains(&suspect.id))
         });
+        // The shorter runs have already shown which crash the new build fixes.
+        suspects.retain(|suspect| !trial.outlasts_crashes || suspect.effect != Effect::Better);
         for suspect in &mut suspects {
             if suspect.effect == Effect::Worse && self.may_differ_by_design(suspect) {
                 suspect.effect = Effect::Changed;
@@ -232,7 +223,8 @@ impl<'a> Scheduler<'a> {
 
     fn reason_to_accept(&self, trial: &Trial, id: &DifferenceId) -> Option<&'a str> {
         id.accepted_names()
-            .find_map(|name| self.options.accepted.reason(&name, trial.name()))
+            .iter()
+            .find_map(|name| self.options.accepted.reason(name, trial.name()))
     }
 
     /// Whether this failure of the new build on a trial's plan rules out a pass.
@@ -288,6 +280,7 @@ impl<'a> Scheduler<'a> {
     ) -> anyhow::Result<()> {
         let trial = investigation.trial.clone();
         suspects.retain(|suspect| !self.is_closed_window(&trial, suspect));
+        investigation.outlast_crash_of_base(&suspects);
         suspects.sort_by_key(|suspect| !suspect.signal.has_kept_state());
         let priority = |suspect: &Suspect| self.priority(&investigation, suspect);
         suspects.sort_by(|left, right| priority(right).total_cmp(&priority(left)));
@@ -372,13 +365,12 @@ impl<'a> Scheduler<'a> {
         Ok(())
     }
 
-    /// Whether a suspect is a window that the base build has. Those are only mentioned, since each run samples other states.
+    /// Whether a suspect is a window that the base build has. Those are not retested, since each run samples other states.
     fn is_closed_window(&self, trial: &Trial, suspect: &Suspect) -> bool {
         let mut entries = self.ledger.entries_of(trial.plan).iter();
         suspect.id.is_window()
             && !entries.any(|entry| {
-                matches!(entry.resolution, Resolution::Open | Resolution::Accepted)
-                    && suspect.covers(&entry.failure)
+                entry.resolution != Resolution::Shared && suspect.covers(&entry.failure)
             })
     }
 
@@ -427,8 +419,6 @@ impl<'a> Scheduler<'a> {
             );
             if suspect.is_confirmed() {
                 self.report(&mut investigation, &suspect, Status::Confirmed, None)?;
-            } else if self.is_new_violation(&investigation, &suspect) {
-                self.report(&mut investigation, &suspect, Status::Unconfirmed, None)?;
             } else {
                 self.coverage.dismissed += 1;
                 self.noise.add_dismissal(&suspect.id);
@@ -482,15 +472,17 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Stops retesting a trial's suspected differences. Those that have repeated, or that machine load cannot cause,
-    /// are listed as unconfirmed.
+    /// are listed as unconfirmed. Reports lead with a violation of the new build, so it is listed only if it prevents a pass.
     fn abandon(&mut self, mut investigation: Investigation) -> anyhow::Result<()> {
         for suspect in std::mem::take(&mut investigation.suspects) {
             let has_always_repeated = suspect.matches == suspect.retests;
             let needs_no_repeat = suspect.is_exact() && suspect.severity() > Severity::Telemetry;
-            if suspect.matches >= 2
+            let is_new_violation =
+                suspect.severity() == Severity::Violation && suspect.effect == Effect::Worse;
+            if suspect.matches >= 2 && !is_new_violation
                 || has_always_repeated && needs_no_repeat
+                || suspect.is_probable_regression()
                 || self.rules_out_pass(&investigation, &suspect)
-                || self.is_new_violation(&investigation, &suspect)
             {
                 self.report(&mut investigation, &suspect, Status::Unconfirmed, None)?;
             } else {
@@ -515,17 +507,9 @@ impl<'a> Scheduler<'a> {
         ids
     }
 
-    /// Ends the comparison.
-    pub(crate) fn finish(mut self) -> anyhow::Result<(Comparison, Unresolved)> {
-        let mut unresolved = Unresolved {
-            tests: self.suspect_ids(|_, suspect| {
-                suspect.effect == Effect::Worse && suspect.evidence() >= OPEN_EVIDENCE_MIN
-            }),
-            trials: std::mem::take(&mut self.unfinished),
-        };
-        while let Some(trial) = self.agenda.next_required() {
-            unresolved.trials.insert(trial.name().to_owned());
-        }
+    /// Ends the comparison. Also returns the IDs of the probable regressions whose tests did not finish.
+    pub(crate) fn finish(mut self) -> anyhow::Result<(Comparison, BTreeSet<String>)> {
+        let unresolved = self.suspect_ids(|_, suspect| suspect.is_probable_regression());
         let mut investigations =
             Vec::from_iter(std::mem::take(&mut self.investigations).into_values());
         investigations.sort_by(|left, right| {
@@ -561,9 +545,6 @@ impl<'a> Scheduler<'a> {
             let warning = format!("These accepted differences did not occur: {unused}.");
             coverage.warnings.push(warning);
         }
-        coverage
-            .warnings
-            .extend(self.base_violations.describe_windows());
         // The log has only the first warning.
         coverage
             .warnings

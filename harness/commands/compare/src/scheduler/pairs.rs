@@ -12,8 +12,8 @@ use super::{RETESTS, Scheduler};
 use crate::builds::{BASE, NEW};
 use crate::execution::Aim;
 use crate::id::DifferenceId;
-use crate::investigation::{Attempt, Retest, Standing};
-use crate::observation::{Observation, RunStatus, Signal};
+use crate::investigation::{Attempt, Retest};
+use crate::observation::{Observation, RunStatus};
 use crate::sources::{Source, Treatment};
 use crate::trial::Trial;
 
@@ -114,7 +114,10 @@ impl Scheduler<'_> {
     }
 
     pub(super) fn start_trial(&mut self, mut trial: Trial) {
-        trial.plan = self.next_pair;
+        // A run to the end repeats a plan that a crash has ended.
+        if !trial.outlasts_crashes {
+            trial.plan = self.next_pair;
+        }
         let trial = Arc::new(trial);
         if trial.is_strict {
             let aim = Aim::SyncsOtherThan(self.base_violations.missing_syncs.clone());
@@ -131,9 +134,9 @@ impl Scheduler<'_> {
         let investigation = self.investigations.get(&id)?;
         let lead = self.leading(investigation)?;
         let violation = self
-            .is_new_violation(investigation, lead)
+            .is_violation_of_new_alone(investigation, lead)
             .then(|| lead.clone());
-        let is_plain = self.standing(investigation, lead) == Standing::Rechecked;
+        let is_plain = !self.is_pursued(investigation, lead) || self.clock.is_past_end();
         let mut builds = self.random_order().to_vec();
         let investigation = self.investigations.get_mut(&id)?;
         let attempt = violation
@@ -206,13 +209,7 @@ impl Scheduler<'_> {
             Purpose::Probe | Purpose::LearnSyncs if !trial.is_required => {
                 self.clock.searches_end.clone()
             }
-            Purpose::Retest(id, _) if self.gets_overtime(&self.investigations[id]) => {
-                self.clock.overtime_end.clone()
-            }
-            _ => self.clock.deadline(
-                trial.planned_time(),
-                trial.is_required && purpose.is_search(),
-            ),
+            _ => self.clock.runs_end.clone(),
         };
         self.jobs.push_back(Job {
             pair,
@@ -237,7 +234,10 @@ impl Scheduler<'_> {
             run.signals
                 .insert(suspect.id.clone(), suspect.signal.clone());
         }
-        run.excuse_crash_effects(|id| self.reason_to_accept(&job.trial, id).is_some());
+        run.excuse_crash_effects(|id, signal| {
+            self.base_violations.is_listed(signal)
+                || self.reason_to_accept(&job.trial, id).is_some()
+        });
         let violations: Vec<_> = run.violations().map(ToString::to_string).collect();
         tracing::debug!(job.pair, job.build, ?run.took, ?run.processor_time, ?run.status, ?violations, "finished a run");
         self.count_effort(&job, &pending.purpose, &run);
@@ -245,14 +245,7 @@ impl Scheduler<'_> {
         if run.status == RunStatus::OutOfTime {
             self.coverage.retests -= u64::from(!pending.purpose.is_search());
             if is_required {
-                self.unfinished.insert(job.trial.name().to_owned());
-            }
-            if run.took >= self.clock.hang_time(job.trial.planned_time()) {
-                let text = format!(
-                    "A run hangs, and was stopped after {} s",
-                    run.took.as_secs()
-                );
-                run.signals.insert(DifferenceId::Hang, Signal::event(&text));
+                self.agenda.retry(&job.trial);
             }
         } else {
             self.clock
@@ -333,11 +326,15 @@ impl Scheduler<'_> {
             _ => None,
         };
         if let Some(purpose) = next_purpose {
-            let open = run.violations().filter(|id| self.is_open(&trial, id));
-            let lead = open
-                .map(|id| &run.signals[id])
-                .min_by_key(|signal| !signal.has_kept_state());
-            let origin = lead.map(|signal| signal.origin.clone()).unwrap_or_default();
+            let lead = run.violations().min_by_key(|id| {
+                (
+                    !self.is_open(&trial, id),
+                    !run.signals[*id].has_kept_state(),
+                )
+            });
+            let origin = lead
+                .map(|id| run.signals[id].origin.clone())
+                .unwrap_or_default();
             self.queue(
                 job.pair,
                 BASE,
@@ -359,13 +356,13 @@ impl Scheduler<'_> {
             return Ok(());
         };
         let mut pair = [new, base];
-        let is_whole = pair.iter().all(|run| run.status != RunStatus::OutOfTime);
-        if is_whole && pending.purpose.is_search() {
+        let has_finished = pair.iter().all(|run| run.status != RunStatus::OutOfTime);
+        if has_finished && pending.purpose.is_search() {
             return self.screen(job.pair, trial, pair);
         }
         self.screen_failures(job.pair, trial, &mut pair)?;
         match pending.purpose {
-            Purpose::Retest(id, retest) if is_whole => self.record_retest(id, retest, pair),
+            Purpose::Retest(id, retest) => self.record_retest(id, retest, pair),
             _ => Ok(pair.iter_mut().try_for_each(Observation::remove_dir)?),
         }
     }

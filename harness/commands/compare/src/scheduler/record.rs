@@ -63,8 +63,8 @@ impl Scheduler<'_> {
         RecordedFailure {
             id: id.to_string(),
             violation,
-            is_timed: id.is_timed(),
-            has_listed_cause: signal.matches_signature && self.base_violations.has_bug_of(signal),
+            is_timed: signal.is_timeout,
+            has_listed_cause: self.base_violations.is_listed(signal),
             is_accepted: self.reason_to_accept(trial, id).is_some(),
         }
     }

@@ -10,6 +10,7 @@ use super::{RETESTS, SUITE_LAG_MAX, Scheduler};
 use crate::builds::BASE;
 use crate::harm::Severity;
 use crate::investigation::{Investigation, Standing};
+use crate::ledger::RECHECKS;
 use crate::suspect::Suspect;
 
 /// At most one run in this many retests a difference that is probably noise.
@@ -20,15 +21,16 @@ const BACKGROUND_TIME_SHARE: f64 = 0.07;
 const LARGE_STRENGTH: f64 = 4.0;
 /// Suspects with a lower priority are retested only along with others.
 const PRIORITY_MIN: f64 = 0.5;
-/// The number of passes that clear a single failure. If it repeats as often on the new build alone, it is pursued.
-const RECHECKS: u32 = 2;
 
 impl Scheduler<'_> {
     /// The investigation that should get the next pair of runs, if any comes before the search for new differences.
     pub(super) fn next_retest(&self) -> Option<u64> {
         let clock = &self.clock;
         let pursued = self.strongest(|investigation, suspect| {
-            self.is_pursued(investigation, suspect) && clock.has_limit() && !self.is_ending()
+            self.is_pursued(investigation, suspect)
+                && clock.has_limit()
+                && clock.allows_overtime()
+                && !self.is_ending()
         });
         let urgent = || {
             self.strongest(|investigation, suspect| {
@@ -51,6 +53,7 @@ impl Scheduler<'_> {
         pursued
             .or_else(|| self.next_recheck())
             .or_else(urgent)
+            .or_else(|| self.next_overtime_retest())
             .or_else(|| self.next_background_retest().filter(|_| has_share))
     }
 
@@ -98,21 +101,27 @@ impl Scheduler<'_> {
             self.standing(investigation, suspect) == Standing::Rechecked
                 && suspect.has_retests_left()
                 && (investigation.started < RECHECKS || investigation.has_room())
-                && (self.clock.allows_retest(investigation.run_time())
-                    || self.gets_overtime(investigation))
+                && self.clock.allows_retest(investigation.run_time())
                 && !self.is_ending()
         })
     }
 
-    /// Whether a little more time may turn the result into a pass.
-    pub(super) fn gets_overtime(&self, investigation: &Investigation) -> bool {
-        let may_close = |suspect: &Suspect| {
-            self.standing(investigation, suspect) == Standing::Rechecked
-                && suspect.matches < RECHECKS
-        };
-        investigation.suspects.iter().any(may_close)
-            && self.clock.fits_in_overtime(investigation.run_time())
-            && !self.has_violation()
+    /// Once the search is over, an investigation that must go on because the result would otherwise depend on when it began.
+    fn next_overtime_retest(&self) -> Option<u64> {
+        if self.clock.has_time()
+            || !self.clock.allows_overtime()
+            || self.worst_regression().is_some()
+            || self.is_pass_ruled_out()
+        {
+            return None;
+        }
+        self.strongest(|investigation, suspect| {
+            let has_always_repeated = suspect.matches == suspect.retests;
+            let is_undecided = self.rules_out_pass(investigation, suspect)
+                || suspect.is_probable_regression()
+                || has_always_repeated && self.is_violation_of_new_alone(investigation, suspect);
+            is_undecided && investigation.has_room()
+        })
     }
 
     fn has_entry(
@@ -148,30 +157,24 @@ impl Scheduler<'_> {
         self.standing(investigation, suspect) == Standing::Pursued
     }
 
-    /// Whether the suspect is a violation that is reported even if it stays unconfirmed.
-    pub(super) fn is_new_violation(
+    /// Whether the suspect is a violation that is not accepted, and that the base build has not had on its plan.
+    pub(super) fn is_violation_of_new_alone(
         &self,
         investigation: &Investigation,
         suspect: &Suspect,
     ) -> bool {
         suspect.kind() == DifferenceKind::Violation
             && (self.rules_out_pass(investigation, suspect)
-                || self.has_entry(investigation, suspect, Resolution::Cleared)
-                    && !self.base_violations.is_likely(&suspect.id, &suspect.signal))
+                || self.has_entry(investigation, suspect, Resolution::Cleared))
     }
 
-    /// Whether a violation is confirmed, or a failure is being confirmed. The time limit then also applies to the suite.
-    pub(super) fn has_violation(&self) -> bool {
+    /// Whether a violation is confirmed, or a failure is still open after its first retests. The time limit then applies to
+    /// every run.
+    pub(super) fn is_pass_ruled_out(&self) -> bool {
         self.worst_regression() == Some(Severity::Violation)
             || self.investigations.values().any(|investigation| {
                 investigation.suspects.iter().any(|suspect| {
-                    self.is_pursued(investigation, suspect)
-                        || suspect.matches >= RECHECKS
-                            && suspect.id.is_timed()
-                            && self.rules_out_pass(investigation, suspect)
-                        || suspect.matches > 0
-                            && suspect.id.is_timed()
-                            && self.is_new_violation(investigation, suspect)
+                    suspect.retests >= RECHECKS && self.rules_out_pass(investigation, suspect)
                 })
             })
     }
@@ -188,8 +191,9 @@ impl Scheduler<'_> {
         }
         let is_large = self.is_large(investigation, suspect);
         let is_probable = match suspect.matches {
-            _ if self.is_new_violation(investigation, suspect) => true,
-            _ if self.base_violations.has_bug_of(&suspect.signal) => false,
+            matches if self.is_violation_of_new_alone(investigation, suspect) => {
+                suspect.retests < RECHECKS * (matches + 1)
+            }
             0 => {
                 is_large
                     && suspect.retests == 0
@@ -311,7 +315,6 @@ impl Scheduler<'_> {
         }
         let harm = match (suspect.effect, suspect.severity()) {
             (Effect::Worse, severity) if Some(severity) <= self.worst_regression() => 0.0,
-            _ if self.is_new_violation(investigation, suspect) => 100.0,
             // The base build has the same bug, so this is probably a matter of timing.
             (Effect::Worse, Severity::Violation) => 0.3,
             (Effect::Worse, Severity::Behaviour) => 2.0,

@@ -1,9 +1,13 @@
 //! Tests that every kind of failure has the right result, whatever the order of the runs and the time limit.
 
+use reports::suite::comparison::record::RunEnd;
+
 use super::*;
 use crate::execution::Aim;
 
 const RELEASE: &str = "3.5.5";
+/// The [`failed_runs`] that are only a warning if they occur once.
+const WARNINGS: [&str; 3] = ["listed bug", "step", "no verdict"];
 
 fn failed_runs() -> Vec<(&'static str, Observation)> {
     let (listed, _) = scenarios::bugs::of_release(&RELEASE.parse().unwrap())[0];
@@ -40,14 +44,29 @@ fn failed_runs() -> Vec<(&'static str, Observation)> {
         ("step", inconclusive(Observation::default())),
         ("no verdict", Observation::failed("m1 exited".into())),
         (
-            "hang",
+            "rejected step",
             Observation {
-                status: RunStatus::OutOfTime,
-                took: Duration::from_secs(600),
+                signals: [(
+                    DifferenceId::StepFailure("puts".into()),
+                    Signal::event("too large"),
+                )]
+                .into(),
                 ..Observation::default()
             },
         ),
     ]
+}
+
+fn failed_run(name: &str) -> Observation {
+    BTreeMap::from_iter(failed_runs()).remove(name).unwrap()
+}
+
+fn fail_if(fails: bool, failed: &Observation) -> Observation {
+    if fails {
+        failed.clone()
+    } else {
+        Observation::default()
+    }
 }
 
 /// The first scenario is a search, in which the base build runs only if it must.
@@ -92,11 +111,7 @@ fn a_plan_that_only_the_new_build_always_fails_rules_out_a_pass() {
                 } else {
                     plan == shared
                 };
-                if fails {
-                    failed.clone()
-                } else {
-                    Observation::default()
-                }
+                fail_if(fails, &failed)
             });
             assert_eq!(comparison.runs.len(), runs);
             if has_failed {
@@ -118,11 +133,7 @@ fn a_plan_that_only_the_new_build_always_fails_rules_out_a_pass() {
 
 #[test]
 fn a_failure_that_always_repeats_is_confirmed_if_there_is_time() {
-    // A run that is stopped at the deadline cannot be retested.
-    for (name, failed) in failed_runs()
-        .into_iter()
-        .filter(|(name, _)| *name != "hang")
-    {
+    for (name, failed) in failed_runs() {
         for simulation in simulations(&[None, Some(60)]).take(6) {
             let comparison = simulation.compare(|scenario, build| match (scenario, build) {
                 ("search", NEW) | ("scenario-2", _) => failed.clone(),
@@ -138,35 +149,129 @@ fn a_failure_that_always_repeats_is_confirmed_if_there_is_time() {
 }
 
 #[test]
-fn a_single_failure_is_cleared_only_if_it_is_timed_or_has_a_listed_cause() {
-    for (name, failed) in failed_runs()
-        .into_iter()
-        .filter(|(name, _)| *name != "hang")
-    {
-        let is_cleared = [
-            "listed bug",
-            "no recovery",
-            "expectation",
-            "step",
-            "no verdict",
-        ]
-        .contains(&name);
-        for simulation in simulations(&[Some(30)]).take(12) {
-            let mut new_runs = 0;
+fn a_definite_failure_of_the_new_build_alone_never_passes_at_any_rate() {
+    let mut failures = failed_runs();
+    failures.retain(|(name, _)| !WARNINGS.contains(name));
+    for (name, failed) in failures {
+        let limits = [None, Some(10), Some(40)];
+        for (simulation, percent) in simulations(&limits).zip([5, 10, 20, 35, 50, 75, 100]) {
+            let mut stream = Stream::new(simulation.seed, name);
+            let mut has_failed = false;
             let (comparison, unresolved) = simulation.conclude(|_, build| {
-                new_runs += u64::from(build == NEW);
-                if build == NEW && new_runs == simulation.seed + 1 {
-                    failed.clone()
-                } else {
-                    Observation::default()
-                }
+                let fails = build == NEW && stream.below(100) < percent;
+                has_failed |= fails;
+                fail_if(fails, &failed)
             });
-            assert_eq!(
-                simulation.passes(&comparison, &unresolved),
-                is_cleared,
-                "{name}, seed {}",
-                simulation.seed
-            );
+            let passes = simulation.passes(&comparison, &unresolved);
+            assert_eq!(passes, !has_failed, "{name} at {percent} %");
+        }
+    }
+}
+
+#[test]
+fn a_failure_that_both_builds_have_equally_often_rarely_prevents_a_pass() {
+    for name in ["listed bug", "violation", "expectation"] {
+        let failed = failed_run(name);
+        for percent in [5, 20, 50, 100] {
+            let mut red = 0;
+            for simulation in simulations(&[Some(120)]).take(12) {
+                let mut stream = Stream::new(simulation.seed, name);
+                let (comparison, unresolved) =
+                    simulation.conclude(|_, _| fail_if(stream.below(100) < percent, &failed));
+                let passes = simulation.passes(&comparison, &unresolved);
+                red += u32::from(!passes);
+                for found in &comparison.differences {
+                    let is_right = !passes && found.status == Status::Unconfirmed;
+                    assert!(is_right || found.effect != Effect::Worse, "{found:?}");
+                }
+            }
+            // An unknown failure is open until the base build has it too, and the time may not suffice for that.
+            let may_be_red = name != "listed bug" && percent < 100;
+            assert!(red == 0 || may_be_red && red <= 3, "{name} at {percent} %");
+        }
+    }
+}
+
+#[test]
+fn a_failure_has_the_same_result_in_the_first_and_in_the_last_seconds() {
+    for (name, failed) in failed_runs() {
+        let seconds = [0, 2, 5, 9, 25, 26, 27, 28];
+        for (mut simulation, second) in simulations(&[Some(30)]).zip(seconds) {
+            simulation.stops_runs = true;
+            for is_shared in [false, true] {
+                let mut plan = None;
+                let (comparison, unresolved) = simulation.simulate(|job| {
+                    let is_due = job.build == NEW && job.start.as_secs() >= second;
+                    let is_first = is_due && plan.is_none();
+                    plan = plan.or(is_due.then_some(job.trial.plan));
+                    fail_if(
+                        is_first || is_shared && plan == Some(job.trial.plan),
+                        &failed,
+                    )
+                });
+                assert!(plan.is_some(), "{name} at {second} s");
+                let passes = simulation.passes(&comparison, &unresolved);
+                let is_harmless = is_shared || WARNINGS.contains(&name);
+                assert_eq!(passes, is_harmless, "{name} at {second} s, {is_shared}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_search_that_is_stopped_is_no_failure() {
+    let simulation = simulations(&[Some(30)]).next().unwrap();
+    let (comparison, unresolved) = simulation.simulate(|job| {
+        let stopped = Observation {
+            status: RunStatus::OutOfTime,
+            took: Duration::from_secs(600),
+            ..Observation::default()
+        };
+        fail_if(job.trial.is_search() && !job.trial.is_required, &stopped)
+    });
+    assert!(comparison.runs.iter().any(|run| run.end == RunEnd::Stopped));
+    assert!(simulation.passes(&comparison, &unresolved));
+}
+
+#[test]
+fn a_known_bug_of_the_base_hides_no_unexplained_violation_of_its_kind() {
+    let comparison = Simulation::new("").compare(|_, build| lost([None, Some("listed")][build]));
+    assert!(comparison.differences[0].is_regression());
+}
+
+/// A run that a crash in the first step has ended, unless the run goes on after crashes.
+fn crashed(job: &Job) -> Observation {
+    let mut run = failed_run("crash");
+    for signal in run.signals.values_mut() {
+        signal.origin.step = Some(0);
+    }
+    if !job.trial.outlasts_crashes {
+        run.has_ended_early = true;
+        run.undecided.push(Guarantee::Live);
+    }
+    run
+}
+
+#[test]
+fn a_build_that_fixes_a_crash_is_not_worse_for_what_follows_it() {
+    for limit in [None, Some(Duration::from_secs(60))] {
+        let simulation = Simulation {
+            time: limit,
+            ..Simulation::new("")
+        };
+        for base_gets_there in [false, true] {
+            let (comparison, unresolved) = simulation.simulate(|job| {
+                if job.build == NEW {
+                    return unmet_expectation(2);
+                }
+                let mut run = crashed(job);
+                if base_gets_there && job.trial.outlasts_crashes {
+                    run.signals.extend(unmet_expectation(2).signals);
+                }
+                run
+            });
+            assert!(!comparison.differences.iter().any(Difference::is_regression));
+            assert_eq!(simulation.passes(&comparison, &unresolved), base_gets_there);
         }
     }
 }
@@ -237,17 +342,10 @@ fn the_suite_finishes_after_retests_of_a_failure_that_turns_out_to_be_shared() {
 
 #[test]
 fn a_crash_of_both_builds_hides_no_later_violation() {
-    let crash = Symptom {
-        by: "process-stays-up".into(),
-        what: "exit".into(),
-        ..Symptom::default()
-    };
     let (comparison, _) = Simulation::new("").simulate(|job| {
-        let mut run = violation_if(job.trial.outlasts_crashes && job.build == NEW, "lost");
-        run.add_violation(&crash, "m1 crashed", None);
-        if !job.trial.outlasts_crashes {
-            run.undecided.push(Guarantee::Live);
-        }
+        let mut run = crashed(job);
+        let is_lost = job.trial.outlasts_crashes && job.build == NEW;
+        run.signals.extend(violation_if(is_lost, "lost").signals);
         run
     });
     assert!(comparison.differences.iter().any(Difference::is_regression));
@@ -255,8 +353,7 @@ fn a_crash_of_both_builds_hides_no_later_violation() {
 
 #[test]
 fn a_stall_repeats_a_hang_but_does_not_show_that_the_base_build_has_it() {
-    let mut failed = failed_runs().into_iter();
-    let (_, hung) = failed.find(|(name, _)| *name == "no recovery").unwrap();
+    let hung = failed_run("no recovery");
     let stalled = Observation {
         has_stalled: true,
         undecided: vec![Guarantee::Live],

@@ -27,6 +27,8 @@ struct Simulation {
     seed: u64,
     /// The number of runs at once. They finish in random order.
     jobs: usize,
+    /// Whether a run that ends after its deadline has no result.
+    stops_runs: bool,
 }
 
 impl Simulation {
@@ -63,6 +65,7 @@ impl Simulation {
             time: Some(Duration::from_secs(120)),
             seed: 1,
             jobs: 1,
+            stops_runs: false,
         }
     }
 
@@ -82,12 +85,12 @@ impl Simulation {
     fn conclude(
         &self,
         mut run: impl FnMut(&str, usize) -> Observation,
-    ) -> (Comparison, Unresolved) {
+    ) -> (Comparison, BTreeSet<String>) {
         self.simulate(|job| run(job.trial.name(), job.build))
     }
 
     /// Whether the exit code is 0.
-    fn passes(&self, comparison: &Comparison, unresolved: &Unresolved) -> bool {
+    fn passes(&self, comparison: &Comparison, unresolved: &BTreeSet<String>) -> bool {
         !comparison.differences.iter().any(Difference::is_regression)
             && crate::conclusion::problems(comparison, unresolved, &self.options()).is_empty()
     }
@@ -112,7 +115,7 @@ impl Simulation {
         }
     }
 
-    fn simulate(&self, mut run: impl FnMut(&Job) -> Observation) -> (Comparison, Unresolved) {
+    fn simulate(&self, mut run: impl FnMut(&Job) -> Observation) -> (Comparison, BTreeSet<String>) {
         let options = self.options();
         let builds = Builds {
             subjects: self.subjects.clone(),
@@ -131,9 +134,15 @@ impl Simulation {
                 break;
             }
             let job = running.swap_remove(order.below(running.len() as u64) as usize);
-            let observation = run(&job);
-            scheduler.record(job, observation).unwrap();
+            let mut observation = run(&job);
             now += Duration::from_secs(1);
+            if self.stops_runs && job.deadline.get().is_some_and(|deadline| deadline < now) {
+                observation = Observation {
+                    status: RunStatus::OutOfTime,
+                    ..Observation::default()
+                };
+            }
+            scheduler.record(job, observation).unwrap();
         }
         scheduler.finish().unwrap()
     }
@@ -409,7 +418,7 @@ fn noise_and_a_flaky_bug_of_both_builds_are_rarely_a_regression() {
         dismissed += comparison.coverage.dismissed;
         comparison.differences.iter().any(Difference::is_regression)
     };
-    assert!((0..100).filter(has_false_alarm).count() <= 1);
+    assert!((0..200).filter(has_false_alarm).count() <= 2);
     assert!(dismissed > 100);
 }
 
@@ -605,7 +614,7 @@ fn inconclusive(mut run: Observation) -> Observation {
     run.status = RunStatus::Inconclusive;
     let id = DifferenceId::StepFailure("restart".into());
     run.signals
-        .insert(id, Signal::event("The step restart fails"));
+        .insert(id, Signal::timeout("The step restart fails"));
     run
 }
 
@@ -695,26 +704,34 @@ fn a_violation_ends_the_comparison_in_time_even_if_the_suite_does_not_fit() {
     let (comparison, unresolved) =
         simulation.conclude(|_, build| violation_if(build == NEW, "lost"));
     assert_eq!(comparison.coverage.runs, 6);
-    assert_eq!((open(&comparison).len(), unresolved.trials.len()), (1, 3));
+    assert_eq!(open(&comparison).len(), 1);
+    // The scenarios that never started are not a second reason.
+    let problems = crate::conclusion::problems(&comparison, &unresolved, &simulation.options());
+    let titles: Vec<_> = problems.iter().map(|problem| &problem.title).collect();
+    assert_eq!(titles, ["rare violation"]);
 }
 
 #[test]
 fn a_run_that_is_stopped_is_not_a_pass_and_excuses_nothing() {
-    let (comparison, unresolved) =
-        Simulation::new("").conclude(|scenario, build| match (scenario, build) {
-            ("scenario-2", NEW) => violation_if(true, "lost"),
-            ("scenario-2", _) => Observation {
-                status: RunStatus::OutOfTime,
-                ..Observation::default()
-            },
-            _ => Observation::default(),
-        });
-    assert!(unresolved.trials.contains("scenario-2"));
+    let comparison = Simulation::new("").compare(|scenario, build| match (scenario, build) {
+        ("scenario-2", NEW) => violation_if(true, "lost"),
+        ("scenario-2", _) => Observation {
+            status: RunStatus::OutOfTime,
+            ..Observation::default()
+        },
+        _ => Observation::default(),
+    });
+    assert!(
+        !comparison
+            .coverage
+            .scenarios
+            .contains(&"scenario-2".to_owned())
+    );
     assert!(open(&comparison).contains("violation:durable:lost"));
 }
 
 #[test]
-fn a_window_of_the_base_is_mentioned_once_and_hides_no_other_with_its_symptom() {
+fn a_window_of_the_base_is_no_warning_and_hides_no_other_with_its_symptom() {
     for has_regression in [false, true] {
         let mut stream = Stream::new(1, "samples");
         let comparison = Simulation::new("").compare(|scenario, build| {
@@ -733,6 +750,6 @@ fn a_window_of_the_base_is_mentioned_once_and_hides_no_other_with_its_symptom() 
         ));
         assert_eq!(results(&comparison), expected.as_slice());
         assert_eq!(open(&comparison).len(), usize::from(has_regression));
-        assert_eq!(comparison.coverage.warnings.len(), 1);
+        assert!(comparison.coverage.warnings.is_empty());
     }
 }
