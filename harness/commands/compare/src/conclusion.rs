@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use checker::history::words::{and, count};
 use checker::verdict::{Exit, Guarantee};
 use reports::suite::Problem;
-use reports::suite::comparison::record::{Build, LedgerEntry, Resolution};
+use reports::suite::comparison::record::{Build, LedgerEntry, RecordedFailure, Resolution};
 use reports::suite::comparison::{Comparison, Difference, Effect, Status};
 
 use crate::Options;
@@ -62,17 +62,24 @@ fn unresolved_problem(comparison: &Comparison, unresolved: &BTreeSet<String>) ->
         let entries = comparison.failures.iter();
         entries.filter(|entry| entry.resolution == Resolution::Open)
     };
-    let has_base_crashed = |entry: &LedgerEntry| {
+    let stops_run = |failure: &RecordedFailure| {
+        let guarantee = failure.violation.as_ref().and_then(|found| found.guarantee);
+        matches!(
+            guarantee,
+            None | Some(Guarantee::ProcessStaysUp | Guarantee::Limits)
+        )
+    };
+    let has_base_stopped = |entry: &LedgerEntry| {
         let runs = comparison.runs.iter();
-        runs.filter(|run| run.build == Build::Base && run.plan == entry.plan)
-            .flat_map(|run| &run.failures)
-            .filter_map(|failure| failure.violation.as_ref())
-            .any(|violation| violation.guarantee == Some(Guarantee::ProcessStaysUp))
+        let mut of_base = runs
+            .filter(|run| run.build == Build::Base && run.plan == entry.plan)
+            .peekable();
+        of_base.peek().is_some() && of_base.all(|run| run.failures.iter().any(stops_run))
     };
     let mut ids = unresolved.clone();
     ids.extend(open().map(|entry| entry.failure.id.clone()));
-    let (title, message) = if open().any(has_base_crashed) {
-        let message = "Base crashes on the same plan, so its runs cannot show whether it has this too. Read the report";
+    let (title, message) = if open().any(has_base_stopped) {
+        let message = "Base fails the same plan in another way, so its runs cannot show whether it has this too. Read the report";
         ("rare violation", message.to_owned())
     } else if open().any(|entry| entry.failure.violation.is_some()) {
         let message = "There were too few runs to prove that base lacks this. Pass a longer --for";

@@ -106,51 +106,37 @@ fn why_incomplete(pair: &[Observation; 2]) -> Option<String> {
 impl Scheduler<'_> {
     /// Records a guarantee, limit or expectation that the base build fails, and the expectations that a failure kept from being checked.
     pub(super) fn note_failed_limits(&mut self, trial: &Trial, pair: &[Observation; 2]) {
+        let [new, base] = pair;
         let name = trial.name();
-        // After an early crash, the scenario runs again to its end.
-        let is_final = pair[NEW].early_crash().is_none() || trial.outlasts_crashes;
-        let accepted = pair[NEW]
-            .signals
-            .iter()
-            .find(|(id, _)| {
-                is_final
-                    && is_fault_in_any_release(id)
-                    && self.reason_to_accept(trial, id).is_some()
-            })
-            .map(|(_, signal)| signal);
-        let coverage = &mut self.coverage;
-        let [new, base] = pair.each_ref().map(Observation::unexplained_limit);
-        let mut warn = |start: String, rest: &str| {
-            if !coverage
-                .warnings
-                .iter()
-                .any(|warning| warning.starts_with(&start))
-            {
-                coverage.warnings.push(format!("{start}{rest}."));
-            }
-        };
-        if let Some(failure) = base.or(pair[BASE].unexplained_violation()) {
-            warn(format!("The base build fails {name}: "), &failure.text);
+        if let Some(failure) = base.unexplained_limit().or(base.unexplained_violation()) {
+            self.warn(format!("The base build fails {name}: "), &failure.text);
         }
-        let skipped = pair[NEW]
-            .skipped_expectations
-            .max(pair[BASE].skipped_expectations) as usize;
-        let failure = match (new, accepted) {
-            (Some(limit), _) if skipped > 0 => limit,
-            (None, Some(accepted)) if pair[NEW].skipped_expectations > 0 => accepted,
-            _ => return,
-        };
-        let steps = count(skipped, "later step");
-        warn(
-            format!("Not checked in {name}, after a failed step: "),
-            &steps,
-        );
-        if (base.is_some() || accepted.is_some())
-            && coverage.incomplete.iter().all(|(other, _)| other != name)
-        {
-            coverage
-                .incomplete
-                .push((name.to_owned(), failure.text.clone()));
+        // After an early crash, the scenario runs again to its end.
+        if !trial.is_required || new.early_crash().is_some() && !trial.outlasts_crashes {
+            return;
+        }
+        let skipped = new.skipped_expectations as usize;
+        let cause = new.signals.iter().find(|(id, signal)| {
+            let is_shared = signal.known_bug.is_none() && base.value(id) == Some(1.0);
+            is_fault_in_any_release(id) && (is_shared || self.reason_to_accept(trial, id).is_some())
+        });
+        if skipped == 0 && new.is_whole() {
+            self.coverage.incomplete.retain(|(other, _)| other != name);
+        } else if let (1.., Some((_, failure))) = (skipped, cause) {
+            let start = format!("Not checked in {name}, after a failed step: ");
+            self.warn(start, &count(skipped, "later step"));
+            let incomplete = &mut self.coverage.incomplete;
+            if incomplete.iter().all(|(other, _)| other != name) {
+                incomplete.push((name.to_owned(), failure.text.clone()));
+            }
+        }
+    }
+
+    /// Adds a warning, unless one has the same start.
+    fn warn(&mut self, start: String, rest: &str) {
+        let warnings = &mut self.coverage.warnings;
+        if !warnings.iter().any(|warning| warning.starts_with(&start)) {
+            warnings.push(format!("{start}{rest}."));
         }
     }
 

@@ -150,7 +150,9 @@ impl<'a> Scheduler<'a> {
                 return None;
             } else if let Some(trial) = self.next_trial() {
                 self.start_trial(trial);
-            } else if !self.clock.has_limit() {
+            } else if self.clock.has_limit() {
+                self.start_retest(self.next_overtime_retest()?)?;
+            } else {
                 self.start_retest(self.next_background_retest()?)?;
             }
         }

@@ -53,7 +53,6 @@ impl Scheduler<'_> {
         pursued
             .or_else(|| self.next_recheck())
             .or_else(urgent)
-            .or_else(|| self.next_overtime_retest())
             .or_else(|| self.next_background_retest().filter(|_| has_share))
     }
 
@@ -106,10 +105,9 @@ impl Scheduler<'_> {
         })
     }
 
-    /// Once the search is over, an investigation that must go on because the result would otherwise depend on when it began.
-    fn next_overtime_retest(&self) -> Option<u64> {
-        if self.clock.has_time()
-            || !self.clock.allows_overtime()
+    /// Once no trial is left, an investigation that must go on because the result would otherwise depend on when it began.
+    pub(super) fn next_overtime_retest(&self) -> Option<u64> {
+        if !self.clock.allows_overtime()
             || self.worst_regression().is_some()
             || self.is_pass_ruled_out()
         {

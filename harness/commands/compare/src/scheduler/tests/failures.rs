@@ -219,6 +219,28 @@ fn a_failure_has_the_same_result_in_the_first_and_in_the_last_seconds() {
 }
 
 #[test]
+fn a_known_bug_is_retested_although_no_further_trial_fits() {
+    let mut simulation = simulations(&[Some(4)]).next().unwrap();
+    simulation.scenarios.truncate(1);
+    let mut failed = failed_run("listed bug");
+    failed.took = Duration::from_secs(9);
+    let comparison = simulation.compare(|_, build| fail_if(build == NEW, &failed));
+    assert!(comparison.differences[0].is_regression());
+}
+
+#[test]
+fn a_step_that_both_builds_fail_hides_no_expectation() {
+    let simulation = Simulation::new("");
+    let mut failed = failed_run("step");
+    for (skipped, passes) in [(0, true), (1, false)] {
+        failed.skipped_expectations = skipped;
+        let (comparison, unresolved) =
+            simulation.conclude(|name, _| fail_if(name == "scenario-2", &failed));
+        assert_eq!(simulation.passes(&comparison, &unresolved), passes);
+    }
+}
+
+#[test]
 fn a_search_that_is_stopped_is_no_failure() {
     let simulation = simulations(&[Some(30)]).next().unwrap();
     let (comparison, unresolved) = simulation.simulate(|job| {
