@@ -169,6 +169,21 @@ fn a_wrong_read_is_new_unless_its_member_is_damaged() {
 }
 
 #[test]
+fn files_that_a_restore_replaces_have_no_defect() {
+    for (action, exit) in [("kill", Exit::Known), ("restore", Exit::Violated)] {
+        let mut sim = Sim::new();
+        put_through_all(&mut sim);
+        step(&mut sim, action, "m1", FaultPhase::Begin, "");
+        restart(&mut sim, "m1", Files::Unread);
+        step(&mut sim, action, "m1", FaultPhase::End, "");
+        drop_write_on(&mut sim, &["m1"]);
+        put_through_all(&mut sim);
+        let judgement = judged(sim);
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
+#[test]
 fn a_wrong_read_before_the_defect_is_new() {
     let mut sim = Sim::new();
     put_through_all(&mut sim);

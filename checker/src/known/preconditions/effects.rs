@@ -62,11 +62,23 @@ fn unread_files(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
         } else if let Some(exit) = exits.remove(&event.member)
             && event.at >= run.segment_start()
             && !was_read(exit)
+            && !is_restoring(run, exit.at)
         {
             unread.push(Effect::new(exit.at, &exit.member, EffectKind::UnreadFiles));
         }
     }
     unread
+}
+
+/// Whether a `restore` step is running. It kills all members, and replaces their files.
+fn is_restoring(run: &Run<'_>, time: u64) -> bool {
+    let last = run.all_faults().rev().find_map(|record| match record {
+        FaultRecord::Fault {
+            at, action, phase, ..
+        } if action == "restore" && *at <= time => Some(phase),
+        _ => None,
+    });
+    last == Some(&FaultPhase::Begin)
 }
 
 /// The effects that later segments remember: each member's first and last ones of each kind.
