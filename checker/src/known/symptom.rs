@@ -115,6 +115,10 @@ pub enum DiskSymptom {
     ForcedAfterLearner,
     /// A new cluster would be forced from a WAL that promotes a learner.
     ForcedAfterPromotion,
+    /// The WAL changes the password of a user that has no options.
+    PasswordOfOldUser,
+    /// The WAL updates the peer URLs of a learner.
+    UpdatedLearner,
 }
 
 #[cfg(test)]

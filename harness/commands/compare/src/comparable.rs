@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use checker::history::words::count;
-use checker::verdict::Guarantee;
 use hunter::sequence::Sequence;
 use reports::suite::comparison::DifferenceKind;
 
@@ -11,7 +10,6 @@ use crate::builds::{BASE, BUILD_NAMES, NEW};
 use crate::harm::is_fault_in_any_release;
 use crate::id::DifferenceId;
 use crate::observation::{Observation, RunStatus};
-use crate::suspect::Suspect;
 
 /// A build that never served differs from one that did only in the reason for that. Two such builds cannot be compared.
 pub(crate) fn is_comparable(id: &DifferenceId, [new, base]: &[Observation; 2]) -> bool {
@@ -21,29 +19,6 @@ pub(crate) fn is_comparable(id: &DifferenceId, [new, base]: &[Observation; 2]) -
         (false, true) => id.kind() == DifferenceKind::Violation,
         (true, true) => false,
     }
-}
-
-/// Whether `run` proves nothing about a suspect, because it stopped before the suspect's step was complete or checked. A crash
-/// that the `other` build's run lacks counts as a stop, since the member takes no part in what follows.
-pub(crate) fn stops_before(run: &Observation, other: &Observation, suspect: &Suspect) -> bool {
-    let step = suspect.signal.origin.step;
-    let mut unchecked = run.undecided.iter();
-    if run.has_ended_early && unchecked.any(|guarantee| suspect.id.is_violation_of(*guarantee)) {
-        return true;
-    }
-    run.signals.iter().any(|(id, signal)| {
-        if id.is_crash() {
-            let is_stop = run.has_ended_early || other.value(id) != Some(1.0);
-            return is_stop && signal.origin.step <= step;
-        }
-        let skips_steps = match id {
-            DifferenceId::StepFailure(_) => {
-                run.status == RunStatus::Inconclusive || run.has_kind(DifferenceKind::Violation)
-            }
-            _ => id.is_violation_of(Guarantee::Limits) && run.skipped_expectations > 0,
-        };
-        skips_steps && signal.origin.step < step
-    })
 }
 
 /// After a violation or a failed step, gauntlet sends other requests and waits for other times, which counters reflect.

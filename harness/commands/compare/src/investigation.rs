@@ -12,7 +12,6 @@ use runner::run::{judging, run_dir};
 
 use crate::builds::{BASE, Builds, NEW};
 use crate::changes::Changes;
-use crate::comparable::stops_before;
 use crate::evidence::ErrorBudget;
 use crate::execution::Aim;
 use crate::harm::is_fault_in_any_release;
@@ -21,7 +20,7 @@ use crate::ledger::Ledger;
 use crate::observation::{Observation, RunStatus};
 use crate::pursuit::Pursuit;
 use crate::stories::Stories;
-use crate::suspect::Suspect;
+use crate::suspect::{Suspect, stops_before};
 use crate::trial::Trial;
 
 /// The files in a run directory that hold a derived scenario, and generated requests.

@@ -18,7 +18,7 @@ use crate::harm::{self, Severity};
 use crate::id::{DifferenceId, needs_same_cause};
 use crate::logs::without_numbers;
 use crate::noise::Noise;
-use crate::observation::{Observation, Signal};
+use crate::observation::{Observation, RunStatus, Signal};
 
 /// The maximum number of pairs of runs that retest a suspected difference.
 const PAIRS_MAX: u32 = 40;
@@ -140,6 +140,29 @@ pub(crate) fn find(
     }
     suspects.retain(|suspect| comparable::is_comparable(&suspect.id, pair));
     suspects
+}
+
+/// Whether `run` proves nothing about a suspect, because it stopped before the suspect's step was complete or checked. A crash
+/// that the `other` build's run lacks counts as a stop, since the member takes no part in what follows.
+pub(crate) fn stops_before(run: &Observation, other: &Observation, suspect: &Suspect) -> bool {
+    let step = suspect.signal.origin.step;
+    let mut unchecked = run.undecided.iter();
+    if run.has_ended_early && unchecked.any(|guarantee| suspect.id.is_violation_of(*guarantee)) {
+        return true;
+    }
+    run.signals.iter().any(|(id, signal)| {
+        if id.is_crash() {
+            let is_stop = run.has_ended_early || other.value(id) != Some(1.0);
+            return is_stop && signal.origin.step <= step;
+        }
+        let skips_steps = match id {
+            DifferenceId::StepFailure(_) => {
+                run.status == RunStatus::Inconclusive || run.has_kind(DifferenceKind::Violation)
+            }
+            _ => id.is_violation_of(Guarantee::Limits) && run.skipped_expectations > 0,
+        };
+        skips_steps && signal.origin.step < step
+    })
 }
 
 /// Whether the `other` violation has the evidence of a known bug that does not explain the violation with this ID.
@@ -349,7 +372,7 @@ impl Suspect {
         let [new, base] = pair;
         let values = [(new, base), (base, new)].map(|(run, other)| {
             self.value_in(run)
-                .filter(|value| *value > 0.0 || !comparable::stops_before(run, other, self))
+                .filter(|value| *value > 0.0 || !stops_before(run, other, self))
         });
         let threshold = self.threshold();
         let is_like_new = |value: f64| (value > threshold) == self.new_is_higher;

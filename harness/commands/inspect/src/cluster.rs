@@ -11,9 +11,9 @@ use prost::Message as _;
 use reports::inspection::{Answer, Coverage, FindingKind, Left, bytes};
 
 use crate::advice::peer_name;
-use crate::configuration::{Configuration, Disagreement, Role, UPDATE_MARKS_VOTER};
+use crate::configuration::{Configuration, Disagreement, Role};
 use crate::member::InspectedMember;
-use crate::startup_bugs::bug_with_id;
+use crate::startup_bugs::updated_learner_bug;
 
 /// The state of the cluster, according to its most advanced member.
 #[derive(Default)]
@@ -231,7 +231,7 @@ fn report_disagreements(member: &mut InspectedMember, cluster: &Cluster) {
         );
         let mut etcd_error = "";
         if disagreement.is_stuck_learner() {
-            let bug = bug_with_id(UPDATE_MARKS_VOTER).name();
+            let bug = updated_learner_bug().name();
             text += &format!(
                 ". It cannot be promoted. An update of a learner's peer URLs causes this, as in {bug}"
             );

@@ -10,10 +10,7 @@ use reports::inspection::Answer;
 
 use crate::member::InspectedMember;
 use crate::release::Target;
-use crate::startup_bugs::bug_with_id;
-
-/// The bug by which an update of a learner's peer URLs marks it as a voter in the member list, but not in Raft.
-pub(crate) const UPDATE_MARKS_VOTER: &str = "PR 21719";
+use crate::startup_bugs::updated_learner_bug;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -50,7 +47,7 @@ impl Disagreement {
 pub(crate) struct Configuration {
     list: Membership,
     roles: BTreeMap<u64, Role>,
-    /// Whether the release has [`UPDATE_MARKS_VOTER`].
+    /// Whether the release has the [`updated_learner_bug`].
     update_marks_voter: bool,
     /// The members that an update marks as voters even without that bug. 3.6 takes the role for a replayed update from
     /// the database, which may already have the later promotion, and then rejects that promotion.
@@ -221,7 +218,7 @@ pub(crate) fn resolve(
         configuration
     };
 
-    let bug = bug_with_id(UPDATE_MARKS_VOTER);
+    let bug = updated_learner_bug();
     let has_bug = match target.range_of(bug) {
         None => false,
         Some(range) if target.is_within(range) => true,

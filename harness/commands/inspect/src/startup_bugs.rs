@@ -83,7 +83,7 @@ impl Trigger {
             Self::LearnerAfterSkippedPromotion => DiskSymptom::LearnerAfterSkippedPromotion,
             Self::V2Request => DiskSymptom::V2Request,
             Self::PasswordOfOldUser | Self::PossiblePasswordOfOldUser => {
-                return vec![bug_with_id("PR 15432")];
+                DiskSymptom::PasswordOfOldUser
             }
             Self::NegativeLease => DiskSymptom::NegativeLease,
             Self::AuthEnabled => DiskSymptom::AuthEnabled,
@@ -119,9 +119,10 @@ pub(crate) fn bugs_with(symptom: DiskSymptom) -> impl Iterator<Item = &'static B
     bugs.filter(move |bug| bug.on_disk.contains(&symptom))
 }
 
-pub(crate) fn bug_with_id(id: &str) -> &'static Bug {
-    let mut bugs = bugs::record().iter();
-    bugs.find(|bug| bug.id == id).expect("a built-in bug")
+/// The bug by which an update of a learner's peer URLs marks it as a voter in the member list, but not in Raft.
+pub(crate) fn updated_learner_bug() -> &'static Bug {
+    let mut bugs = bugs_with(DiskSymptom::UpdatedLearner);
+    bugs.next().expect("a built-in bug")
 }
 
 /// What etcd reads of a member's files at startup.

@@ -18,8 +18,7 @@ use super::membership::{
 };
 use super::states::{SNAPSHOT_OFTEN, State};
 use super::workload::{compact, pad_wal, write};
-use crate::configuration::UPDATE_MARKS_VOTER;
-use crate::startup_bugs::bug_with_id;
+use crate::startup_bugs::updated_learner_bug;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
@@ -308,7 +307,7 @@ impl Operator<'_> {
                 self.add_voter_and_learner();
                 let id = self.testbed.status(2).header.unwrap().member_id;
                 update(self.testbed, id, 2);
-                let bug = bug_with_id(UPDATE_MARKS_VOTER);
+                let bug = updated_learner_bug();
                 let is_rejected = bug.releases.affects(&self.testbed.release);
                 if is_rejected {
                     fail_to_promote(self.testbed, id);
