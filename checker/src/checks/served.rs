@@ -19,7 +19,8 @@ pub(super) struct ServedSeconds(Vec<u64>);
 
 impl ServedSeconds {
     /// Adds the seconds in which one of `ops` succeeded. The event being timed may depend on a thread that was held, so
-    /// a second is left out whenever the holds in these seconds add up to one.
+    /// a second is left out whenever the holds in these seconds add up to one. So is a second that is mostly holds: work
+    /// then queues up faster than it is done, and may time out.
     pub(super) fn with<'a>(
         mut self,
         held: &HeldTime,
@@ -32,8 +33,9 @@ impl ServedSeconds {
         let mut sum = 0;
         self.0.retain(|second| {
             let start = second * SECOND;
-            sum += held.between(start, start.saturating_add(SECOND));
-            let counts = sum < SECOND;
+            let own = held.between(start, start.saturating_add(SECOND));
+            sum += own;
+            let counts = sum < SECOND && own <= SECOND / 2;
             sum %= SECOND;
             counts
         });
@@ -101,5 +103,23 @@ impl HeldTime {
         self.spans[..started]
             .last()
             .map_or(0, |(start, end, earlier)| earlier + (at.min(*end) - start))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_that_is_mostly_holds_does_not_count() {
+        for (percent, expected) in [(0, 10), (20, 8), (60, 0)] {
+            let length = SECOND * percent / 100;
+            let spans = (0..10).map(|n| (n * SECOND, n * SECOND + length, n * length));
+            let held = HeldTime {
+                spans: spans.collect(),
+            };
+            let served = ServedSeconds((0..10).collect()).with(&held, std::iter::empty());
+            assert_eq!(served.between(0, 10 * SECOND), expected, "{percent} %");
+        }
     }
 }
