@@ -155,8 +155,10 @@ fn a_plan_pins_the_newest_release_of_a_branch() {
         );
         assert!(!plan.contains("etcd@3.5\""), "{plan}");
     }
-    let (code, printed) = call(&gauntlet, "run steady --store etcd@2.3");
-    assert!(code == 64 && printed.contains("3.4, 3.5"), "{printed}");
+    for (branch, error) in [("3.99", "3.4, 3.5"), ("2.3", "etcd 2.3 is too old")] {
+        let (code, printed) = call(&gauntlet, &format!("run steady --store etcd@{branch}"));
+        assert!(code == 64 && printed.contains(error), "{printed}");
+    }
 }
 
 #[test]
