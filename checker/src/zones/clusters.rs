@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::Hash;
 
-use super::hash::BuildFxHasher;
+use rustc_hash::FxBuildHasher;
+
 use super::{Contradiction, Figures, Kind, Operation, Violation};
 
 const NEVER: u64 = u64::MAX;
@@ -62,9 +63,9 @@ impl Clusters {
             registers: Vec::new(),
             all: Vec::with_capacity(writes),
         };
-        let mut keys: HashMap<&K, u32, BuildFxHasher> = HashMap::default();
-        let mut written: HashMap<(u32, &V), u32, BuildFxHasher> =
-            HashMap::with_capacity_and_hasher(writes, BuildFxHasher::default());
+        let mut keys: HashMap<&K, u32, FxBuildHasher> = HashMap::default();
+        let mut written: HashMap<(u32, &V), u32, FxBuildHasher> =
+            HashMap::with_capacity_and_hasher(writes, FxBuildHasher);
         for (at, op) in operations.iter().enumerate() {
             let fresh = index(this.registers.len());
             let key = *keys.entry(&op.key).or_insert(fresh);

@@ -27,7 +27,6 @@
 
 mod clusters;
 mod cross_check;
-mod hash;
 mod projection;
 
 pub use cross_check::{CrossCheck, ENGINE, cross_check};

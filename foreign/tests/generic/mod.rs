@@ -6,7 +6,6 @@ mod corpora;
 mod counted;
 #[path = "../../benches/support/lean.rs"]
 mod lean;
-mod oracle;
 mod random;
 pub(crate) mod subjects;
 

@@ -5,8 +5,8 @@ use foreign::generic::{CoreOperation, Model, Operation, Options, Verdict, check,
 use foreign::models::*;
 use proptest::prelude::*;
 
-use super::oracle::{is_linearizable, proves};
 use super::subjects::Subject;
+use crate::oracle::judges::naive_search as is_linearizable;
 
 #[derive(Clone, Debug)]
 struct Draw {
@@ -65,6 +65,23 @@ fn history<M: Subject>(draws: &[Draw], spoilt: Option<(usize, i64)>) -> Vec<Oper
         }
     }
     history
+}
+
+/// Whether an order proves a history linearizable, by the definition.
+fn proves<M: Model>(model: &M, operations: &[Operation<M::Op>], order: &[usize]) -> bool {
+    let in_time = |a: usize, b: usize| {
+        order[a] != order[b]
+            && operations[order[b]]
+                .ret
+                .is_none_or(|ret| ret >= operations[order[a]].call)
+    };
+    let pairs = (0..order.len()).flat_map(|b| (0..b).map(move |a| (a, b)));
+    let complete = (0..operations.len()).all(|i| operations[i].ret.is_none() || order.contains(&i));
+    let mut state = Some(model.initial());
+    for &i in order {
+        state = state.and_then(|state| model.step(&state, &operations[i].op));
+    }
+    complete && state.is_some() && pairs.into_iter().all(|(a, b)| in_time(a, b))
 }
 
 fn agree<M: Subject>(draws: &[Draw], spoilt: Option<(usize, i64)>) -> Result<(), TestCaseError> {

@@ -10,7 +10,7 @@ use testkit::wgl;
 /// The verdict of the two oracles. Asserts that they agree.
 pub(crate) fn is_linearizable<M: Model>(model: &M, operations: &[Operation<M::Op>]) -> bool {
     let by_stateright = stateright(model, operations);
-    let by_search = plain(model, operations);
+    let by_search = naive_search(model, operations);
     assert_eq!(by_stateright, by_search, "{operations:?}");
     by_stateright
 }
@@ -82,7 +82,8 @@ impl<'m, M: Model> wgl::Model for Plain<'m, M> {
     }
 }
 
-fn plain<M: Model>(model: &M, operations: &[Operation<M::Op>]) -> bool {
+/// The verdict of [`wgl`] alone.
+pub(crate) fn naive_search<M: Model>(model: &M, operations: &[Operation<M::Op>]) -> bool {
     let timed: Vec<_> = operations
         .iter()
         .map(|o| ((model, o.op.clone()), o.call, o.ret))

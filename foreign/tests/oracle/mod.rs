@@ -5,7 +5,7 @@
 
 mod etcd;
 mod etcd_model;
-mod judges;
+pub(crate) mod judges;
 mod models;
 mod registers;
 

@@ -1,6 +1,5 @@
 //! etcd's key-value and lease API as one sequential object, for the generic engine.
 
-mod map;
 mod operation;
 mod recorded;
 mod state;
@@ -132,7 +131,7 @@ impl<'a> Etcd<'a> {
             }
         }
         if next.revision != state.revision && self.hindsight.pins.contains(&state.revision) {
-            next.past.insert(state.revision, state.keys.clone());
+            Arc::make_mut(&mut next.past).insert(state.revision, state.keys.clone());
         }
         Ok(next)
     }
@@ -200,10 +199,9 @@ impl<'a> Model for Etcd<'a> {
     }
 
     fn bytes(&self, state: &EtcdState) -> usize {
-        const NODE: usize = 128;
+        const MAP_ENTRY: usize = 64;
         const KEY_VALUE: usize = 160;
-        let height = 2 * (state.keys.len() + 1).ilog2() as usize;
-        size_of::<EtcdState>() + height * NODE + KEY_VALUE
+        size_of::<EtcdState>() + state.keys.len() * MAP_ENTRY + KEY_VALUE
     }
 
     fn refusal(&self, state: &EtcdState, op: &EtcdOp<'a>) -> String {

@@ -1,12 +1,10 @@
 //! The store's state, and the effect of each request on it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
-use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::map::Map;
 use checker::history::{Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request};
 use checker::model::{Answer, RangeAnswer, Refusal, Store, bounds};
 
@@ -22,9 +20,9 @@ impl Hash for Entry {
     }
 }
 
-pub(super) type Keys = Map<Bytes, Entry>;
+pub(super) type Keys = Arc<BTreeMap<Bytes, Entry>>;
 
-/// A state of etcd's store that is cheap to clone, compare and hash at any size.
+/// A state of etcd's store that is cheap to clone. Its maps are copied on write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EtcdState {
     pub(super) revision: i64,
@@ -32,7 +30,7 @@ pub(crate) struct EtcdState {
     pub(super) keys: Keys,
     leases: Arc<BTreeSet<i64>>,
     /// The keys at those earlier revisions that some response reads.
-    pub(super) past: Map<i64, Keys>,
+    pub(super) past: Arc<BTreeMap<i64, Keys>>,
 }
 
 impl Default for EtcdState {
@@ -42,7 +40,7 @@ impl Default for EtcdState {
             compacted: -1,
             keys: Keys::default(),
             leases: Arc::default(),
-            past: Map::default(),
+            past: Arc::default(),
         }
     }
 }
@@ -50,16 +48,16 @@ impl Default for EtcdState {
 impl From<&Store> for EtcdState {
     /// Converts the store's current state, without its earlier revisions.
     fn from(store: &Store) -> Self {
-        let mut keys = Keys::default();
+        let mut keys = BTreeMap::new();
         for kv in store.key_values() {
             keys.insert(kv.key.clone(), Entry(Arc::new(KeyValue::clone(kv))));
         }
         Self {
             revision: store.revision(),
             compacted: store.compacted(),
-            keys,
+            keys: Arc::new(keys),
             leases: Arc::new(store.leases().map(|(id, _)| id).collect()),
-            past: Map::default(),
+            past: Arc::default(),
         }
     }
 }
@@ -79,8 +77,7 @@ impl EtcdState {
 
     /// The key-values, by key.
     pub(crate) fn key_values(&self) -> impl Iterator<Item = &KeyValue> {
-        let all = self.keys.range((Bound::Unbounded, Bound::Unbounded));
-        all.into_iter().map(|entry| &*entry.0)
+        self.keys.values().map(|entry| &*entry.0)
     }
 
     /// The leases that are granted, by id.
@@ -106,7 +103,10 @@ impl EtcdState {
         if end.is_empty() {
             return self.keys.get(key).into_iter().collect();
         }
-        bounds(key, end).map_or_else(Vec::new, |bounds| self.keys.range(bounds))
+        bounds(key, end).map_or_else(Vec::new, |bounds| {
+            let entries = self.keys.range::<Bytes, _>(bounds);
+            entries.map(|(_, entry)| entry).collect()
+        })
     }
 
     pub(super) fn grant(&mut self, id: i64) -> Result<Answer, Refusal> {
@@ -173,16 +173,15 @@ impl<'s> Change<'s> {
         if !Arc::make_mut(&mut self.state.leases).remove(&id) {
             return Err(Refusal::LeaseNotFound);
         }
-        let all = self.before.range((Bound::Unbounded, Bound::Unbounded));
-        for entry in all.into_iter().filter(|entry| entry.0.lease == id) {
-            self.state.keys.remove(&entry.0.key);
+        for entry in self.before.values().filter(|entry| entry.0.lease == id) {
+            Arc::make_mut(&mut self.state.keys).remove(&entry.0.key);
             self.is_dirty = true;
         }
         Ok(Answer::Done)
     }
 
     pub(super) fn check_put(&self, put: &PutRequest) -> Result<(), Refusal> {
-        if (put.ignore_value || put.ignore_lease) && self.state.keys.get(&put.key).is_none() {
+        if (put.ignore_value || put.ignore_lease) && !self.state.keys.contains_key(&put.key) {
             return Err(Refusal::KeyNotFound);
         }
         if put.lease != 0 && !self.state.leases.contains(&put.lease) {
@@ -223,9 +222,7 @@ impl<'s> Change<'s> {
                 new.value = old.value.clone();
             }
         }
-        self.state
-            .keys
-            .insert(put.key.clone(), Entry(Arc::new(new)));
+        Arc::make_mut(&mut self.state.keys).insert(put.key.clone(), Entry(Arc::new(new)));
         self.is_dirty = true;
         old.filter(|_| put.prev_kv).map(shared)
     }
@@ -238,7 +235,7 @@ impl<'s> Change<'s> {
             .cloned()
             .collect();
         for entry in &gone {
-            self.state.keys.remove(&entry.0.key);
+            Arc::make_mut(&mut self.state.keys).remove(&entry.0.key);
             self.is_dirty = true;
         }
         let deleted = i64::try_from(gone.len()).unwrap_or(i64::MAX);
