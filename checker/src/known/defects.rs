@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 
 use super::attribution::{BestMatch, BugCause, KnownBug, best_match};
 use super::excuse::Violation;
-use super::members::{every_member, with_copies};
+use super::members::{every_member, logs_snapshots, with_copies};
 use super::preconditions::all_effects;
 use super::releases::Scope;
 use super::signature::Signature;
@@ -187,7 +187,7 @@ fn unrecorded_since(
     }
     let is_logged = symptom == DefectSymptom::MissingPermissions
         && released::has_defects(run)
-        && run.records_snapshots(member);
+        && logs_snapshots(run, member);
     (!is_logged).then_some(since)
 }
 

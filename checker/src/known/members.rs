@@ -76,8 +76,9 @@ pub(crate) fn with_copies(run: &Run<'_>, damage: &[Damage]) -> Vec<Damage> {
     all
 }
 
-/// Whether a member's log shows every snapshot that it received. Behind a wrapper, only the log itself can tell.
-fn logs_snapshots(run: &Run<'_>, member: &str) -> bool {
+/// Whether a member's log has etcd's `info` lines and errors, and so shows every snapshot that it received. Behind a
+/// wrapper, only the log itself can tell.
+pub(super) fn logs_snapshots(run: &Run<'_>, member: &str) -> bool {
     let mut effects = all_effects(run).iter();
     run.records_snapshots(member)
         || effects

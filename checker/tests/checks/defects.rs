@@ -194,6 +194,29 @@ fn a_wrong_read_before_the_defect_is_new() {
 }
 
 #[test]
+fn behind_a_wrapper_a_signature_stands_in_for_a_logged_defect_unless_the_log_would_show_it() {
+    for (has_info_lines, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
+        let mut sim = diverged(Files::Sound);
+        if has_info_lines {
+            for member in ALL {
+                record(&mut sim, member, EffectKind::LogsSnapshots);
+            }
+        }
+        let records = sim.finish();
+        let mut run = Run::of(&records, About::default());
+        run.conformance.release = "3.5.1".into();
+        run.conformance.format_minor = Some(13);
+        run.conformance.has_own_command = true;
+        let options = Options {
+            bugs: vec![bug_with(DefectSymptom::MissingPermissions)],
+            ..Options::default()
+        };
+        let judgement = judge(&mut run, &options);
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
+#[test]
 fn a_member_behind_a_wrapper_may_have_copied_the_damage_unless_its_log_would_say_so() {
     for (has_info_lines, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
         let mut sim = diverged(Files::LostEntry);
