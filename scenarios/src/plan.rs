@@ -36,7 +36,7 @@ pub const PLAN_MINOR: u32 = 11;
 /// different plan.
 pub const SEED_SCHEME: &str = "chacha20-named-streams-1";
 
-/// The complete specification of a run.
+/// The complete specification of a run. `plan.toml` has the fields in this order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     pub major: u32,
@@ -44,9 +44,6 @@ pub struct Plan {
     /// The gauntlet build that generated the plan. The caller may add details to the name.
     pub build: String,
     pub scenario: String,
-    /// Whether the scenario is a user's file with the name of a built-in scenario, but with different content.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub shadows_built_in: bool,
     pub title: String,
     /// The URL of the issue that the scenario cites, or empty.
     #[serde(default)]
@@ -54,32 +51,18 @@ pub struct Plan {
     pub seed: String,
     /// The [`SEED_SCHEME`] of the build that generated the plan.
     pub seed_scheme: String,
-    /// The store that members start on; filled in by the harness before the run.
-    pub store: StorePin,
+    /// Whether the scenario is a user's file with the name of a built-in scenario, but with different content.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shadows_built_in: bool,
     /// The arguments of `gauntlet run`, verbatim: the scenario and the flags that change the plan, without the store,
     /// bug and seed. Empty if another command generated the plan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub typed: Vec<String>,
-    /// Every sampled choice, as name and value, for display in the terminal and the report.
-    pub drawn: Vec<(String, String)>,
-    /// The index of the first step of each round (repetition of the scenario's steps) after the first. No round starts
-    /// after the traffic's time has elapsed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub rounds: Vec<usize>,
-    /// Set if the plan is too long to list all rounds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub more_rounds: Option<MoreRounds>,
-    /// How long the traffic had lasted when a run stored this plan, if that was long before its planned end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reached_ms: Option<u64>,
     /// The guarantees that the scenario targets. A run that did not exercise them is inconclusive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tests: Vec<Guarantee>,
-    pub cluster: ClusterPlan,
-    /// Users and permissions; none means that auth stays off.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auth: Option<AuthPlan>,
-    pub traffic: TrafficPlan,
+    /// Every sampled choice, as name and value, for display in the terminal and the report.
+    pub drawn: Vec<(String, String)>,
     /// A known bug that is planted in the store at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<Planted>,
@@ -89,6 +72,13 @@ pub struct Plan {
     /// The `--store` value of the store under test, if members start on another release and are upgraded to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub under_test: Option<String>,
+    /// How long the traffic had lasted when a run stored this plan, if that was long before its planned end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached_ms: Option<u64>,
+    /// The index of the first step of each round (repetition of the scenario's steps) after the first. No round starts
+    /// after the traffic's time has elapsed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rounds: Vec<usize>,
     #[serde(default)]
     pub steps: Vec<Step>,
     /// Limits on measurements and log lines.
@@ -96,6 +86,16 @@ pub struct Plan {
     pub limits: Vec<Limit>,
     #[serde(default)]
     pub expect: Vec<Expectation>,
+    /// The store that members start on; filled in by the harness before the run.
+    pub store: StorePin,
+    pub cluster: ClusterPlan,
+    /// Users and permissions; none means that auth stays off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<AuthPlan>,
+    pub traffic: TrafficPlan,
+    /// Set if the plan is too long to list all rounds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub more_rounds: Option<MoreRounds>,
 }
 
 impl Plan {

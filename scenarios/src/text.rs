@@ -1,260 +1,43 @@
 //! Plans as text: `plan.toml`.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use checker::history::limits;
 use serde::{Deserialize, Serialize};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
-use crate::cluster::AuthPlan;
 use crate::error::{Error, Problem};
-use crate::plan::{ClusterPlan, ConfiguredBy, PLAN_MAJOR, Plan, Profile, Step, TrafficPlan};
-use crate::stores::pin::{StoreKind, StorePin};
+use crate::plan::{PLAN_MAJOR, Plan, Step};
+
+const HEADER: &str =
+    "# Everything this run does. To do it again: gauntlet reproduce, with this file's directory.\n";
+
+/// Tables that are written on one line instead of as a section.
+const INLINE_TABLES: [&str; 2] = ["planted", "store.errors"];
+
+/// Default values that the text omits. Serde must not skip them, since `--set` changes only serialized fields.
+const OMITTED_DEFAULTS: [(&str, &str); 2] = [
+    ("cluster.configured_by", "\"flags\""),
+    ("cluster.listeners", "[]"),
+];
 
 impl Plan {
     /// Serializes the plan as TOML, with one step, client, sampled choice or expectation per line.
     pub fn to_toml(&self) -> String {
-        let Self {
-            major,
-            minor,
-            build,
-            scenario,
-            shadows_built_in,
-            title,
-            issue,
-            seed,
-            seed_scheme,
-            store,
-            typed,
-            drawn,
-            rounds,
-            more_rounds,
-            reached_ms,
-            tests,
-            cluster,
-            auth,
-            traffic,
-            planted,
-            swaps,
-            under_test,
-            steps,
-            limits,
-            expect,
-        } = self;
-        let mut text = String::from(
-            "# Everything this run does. To do it again: gauntlet reproduce, with this file's directory.\n",
-        );
-        for (key, value) in [("major", major), ("minor", minor)] {
-            line(&mut text, key, value);
-        }
-        for (key, value) in [
-            ("build", build),
-            ("scenario", scenario),
-            ("title", title),
-            ("issue", issue),
-            ("seed", seed),
-            ("seed_scheme", seed_scheme),
-        ] {
-            line(&mut text, key, value);
-        }
-        if *shadows_built_in {
-            line(&mut text, "shadows_built_in", shadows_built_in);
-        }
-        if !typed.is_empty() {
-            line(&mut text, "typed", typed);
-        }
-        if !tests.is_empty() {
-            line(&mut text, "tests", tests);
-        }
-        list(&mut text, "drawn", drawn);
-        if let Some(planted) = planted {
-            line(&mut text, "planted", planted);
-        }
-        if !swaps.is_empty() {
-            list(&mut text, "swaps", swaps);
-        }
-        if let Some(spec) = under_test {
-            line(&mut text, "under_test", spec);
-        }
-        if let Some(ms) = reached_ms {
-            line(&mut text, "reached_ms", ms);
-        }
-        if !rounds.is_empty() {
-            line(&mut text, "rounds", rounds);
-        }
-        list(&mut text, "steps", steps);
-        if !limits.is_empty() {
-            list(&mut text, "limits", limits);
-        }
-        list(&mut text, "expect", expect);
-
-        let StorePin {
-            spec,
-            version,
-            sha256,
-            kind,
-            points,
-            is_wrapper,
-            without,
-            name,
-            wrapped_etcd,
-            file,
-            conforms,
-            errors,
-        } = store;
-        text.push_str("\n[store]\n");
-        for (key, value) in [("spec", spec), ("version", version), ("sha256", sha256)] {
-            line(&mut text, key, value);
-        }
-        if *kind != StoreKind::default() {
-            line(&mut text, "kind", kind);
-        }
-        if *points {
-            line(&mut text, "points", points);
-        }
-        if *is_wrapper {
-            line(&mut text, "is_wrapper", is_wrapper);
-        }
-        if !wrapped_etcd.is_empty() {
-            line(&mut text, "wrapped_etcd", wrapped_etcd);
-        }
-        if !without.is_empty() {
-            line(&mut text, "without", without);
-        }
-        if !name.is_empty() {
-            line(&mut text, "name", name);
-        }
-        if !file.is_empty() {
-            line(&mut text, "file", file);
-        }
-        if !conforms.is_empty() {
-            line(&mut text, "conforms", conforms);
-        }
-        if !errors.is_empty() {
-            line(&mut text, "errors", errors);
-        }
-
-        let ClusterPlan {
-            members,
-            tls,
-            peer_proxies,
-            client_proxies,
-            network,
-            disk,
-            heartbeat_ms,
-            election_ms,
-            snapshot_count,
-            flags,
-            env,
-            member_settings,
-            configured_by,
-            listeners,
-            crash_states,
-            crash_model,
-            brief_holds,
-            shrink,
-        } = cluster;
-        text.push_str("\n[cluster]\n");
-        line(&mut text, "members", members);
-        line(&mut text, "tls", tls);
-        line(&mut text, "peer_proxies", peer_proxies);
-        line(&mut text, "client_proxies", client_proxies);
-        line(&mut text, "network", network);
-        if let Some(disk) = disk {
-            line(&mut text, "disk", disk);
-        }
-        line(&mut text, "heartbeat_ms", heartbeat_ms);
-        line(&mut text, "election_ms", election_ms);
-        line(&mut text, "snapshot_count", snapshot_count);
-        line(&mut text, "flags", flags);
-        line(&mut text, "env", env);
-        if !member_settings.is_empty() {
-            list(&mut text, "member", member_settings);
-        }
-        if *configured_by != ConfiguredBy::default() {
-            line(&mut text, "configured_by", configured_by);
-        }
-        if !listeners.is_empty() {
-            line(&mut text, "listeners", listeners);
-        }
-        if *crash_states > 0 {
-            line(&mut text, "crash_states", crash_states);
-            line(&mut text, "crash_model", crash_model);
-        }
-        for (key, is_on) in [("brief_holds", brief_holds), ("shrink", shrink)] {
-            if *is_on {
-                line(&mut text, key, is_on);
-            }
-        }
-
-        if let Some(AuthPlan { users }) = auth {
-            text.push_str("\n[auth]\n");
-            list(&mut text, "users", users);
-        }
-
-        let TrafficPlan {
-            time_ms,
-            request_timeout_ms,
-            preload_keys,
-            preload_bytes,
-            preload_leases,
-            preload_listers,
-            value_bytes,
-            profile,
-            clients,
-            watchers,
-        } = traffic;
-        text.push_str("\n[traffic]\n");
-        line(&mut text, "time_ms", time_ms);
-        line(&mut text, "request_timeout_ms", request_timeout_ms);
-        line(&mut text, "preload_keys", preload_keys);
-        if let Some(bytes) = preload_bytes {
-            line(&mut text, "preload_bytes", bytes);
-        }
-        for (key, count) in [
-            ("preload_leases", preload_leases),
-            ("preload_listers", preload_listers),
-        ] {
-            if *count > 0 {
-                line(&mut text, key, count);
-            }
-        }
-        line(&mut text, "value_bytes", value_bytes);
-        list(&mut text, "clients", clients);
-        if !watchers.is_empty() {
-            list(&mut text, "watchers", watchers);
-        }
-
-        let Profile {
-            name,
-            prefixes,
-            keys,
-            weights,
-            lease_ttl_s,
-            watch_ms,
-            watches_max,
-            range_limit,
-            lease_free_digits,
-        } = profile;
-        text.push_str("\n[traffic.profile]\n");
-        line(&mut text, "name", name);
-        line(&mut text, "prefixes", prefixes);
-        line(&mut text, "keys", keys);
-        line(&mut text, "lease_ttl_s", lease_ttl_s);
-        line(&mut text, "watch_ms", watch_ms);
-        line(&mut text, "watches_max", watches_max);
-        line(&mut text, "range_limit", range_limit);
-        if let Some(digits) = lease_free_digits {
-            line(&mut text, "lease_free_digits", digits);
-        }
-        text.push_str("\n[traffic.profile.weights]\n");
-        for (operation, weight) in weights.entries() {
-            line(&mut text, operation.name(), &weight);
-        }
-        if let Some(more) = more_rounds {
-            text.push_str("\n[more_rounds]\n");
-            text += &toml::to_string(more).expect("every value of a plan can be written as TOML");
-        }
-        text
+        let source = inline(&Self {
+            steps: Vec::new(),
+            ..self.clone()
+        });
+        let parsed = DeValue::parse(&source).expect("serialized TOML can be parsed");
+        let root = parsed.get_ref().as_table().expect("a plan is a table");
+        let mut printer = Printer {
+            source: &source,
+            steps: &self.steps,
+            text: HEADER.into(),
+        };
+        printer.write_table("", root);
+        printer.text
     }
 
     /// Parses a plan. `file` is its name in error messages. Unknown fields are ignored, since a newer minor version may
@@ -341,25 +124,65 @@ fn split_steps(text: &str) -> Option<(&str, &str, &str)> {
 /// The version fields, which determine whether the rest of a plan can be read.
 #[derive(Deserialize)]
 struct FormatVersion {
-    major: toml::Spanned<u32>,
+    major: Spanned<u32>,
     #[serde(default)]
     minor: u32,
 }
 
-fn line(text: &mut String, key: &str, value: &impl Serialize) {
-    let _ = writeln!(text, "{key} = {}", inline(value));
+/// Lays out a serialized plan. It copies values from the source text, because a `toml::Value` would sort their keys.
+struct Printer<'a> {
+    /// The plan without its steps, as one inline table.
+    source: &'a str,
+    /// Serialized one by one, since parsing the steps of a long plan would take much memory.
+    steps: &'a [Step],
+    text: String,
 }
 
-fn list(text: &mut String, key: &str, values: &[impl Serialize]) {
-    if values.is_empty() {
-        let _ = writeln!(text, "{key} = []");
-        return;
+impl Printer<'_> {
+    /// Writes a table's values, then its sections. `prefix` is the table's path with a final dot, or empty for the root.
+    fn write_table(&mut self, prefix: &str, table: &DeTable<'_>) {
+        let source = self.source;
+        let steps = self.steps;
+        let mut fields: Vec<_> = table.iter().collect();
+        fields.sort_by_key(|(key, _)| key.span().start);
+        let mut sections = Vec::new();
+        for (key, value) in fields {
+            let key = &source[key.span()];
+            let path = format!("{prefix}{key}");
+            let value_text = &source[value.span()];
+            match value.get_ref() {
+                _ if OMITTED_DEFAULTS.contains(&(path.as_str(), value_text)) => {}
+                DeValue::Table(section) if !INLINE_TABLES.contains(&path.as_str()) => {
+                    sections.push((path, section));
+                }
+                _ if path == "steps" && !steps.is_empty() => {
+                    self.write_list(key, steps.iter().map(inline));
+                }
+                DeValue::Array(items)
+                    if items
+                        .iter()
+                        .any(|item| path == "drawn" || item.get_ref().is_table()) =>
+                {
+                    self.write_list(key, items.iter().map(|item| &source[item.span()]));
+                }
+                _ => {
+                    let _ = writeln!(self.text, "{key} = {value_text}");
+                }
+            }
+        }
+        for (path, section) in sections {
+            let _ = writeln!(self.text, "\n[{path}]");
+            self.write_table(&format!("{path}."), section);
+        }
     }
-    let _ = writeln!(text, "{key} = [");
-    for value in values {
-        let _ = writeln!(text, "  {},", inline(value));
+
+    fn write_list(&mut self, key: &str, items: impl Iterator<Item = impl Display>) {
+        let _ = writeln!(self.text, "{key} = [");
+        for item in items {
+            let _ = writeln!(self.text, "  {item},");
+        }
+        self.text.push_str("]\n");
     }
-    text.push_str("]\n");
 }
 
 fn inline(value: &impl Serialize) -> String {

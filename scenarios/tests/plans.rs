@@ -183,6 +183,52 @@ fn members_can_be_overridden_where_the_scenario_allows() {
 }
 
 #[test]
+fn optional_fields_are_read_and_written_unchanged() {
+    let mut text = include_str!("seeds/everything-42.plan.toml").to_owned();
+    for (before, added) in [
+        (
+            "drawn = [",
+            r#"shadows_built_in = true
+typed = ["everything", "--tls"]
+"#,
+        ),
+        (
+            "steps = [",
+            r#"planted = { issue = "1", title = "é", flag = "--bug" }
+swaps = [
+  { spec = "3.5.1", version = "3.5.1", sha256 = "ab" },
+]
+under_test = "3.5.1"
+reached_ms = 5
+rounds = [3]
+"#,
+        ),
+        (
+            "\n[cluster]",
+            r#"points = true
+is_wrapper = true
+wrapped_etcd = "3.5.0"
+name = "ours"
+file = "ours.toml"
+errors = { "no space. left" = "full" }
+"#,
+        ),
+        (
+            "\n[auth]",
+            r#"configured_by = "file"
+crash_model = "strict"
+shrink = true
+"#,
+        ),
+    ] {
+        let at = text.find(&format!("\n{before}")).unwrap();
+        text.insert_str(at + 1, added);
+    }
+    text += "\n[more_rounds]\nsource = \"\"\"\n[[step]]\n\"\"\"\nset = [[\"a\", \"b\"]]\ngenerated = 0\n";
+    assert_eq!(toml::from_str::<Plan>(&text).unwrap().to_toml(), text);
+}
+
+#[test]
 fn plan_of_a_newer_major_version_is_rejected() {
     let text = drawn(&everything(), 1)
         .to_toml()

@@ -22,15 +22,15 @@ pub struct StorePin {
     /// Whether the path in `spec` is a script or another program that starts etcd.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_wrapper: bool,
+    /// The release of the etcd binary that the store's command runs or wraps, if any. Its known bugs apply too.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub wrapped_etcd: String,
     /// The etcd features that the store lacks, named as in `--without`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,
     /// The store's name, if `spec` names a `cmd-file:` store file.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// The release of the etcd binary that the store's command runs or wraps, if any. Its known bugs apply too.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub wrapped_etcd: String,
     /// The path of the store file from which the command in `spec` was read, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub file: String,
