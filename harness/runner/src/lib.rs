@@ -21,7 +21,8 @@ pub mod campaign;
 pub mod cluster;
 pub mod crash;
 pub mod judging;
-mod log_lines;
+#[doc(hidden)]
+pub mod log_lines;
 pub mod nemesis;
 pub mod run;
 mod sealer;

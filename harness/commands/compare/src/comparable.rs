@@ -64,6 +64,19 @@ pub(crate) fn count_responses(pair: &[Observation; 2], sequence: &Sequence) -> [
     [compared, base.responses.len() - compared]
 }
 
+/// A gap for each run whose logs cannot be read.
+pub(crate) fn unreadable_logs(pair: &[Observation; 2]) -> Vec<String> {
+    let mut gaps = Vec::new();
+    for (run, name) in pair.iter().zip(BUILD_NAMES) {
+        if let Some(error) = &run.log_error {
+            gaps.push(format!(
+                "logs (those of the {name} build cannot be read: {error})"
+            ));
+        }
+    }
+    gaps
+}
+
 /// What a pair of runs of a scenario did not check or compare, each with the reason.
 pub(crate) fn gaps(pair: &[Observation; 2]) -> Vec<String> {
     let mut gaps = pair[NEW].not_checked.clone();
@@ -78,6 +91,7 @@ pub(crate) fn gaps(pair: &[Observation; 2]) -> Vec<String> {
     {
         gaps.push("values from /metrics (a run had a violation or a failure)".into());
     }
+    gaps.extend(unreadable_logs(pair));
     if !pair.iter().any(Observation::has_survey) {
         return gaps;
     }
@@ -99,4 +113,24 @@ pub(crate) fn gaps(pair: &[Observation; 2]) -> Vec<String> {
         format!("{cases} that only one build has (such as {example})")
     }));
     gaps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_logs_have_no_counts_and_are_listed() {
+        let run = tempfile::tempdir().unwrap();
+        std::fs::create_dir(run.path().join("members")).unwrap();
+        let mut pair: [Observation; 2] = Default::default();
+        pair[NEW].add_logs(run.path());
+        let id = DifferenceId::Log("lost".into());
+        assert_eq!(pair[NEW].value(&id), None);
+        assert_eq!(pair[BASE].value(&id), Some(0.0));
+        assert_eq!(
+            gaps(&pair),
+            ["logs (those of the new build cannot be read: no member has a log)"]
+        );
+    }
 }

@@ -182,8 +182,9 @@ fn is_same(failure: &RecordedFailure, other: &RecordedFailure) -> bool {
     let (Some(ours), Some(theirs)) = (&failure.violation, &other.violation) else {
         return failure.id == other.id;
     };
-    let has_other_cause = other.has_listed_cause && ours.known.first() != theirs.known.first();
-    ours.is_shared_with(theirs) && !(has_other_cause && needs_same_cause(ours))
+    let has_other_listed_cause =
+        other.has_listed_cause && ours.known.first() != theirs.known.first();
+    ours.is_shared_with(theirs) && !(has_other_listed_cause && needs_same_cause(ours))
 }
 
 /// Whether a run was checked for a failure.

@@ -2,26 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
 use checker::history::limits::LOG_START_BYTES;
-use serde_json::Value;
+use reports::LogLevel;
+use runner::log_lines::Line;
 
 /// Limits on the number and length of distinct messages.
 const MESSAGES_MAX: usize = 200;
 const MESSAGE_CHARS_MAX: usize = 120;
 
 /// For each error message in the logs of a run's members: the number of lines with it, and the first of them as an
-/// example.
-pub(crate) fn errors(run: &Path) -> BTreeMap<String, (u32, String)> {
+/// example. Fails if a log cannot be read, or if no member has a log.
+pub(crate) fn errors(run: &Path) -> io::Result<BTreeMap<String, (u32, String)>> {
     let mut errors = BTreeMap::new();
-    let members = std::fs::read_dir(run.join("members")).into_iter().flatten();
-    let logs = members.filter_map(|member| File::open(member.ok()?.path().join("log")).ok());
-    for log in logs {
-        let lines = BufReader::new(log.take(LOG_START_BYTES)).split(b'\n');
-        for line in lines.map_while(Result::ok) {
-            let Some((message, example)) = parse_error(&String::from_utf8_lossy(&line)) else {
+    for log in open_logs(run)? {
+        for line in BufReader::new(log.take(LOG_START_BYTES)).split(b'\n') {
+            let Some((message, example)) = parse_error(&String::from_utf8_lossy(&line?)) else {
                 continue;
             };
             if errors.len() < MESSAGES_MAX || errors.contains_key(&message) {
@@ -29,25 +27,48 @@ pub(crate) fn errors(run: &Path) -> BTreeMap<String, (u32, String)> {
             }
         }
     }
-    errors
+    Ok(errors)
+}
+
+fn open_logs(run: &Path) -> io::Result<Vec<File>> {
+    let mut logs = Vec::new();
+    for member in std::fs::read_dir(run.join("members"))? {
+        match File::open(member?.path().join("log")) {
+            Ok(log) => logs.push(log),
+            // A member that never started has no log.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    if logs.is_empty() {
+        return Err(io::Error::other("no member has a log"));
+    }
+    Ok(logs)
 }
 
 /// If a log line reports an error, returns two strings: the message with its numbers masked, for grouping, and the
 /// original message with its `error` field, as an example. etcd logs most errors as warnings with an `error` field.
 fn parse_error(line: &str) -> Option<(String, String)> {
-    if !line.starts_with('{') {
-        // The text formats of etcd 3.4 and of logrus.
-        let markers = [" E | ", " C | ", " level=error "];
-        let (_, message) = markers.iter().find_map(|marker| line.split_once(marker))?;
-        return Some((without_numbers(message), format!("{message:.300}")));
-    }
     // Most lines are not errors, and parsing them would take longer than checking the run.
     if line.contains(r#""level":"info""#) || line.contains(r#""level":"debug""#) {
         return None;
     }
-    let fields: Value = serde_json::from_str(line).ok()?;
-    let (message, error) = (fields["msg"].as_str()?, fields["error"].as_str());
-    if fields["level"].as_str()?.starts_with("warn") && error.is_none() {
+    // The ID of an error of logrus includes its fields.
+    if line.starts_with("time=")
+        && let Some((_, fields)) = line.split_once(" level=error ")
+    {
+        return Some((without_numbers(fields), format!("{fields:.300}")));
+    }
+    let parsed = Line::parse(line)?;
+    let message = parsed.message.as_str();
+    let error = parsed.error();
+    let is_error =
+        parsed.level >= LogLevel::Error || parsed.level == LogLevel::Warn && error.is_some();
+    if !is_error || message.is_empty() {
         return None;
     }
     let example = error.map_or(message.to_owned(), |error| format!("{message}: {error}"));
@@ -87,10 +108,29 @@ mod tests {
                 Some("wal: torn at N"),
             ),
             ("2024-01-01 10:00:00 I | wal: opened", None),
+            (
+                r#"time="2024-01-01T10:00:00Z" level=error msg="lost" key=1"#,
+                Some(r#"msg="lost" N"#),
+            ),
+            (r#"{"level":"INFO","msg":"started"}"#, None),
             (r#"{"level":"error","ms"#, None),
         ] {
             let message = parse_error(line).map(|(message, _)| message);
             assert_eq!(message.as_deref(), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn an_unreadable_log_is_not_a_clean_one() {
+        let run = tempfile::tempdir().unwrap();
+        let members = run.path().join("members");
+        assert!(errors(run.path()).is_err());
+        std::fs::create_dir_all(members.join("m1")).unwrap();
+        std::fs::create_dir_all(members.join("m2")).unwrap();
+        assert!(errors(run.path()).is_err());
+        std::fs::write(members.join("m1/log"), "").unwrap();
+        assert!(errors(run.path()).unwrap().is_empty());
+        std::fs::create_dir(members.join("m2/log")).unwrap();
+        assert!(errors(run.path()).is_err());
     }
 }

@@ -124,6 +124,8 @@ pub(crate) struct Observation {
     pub(crate) facts: BTreeMap<String, BTreeMap<DifferenceId, String>>,
     /// The member and state of each survey that was discarded or stopped early, with the reason.
     pub(crate) incomplete_surveys: Vec<(String, String)>,
+    /// Why the members' logs could not be read.
+    pub(crate) log_error: Option<String>,
     /// The guarantees whose checks neither held nor found a violation.
     pub(crate) undecided: Vec<Guarantee>,
     /// What the verdict does not cover.
@@ -449,8 +451,15 @@ impl Observation {
         Ok(())
     }
 
-    fn add_logs(&mut self, dir: &Path) {
-        for (message, (lines, example)) in logs::errors(dir) {
+    pub(crate) fn add_logs(&mut self, dir: &Path) {
+        let errors = match logs::errors(dir) {
+            Ok(errors) => errors,
+            Err(error) => {
+                self.log_error = Some(error.to_string());
+                return;
+            }
+        };
+        for (message, (lines, example)) in errors {
             let signal = Signal {
                 value: lines.into(),
                 ..Signal::event(&example)
@@ -594,7 +603,7 @@ impl Observation {
                 return Some(1.0);
             }
             DifferenceKind::Violation | DifferenceKind::Failure => self.has_verdict(),
-            DifferenceKind::Log => self.is_whole(),
+            DifferenceKind::Log => self.is_whole() && self.log_error.is_none(),
             // A metric is absent only if the others could be read.
             DifferenceKind::Endpoint => {
                 matches!(id, DifferenceId::Metric { .. }) && self.metrics().next().is_some()

@@ -9,7 +9,7 @@ use checker::checks::starts_stack;
 use checker::history::{DefectSymptom, Effect, EffectKind, LogLine, is_panic_line};
 use install::failure_cause::{UsageText, failure_cause};
 
-use crate::log_lines::{RACE, is_fatal, open_log, time as log_time, zone_of};
+use crate::log_lines::{Line, RACE, is_fatal, open_log, time as log_time, zone_of};
 
 const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -162,21 +162,40 @@ pub(super) fn fatal_lines(
     Ok((found, at))
 }
 
-/// The quotes of a client's key are escaped in a log line, so a key cannot imitate these messages.
-fn effect_in(line: &str) -> Option<EffectKind> {
-    let (_, rest) = line.split_once(r#""msg":""#)?;
-    match rest.split('"').next()? {
-        "starting an etcd server" => Some(EffectKind::LogsSnapshots),
-        "receiving database snapshot" => Some(EffectKind::ReceivedSnapshot),
-        "purged" if line.contains(r#".wal""#) => Some(EffectKind::PurgedWal),
-        "data-dir used by this member must be removed" => Some(EffectKind::LoggedRemoval),
-        // `isRangeOpPermitted` logs this after the user was found in the database, but not in the cache.
-        "user doesn't exist" => Some(EffectKind::Defect {
+/// etcd's log messages, and the effects that they report.
+const EFFECTS: [(&str, EffectKind); 5] = [
+    ("starting an etcd server", EffectKind::LogsSnapshots),
+    ("receiving database snapshot", EffectKind::ReceivedSnapshot),
+    ("purged", EffectKind::PurgedWal),
+    (
+        "data-dir used by this member must be removed",
+        EffectKind::LoggedRemoval,
+    ),
+    // `isRangeOpPermitted` logs this after the user was found in the database, but not in the cache.
+    (
+        "user doesn't exist",
+        EffectKind::Defect {
             symptom: DefectSymptom::MissingPermissions,
             entry: None,
-        }),
-        _ => None,
+        },
+    ),
+];
+
+fn effect_in(line: &str) -> Option<EffectKind> {
+    let (_, kind) = EFFECTS
+        .into_iter()
+        .find(|(message, _)| parse_with_message(line, message).is_some())?;
+    // etcd purges snapshots with the same message.
+    (kind != EffectKind::PurgedWal || line.contains(r#".wal""#)).then_some(kind)
+}
+
+/// Parses a JSON line if it has this message. A wrapper may have added a prefix.
+fn parse_with_message(line: &str, message: &str) -> Option<Line> {
+    // Parsing every line would be slow.
+    if !line.contains(message) {
+        return None;
     }
+    Line::parse(&line[line.find('{')?..]).filter(|parsed| parsed.message == message)
 }
 
 /// At most `max` lines from the end of a process's log, which starts at `from`. They include no usage text. If there is a
@@ -243,8 +262,8 @@ pub(super) fn rejected_flag(path: &Path, from: u64, flags: &[String]) -> Option<
         if line.starts_with("flag provided but") || line.starts_with("invalid value ") {
             return Some(line);
         }
-        let (_, why) = line.split_once(r#""msg":"failed to verify flags","error":""#)?;
-        Some(why.trim_end_matches("\"}").replace("\\\"", "\""))
+        let parsed = parse_with_message(&line, "failed to verify flags")?;
+        parsed.error().map(str::to_owned)
     })?;
     let mut names = flags
         .iter()

@@ -1,5 +1,6 @@
 //! The format of a member's log, for the cluster that writes it and for the judge that reads it.
 
+mod line;
 pub(crate) mod time;
 
 use std::fs::File;
@@ -9,6 +10,9 @@ use std::path::Path;
 pub(crate) use checker::history::is_fatal_line as is_fatal;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
+
+pub use self::line::Line;
+pub(crate) use self::line::take_field;
 
 /// The first line of a report by Go's race detector.
 pub(crate) const RACE: &str = "WARNING: DATA RACE";

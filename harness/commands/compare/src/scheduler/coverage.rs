@@ -249,6 +249,7 @@ impl Scheduler<'_> {
                 coverage.responses += compared as u64;
                 coverage.sequences += 1;
                 self.gaps.responses += left_out;
+                self.gaps.add(&name, comparable::unreadable_logs(pair));
             }
             (Workload::Scenario(_), None) => {
                 self.gaps.add(&name, comparable::gaps(pair));

@@ -7,7 +7,7 @@ use checker::history::LogLine;
 use checker::run::Run;
 use reports::{LogEntry, LogLevel};
 
-use super::line;
+use super::entry;
 use super::secrets::{Values, redact};
 use crate::log_lines::time::{self as log_time, Stamp};
 use crate::log_lines::{is_fatal, zone_of};
@@ -94,7 +94,7 @@ impl<'a> LogReader<'a> {
         {
             return Some((stamp, LogEntry::default()));
         }
-        line::parse(line)
+        entry::parse(line)
     }
 
     fn advance(&mut self, stamp: Stamp) -> u64 {

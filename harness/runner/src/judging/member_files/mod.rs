@@ -1,6 +1,6 @@
 //! Reads the members' logs and goroutine dumps for a run's report.
 
-mod line;
+mod entry;
 mod logs;
 mod secrets;
 mod stacks;

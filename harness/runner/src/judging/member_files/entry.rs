@@ -1,9 +1,11 @@
-//! Parses one log line: JSON, logfmt, or text that starts with a timestamp.
+//! Converts a log line to an entry of a report.
 
-use reports::{LogEntry, LogEvent, LogLevel};
-use serde_json::{Map, Value};
+use reports::{LogEntry, LogEvent};
+use serde_json::Value;
 
+use super::secrets::may_be_hidden;
 use crate::log_lines::time::{self as log_time, Stamp};
+use crate::log_lines::{Line, take_field};
 
 /// Parts of etcd's log messages, and the events that they report.
 const EVENTS: [(&str, LogEvent); 19] = [
@@ -30,12 +32,17 @@ const EVENTS: [(&str, LogEvent); 19] = [
 
 /// Returns the line's timestamp, and its entry without a time or a member. `None` if the line has no timestamp.
 pub(super) fn parse(line: &str) -> Option<(Stamp, LogEntry)> {
-    let (stamp, mut entry) = if line.starts_with('{') {
-        parse_json(line)?
-    } else if line.starts_with("time=") || line.starts_with("ts=") {
-        parse_logfmt(line)?
-    } else {
-        parse_text(line)?
+    let (stamp, mut entry) = match Line::parse(line) {
+        Some(parsed) => (parsed.stamp?, to_entry(parsed)),
+        // Secrets cannot be found reliably in text that is still escaped.
+        None if line.starts_with('{') => {
+            let entry = LogEntry {
+                message: "(an incomplete or very long line)".into(),
+                ..LogEntry::default()
+            };
+            (log_time::of(line)?, entry)
+        }
+        None => return None,
     };
     // Quoted text can be a client's key.
     let unquoted = entry.message.split('"').next().unwrap_or_default();
@@ -48,46 +55,17 @@ pub(super) fn parse(line: &str) -> Option<(Stamp, LogEntry)> {
     Some((stamp, entry))
 }
 
-fn parse_json(line: &str) -> Option<(Stamp, LogEntry)> {
-    let stamp = log_time::of(line);
-    let Ok(fields) = serde_json::from_str(line) else {
-        // Secrets cannot be found reliably in text that is still escaped.
-        let entry = LogEntry {
-            message: "(an incomplete or very long line)".into(),
-            ..LogEntry::default()
-        };
-        return Some((stamp?, entry));
-    };
-    from_fields(fields, stamp)
-}
-
-fn parse_logfmt(line: &str) -> Option<(Stamp, LogEntry)> {
-    let words = shlex::Shlex::new(line);
-    let fields = words.filter_map(|word| {
-        let (name, value) = word.split_once('=')?;
-        Some((name.to_owned(), value.into()))
-    });
-    from_fields(fields.collect(), None)
-}
-
-fn from_fields(mut fields: Map<String, Value>, stamp: Option<Stamp>) -> Option<(Stamp, LogEntry)> {
-    let mut take = |names: &[&str]| match names.iter().find_map(|name| fields.remove(*name))? {
-        Value::String(text) => Some(text),
-        other => Some(other.to_string()),
-    };
-    let time = take(&["ts", "time", "timestamp"])?;
-    let stamp = stamp.or_else(|| log_time::parse(&time, false))?;
+fn to_entry(line: Line) -> LogEntry {
+    let mut fields = line.fields;
     let mut entry = LogEntry {
-        level: take(&["level"])
-            .and_then(|word| level(&word))
-            .unwrap_or_default(),
-        caller: take(&["caller"]),
-        message: take(&["msg", "message"]).unwrap_or_default(),
+        level: line.level,
+        caller: take_field(&mut fields, &["caller"]),
+        message: line.message,
         ..LogEntry::default()
     };
-    let trace = take(&["stacktrace"]);
+    let trace = take_field(&mut fields, &["stacktrace"]);
     let pairs = fields.iter().map(|(name, value)| match value {
-        Value::String(text) if !text.is_empty() && !super::secrets::may_be_hidden(name) => {
+        Value::String(text) if !text.is_empty() && !may_be_hidden(name) => {
             format!("{name}={}", text.replace('\n', " "))
         }
         other => format!("{name}={other}"),
@@ -97,48 +75,13 @@ fn from_fields(mut fields: Map<String, Value>, stamp: Option<Stamp>) -> Option<(
     pairs.sort_by_key(|pair| pair.len() > 200);
     entry.fields = pairs.join(" ");
     entry.fields.extend(trace.map(|trace| format!("\n{trace}")));
-    Some((stamp, entry))
-}
-
-/// Parses `2026-12-17 07:42:01.123456 W | …`, `raft2026/12/17 07:42:01 INFO: …` and `2026-12-17T07:42:01Z WARN …`.
-fn parse_text(line: &str) -> Option<(Stamp, LogEntry)> {
-    let (first, rest) = split_word(line.strip_prefix("raft").unwrap_or(line));
-    let (stamp, rest) = if let Some(stamp) = log_time::parse(first, false) {
-        (stamp, rest)
-    } else {
-        let (time, rest) = split_word(rest);
-        let text = format!("{} {time}", first.replace('/', "-"));
-        (log_time::parse(&text, true)?, rest)
-    };
-    let (word, message) = split_word(rest);
-    let (level, message) = level(word).map_or((LogLevel::Info, rest), |level| (level, message));
-    let entry = LogEntry {
-        level,
-        message: message.trim_start_matches("| ").to_owned(),
-        ..LogEntry::default()
-    };
-    Some((stamp, entry))
-}
-
-fn split_word(text: &str) -> (&str, &str) {
-    let (word, rest) = text.split_once([' ', '\t']).unwrap_or((text, ""));
-    (word, rest.trim_start())
-}
-
-fn level(word: &str) -> Option<LogLevel> {
-    let word = word.trim_matches(['[', ']', ':']).to_ascii_lowercase();
-    Some(match word.as_str() {
-        "d" | "debug" | "t" | "trace" => LogLevel::Debug,
-        "i" | "info" | "n" => LogLevel::Info,
-        "w" | "warn" | "warning" => LogLevel::Warn,
-        "e" | "error" => LogLevel::Error,
-        "c" | "f" | "fatal" | "panic" | "dpanic" => LogLevel::Fatal,
-        _ => return None,
-    })
+    entry
 }
 
 #[cfg(test)]
 mod tests {
+    use reports::LogLevel;
+
     use super::*;
 
     #[test]
