@@ -67,8 +67,13 @@ async fn unknown_failpoints_and_invalid_terms_are_rejected() {
 async fn sleep_delays_only_the_thread_that_hits_it() {
     let gofail = endpoint();
     let name = "defragBeforeCopy";
-    gofail.set(name, &terms("1*sleep(3000)")).await.unwrap();
+    gofail.set(name, &terms("1*sleep(50)")).await.unwrap();
     let start = Instant::now();
+    fail::fail_point!(name);
+    assert!(start.elapsed() >= Duration::from_millis(50));
+
+    // This thread sleeps until the test process exits.
+    gofail.set(name, &terms("1*sleep(3600000)")).await.unwrap();
     let held = std::thread::spawn(move || fail::fail_point!(name));
     while gofail.count(name).await.unwrap() != Some(1) {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -76,8 +81,6 @@ async fn sleep_delays_only_the_thread_that_hits_it() {
     fail::fail_point!(name);
     assert!(gofail.clear(name).await.unwrap());
     assert!(!held.is_finished());
-    held.join().unwrap();
-    assert!(start.elapsed() >= Duration::from_secs(3));
 }
 
 #[test]
@@ -98,7 +101,7 @@ fn child() {
     failpoint::panic_hook();
     failpoint::start().unwrap();
     println!("started");
-    for _ in 0..2000 {
+    for _ in 0..12_000 {
         std::thread::spawn(|| fail::fail_point!("beforeCommit"));
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -17,7 +17,7 @@ mod token;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::pb::authpb::{Role, User};
 use prost::Message;
@@ -130,6 +130,14 @@ impl AuthStore {
             bcrypt_cost: password::cost(bcrypt_cost),
             bugs,
         }
+    }
+
+    /// Replaces the clock by which tokens expire.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_clock(self, clock: fn() -> Instant) -> Self {
+        self.tokens().clock = clock;
+        self
     }
 
     /// Sets how long an unused token stays valid (`--auth-token-ttl`). The default is 5 minutes.

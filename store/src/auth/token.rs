@@ -29,6 +29,7 @@ struct Token {
 /// The valid tokens. While auth is disabled there are none, and none are assigned.
 pub(super) struct Tokens {
     pub(super) ttl: Duration,
+    pub(super) clock: fn() -> Instant,
     valid: Option<HashMap<String, Token>>,
 }
 
@@ -36,6 +37,7 @@ impl Default for Tokens {
     fn default() -> Self {
         Self {
             ttl: Duration::from_secs(300),
+            clock: Instant::now,
             valid: None,
         }
     }
@@ -54,7 +56,7 @@ impl Tokens {
         let Some(valid) = &mut self.valid else {
             return;
         };
-        let now = Instant::now();
+        let now = (self.clock)();
         valid.retain(|_, token| now <= token.expiry);
         let (user, expiry) = (user.to_owned(), now + self.ttl);
         valid.insert(token.to_owned(), Token { user, expiry });
@@ -68,7 +70,7 @@ impl Tokens {
 
     /// Returns the token's user and resets the token's TTL.
     pub(super) fn user_of(&mut self, token: &str) -> Option<String> {
-        let now = Instant::now();
+        let now = (self.clock)();
         let token = self.valid.as_mut()?.get_mut(token)?;
         if now > token.expiry {
             return None;

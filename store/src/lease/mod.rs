@@ -50,22 +50,21 @@ impl Lease {
         }
     }
 
-    fn refresh(&mut self, extend: Duration) {
+    fn refresh(&mut self, from: Instant) {
         let ttl = Duration::from_secs(self.ttl.unsigned_abs());
-        self.expiry = Some(Instant::now() + extend + ttl);
+        self.expiry = Some(from + ttl);
         self.due = self.expiry;
     }
 
-    fn expired(&self) -> bool {
-        self.expiry.is_some_and(|expiry| expiry <= Instant::now())
+    fn expired(&self, now: Instant) -> bool {
+        self.expiry.is_some_and(|expiry| expiry <= now)
     }
 
     /// The remaining TTL in seconds, rounded towards zero; negative once the lease is overdue.
-    fn remaining(&self) -> i64 {
+    fn remaining(&self, now: Instant) -> i64 {
         let Some(expiry) = self.expiry else {
             return FOREVER;
         };
-        let now = Instant::now();
         let seconds = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(FOREVER);
         if expiry >= now {
             seconds(expiry - now)
@@ -88,6 +87,7 @@ pub struct Lessor {
     changed: watch::Sender<()>,
     min_ttl: i64,
     bugs: Bugs,
+    clock: fn() -> Instant,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,9 +108,17 @@ impl Lessor {
             changed: watch::Sender::new(()),
             min_ttl,
             bugs,
+            clock: Instant::now,
         };
         lessor.restore(backend);
         lessor
+    }
+
+    /// Replaces the clock by which leases expire.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_clock(self, clock: fn() -> Instant) -> Self {
+        Self { clock, ..self }
     }
 
     /// Reloads the leases after the backend was replaced, and detaches all keys.
@@ -148,7 +156,7 @@ impl Lessor {
         let ttl = ttl.max(self.min_ttl);
         let mut lease = Lease::new(ttl);
         if state.is_leader {
-            lease.refresh(Duration::ZERO);
+            lease.refresh((self.clock)());
         }
         state.leases.insert(id, lease);
         let saved = StoredLease { id, ttl };
@@ -212,8 +220,9 @@ impl Lessor {
     pub fn promote(&self, extend: Duration) {
         let mut state = self.lock();
         state.is_leader = true;
+        let now = (self.clock)();
         for lease in state.leases.values_mut() {
-            lease.refresh(extend);
+            lease.refresh(now + extend);
         }
     }
 
@@ -246,11 +255,12 @@ impl Lessor {
             return Err(Error::NotLeader);
         }
         let lease = state.leases.get_mut(&id).ok_or(Error::LeaseNotFound)?;
-        if lease.expired() {
+        let now = (self.clock)();
+        if lease.expired(now) {
             return Ok(None);
         }
         let due = lease.due;
-        lease.refresh(Duration::ZERO);
+        lease.refresh(now);
         // Planted early-expiry: only the deadline reported to clients moves. The correct code also moves
         // the time at which the lease is revoked.
         if self.bugs.has(Bug::EarlyExpiry) {
@@ -262,7 +272,7 @@ impl Lessor {
     /// Returns up to `max` expired leases; the leader polls this every 500 ms. A lease is returned again
     /// after a retry interval, since its revocation may be lost.
     pub fn expired(&self, max: usize) -> Vec<i64> {
-        let now = Instant::now();
+        let now = (self.clock)();
         let mut state = self.lock();
         let mut due: Vec<_> = state
             .leases
@@ -273,7 +283,7 @@ impl Lessor {
         due.truncate(max);
         due.into_iter()
             .map(|(id, lease)| {
-                if lease.remaining() > 0 {
+                if lease.remaining(now) > 0 {
                     harm::record(format_args!("lease {id:x} is revoked before its deadline"));
                 }
                 lease.due = Some(now + RETRY_INTERVAL);
@@ -292,7 +302,7 @@ impl Lessor {
         }
         Ok(LeaseStanding {
             granted_ttl: lease.ttl,
-            remaining_ttl: lease.remaining(),
+            remaining_ttl: lease.remaining((self.clock)()),
             keys: lease.keys.iter().cloned().collect(),
         })
     }

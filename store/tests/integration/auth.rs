@@ -12,6 +12,8 @@ use store::auth::{AuthInfo, AuthStore, token_index};
 use store::backend::{self, Backend};
 use store::bugs::{Bug, Bugs};
 
+use crate::support::clock::{self, TICK};
+
 struct Database {
     directory: tempfile::TempDir,
     backend: Backend,
@@ -38,7 +40,7 @@ impl Database {
     }
 
     fn auth_with(&self, bugs: Bugs) -> AuthStore {
-        AuthStore::open(&self.backend, 4, bugs)
+        AuthStore::open(&self.backend, 4, bugs).with_clock(clock::now)
     }
 
     /// Enables auth with users root (password `r`), alice (`a`, role `some`) and bob (`b`, no role).
@@ -352,15 +354,21 @@ fn a_token_is_valid_until_its_user_changes() {
 fn using_a_token_extends_its_ttl() {
     let database = database();
     let auth = database.enabled(Bugs::default());
-    auth.set_token_ttl(Duration::from_secs(2));
+    let ttl = Duration::from_secs(2);
+    auth.set_token_ttl(ttl);
     let used = auth.assign_token("alice", "used", 1).unwrap();
     let idle = auth.assign_token("alice", "idle", 2).unwrap();
-    for _ in 0..21 {
-        std::thread::sleep(Duration::from_millis(100));
-        assert!(auth.info_of(&used).is_some());
-    }
+    let alice = Some(of(&auth, "alice"));
+    clock::advance(ttl);
+    // An assignment removes expired tokens, and must keep these two.
+    auth.assign_token("bob", "other", 3).unwrap();
+    assert_eq!(auth.info_of(&used), alice);
+    clock::advance(TICK);
     assert_eq!(auth.info_of(&idle), None);
-    std::thread::sleep(Duration::from_millis(2100));
+    assert_eq!(auth.info_of(&idle), None, "a rejected use extends nothing");
+    clock::advance_almost(ttl);
+    assert_eq!(auth.info_of(&used), alice);
+    clock::advance(ttl + TICK);
     assert_eq!(auth.info_of(&used), None);
 }
 

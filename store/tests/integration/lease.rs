@@ -1,11 +1,18 @@
 //! Granting, renewing and expiring leases, and reloading them after a restart.
 
-use std::time::{Duration, Instant};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use store::Error;
 use store::backend::{self, Backend};
 use store::bugs::{Bug, Bugs};
 use store::lease::{Lessor, MAX_TTL};
+
+use crate::support::clock::{self, TICK};
+
+const SECOND: Duration = Duration::from_secs(1);
+const NONE: [i64; 0] = [];
 
 struct Database {
     _directory: tempfile::TempDir,
@@ -28,7 +35,7 @@ fn database() -> Database {
 
 impl Database {
     fn lessor(&self, bugs: Bugs) -> Lessor {
-        Lessor::open(&self.backend, 1, bugs)
+        Lessor::open(&self.backend, 1, bugs).with_clock(clock::now)
     }
 
     fn leading(&self, bugs: Bugs) -> Lessor {
@@ -42,38 +49,28 @@ impl Database {
     }
 }
 
-/// Polls until `end`, and returns the leases reported as expired with the time of each report.
-async fn watch(lessor: &Lessor, start: Instant, end: Duration) -> Vec<(i64, Duration)> {
-    let mut expired = Vec::new();
-    while start.elapsed() < end {
-        let found = lessor.expired(100).into_iter();
-        expired.extend(found.map(|id| (id, start.elapsed())));
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    expired
+/// Advances the clock by `delay`, and returns the leases that become due at exactly that time.
+#[track_caller]
+fn due_after(lessor: &Lessor, delay: Duration) -> Vec<i64> {
+    clock::advance_almost(delay);
+    assert_eq!(lessor.expired(100), NONE, "reported too early");
+    clock::advance(TICK);
+    lessor.expired(100)
 }
 
-/// A time that is only known to lie between two instants.
-type Interval = (Instant, Instant);
+fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
+    future.poll(&mut Context::from_waker(Waker::noop()))
+}
 
-/// Polls until leases are reported, and asserts that they became due exactly `delay` after `since`.
-/// Returns them with the time of the report. A slow machine widens the intervals but cannot fail this.
-async fn next_report(lessor: &Lessor, since: Interval, delay: Duration) -> (Vec<i64>, Interval) {
-    loop {
-        let (found, (before, after)) = timed(|| lessor.expired(100));
-        if !found.is_empty() {
-            assert!(after >= since.0 + delay, "reported too early");
-            return (found, (before, after));
-        }
-        assert!(before < since.1 + delay, "not reported when due");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+/// The result of a renewal that must not wait.
+#[track_caller]
+fn renew(lessor: &Lessor, id: i64) -> Result<i64, Error> {
+    match poll(pin!(lessor.renew(id))) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("the renewal of lease {id} waits"),
     }
 }
 
-fn timed<T>(action: impl FnOnce() -> T) -> (T, Interval) {
-    let before = Instant::now();
-    (action(), (before, Instant::now()))
-}
 #[test]
 fn grant_validates_its_arguments_and_applies_the_minimum_ttl() {
     let database = database();
@@ -139,98 +136,112 @@ fn only_the_leader_reports_the_remaining_ttl() {
     lessor.attach(1, b"k");
     let standing = lessor.standing(1).unwrap();
     assert_eq!(standing.granted_ttl, 100);
-    assert!((101..110).contains(&standing.remaining_ttl));
+    assert_eq!(standing.remaining_ttl, 110);
     assert_eq!(standing.keys, [b"k"]);
-    assert!((40..50).contains(&lessor.standing(3).unwrap().remaining_ttl));
+    assert_eq!(lessor.standing(3).unwrap().remaining_ttl, 50);
     assert_eq!(lessor.ids(), [3, 1], "by expiry");
     lessor.demote();
     assert_eq!(lessor.standing(1), Err(Error::LeaderChanged));
     assert_eq!(lessor.ids(), [1, 3]);
 }
 
-#[tokio::test]
-async fn expired_lease_is_reported_repeatedly_until_revoked() {
+#[test]
+fn remaining_ttl_is_rounded_towards_zero() {
     let database = database();
     let lessor = database.leading(Bugs::default());
-    let (_, granted) = timed(|| database.grant(&lessor, 1, 1).unwrap());
-    database.grant(&lessor, 2, 100).unwrap();
-    let (first, reported) = next_report(&lessor, granted, Duration::from_secs(1)).await;
-    let (second, _) = next_report(&lessor, reported, Duration::from_secs(3)).await;
-    assert_eq!((first, second), (vec![1], vec![1]));
+    database.grant(&lessor, 1, 2).unwrap();
+    let remaining = || lessor.standing(1).unwrap().remaining_ttl;
+    // At each whole second: the remaining TTL one tick before it, at it, and one tick after it.
+    clock::advance_almost(SECOND);
+    for expected in [[1, 1, 0], [0, 0, 0], [0, -1, -1]] {
+        let before = remaining();
+        clock::advance(TICK);
+        let at = remaining();
+        clock::advance(TICK);
+        assert_eq!([before, at, remaining()], expected);
+        clock::advance(SECOND.saturating_sub(2 * TICK));
+    }
 }
 
-#[tokio::test]
-async fn leases_expire_only_on_the_leader_and_are_extended_on_promotion() {
+#[test]
+fn expired_lease_is_reported_repeatedly_until_revoked() {
+    let database = database();
+    let lessor = database.leading(Bugs::default());
+    database.grant(&lessor, 1, 1).unwrap();
+    database.grant(&lessor, 2, 100).unwrap();
+    assert_eq!(due_after(&lessor, SECOND), [1]);
+    assert_eq!(due_after(&lessor, 3 * SECOND), [1]);
+    lessor.remove(&mut database.backend.batch(), 1);
+    assert_eq!(due_after(&lessor, 3 * SECOND), NONE);
+}
+
+#[test]
+fn leases_expire_only_on_the_leader_and_are_extended_on_promotion() {
     let database = database();
     let lessor = database.leading(Bugs::default());
     database.grant(&lessor, 1, 1).unwrap();
     lessor.demote();
-    assert_eq!(lessor.renew(1).await, Err(Error::NotLeader));
-    let start = Instant::now();
-    assert_eq!(watch(&lessor, start, Duration::from_millis(1300)).await, []);
-    let ((), promoted) = timed(|| lessor.promote(Duration::from_millis(500)));
-    let (expired, _) = next_report(&lessor, promoted, Duration::from_millis(1500)).await;
-    assert_eq!(expired, [1]);
+    assert_eq!(renew(&lessor, 1), Err(Error::NotLeader));
+    assert_eq!(due_after(&lessor, 100 * SECOND), NONE);
+    lessor.promote(Duration::from_millis(500));
+    assert_eq!(due_after(&lessor, Duration::from_millis(1500)), [1]);
 }
 
-#[tokio::test]
-async fn expired_leases_are_returned_oldest_first_up_to_the_limit() {
+#[test]
+fn expired_leases_are_returned_oldest_first_up_to_the_limit() {
     let database = database();
     let lessor = database.leading(Bugs::default());
     for id in [3, 1, 2] {
         database.grant(&lessor, id, 1).unwrap();
+        clock::advance(TICK);
     }
-    tokio::time::sleep(Duration::from_millis(1100)).await;
+    clock::advance(SECOND);
     assert_eq!(lessor.expired(2), [3, 1]);
     assert_eq!(lessor.expired(2), [2]);
-    assert!(lessor.expired(2).is_empty());
+    assert_eq!(lessor.expired(2), NONE);
 }
 
-async fn renewed_beyond_its_ttl(bugs: Bugs) -> Vec<(i64, Duration)> {
+#[test]
+fn a_lease_that_is_renewed_does_not_expire() {
     let database = database();
-    let lessor = database.leading(bugs);
-    let start = Instant::now();
+    let lessor = database.leading(Bugs::default());
     database.grant(&lessor, 1, 2).unwrap();
-    let keep_alive = async {
-        while start.elapsed() < Duration::from_secs(4) {
-            // With the bug the lease is reported as expired, but this test never revokes it.
-            let renewed = tokio::time::timeout(Duration::from_millis(50), lessor.renew(1)).await;
-            assert_eq!(renewed, Ok(Ok(2)));
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    let watch = watch(&lessor, start, Duration::from_secs(4));
-    tokio::join!(keep_alive, watch).1
+    for _ in 0..3 {
+        clock::advance_almost(2 * SECOND);
+        assert_eq!(lessor.expired(100), NONE);
+        assert_eq!(renew(&lessor, 1), Ok(2));
+    }
+    assert_eq!(due_after(&lessor, 2 * SECOND), [1]);
 }
 
-#[tokio::test]
-async fn a_lease_that_is_renewed_does_not_expire() {
-    let (healthy, planted) = tokio::join!(
-        renewed_beyond_its_ttl(Bugs::default()),
-        renewed_beyond_its_ttl(Bugs::default().with(Bug::EarlyExpiry))
-    );
-    assert_eq!(healthy, []);
-    assert_eq!(planted.len(), 1);
-    assert!(planted[0].1 >= Duration::from_secs(2), "{planted:?}");
+#[test]
+fn planted_early_expiry_reports_a_renewed_lease_at_its_first_deadline() {
+    let database = database();
+    let lessor = database.leading(Bugs::default().with(Bug::EarlyExpiry));
+    database.grant(&lessor, 1, 2).unwrap();
+    clock::advance(SECOND);
+    assert_eq!(renew(&lessor, 1), Ok(2));
+    assert_eq!(due_after(&lessor, SECOND), [1]);
+    assert_eq!(renew(&lessor, 1), Ok(2));
+    assert_eq!(due_after(&lessor, 2 * SECOND), NONE);
 }
 
-#[tokio::test]
-async fn renewal_of_an_expired_lease_waits_for_its_revocation() {
+#[test]
+fn renewal_of_an_expired_lease_waits_for_its_revocation() {
     let database = database();
     let lessor = database.leading(Bugs::default());
     for id in [1, 2] {
         database.grant(&lessor, id, 1).unwrap();
     }
-    assert_eq!(lessor.renew(3).await, Err(Error::LeaseNotFound));
-    tokio::time::sleep(Duration::from_millis(1100)).await;
-    let late = tokio::time::timeout(Duration::from_millis(100), lessor.renew(1));
-    assert!(
-        late.await.is_err(),
-        "nothing is certain before the revocation"
-    );
-    let revoke = async { lessor.remove(&mut database.backend.batch(), 1) };
-    let (renewed, ()) = tokio::join!(lessor.renew(1), revoke);
-    assert_eq!(renewed, Err(Error::LeaseNotFound));
-    let (renewed, ()) = tokio::join!(lessor.renew(2), async { lessor.demote() });
-    assert_eq!(renewed, Err(Error::NotLeader));
+    assert_eq!(renew(&lessor, 3), Err(Error::LeaseNotFound));
+    clock::advance(SECOND);
+    let mut revoked = pin!(lessor.renew(1));
+    let mut demoted = pin!(lessor.renew(2));
+    assert_eq!(poll(revoked.as_mut()), Poll::Pending);
+    assert_eq!(poll(demoted.as_mut()), Poll::Pending);
+    lessor.remove(&mut database.backend.batch(), 1);
+    assert_eq!(poll(revoked), Poll::Ready(Err(Error::LeaseNotFound)));
+    assert_eq!(poll(demoted.as_mut()), Poll::Pending);
+    lessor.demote();
+    assert_eq!(poll(demoted), Poll::Ready(Err(Error::NotLeader)));
 }

@@ -57,7 +57,11 @@ impl Cluster {
     /// Starts a cluster that the first member leads. Its election timeout is so long that a busy machine causes no
     /// election; `flags` may set another.
     pub(crate) async fn with_stable_leader(size: usize, flags: &[&str]) -> Self {
-        let mut cluster = Self::new(size, &[&["--election-timeout=30000"], flags].concat());
+        let flags = [&["--election-timeout=30000"], flags].concat();
+        if size == 1 {
+            return Self::start(1, &flags).await;
+        }
+        let mut cluster = Self::new(size, &flags);
         // The last member holds the first election early, hands over, and is restarted with the long timeout.
         let last = size - 1;
         for at in 0..last {
@@ -123,6 +127,11 @@ impl Cluster {
             .args(more)
             .env("GOFAIL_HTTP", format!("127.0.0.1:{}", member.gofail.port()));
         self.members[at].child = Some(MemberProcess::spawn(&mut command, self.log_path(at)));
+    }
+
+    /// Stops passing this flag to members that start from now on.
+    pub(crate) fn remove_flag(&mut self, flag: &str) {
+        self.flags.retain(|passed| passed != flag);
     }
 
     pub(crate) async fn restart(&mut self, at: usize) {
@@ -232,10 +241,14 @@ impl Cluster {
     /// Waits until these members have the same revision, and returns whether their hashes agree.
     pub(crate) async fn agree(&self, members: &[usize]) -> bool {
         let start = Instant::now();
+        let mut previous = Vec::new();
+        let mut repeats = 0;
         loop {
             let mut seen = Vec::new();
+            let mut is_applying = false;
             for &at in members {
                 let status = self.status(at).await;
+                is_applying |= status.raft_applied_index < status.raft_index;
                 let mut client = self.members[at].maintenance();
                 let hash = client.hash_kv(pb::HashKvRequest::default()).await;
                 let hash = hash.unwrap().into_inner();
@@ -247,10 +260,14 @@ impl Cluster {
             }
             let applied = seen.windows(2).all(|two| two[0].0 == two[1].0);
             let agreed = seen.windows(2).all(|two| two[0] == two[1]);
-            if agreed || (applied && start.elapsed() > Duration::from_secs(2)) {
+            // An index and a hash are read separately, so only a difference that persists counts.
+            let is_settled = applied && !is_applying && seen == previous;
+            repeats = if is_settled { repeats + 1 } else { 0 };
+            if agreed || repeats == 10 {
                 return agreed;
             }
             assert!(start.elapsed() < PATIENCE, "{seen:?}");
+            previous = seen;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }

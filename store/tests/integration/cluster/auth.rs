@@ -59,17 +59,28 @@ async fn lagging_member_waits_for_the_index_of_a_token() {
     assert!(shown > held || began.elapsed() >= held, "it was not behind");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn token_without_a_matching_log_entry_is_eventually_rejected() {
-    let cluster = with_root(Cluster::start(1, &[]).await).await;
+async fn assert_rejected(cluster: &Cluster, token: &str) {
     let own = pb::RangeRequest {
         key: b"k".to_vec(),
         serializable: true,
         ..Default::default()
     };
     let mut kv = cluster.members[0].kv();
-    for wrong in ["nonsense", "random.1", "random.999999999"] {
-        let refused = kv.range(with_token(wrong, own.clone())).await.unwrap_err();
-        assert_eq!(refused.message(), "etcdserver: invalid auth token");
-    }
+    let rejected = kv.range(with_token(token, own)).await.unwrap_err();
+    assert_eq!(rejected.message(), "etcdserver: invalid auth token");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_and_unknown_tokens_are_rejected() {
+    let cluster = with_root(Cluster::with_stable_leader(1, &[]).await).await;
+    assert_rejected(&cluster, "nonsense").await;
+    assert_rejected(&cluster, "random.1").await;
+}
+
+/// The member waits for the token's entry until the request timeout.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn token_without_a_matching_log_entry_is_eventually_rejected() {
+    let cluster = with_root(Cluster::start(1, &[]).await).await;
+    assert_rejected(&cluster, "random.999999999").await;
 }

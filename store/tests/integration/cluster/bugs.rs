@@ -11,7 +11,7 @@ use api::pb::etcdserverpb::request_op::Request as Op;
 /// and its data. Returns the values present after a restart.
 async fn killed_between_index_and_data(flags: &[&str]) -> Vec<String> {
     let flags = [flags, &["--backend-batch-interval=1h"]].concat();
-    let mut cluster = Cluster::start(1, &flags).await;
+    let mut cluster = Cluster::with_stable_leader(1, &flags).await;
     cluster.put(0, "a", "first").await.unwrap();
     cluster.put(0, "b", "b").await.unwrap();
     let member = &cluster.members[0];
@@ -124,14 +124,14 @@ async fn planted_prev_kv_bug_returns_the_value_at_proposal_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planted_bugs_are_announced() {
-    let cluster = Cluster::start(1, &["--bug=14685", "--bug", "prev-kv"]).await;
+    let cluster = Cluster::with_stable_leader(1, &["--bug=14685", "--bug", "prev-kv"]).await;
     assert_eq!(
         cluster.status(0).await.errors,
         ["planted bug #14685", "planted bug #prev-kv"]
     );
     assert!(cluster.log(0).contains("\"msg\":\"embedded store\""));
     assert!(
-        Cluster::start(1, &[])
+        Cluster::with_stable_leader(1, &[])
             .await
             .status(0)
             .await

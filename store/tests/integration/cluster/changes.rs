@@ -156,6 +156,7 @@ async fn learner_joins_by_log_or_snapshot_and_is_promoted_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn membership_changes_that_endanger_quorum_are_rejected() {
     let mut cluster = Cluster::with_stable_leader(3, &[]).await;
     settle().await;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::processes::{Cluster, FEW_ENTRIES, with_token};
+use crate::support::processes::{Cluster, FEW_ENTRIES, PATIENCE, with_token};
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::pb::etcdserverpb::request_op::Request as Op;
@@ -73,7 +73,7 @@ async fn acknowledged_writes_survive_crashes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kv_requests_get_the_same_responses_as_on_etcd() {
-    let cluster = Cluster::start(1, &[]).await;
+    let cluster = Cluster::with_stable_leader(1, &[]).await;
     let mut kv = cluster.members[0].kv();
     assert_eq!(cluster.put(0, "a", "1").await.unwrap(), 2);
     let previous = kv
@@ -176,42 +176,50 @@ async fn kv_requests_get_the_same_responses_as_on_etcd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lease_expiry_and_revocation_delete_attached_keys() {
-    // A longer election timeout would raise the TTL.
-    let cluster = Cluster::with_stable_leader(3, &["--election-timeout=3300"]).await;
-    let follower = (cluster.leader().await + 1) % 3;
-    let mut lease = cluster.members[follower].lease();
-    let grant = |ttl, id| pb::LeaseGrantRequest { ttl, id };
-    let start = Instant::now();
-    let short = lease.lease_grant(grant(5, 0)).await.unwrap().into_inner();
-    let long = lease.lease_grant(grant(600, 5)).await.unwrap().into_inner();
-    assert_eq!((long.id, long.ttl), (5, 600));
-    for id in [short.id, long.id] {
+async fn lease_expiry_deletes_attached_keys() {
+    // The planted bug keeps the short lease until its key is attached, however long that takes.
+    let no_expiry = "--bug=lease-stays";
+    let mut cluster = Cluster::start(1, &[no_expiry]).await;
+    for (key, ttl) in [("short", 1), ("long", 600)] {
+        let grant = pb::LeaseGrantRequest { ttl, id: 0 };
+        let granted = cluster.members[0].lease().lease_grant(grant).await;
         let put = pb::PutRequest {
-            lease: id,
-            ..put(&format!("leased-{id}"), "")
+            lease: granted.unwrap().into_inner().id,
+            ..put(key, key)
         };
-        cluster.members[follower].kv().put(put).await.unwrap();
+        cluster.members[0].kv().put(put).await.unwrap();
     }
-    let standing = lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 5, keys: true });
-    let standing = standing.await.unwrap().into_inner();
-    assert_eq!(standing.keys, [b"leased-5".to_vec()]);
-    while !cluster
-        .get(0, &format!("leased-{}", short.id))
-        .await
-        .unwrap()
-        .is_empty()
-    {
-        assert!(
-            start.elapsed() < Duration::from_secs(60),
-            "it never expires"
-        );
+    cluster.kill(0);
+    cluster.remove_flag(no_expiry);
+    let start = Instant::now();
+    cluster.restart(0).await;
+    while !cluster.get(0, "short").await.unwrap().is_empty() {
+        assert!(start.elapsed() < PATIENCE, "it never expires");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(
-        start.elapsed() >= Duration::from_secs(5),
+        start.elapsed() >= Duration::from_secs(1),
         "it expires too early"
     );
+    assert_eq!(cluster.get(0, "").await.unwrap(), ["long"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lease_revocation_through_a_follower_deletes_attached_keys() {
+    let cluster = Cluster::with_stable_leader(3, &[]).await;
+    let follower = (cluster.leader().await + 1) % 3;
+    let mut lease = cluster.members[follower].lease();
+    let grant = pb::LeaseGrantRequest { ttl: 600, id: 5 };
+    let granted = lease.lease_grant(grant).await.unwrap().into_inner();
+    assert_eq!((granted.id, granted.ttl), (5, 600));
+    let put = pb::PutRequest {
+        lease: 5,
+        ..put("leased-5", "")
+    };
+    cluster.members[follower].kv().put(put).await.unwrap();
+    let standing = lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 5, keys: true });
+    let standing = standing.await.unwrap().into_inner();
+    assert_eq!(standing.keys, [b"leased-5".to_vec()]);
     assert_eq!(cluster.get(0, "leased-5").await.unwrap().len(), 1);
     lease
         .lease_revoke(pb::LeaseRevokeRequest { id: 5 })
@@ -314,7 +322,7 @@ async fn full_database_rejects_writes_until_the_alarm_is_disarmed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_sent_with_its_hash() {
-    let cluster = Cluster::start(1, &[]).await;
+    let cluster = Cluster::with_stable_leader(1, &[]).await;
     cluster.put(0, "a", &"v".repeat(100 << 10)).await.unwrap();
     let mut client = cluster.members[0].maintenance();
     let mut pieces = client

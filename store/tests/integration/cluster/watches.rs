@@ -1,12 +1,13 @@
 //! Watches against a cluster of member processes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::hub::revisions_of;
-use crate::support::processes::Cluster;
+use crate::support::processes::{Cluster, PATIENCE};
 use crate::support::serving::{Client, create, create_all, revision};
 use api::pb::authpb::{Permission, permission::Type};
 use api::pb::etcdserverpb as pb;
+use api::pb::etcdserverpb::watch_request::RequestUnion;
 use nix::sys::signal::Signal;
 use tonic::Code;
 
@@ -45,6 +46,8 @@ async fn watches_on_followers_get_every_event_across_a_leader_change() {
         put(&cluster, at).await;
     }
     cluster.kill(leader);
+    // A put that is forwarded to the killed leader would wait for the request timeout.
+    cluster.leader().await;
     let last = put(&cluster, followers[0]).await;
     for client in &mut watches {
         let mut received = hear(client, last).await;
@@ -163,11 +166,36 @@ async fn watches_survive_a_snapshot_unless_15271_or_20221_is_on() {
     assert!(late[0] < start, "{late:?} from {start}");
 }
 
+/// Waits until the first member has a leader and accepts a watch that requires one.
+async fn stream_that_requires_a_leader(cluster: &Cluster) -> Client {
+    let start = Instant::now();
+    let request = pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create_all(0))),
+    };
+    loop {
+        let url = cluster.members[0].client_url();
+        let status = match Client::open(url, &[("hasleader", "true")]).await {
+            Ok(mut client) => {
+                // If the stream has ended, the response tells why.
+                let _ = client.to.send(request.clone()).await;
+                match client.from.message().await {
+                    Ok(_) => return client,
+                    Err(status) => status,
+                }
+            }
+            Err(status) => status,
+        };
+        assert_eq!(status.message(), "etcdserver: no leader");
+        assert!(start.elapsed() < PATIENCE, "no leader is elected");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_requires_a_leader_ends_without_quorum() {
     let mut cluster = Cluster::start(3, &[]).await;
     let (mut plain, _) = watch(&cluster, 0, create_all(0), &[]).await;
-    let (mut strict, _) = watch(&cluster, 0, create_all(0), &[("hasleader", "true")]).await;
+    let mut strict = stream_that_requires_a_leader(&cluster).await;
     cluster.kill(1);
     cluster.kill(2);
     let end = strict.end().await;
@@ -184,7 +212,7 @@ async fn a_stream_that_requires_a_leader_ends_without_quorum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_requires_read_permission() {
-    let cluster = Cluster::start(1, &[]).await;
+    let cluster = Cluster::with_stable_leader(1, &[]).await;
     cluster.add_users(&["root", "alice"]).await;
     let mut auth = cluster.members[0].auth();
     let permission = pb::AuthRoleGrantPermissionRequest {

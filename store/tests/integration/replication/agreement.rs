@@ -62,9 +62,8 @@ async fn single_member_leads_immediately_and_keeps_acknowledged_writes() {
     leader(std::slice::from_ref(&member)).await;
     assert!(begin.elapsed() < cluster.election, "{:?}", begin.elapsed());
     put(&member, "a").await;
-    // Drop the member without stopping it, as in a crash.
+    member.node.stop().await;
     drop(member);
-    tokio::time::sleep(cluster.heartbeat * 3).await;
     let member = cluster.start(1).await;
     put(&member, "b").await;
     assert_eq!(member.list.values(), ["a", "b"]);

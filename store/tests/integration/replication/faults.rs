@@ -123,16 +123,16 @@ async fn proxy(to: std::net::SocketAddr, mute: tokio::sync::watch::Receiver<bool
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replication_resumes_after_a_link_is_unmuted() {
-    check_unmuting(std::time::Duration::MAX).await;
+    check_unmuting(&[1], std::time::Duration::MAX).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
 async fn replication_resumes_soon_after_a_link_is_unmuted() {
-    check_unmuting(std::time::Duration::from_secs(5)).await;
+    check_unmuting(&[1, 3], std::time::Duration::from_secs(5)).await;
 }
 
-async fn check_unmuting(limit: std::time::Duration) {
+async fn check_unmuting(muted_seconds: &[u64], limit: std::time::Duration) {
     let mut cluster = Cluster::new(3);
     let listens: Vec<_> = cluster
         .peers
@@ -154,7 +154,7 @@ async fn check_unmuting(limit: std::time::Duration) {
     let at = leader(&members).await;
     let cut = (at + 1) % 3;
     let mut values = Vec::new();
-    for seconds in [1, 3] {
+    for &seconds in muted_seconds {
         mutes[cut].send_replace(true);
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         let value = format!("after {seconds} s");

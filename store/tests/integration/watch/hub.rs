@@ -249,7 +249,6 @@ async fn slow_reader_has_a_bounded_buffer_and_misses_no_events() {
     for _ in 0..5000 {
         last = member.put("a", "x");
     }
-    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     assert_eq!(reader.from.len(), STREAM_BUFFER);
     assert_eq!(
         reader.revisions_to(last).await,

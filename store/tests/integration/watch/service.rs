@@ -243,11 +243,11 @@ async fn stalled_client_is_cancelled_after_a_compaction() {
     let mut slow = serving.open().await;
     slow.create(create_all(0)).await;
     let mut last = 0;
+    // The service runs on this thread, so it sends nothing before the compaction begins.
     for _ in 0..400 {
         last = serving.member.put("a", &value);
     }
     serving.member.compact(last).await;
-    tokio::time::sleep(QUIET).await;
     // The client receives the buffered events, then the cancellation.
     let mut received = 1;
     let end = loop {
