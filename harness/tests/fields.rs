@@ -11,6 +11,7 @@ use checker::verdict::Verdict;
 use client::calls::Call;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
+use testkit::{Extent, sweep};
 
 /// Fields whose recorded names differ. An empty name means that the field is merged into its
 /// parent.
@@ -215,23 +216,31 @@ pub(crate) fn write_run_with_wrong_responses(dir: &Path) {
     assert_eq!(verdict(dir, &history), Verdict::Violated);
 }
 
-#[test]
-fn every_response_field_is_judged_or_documented() {
+fn every_response_field_is_judged_or_documented(extent: Extent) {
     let dir = tempfile::tempdir().unwrap();
     let history = unpack(dir.path());
     assert_ne!(verdict(dir.path(), &history), Verdict::Violated);
 
+    let mut expected = documented_exceptions();
+    let mut tested = BTreeSet::new();
     let mut unnoticed = BTreeSet::new();
-    for &call in Call::ALL {
-        for path in field_paths(&call.output(), &[]) {
-            let names = Vec::from_iter(path.iter().map(FieldDescriptor::name));
-            let name = format!("{call:?}.{}", names.join("."));
-            let edited = edited_history(&history, call, &path);
-            let edited = edited.unwrap_or_else(|| panic!("no recorded response has {name}"));
-            if verdict(dir.path(), &edited) != Verdict::Violated {
-                unnoticed.insert(name);
-            }
+    let fields = Call::ALL.iter().flat_map(|&call| {
+        let paths = field_paths(&call.output(), &[]);
+        paths.into_iter().map(move |path| (call, path))
+    });
+    for (call, path) in extent.cases(fields, 13) {
+        let names = Vec::from_iter(path.iter().map(FieldDescriptor::name));
+        let name = format!("{call:?}.{}", names.join("."));
+        let edited = edited_history(&history, call, &path);
+        let edited = edited.unwrap_or_else(|| panic!("no recorded response has {name}"));
+        tested.insert(name.clone());
+        if verdict(dir.path(), &edited) != Verdict::Violated {
+            unnoticed.insert(name);
         }
     }
-    assert_eq!(unnoticed, documented_exceptions());
+    if !extent.is_full() {
+        expected.retain(|name| tested.contains(name));
+    }
+    assert_eq!(unnoticed, expected);
 }
+sweep!(every_response_field_is_judged_or_documented);

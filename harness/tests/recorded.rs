@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use checker::verdict::{Judgement, Verdict};
 use flate2::read::GzDecoder;
 use reports::{Part, Story};
+use testkit::{Extent, sweep};
 
 const RUNS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/recorded");
 
@@ -102,16 +103,16 @@ fn damaged(tables: &mut Tables) {
 }
 
 /// Records that are missing from a truncated run must never cause a violation.
-#[test]
-fn a_prefix_violates_nothing_that_holds_in_the_whole_run() {
+fn a_prefix_violates_nothing_that_holds_in_the_whole_run(extent: Extent) {
     let step = if testkit::is_thorough() { 1 } else { 10 };
-    let runs = Vec::from_iter(runs().into_iter().step_by(step));
+    let runs = Vec::from_iter(extent.cases(runs().into_iter().step_by(step), 4));
     std::thread::scope(|scope| {
         for part in runs.chunks(runs.len().div_ceil(4)) {
             scope.spawn(|| check_prefixes(part));
         }
     });
 }
+sweep!(a_prefix_violates_nothing_that_holds_in_the_whole_run);
 
 fn check_prefixes(runs: &[PathBuf]) {
     let cuts = ["history.jsonl", "observations.jsonl"].map(|name| [4, 8].map(|part| (name, part)));

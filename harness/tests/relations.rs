@@ -13,7 +13,7 @@ use std::path::Path;
 
 use checker::history::EventKind;
 use checker::verdict::{Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
-use testkit::Rng;
+use testkit::{Extent, Rng, sweep};
 
 use self::edits::Edit;
 use self::records::Records;
@@ -82,10 +82,10 @@ fn assert_reported(
         if aim.is_some() || first.is_some() {
             let (first, kept) = (first.map(|finding| &finding.title), dir.keep());
             missed.push(format!(
-                "{}\n  clean: {first:?}\n  {}: {}",
+                "{}\n  clean: {first:?}\n  {}\n  the test's files are kept in {}",
                 edit.name,
-                kept.display(),
-                judgement.summary
+                judgement.summary,
+                kept.display()
             ));
         }
     }
@@ -119,19 +119,20 @@ fn assert_hides_nothing(
     });
 }
 
-#[test]
-fn omitted_leases_hide_nothing() {
-    for (pair, count) in [
+fn omitted_leases_hide_nothing(extent: Extent) {
+    let pairs = [
         (bugs::omit_leases(&Records::load(EVERYTHING)), 12),
         (bugs::omit_leases(&Records::load(FIELDS)), 24),
         (
             bugs::restore_leases(&Records::load("recorded/3.7.4/steady")),
             3,
         ),
-    ] {
+    ];
+    for (pair, count) in extent.cases(pairs, 3) {
         assert_hides_nothing("etcd #22209", pair, count, |_| false);
     }
 }
+sweep!(omitted_leases_hide_nothing);
 
 #[test]
 fn a_dropped_tombstone_hides_nothing() {
@@ -157,6 +158,7 @@ fn a_dropped_tombstone_hides_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn early_progress_hides_nothing() {
     let run = Records::load("recorded/3.6.17/watch-progress").with_version("3.5.7");
     // The bug puts a notification before or after its place, and the watch may end before the events that it overtook.
@@ -190,16 +192,17 @@ fn assert_turns_off_no_rule(name: &str, count: u32, vary: impl FnOnce(&Records) 
     });
 }
 
-#[test]
-fn an_unlisted_release_has_all_rules() {
-    for (name, version) in [
+fn an_unlisted_release_has_all_rules(extent: Extent) {
+    let releases = [
         (EVERYTHING, "3.8.0-alpha.0"),
         (EVERYTHING, "4.1.0"),
         (FIELDS, "3.7.99-rc.1"),
-    ] {
+    ];
+    for (name, version) in extent.cases(releases, 3) {
         assert_turns_off_no_rule(name, 8, |run| run.with_version(version));
     }
 }
+sweep!(an_unlisted_release_has_all_rules);
 
 #[test]
 fn a_binary_passed_by_path_has_all_rules() {
@@ -223,10 +226,10 @@ fn assert_boundaries_change_nothing([clean, variant]: [&Records; 2], count: u32)
         let is_same = total.exit == whole.exit && total.new == 0;
         assert!(
             is_same,
-            "{}: {}: {}",
+            "{}: {}\nthe test's files are kept in {}",
             clean.name,
-            dir.keep().display(),
-            total.summary
+            total.summary,
+            dir.keep().display()
         );
     }
     let random = edits::random(variant, |_| true, cases(count), &mut rng);
@@ -239,8 +242,7 @@ fn assert_boundaries_change_nothing([clean, variant]: [&Records; 2], count: u32)
     });
 }
 
-#[test]
-fn a_boundary_causes_no_violation_and_hides_none() {
+fn a_boundary_causes_no_violation_and_hides_none(extent: Extent) {
     let mut runs = vec![
         (EVERYTHING, 16),
         (FIELDS, 20),
@@ -257,13 +259,15 @@ fn a_boundary_causes_no_violation_and_hides_none() {
             ("recorded/embedded/learner", 2),
         ]);
     }
-    for (name, count) in runs {
+    for (name, count) in extent.cases(runs, 3) {
         let run = Records::load(name);
         assert_boundaries_change_nothing([&run, &run], count);
     }
 }
+sweep!(a_boundary_causes_no_violation_and_hides_none);
 
 #[test]
+#[ignore = "slow"]
 fn a_boundary_hides_nothing_beside_a_known_bug() {
     let [clean, buggy] = bugs::omit_leases(&Records::load(EVERYTHING));
     assert_boundaries_change_nothing([&clean, &buggy], 8);

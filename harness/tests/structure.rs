@@ -1,5 +1,6 @@
 //! Enforces the layers that the documentation of `checker`, `runner` and `compare` describes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -160,10 +161,19 @@ fn only_optional_rules_depend_on_the_store() {
 
 #[test]
 fn checker_names_no_known_bug() {
-    for bug in scenarios::bugs::record() {
-        let mut modules = containing(CHECKER, &format!("\"{}\"", bug.id));
+    for source in sources(CHECKER) {
+        let module = source.module.join("::");
         // A bug without an issue may be named after the kind of its findings.
-        modules.retain(|module| module != "verdict::finding_kind");
-        assert_eq!(modules, [""; 0], "{}", bug.id);
+        if module == "verdict::finding_kind" {
+            continue;
+        }
+        let between_quotes = BTreeSet::from_iter(source.code.split('"'));
+        for bug in scenarios::bugs::record() {
+            assert!(
+                !between_quotes.contains(bug.id.as_str()),
+                "{module} names {}",
+                bug.id
+            );
+        }
     }
 }

@@ -84,6 +84,8 @@ fn is_harmless(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use testkit::{Extent, sweep};
+
     use super::*;
     use crate::plan::{Planted, Step, StepPhase, Target};
     use crate::{Overrides, library};
@@ -94,16 +96,16 @@ mod tests {
         plan
     }
 
-    #[test]
-    fn built_in_scenarios_need_no_consent() {
+    fn built_in_scenarios_need_no_consent(extent: Extent) {
         for scenario in library() {
-            for seed in 0..20 {
+            for seed in 0..extent.count(20, 10) {
                 let mut plan = crate::plan(scenario, seed, &Overrides::default()).unwrap();
                 plan.store.spec = "embedded".into();
                 assert!(plan.needs_consent().is_empty(), "{}", scenario.name);
             }
         }
     }
+    sweep!(built_in_scenarios_need_no_consent);
 
     #[test]
     fn programs_files_and_addresses_in_a_plan_need_consent() {

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use scenarios::plan::{Action, ExpectedVerdict, Plan, WatchStart};
 use scenarios::{Overrides, Scenario, find, large_scenarios, library, plan};
+use testkit::{Extent, sweep};
 
 fn plans(name: &str) -> impl Iterator<Item = Plan> {
     let scenario = find(name).unwrap();
@@ -27,24 +28,24 @@ fn steps(plan: &Plan, expected: &[(&str, RangeInclusive<u64>)]) {
 }
 
 /// Built-in scenarios are not validated when gauntlet starts.
-#[test]
-fn every_built_in_scenario_is_valid() {
-    for scenario in library().iter().chain(large_scenarios()) {
+fn every_built_in_scenario_is_valid(extent: Extent) {
+    for scenario in extent.cases(library().iter().chain(large_scenarios()), 12) {
         if let Err(error) = Scenario::parse(&scenario.file, &scenario.text) {
             panic!("{error}");
         }
     }
 }
+sweep!(every_built_in_scenario_is_valid);
 
-#[test]
-fn every_plan_can_be_written_and_read() {
+fn every_plan_can_be_written_and_read(extent: Extent) {
     for scenario in library().iter().chain(large_scenarios()) {
-        for plan in plans(&scenario.name).take(5) {
+        for plan in plans(&scenario.name).take(extent.count(5, 5) as usize) {
             let text = plan.to_toml();
             assert_eq!(Plan::from_toml("plan.toml", &text).unwrap(), plan);
         }
     }
 }
+sweep!(every_plan_can_be_written_and_read);
 
 #[test]
 fn every_scenario_is_documented() {

@@ -14,6 +14,7 @@
 pub mod builder;
 pub mod cluster;
 pub mod cpu_time;
+mod extent;
 pub mod lists;
 pub mod mutate;
 mod rng;
@@ -24,6 +25,8 @@ pub mod traffic;
 pub mod wgl;
 pub mod wire;
 
+#[doc(hidden)]
+pub use extent::Extent;
 pub use rng::Rng;
 
 /// Whether `GAUNTLET_THOROUGH` is set, which makes randomized tests run all their cases.

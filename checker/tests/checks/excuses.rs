@@ -13,6 +13,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 use testkit::cluster::{ALL, Sim};
+use testkit::{Extent, sweep};
 
 use super::consequences::{bug, judged, sound_run, violation};
 
@@ -131,22 +132,20 @@ impl Cause {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
+fn an_excuse_covers_exactly_its_members_time_and_part(extent: Extent) {
+    let config = ProptestConfig {
         failure_persistence: None,
         rng_seed: RngSeed::Fixed(1),
-        ..ProptestConfig::with_cases(1_500)
-    })]
-
-    #[test]
-    fn an_excuse_covers_exactly_its_members_time_and_part(
+        ..ProptestConfig::with_cases(extent.count(1_500, 10) as u32)
+    };
+    proptest!(config, |(
         cause in select(CAUSES),
         faulty in select(ALL),
         since in 1_u64..6,
         (guarantee, kind, assumes) in select(PROBES),
         member in select(ALL),
         at in 0_u64..10,
-    ) {
+    )| {
         let alone = cause.judge(faulty, since, Vec::new());
         let probe = (guarantee, violation(kind, member, at, assumes));
         let both = cause.judge(faulty, since, vec![probe]);
@@ -154,8 +153,9 @@ proptest! {
         prop_assert_eq!(both.new == alone.new, is_covered, "{}", both.summary);
         prop_assert!(is_covered || Exit::of(both.exit) == Exit::Violated);
         prop_assert_ne!(Exit::of(both.exit), Exit::Holds);
-    }
+    });
 }
+sweep!(an_excuse_covers_exactly_its_members_time_and_part);
 
 #[test]
 fn a_damaged_database_explains_no_loss_on_other_members() {

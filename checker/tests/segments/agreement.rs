@@ -8,7 +8,7 @@ use testkit::builder::{delete, put};
 use testkit::mutate::{Mutation, mutate};
 use testkit::segments::{judge_segments, split};
 use testkit::simulate::{Fault, LongRun, Op, Shape, simulate_long};
-use testkit::{Rng, seeds};
+use testkit::{Extent, Rng, seeds, sweep};
 
 use super::report;
 
@@ -59,9 +59,8 @@ fn counts(judgements: &[Judgement]) -> (u64, u64) {
     )
 }
 
-#[test]
-fn sound_histories_hold_in_every_segment_and_nothing_is_counted_twice() {
-    for seed in 0..seeds(500) {
+fn sound_histories_hold_in_every_segment_and_nothing_is_counted_twice(extent: Extent) {
+    for seed in 0..extent.count(seeds(500), 5) {
         let run = simulate_long(&shape(seed), 30);
         let differences = StoreDifferences {
             revision_gaps: seed % 5 == 0,
@@ -92,11 +91,12 @@ fn sound_histories_hold_in_every_segment_and_nothing_is_counted_twice() {
         assert_eq!(counts(&segments), counts(&[whole]), "seed {seed}");
     }
 }
+sweep!(sound_histories_hold_in_every_segment_and_nothing_is_counted_twice);
 
-#[test]
-fn mutated_histories_get_the_same_verdict() {
+fn mutated_histories_get_the_same_verdict(extent: Extent) {
     let (mut violated, mut unjudged) = (0, 0);
-    for seed in 0..seeds(1000) {
+    let count = extent.count(seeds(1000), 5);
+    for seed in 0..count {
         let mut rng = Rng(seed);
         let mut run = simulate_long(&shape(seed), 30);
         let mutation = *rng.pick(&Mutation::ALL);
@@ -118,15 +118,16 @@ fn mutated_histories_get_the_same_verdict() {
         unjudged += u64::from(expected && !found);
     }
     assert!(
-        violated > seeds(1000) / 2 && unjudged * 20 < violated,
+        violated > count / 2 && unjudged * 20 < violated,
         "{unjudged} of {violated}"
     );
 }
+sweep!(mutated_histories_get_the_same_verdict);
 
-#[test]
-fn faulty_stores_get_the_same_verdict() {
+fn faulty_stores_get_the_same_verdict(extent: Extent) {
     let mut violated = 0;
-    for seed in 0..seeds(500) {
+    let count = extent.count(seeds(500), 5);
+    for seed in 0..count {
         let fault = Some(*Rng(seed).pick(&FAULTS));
         let run = simulate_long(
             &Shape {
@@ -144,13 +145,14 @@ fn faulty_stores_get_the_same_verdict() {
         );
         violated += u64::from(expected);
     }
-    assert!(violated > seeds(500) / 2);
+    assert!(violated > count / 2);
 }
+sweep!(faulty_stores_get_the_same_verdict);
 
-#[test]
-fn damaged_watches_get_the_same_verdict() {
+fn damaged_watches_get_the_same_verdict(extent: Extent) {
     let mut violated = 0;
-    for seed in 0..seeds(400) {
+    let count = extent.count(seeds(400), 5);
+    for seed in 0..count {
         let mut run = simulate_long(
             &Shape {
                 watched: true,
@@ -180,8 +182,9 @@ fn damaged_watches_get_the_same_verdict() {
         );
         violated += u64::from(expected);
     }
-    assert!(violated > seeds(400) / 2);
+    assert!(violated > count / 2);
 }
+sweep!(damaged_watches_get_the_same_verdict);
 
 /// Adds more timed-out writes than a segment carries, at the time of one operation. None takes effect.
 fn flood(run: &mut LongRun, shape: &Shape, index: usize) {

@@ -48,7 +48,7 @@ async fn record(script: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn calls_are_recorded_with_the_effect_that_they_have_in_linux() {
     for (script, expected) in [
         (
@@ -68,7 +68,7 @@ async fn calls_are_recorded_with_the_effect_that_they_have_in_linux() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn data_outside_the_recorded_directory_is_noticed() {
     for (arguments, expected) in [
         ("of=../wal conv=fsync", &["unseen"][..]),

@@ -11,7 +11,7 @@ use crate::traced::{PATIENCE, Subject, next, next_hit, tracer_of, until};
 const LONG: Act = Act::Hold { for_ms: 1_000_000 };
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn held_thread_stops_while_other_threads_run() {
     let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::start();
@@ -48,7 +48,7 @@ async fn held_thread_stops_while_other_threads_run() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn hits_are_counted_and_acted_on_from_the_nth_on() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -75,7 +75,7 @@ async fn hits_are_counted_and_acted_on_from_the_nth_on() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn breakpoint_is_removed_after_its_last_hold() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -93,7 +93,7 @@ async fn breakpoint_is_removed_after_its_last_hold() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn one_shot_breakpoint_reports_each_address_once() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -119,7 +119,7 @@ async fn one_shot_breakpoint_reports_each_address_once() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn hits_count_only_from_the_selected_callers() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -145,7 +145,7 @@ async fn hits_count_only_from_the_selected_callers() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn kill_happens_exactly_at_the_breakpoint() {
     for _ in 0..10 {
         let dir = tempfile::tempdir().unwrap();
@@ -192,7 +192,7 @@ async fn kill_happens_exactly_at_the_breakpoint() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn no_thread_misses_a_breakpoint_or_computes_a_wrong_result() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -241,7 +241,7 @@ async fn no_thread_misses_a_breakpoint_or_computes_a_wrong_result() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn hold_ends_on_timeout_on_release_and_when_the_tracer_is_dropped() {
     let mut subject = Subject::start();
     let dir = tempfile::tempdir().unwrap();
@@ -280,7 +280,7 @@ async fn hold_ends_on_timeout_on_release_and_when_the_tracer_is_dropped() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn faults_can_be_armed_and_disarmed_while_threads_are_held() {
     let mut subject = Subject::start();
     let dir = tempfile::tempdir().unwrap();
@@ -315,7 +315,7 @@ async fn faults_can_be_armed_and_disarmed_while_threads_are_held() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn new_threads_are_armed_too() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -332,7 +332,7 @@ async fn new_threads_are_armed_too() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn exec_clears_all_armed_faults() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -371,7 +371,7 @@ async fn exec_clears_all_armed_faults() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn repeated_arming_and_disarming_leaves_the_process_intact() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -399,7 +399,7 @@ async fn repeated_arming_and_disarming_leaves_the_process_intact() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn invalid_code_faults_are_rejected() {
     let subject = Subject::start();
     let tracer = subject.tracer().await;

@@ -32,7 +32,7 @@ fn is_gone(pid: i32) -> bool {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn signals_arrive_during_holds_and_hits() {
     let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::start();
@@ -60,7 +60,7 @@ async fn signals_arrive_during_holds_and_hits() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn a_group_stop_is_respected() {
     let mut subject = Subject::start();
     subject.ask("tick 3");
@@ -96,7 +96,7 @@ async fn a_group_stop_is_respected() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn killing_the_tracer_releases_all_threads() {
     let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::start();
@@ -142,7 +142,7 @@ async fn killing_the_tracer_releases_all_threads() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn killing_the_harness_leaves_no_tracer_or_breakpoint() {
     let dir = tempfile::tempdir().unwrap();
     let mut subject = Subject::start();
@@ -176,7 +176,7 @@ async fn killing_the_harness_leaves_no_tracer_or_breakpoint() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn cancelled_arm_request_leaves_nothing_armed() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
@@ -239,7 +239,7 @@ impl LoopingMember {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn process_that_exits_while_held_is_reaped_by_its_parent() {
     for expected in [
         ExitStatus::Code(7),
@@ -282,7 +282,7 @@ async fn process_that_exits_while_held_is_reaped_by_its_parent() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn dropping_a_held_member_does_not_wait_for_its_tracer() {
     let member = LoopingMember::start().await;
     let tracer = member.tracer().await;
@@ -297,7 +297,7 @@ async fn dropping_a_held_member_does_not_wait_for_its_tracer() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn all_faults_of_a_process_share_one_tracer() {
     let member = LoopingMember::start().await;
     let pid = member.process.pid();
@@ -332,7 +332,7 @@ async fn all_faults_of_a_process_share_one_tracer() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn a_process_whose_tracer_was_killed_is_distinguished_from_others() {
     for killed in [true, false] {
         let member = LoopingMember::start().await;

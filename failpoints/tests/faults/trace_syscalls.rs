@@ -25,7 +25,7 @@ fn length(path: &Path) -> u64 {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn calls_fail_by_name_and_path() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
@@ -96,7 +96,7 @@ async fn calls_fail_by_name_and_path() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn skipped_system_call_reports_success_without_taking_effect() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));
@@ -121,7 +121,7 @@ async fn skipped_system_call_reports_success_without_taking_effect() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn short_write_is_followed_by_the_chosen_error_or_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.wal");
@@ -154,7 +154,7 @@ async fn short_write_is_followed_by_the_chosen_error_or_a_kill() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn delayed_write_blocks_only_its_own_thread() {
     for at in [Entry, Return] {
         let dir = tempfile::tempdir().unwrap();
@@ -199,7 +199,7 @@ async fn delayed_write_blocks_only_its_own_thread() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn kill_at_rename_entry_precedes_it_and_at_return_follows_it() {
     for _ in 0..10 {
         for (at, renamed) in [(Entry, false), (Return, true)] {
@@ -224,7 +224,7 @@ async fn kill_at_rename_entry_precedes_it_and_at_return_follows_it() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn connections_are_chosen_by_address() {
     let [blocked, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [blocked, other] = [&blocked, &other].map(|l| l.local_addr().unwrap().to_string());
@@ -248,7 +248,7 @@ async fn connections_are_chosen_by_address() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 async fn code_and_system_calls_are_armed_together() {
     let dir = tempfile::tempdir().unwrap();
     let write = format!("write {} 10", dir.path().join("a.wal").display());

@@ -1,5 +1,6 @@
 //! Faults at functions and system calls of stock binaries, and known bugs put back into fixed ones.
 
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -8,40 +9,38 @@ use nix::unistd::Pid;
 
 use crate::support::{Gauntlet, TestDir, dir_of, processes_naming, text};
 
-/// Runs a scenario on a release, and asserts that every run has this verdict.
-fn comes_to(scenario: &str, store: &str, more: &[&str], verdict: &str) -> Vec<serde_json::Value> {
+/// Runs a scenario on etcd 3.5.16, and asserts that its run has this exit code and verdict.
+fn comes_to(scenario: &Path, code: i32, verdict: &str) -> serde_json::Value {
+    let args = [
+        scenario.to_str().unwrap(),
+        "--store=etcd@3.5.16",
+        "--seed=1",
+    ];
     let gauntlet = Gauntlet::new();
-    let args = [&[scenario, "--store", store, "--seed", "1"], more].concat();
-    let (lines, code) = gauntlet.run(&args);
-    let expected = match verdict {
-        "holds" => 0,
-        "violated" => 5,
-        "skipped" => 4,
-        _ => 2,
-    };
-    assert_eq!(code, expected, "{lines:?}");
-    for line in &lines {
-        assert_eq!(line["verdict"], verdict, "{line}");
+    let (mut lines, actual) = gauntlet.run(&args);
+    assert_eq!((actual, &lines[0]["verdict"]), (code, &verdict.into()));
+    lines.remove(0)
+}
+
+fn is_found_only_in_3_5_1(bug: &str, scenario: &str) {
+    Gauntlet::new().run_until_known(bug, &[scenario, "--store=etcd@3.5.1"]);
+    for store in ["etcd@3.5.16", "etcd@3.4.23"] {
+        Gauntlet::new().run_sound(&[scenario, "--store", store, "--seed=1"]);
     }
-    lines
 }
 
 /// <https://github.com/etcd-io/etcd/issues/13766>
 #[test]
 #[ignore = "needs etcd releases"]
 fn issue_13766_is_found_in_3_5_1_and_not_in_fixed_releases() {
-    comes_to("apply-crash", "etcd@3.5.1", &[], "violated");
-    comes_to("apply-crash", "etcd@3.5.16", &[], "holds");
-    comes_to("apply-crash", "etcd@3.4.23", &[], "holds");
+    is_found_only_in_3_5_1("13766", "apply-crash");
 }
 
 /// <https://github.com/etcd-io/etcd/issues/14370>
 #[test]
 #[ignore = "needs etcd releases"]
 fn issue_14370_is_found_in_3_5_1_and_not_in_fixed_releases() {
-    comes_to("wal-crash", "etcd@3.5.1", &[], "violated");
-    comes_to("wal-crash", "etcd@3.5.16", &[], "holds");
-    comes_to("wal-crash", "etcd@3.4.23", &[], "holds");
+    is_found_only_in_3_5_1("14370", "wal-crash");
 }
 
 /// <https://github.com/etcd-io/etcd/issues/14571>,
@@ -114,11 +113,11 @@ after = "300 ms"
 #[test]
 #[ignore = "needs etcd releases"]
 fn fault_that_is_never_hit_is_inconclusive_unless_optional() {
-    for (optional, verdict) in [("false", "inconclusive"), ("true", "holds")] {
+    for (optional, code, verdict) in [("false", 2, "inconclusive"), ("true", 0, "holds")] {
         let dir = TestDir::new();
         let file = dir.path().join("never-hit.toml");
         std::fs::write(&file, NEVER_HIT.replace("OPTIONAL", optional)).unwrap();
-        comes_to(file.to_str().unwrap(), "etcd@3.5.16", &[], verdict);
+        comes_to(&file, code, verdict);
     }
 }
 
@@ -134,8 +133,8 @@ fn missing_function_is_reported_before_the_run_with_similar_names() {
         )
         .replace("OPTIONAL", "false");
     std::fs::write(&file, lacks).unwrap();
-    let lines = comes_to(file.to_str().unwrap(), "etcd@3.5.16", &[], "skipped");
-    let why = lines[0]["error"].as_str().unwrap();
+    let line = comes_to(&file, 4, "skipped");
+    let why = line["error"].as_str().unwrap();
     assert!(why.contains("backend.(*backend).defrag"), "{why}");
 
     let gauntlet = Gauntlet::new();
@@ -154,8 +153,9 @@ fn after_rounds_of_faults_of_every_kind_the_cluster_is_healthy() {
     let file = dir.path().join("rounds.toml");
     let scenario = include_str!("rounds.toml").replace("ROUNDS", &rounds);
     std::fs::write(&file, scenario).unwrap();
-    let lines = comes_to(file.to_str().unwrap(), "etcd@3.5.16", &[], "holds");
-    assert_eq!(lines[0]["faults_failed"], 0, "{lines:?}");
+    let args = [file.to_str().unwrap(), "--store=etcd@3.5.16", "--seed=1"];
+    let line = Gauntlet::new().run_sound(&args);
+    assert_eq!(line["faults_failed"], 0, "{line}");
 }
 
 const HELD: &str = r#"

@@ -41,9 +41,8 @@ fn custom_build_runs_with_assertions_and_without_unsupported_default_flags() {
     let rejected = "--gauntlet-*|--*max-wals=*|--*logger=*";
     let body = format!("[ \"$ETCD_VERIFY\" = all ] || exit 3\n{}", embedded_store());
     wrapper(&gauntlet, "3.5.16", rejected, &body);
-    let (lines, code) = gauntlet.run(&["keys-only", "--store", "./etcd"]);
-    assert_eq!(code, 0);
-    let plan = text(&dir_of(&lines[0]).join("plan.toml"));
+    let line = gauntlet.run_sound(&["keys-only", "--store", "./etcd"]);
+    let plan = text(&dir_of(&line).join("plan.toml"));
     assert!(plan.contains(r#"env = ["ETCD_VERIFY=all"]"#), "{plan}");
 }
 
@@ -105,15 +104,9 @@ fn an_assertion_that_fails_at_shutdown_is_reported_with_its_message() {
 #[ignore = "needs etcd 3.6.17 and 3.7.4"]
 fn an_upgrade_leads_to_the_store_under_test() {
     let gauntlet = Gauntlet::new();
-    let (lines, code) = gauntlet.run(&["upgrade-log", "--store", "etcd@3.7.4"]);
-    // On a busy machine, these releases can really crash through that bug.
-    assert!(
-        code == 0 || code == 5 && lines[0]["known"] == serde_json::json!(["etcd PR 22188"]),
-        "{}",
-        lines[0]
-    );
-    assert_eq!(lines[0]["store"], "etcd@3.7.4");
-    let report = text(&dir_of(&lines[0]).join("report.html"));
+    let line = gauntlet.run_sound(&["upgrade-log", "--store", "etcd@3.7.4"]);
+    assert_eq!(line["store"], "etcd@3.7.4");
+    let report = text(&dir_of(&line).join("report.html"));
     assert!(report.contains("etcd 3.6.17 to 3.7.4"));
 }
 
@@ -121,12 +114,9 @@ fn an_upgrade_leads_to_the_store_under_test() {
 #[ignore = "needs etcd 3.7.4"]
 fn a_minor_bug_is_avoided_except_in_its_own_scenario() {
     let gauntlet = Gauntlet::new();
-    let (code, printed) = call(&gauntlet, "run steady --store etcd@3.7.4");
-    assert_eq!(code, 0, "{printed}");
-    assert!(
-        printed.contains("Not covered  keys-only reads"),
-        "{printed}"
-    );
+    let line = gauntlet.run_sound(&["steady", "--store=etcd@3.7.4"]);
+    let story = text(&dir_of(&line).join("story.json"));
+    assert!(story.contains("keys-only reads"), "{story}");
     let (code, printed) = call(&gauntlet, "run keys-only --store etcd@3.7.4");
     assert_eq!(code, 5, "{printed}");
     assert!(printed.contains("#22209"), "{printed}");

@@ -60,12 +60,17 @@ fn ci_fails_on_a_new_violation_and_writes_every_report() {
         reported.contains("::error title=defrag-crash on the embedded store::"),
         "{reported}"
     );
-    assert!(reported.contains("1 failed in 1 run."), "{reported}");
+    // The suite repeats the scenario if a run misses the bug.
+    assert!(reported.contains("1 failed in "), "{reported}");
 
     let results: serde_json::Value =
         serde_json::from_str(&text(&out.join("runs/results.json"))).unwrap();
     assert_eq!(results["control"]["caught"], true, "{results}");
-    let run = &results["cells"][0]["runs"][0];
+    let run = results["cells"][0]["runs"]
+        .as_array()
+        .unwrap()
+        .last()
+        .unwrap();
     let dir = out.join("runs").join(run["dir"].as_str().unwrap());
     assert!(dir.join("report.html").is_file(), "{run}");
     assert!(text(&out.join("runs/junit_gauntlet.xml")).contains("<failure"));

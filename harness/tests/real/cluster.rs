@@ -1,6 +1,6 @@
 //! Runs beyond the built-in scenarios: cluster sizes, TLS, membership changes and signals.
 
-use crate::operators::run;
+use crate::operators::{run, run_sound};
 use crate::support::{Gauntlet, dir_of, text};
 
 #[test]
@@ -9,8 +9,7 @@ fn one_and_five_members_and_tls_hold() {
     let gauntlet = Gauntlet::new();
     for extra in [&["--members", "1"][..], &["--members", "5"], &["--tls"]] {
         let args = [&["steady", "--seed", "3", "--time", "1s"][..], extra].concat();
-        let (lines, code) = gauntlet.run(&args);
-        assert_eq!(code, 0, "{extra:?}: {lines:?}");
+        gauntlet.run_sound(&args);
     }
     let tls = std::fs::canonicalize(gauntlet.out.path().join("runs/latest")).unwrap();
     assert!(tls.join("tls/ca.pem").is_file());
@@ -105,10 +104,9 @@ fn learners_promotion_removal_pauses_and_terminations_hold_on_a_users_scenario()
     let gauntlet = Gauntlet::new();
     std::fs::write(gauntlet.out.path().join("membership.toml"), MEMBERSHIP).unwrap();
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {
-        let (lines, code) = gauntlet.run(&["./membership.toml", "--store", store, "--seed", "11"]);
-        assert_eq!(code, 0, "{lines:?}");
-        assert_eq!(lines[0]["faults"], 8, "every step was done: {lines:?}");
-        let observations = text(&dir_of(&lines[0]).join("observations.jsonl"));
+        let line = gauntlet.run_sound(&["./membership.toml", "--store", store, "--seed", "11"]);
+        assert_eq!(line["faults"], 8, "every step was done: {line}");
+        let observations = text(&dir_of(&line).join("observations.jsonl"));
         assert!(
             observations.contains(r#""learner":true"#),
             "m4 was a learner for a while"
@@ -123,9 +121,8 @@ fn force_new_cluster_on_the_leader_keeps_every_acknowledged_write() {
     let step = "[[step]]\ndo = \"force_new_cluster\"\nafter = \"500 ms\"\ntarget = \"leader\"\n";
     let scenario = format!("name = \"anew\"\ntitle = \"A leader begins anew\"\n{step}");
     std::fs::write(gauntlet.out.path().join("anew.toml"), scenario).unwrap();
-    let (lines, code) = gauntlet.run(&["./anew.toml", "--store", "embedded", "--seed", "1"]);
-    assert_eq!(code, 0, "{lines:?}");
-    let verdict = text(&dir_of(&lines[0]).join("verdict.json"));
+    let line = gauntlet.run_sound(&["./anew.toml", "--store", "embedded", "--seed", "1"]);
+    let verdict = text(&dir_of(&line).join("verdict.json"));
     assert!(verdict.contains("on 1 member"), "{verdict}");
 }
 
@@ -214,9 +211,8 @@ fn a_watcher_logs_in_again_after_its_token_expired() {
         traffic.users = ['root']
         traffic.watchers = [{ user = 'alice', of = 'prefix', start = 'listed', lives = '5 s' }]";
     let gauntlet = Gauntlet::new();
-    let (code, dir) = run(&gauntlet, "3.7.4", tables, "do = 'sleep', after = '7 s'");
-    assert_eq!(code, 0);
-    let history = read_history(&dir.expect("a run"));
+    let dir = run_sound(&gauntlet, "3.7.4", tables, "do = 'sleep', after = '7 s'");
+    let history = read_history(&dir);
     let logins = history
         .lines()
         .filter(|line| line.contains("authenticate") && line.contains("alice"));

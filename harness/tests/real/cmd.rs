@@ -24,9 +24,8 @@ fn multi_member_command_store_runs_with_its_own_flags() {
         "--seed",
         "1",
     ];
-    let (lines, code) = gauntlet.run(&args);
-    assert_eq!(code, 0, "{lines:?}");
-    let dir = dir_of(&lines[0]);
+    let line = gauntlet.run_sound(&args);
+    let dir = dir_of(&line);
     let plan = text(&dir.join("plan.toml"));
     assert!(
         plan.contains("kind = \"command\"") && plan.contains("lease_grant = 0"),

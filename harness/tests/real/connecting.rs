@@ -124,11 +124,7 @@ fn unix_sockets_and_auto_tls_are_reached() {
     assert_fails(&gauntlet, &https, "not signed by a trusted CA");
     assert_fails(&gauntlet, &http, "needs https");
     assert_fails(&gauntlet, "unix:absent", "No such file");
-    let (code, text) = call(
-        &gauntlet,
-        &format!("run steady --time 2s --endpoints unixs:secure:0 {SKIP}"),
-    );
-    assert_eq!(code, 0, "{text}");
+    gauntlet.run_sound(&["steady", "--time=2s", "--endpoints=unixs:secure:0", SKIP]);
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn with_scenario() -> Gauntlet {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 fn the_planted_defragmentation_bug_is_found_without_a_crash_and_reproduced_from_its_state() {
     let gauntlet = with_scenario();
     let (runs, code) = gauntlet.run(&["defragments.toml", "--crash-states=60", "--bug=14685"]);
@@ -85,7 +85,7 @@ fn the_planted_defragmentation_bug_is_found_without_a_crash_and_reproduced_from_
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 fn a_sound_store_recovers_from_its_states() {
     let gauntlet = with_scenario();
     // The store chooses the IDs of these leases.
@@ -101,7 +101,7 @@ fn a_sound_store_recovers_from_its_states() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 fn a_member_that_cannot_start_on_an_intact_copy_is_not_blamed() {
     let gauntlet = with_scenario();
     let body = format!(
@@ -122,7 +122,7 @@ fn a_member_that_cannot_start_on_an_intact_copy_is_not_blamed() {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 fn a_write_by_another_process_makes_the_run_inconclusive() {
     let gauntlet = with_scenario();
     // The test writes into the data directory once the member has named it.

@@ -9,9 +9,8 @@ const STORE: [&str; 2] = ["--store", "etcd@3.5.16"];
 fn power_losses_are_reported_and_kept_data_is_in_plain_files() {
     let gauntlet = Gauntlet::new();
     let args = ["power-loss", "--seed", "3", "--keep-data"];
-    let (lines, code) = gauntlet.run(&[&args[..], &STORE].concat());
-    assert_eq!(code, 0, "{lines:?}");
-    let dir = dir_of(&lines[0]);
+    let line = gauntlet.run_sound(&[&args[..], &STORE].concat());
+    let dir = dir_of(&line);
     let faults = text(&dir.join("faults.jsonl"));
     let losses = faults
         .lines()
@@ -72,9 +71,8 @@ target = "m2"
 "#;
     std::fs::write(&scenario, text_of).unwrap();
     let path = scenario.to_str().unwrap();
-    let (lines, code) = gauntlet.run(&[&[path, "--seed", "1"][..], &STORE].concat());
-    assert_eq!(code, 0, "{lines:?}");
-    let dir = dir_of(&lines[0]);
+    let line = gauntlet.run_sound(&[&[path, "--seed", "1"][..], &STORE].concat());
+    let dir = dir_of(&line);
     let faults = text(&dir.join("faults.jsonl"));
     assert!(faults.contains("bad acted on 1 operations"), "{faults}");
     let log = text(&dir.join("members/m2/log"));

@@ -5,18 +5,37 @@ use crate::support::{CONTENDED, Gauntlet, dir_of, text};
 #[test]
 fn the_embedded_store_is_the_default_and_holds() {
     let gauntlet = Gauntlet::new();
-    let (lines, code) = gauntlet.run(&["steady", "random-kills", "--seed", "1"]);
-    assert_eq!(code, 0, "{lines:?}");
-    for line in &lines {
+    for scenario in ["steady", "random-kills"] {
+        let line = gauntlet.run_sound(&[scenario, "--seed=1"]);
         assert_eq!(
             (&line["store"], &line["verdict"]),
             (&"embedded".into(), &"holds".into())
         );
+        let plan = text(&dir_of(&line).join("plan.toml"));
+        assert!(plan.contains("kind = \"embedded\""), "{plan}");
+        let reported = text(&dir_of(&line).join("witness.txt"));
+        assert!(reported.contains("embedded"), "{reported}");
     }
-    let plan = text(&dir_of(&lines[0]).join("plan.toml"));
-    assert!(plan.contains("kind = \"embedded\""), "{plan}");
-    let reported = text(&dir_of(&lines[0]).join("witness.txt"));
-    assert!(reported.contains("embedded"), "{reported}");
+}
+
+/// Runs the built-in scenario of a founding bug, and follows the bug from the cluster to the report.
+fn assert_is_caught_and_reported(bug: &str, scenario: &str) {
+    let gauntlet = Gauntlet::new();
+    let line = gauntlet.run_until_planted(bug, &[scenario]);
+    for file in ["verdict.json", "witness.txt", "report.html"] {
+        let reported = text(&dir_of(&line).join(file));
+        assert!(reported.contains(&format!("#{bug}")), "{file}");
+    }
+}
+
+#[test]
+fn a_crash_during_defragmentation_is_caught_and_reported() {
+    assert_is_caught_and_reported("14685", "defrag-crash");
+}
+
+#[test]
+fn a_member_added_while_auth_is_on_is_caught_and_reported() {
+    assert_is_caught_and_reported("14571", "auth-member-add");
 }
 
 #[test]
@@ -62,9 +81,14 @@ fn planted_bug_is_detected_named_and_reproduced() {
 #[test]
 fn other_commands_describe_a_pass_with_a_planted_bug_truthfully() {
     let gauntlet = Gauntlet::new();
-    let (lines, code) = gauntlet.run(&["steady", "--bug", "14685", "--keep-data", "--seed", "1"]);
-    assert_eq!(code, 0, "{lines:?}");
-    let dir = dir_of(&lines[0]);
+    let line = gauntlet.run_sound(&[
+        "steady",
+        "--bug=14685",
+        "--keep-data",
+        "--time=500ms",
+        "--seed=1",
+    ]);
+    let dir = dir_of(&line);
     let call = |args: &[&str], code, expected| {
         let output = gauntlet.call(args);
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -93,12 +117,8 @@ fn other_commands_describe_a_pass_with_a_planted_bug_truthfully() {
 #[ignore = "slow"]
 fn a_fault_at_a_failpoint_is_hit() {
     let gauntlet = Gauntlet::new();
-    // On a busy machine a run may miss the window.
-    let mut runs = ["1", "2", "3"]
-        .into_iter()
-        .map(|seed| gauntlet.run(&["apply-crash", "--bug", "13766", "--seed", seed]));
-    let (lines, _) = runs.find(|(_, code)| *code == 1).expect("a violation");
-    let faults = text(&dir_of(&lines[0]).join("faults.jsonl"));
+    let line = gauntlet.run_until_planted("13766", &["apply-crash"]);
+    let faults = text(&dir_of(&line).join("faults.jsonl"));
     assert!(faults.contains("held at put: hit"), "{faults}");
 }
 

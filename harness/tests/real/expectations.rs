@@ -90,9 +90,8 @@ fn auth_admin_detects_a_missing_permission_check() {
 fn a_restored_cluster_has_every_acknowledged_write() {
     let gauntlet = Gauntlet::new();
     let args = ["snapshot-restore", "--store", "etcd@3.6.17", "--seed", "1"];
-    let (lines, code) = gauntlet.run(&args);
-    assert_eq!(code, 0, "{lines:?}");
-    let faults = text(&dir_of(&lines[0]).join("faults.jsonl"));
+    let line = gauntlet.run_sound(&args);
+    let faults = text(&dir_of(&line).join("faults.jsonl"));
     assert!(faults.contains("restored revision"), "{faults}");
 }
 

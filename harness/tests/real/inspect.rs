@@ -12,12 +12,6 @@ use sha2::{Digest as _, Sha256};
 
 use crate::support::{Gauntlet, TestDir, dir_of};
 
-/// Runs a scenario once and keeps the members' data. Returns the run's result.
-fn run_scenario(gauntlet: &Gauntlet, scenario: &str, store: &str, seed: &str) -> serde_json::Value {
-    let args = [scenario, "--store", store, "--seed", seed, "--keep-data"];
-    gauntlet.run(&args).0.remove(0)
-}
-
 fn data_dirs(result: &serde_json::Value) -> Vec<PathBuf> {
     let members = dir_of(result).join("members");
     let names = ["m1", "m2", "m3"].map(|name| members.join(name).join("data"));
@@ -37,12 +31,8 @@ fn inspect(gauntlet: &Gauntlet, files: &[&Path]) -> (serde_json::Value, i32) {
 #[ignore = "needs etcd releases"]
 fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
     let gauntlet = Gauntlet::new();
-    // One run can miss the bug's window.
-    let violated = ["1", "2", "3"]
-        .into_iter()
-        .map(|seed| run_scenario(&gauntlet, "defrag-crash", "etcd@3.5.1", seed))
-        .find(|result| result["verdict"] == "violated");
-    let data = data_dirs(&violated.expect("a violation"));
+    let line = gauntlet.run_until_known("14685", &["defrag-crash", "--store=etcd@3.5.1"]);
+    let data = data_dirs(&line);
     let members: Vec<&Path> = data.iter().map(PathBuf::as_path).collect();
     let (found, code) = inspect(&gauntlet, &members);
     assert_eq!((code, &found["verdict"]), (1, &"differ".into()), "{found}");
@@ -70,8 +60,7 @@ fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
 #[ignore = "needs etcd releases"]
 fn healthy_members_match_and_damaged_files_are_reported_without_a_crash() {
     let gauntlet = Gauntlet::new();
-    let result = run_scenario(&gauntlet, "steady", "etcd@3.6.17", "1");
-    assert_eq!(result["verdict"], "holds", "{result:#}");
+    let result = gauntlet.run_sound(&["steady", "--store=etcd@3.6.17", "--seed=1", "--keep-data"]);
     let data = data_dirs(&result);
     let members: Vec<&Path> = data.iter().map(PathBuf::as_path).collect();
     let (found, code) = inspect(&gauntlet, &members);

@@ -45,10 +45,9 @@ fn leader_that_cannot_send_steps_down_and_link_faults_are_recorded() {
     let gauntlet = Gauntlet::new();
     scenario(&gauntlet, "peer_proxies = true\ntls = true", STEPS);
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {
-        let (lines, code) = gauntlet.run(&["./links.toml", "--store", store, "--seed", "5"]);
-        assert_eq!(code, 0, "{lines:?}");
-        assert_eq!(lines[0]["faults"], 4, "every step was done: {lines:?}");
-        let faults = text(&dir_of(&lines[0]).join("faults.jsonl"));
+        let line = gauntlet.run_sound(&["./links.toml", "--store", store, "--seed", "5"]);
+        assert_eq!(line["faults"], 4, "every step was done: {line}");
+        let faults = text(&dir_of(&line).join("faults.jsonl"));
         assert!(!faults.contains(r#""phase":"failed""#), "{faults}");
         assert!(faults.contains("5 of 5 puts answered"), "{faults}");
         assert!(faults.contains("bytes held"), "{faults}");
@@ -66,10 +65,9 @@ fn link_faults_work_in_network_namespaces_with_tls() {
     let cluster =
         "network = \"namespaces\"\ntls = true\nheartbeat = \"50 ms\"\nelection = \"500 ms\"";
     scenario(&gauntlet, cluster, &steps);
-    let (lines, code) = gauntlet.run(&["./links.toml", "--store", "etcd@3.5.16", "--seed", "6"]);
-    assert_eq!(code, 0, "{lines:?}");
-    assert_eq!(lines[0]["faults"], 4, "every step was done: {lines:?}");
-    let faults = text(&dir_of(&lines[0]).join("faults.jsonl"));
+    let line = gauntlet.run_sound(&["./links.toml", "--store", "etcd@3.5.16", "--seed", "6"]);
+    assert_eq!(line["faults"], 4, "every step was done: {line}");
+    let faults = text(&dir_of(&line).join("faults.jsonl"));
     assert!(!faults.contains(r#""phase":"failed""#), "{faults}");
     assert!(faults.contains("5 of 5 puts answered"), "{faults}");
 }

@@ -7,33 +7,40 @@ use datadir::{Database, Peer, SnapFile, Wal};
 
 use crate::support::{Gauntlet, dir_of, text};
 
-/// Runs a scenario whose steps are inline tables without braces, one per line. Returns the exit code and the run directory.
-pub(crate) fn run(
-    gauntlet: &Gauntlet,
-    release: &str,
-    tables: &str,
-    steps: &str,
-) -> (i32, Option<PathBuf>) {
+/// Writes `s.toml`, whose steps are inline tables without braces, one per line.
+fn write_scenario(gauntlet: &Gauntlet, tables: &str, steps: &str) {
     let steps = String::from_iter(steps.trim().lines().map(|step| format!("{{ {step} }},\n")));
     let file = format!(
         "name = 's'\ntitle = 'S'\nstep = [{steps}]\ncluster.heartbeat = '50 ms'\ncluster.election = '500 ms'\n\
          traffic.time = '1 s'\ntraffic.clients = 1\ntraffic.rate = 40\n{tables}"
     );
     std::fs::write(gauntlet.out.path().join("s.toml"), file).unwrap();
-    let (lines, code) = gauntlet.run(&[
-        "./s.toml",
-        "--store",
-        &format!("etcd@{release}"),
-        "--seed",
-        "1",
-    ]);
-    (
-        code,
-        lines
-            .first()
-            .filter(|line| line["dir"].is_string())
-            .map(dir_of),
-    )
+}
+
+/// Runs a scenario as [`write_scenario`] takes it. Returns the exit code and the run directory.
+pub(crate) fn run(
+    gauntlet: &Gauntlet,
+    release: &str,
+    tables: &str,
+    steps: &str,
+) -> (i32, Option<PathBuf>) {
+    write_scenario(gauntlet, tables, steps);
+    let (lines, code) = gauntlet.run(&["./s.toml", &format!("--store=etcd@{release}"), "--seed=1"]);
+    let line = lines.first().filter(|line| line["dir"].is_string());
+    (code, line.map(dir_of))
+}
+
+/// Like [`run`], for a scenario in which nothing is wrong with etcd. Returns the run directory.
+#[track_caller]
+pub(crate) fn run_sound(gauntlet: &Gauntlet, release: &str, tables: &str, steps: &str) -> PathBuf {
+    write_scenario(gauntlet, tables, steps);
+    dir_of(&gauntlet.run_sound(&["./s.toml", &format!("--store=etcd@{release}"), "--seed=1"]))
+}
+
+fn expect_sound(words: &[&str], release: &str, tables: &str, steps: &str) {
+    let gauntlet = Gauntlet::new();
+    let story = text(&run_sound(&gauntlet, release, tables, steps).join("story.json"));
+    assert!(words.iter().all(|words| story.contains(words)), "{story}");
 }
 
 fn expect(code: i32, words: &[&str], release: &str, tables: &str, steps: &str) {
@@ -54,22 +61,12 @@ fn a_wiped_follower_may_refuse_to_start_and_the_wipe_is_named() {
         do = 'restart', target = 'v'";
     // An election would let the member catch up instead.
     let gauntlet = Gauntlet::new();
-    let (code, dir) = run(&gauntlet, "3.7.4", "", steps);
-    let (dir, words) = (
-        dir.unwrap(),
-        ["tocommit(", "damage_files", "was removed from the cluster"],
-    );
-    let (story, has_exited) = (
-        text(&dir.join("story.json")),
-        text(&dir.join("faults.jsonl")).contains("exited"),
-    );
-    assert!(
-        code == 0
-            && words
-                .iter()
-                .all(|words| story.contains(words) == has_exited),
-        "{story}"
-    );
+    let dir = run_sound(&gauntlet, "3.7.4", "", steps);
+    let story = text(&dir.join("story.json"));
+    let has_exited = text(&dir.join("faults.jsonl")).contains("exited");
+    for words in ["tocommit(", "damage_files", "was removed from the cluster"] {
+        assert_eq!(story.contains(words), has_exited, "{words}: {story}");
+    }
 }
 
 #[test]
@@ -119,8 +116,7 @@ fn a_cluster_with_auth_returns_to_an_older_backup() {
         do = 'restart', target = 'all'
         do = 'member_add'
         do = 'sleep', after = '1 s'";
-    expect(
-        0,
+    expect_sound(
         &["checked separately"],
         "3.7.4",
         "cluster.flags = ['--strict-reconfig-check=false']\ntraffic.profile = 'auth'\nauth.users.alice = ['k/']",
@@ -204,7 +200,7 @@ fn what_a_backup_brings_back_is_healed() {
             do = 'restart', target = 'all'
             {after_restore}"
         );
-        expect(0, &[], "3.5.16", tables, &steps);
+        expect_sound(&[], "3.5.16", tables, &steps);
     }
 }
 
@@ -224,7 +220,7 @@ fn a_stopped_cluster_is_restored_with_its_ids() {
             do = 'restart', target = '{restored}'
             do = 'sleep', after = '500 ms'"
         );
-        expect(0, &["checked separately"], release, "", &steps);
+        expect_sound(&["checked separately"], release, "", &steps);
     }
 }
 
@@ -334,9 +330,7 @@ fn a_restore_may_bump_the_revision() {
         do = 'sleep', after = '500 ms'"
     );
     let tables = "traffic.watchers = [{ of = 'all', start = 'now' }]";
-    let (code, dir) = run(&gauntlet, "3.7.4", tables, &steps);
-    let dir = dir.unwrap();
-    assert_eq!(code, 0, "{}", text(&dir.join("verdict.json")));
+    let dir = run_sound(&gauntlet, "3.7.4", tables, &steps);
     let observations = text(&dir.join("observations.jsonl"));
     assert_eq!(observations.matches("bumped_revision").count(), 2);
 }
@@ -411,7 +405,7 @@ fn a_restored_directory_equals_that_of_etcds_own_tool() {
             do = 'alarm_raise', target = 'm1'
             do = 'restore', target = 'm1'
             do = 'alarm_clear', target = 'm1'";
-        assert_eq!(run(&gauntlet, release, tables, steps).0, 0, "{release}");
+        run_sound(&gauntlet, release, tables, steps);
 
         let theirs = dir.join("theirs/member");
         let wal = Wal::open(&theirs.join("wal")).unwrap();

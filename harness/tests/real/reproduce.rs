@@ -37,8 +37,9 @@ fn add_to_zip(zip: &mut zip::ZipWriter<fs::File>, root: &Path, dir: &Path) {
     }
 }
 
-/// Fails a job on this input, and runs the command of its summaries in another directory, which is returned.
-fn reproduce_job(file: &str, content: &str, flags: &str) -> Gauntlet {
+/// Fails a job on this input, and runs the command of its summaries in another directory. Returns that directory, and
+/// the job's output.
+fn reproduce_job(file: &str, content: &str, flags: &str) -> (Gauntlet, String) {
     let (job, laptop) = (Gauntlet::new(), Gauntlet::new());
     let (job_dir, dir) = (job.out.path(), laptop.out.path());
     fs::write(job_dir.join(file), content).unwrap();
@@ -72,18 +73,19 @@ fn reproduce_job(file: &str, content: &str, flags: &str) -> Gauntlet {
     for part in ["The binary differs", "✕ ", "failure was reproduced in 1 of"] {
         assert!(printed.contains(part), "{part}: {printed}");
     }
-    laptop
+    (laptop, terminal)
 }
 
 #[test]
 fn a_failed_suite_is_reproduced_from_its_zip() {
-    reproduce_job("contended.toml", CONTENDED, "");
+    let (_, terminal) = reproduce_job("contended.toml", CONTENDED, "");
+    assert!(terminal.contains("1 failed in 1 run."), "{terminal}");
 }
 
 #[test]
 #[ignore = "needs git and make"]
 fn a_failed_comparison_is_reproduced_from_its_zip_and_the_manual_finds_the_commit() {
-    let laptop = reproduce_job("watch.jsonl", COMPACTED_WATCH, "--against base/etcd");
+    let (laptop, _) = reproduce_job("watch.jsonl", COMPACTED_WATCH, "--against base/etcd");
 
     let repository = laptop.out.path().join("etcd");
     shell(laptop.out.path(), "git init etcd", 0);

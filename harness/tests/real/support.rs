@@ -76,6 +76,9 @@ pub(crate) fn consecutive_ports() -> Vec<PortLease> {
     (20_000..30_000).step_by(8).find_map(claim).unwrap()
 }
 
+/// Precedes the path of a directory that a test keeps. `.ci/summary` searches for it.
+pub(crate) const KEPT_IN: &str = "the test's files are kept in";
+
 /// A temporary directory that a failed test keeps, since the runs in it are the only evidence of a rare failure.
 pub(crate) struct TestDir(tempfile::TempDir);
 
@@ -93,7 +96,7 @@ impl Drop for TestDir {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.disable_cleanup(true);
-            eprintln!("the test's files are kept in {}", self.path().display());
+            eprintln!("{KEPT_IN} {}", self.path().display());
         }
     }
 }

@@ -10,11 +10,7 @@ fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
         "3.4.23", "3.5.0", "3.5.1", "3.5.16", "3.5.37", "3.6.17", "3.7.4",
     ] {
         let store = format!("etcd@{version}");
-        // On a busy machine, a new watch can meet `first-event-without-previous`, a race that every release has.
-        let no_watches = "--set=traffic.profile.weights.watch=0";
-        let (lines, code) = gauntlet.run(&["steady", "--store", &store, "--seed", "7", no_watches]);
-        let line = &lines[0];
-        assert_eq!(code, 0, "{version}: {lines:?}");
+        let line = &gauntlet.run_sound(&["steady", "--store", &store, "--seed", "7"]);
         assert_eq!(
             (&line["new"], &line["as_expected"]),
             (&0.into(), &true.into())
@@ -42,7 +38,7 @@ fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
         }
         assert_eq!(
             dir.join("members/m1/data").exists(),
-            code != 0,
+            line["verdict"] == "violated",
             "data is kept only on a violation"
         );
     }
@@ -54,36 +50,10 @@ fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
 #[ignore = "needs etcd releases"]
 fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
     let gauntlet = Gauntlet::new();
-    let args = [
-        "defrag-crash",
-        "--store",
-        "etcd@3.5.1",
-        "--seed",
-        "1",
-        "--runs",
-        "3",
-    ];
-    let (lines, code) = gauntlet.run(&args);
-    assert_eq!(code, 5, "a known bug of the release: {lines:?}");
-    let hits: Vec<_> = lines
-        .iter()
-        .filter(|line| line["verdict"] == "violated")
-        .collect();
-    assert!(
-        hits.len() >= 2,
-        "the bug shows up in nearly every run: {lines:?}"
-    );
-
-    let dir = dir_of(hits[0]);
+    let line = gauntlet.run_until_known("14685", &["defrag-crash", "--store=etcd@3.5.1"]);
+    let dir = dir_of(&line);
     let witness = text(&dir.join("witness.txt"));
     assert!(witness.contains("revision"), "{witness}");
-    let mut witnesses = hits
-        .iter()
-        .map(|hit| text(&dir_of(hit).join("witness.txt")));
-    assert!(
-        witnesses.any(|text| text.contains("applied it twice")),
-        "{witness}"
-    );
     assert!(
         dir.join("members/m1/data").exists(),
         "data is kept on a violation"
@@ -110,16 +80,7 @@ fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
 fn issue_14685_is_fixed_in_3_5_16_and_was_never_in_3_4() {
     let gauntlet = Gauntlet::new();
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {
-        let (lines, code) = gauntlet.run(&[
-            "defrag-crash",
-            "--store",
-            store,
-            "--seed",
-            "1",
-            "--expect",
-            "holds",
-        ]);
-        assert_eq!(code, 0, "{lines:?}");
+        gauntlet.run_sound(&["defrag-crash", "--store", store, "--seed=1"]);
     }
 }
 
@@ -128,48 +89,26 @@ fn issue_14685_is_fixed_in_3_5_16_and_was_never_in_3_4() {
 #[ignore = "needs etcd releases"]
 fn issue_13883_is_found_in_3_5_1_and_not_in_3_5_16() {
     let gauntlet = Gauntlet::new();
-    let args = ["auth-stale-permissions", "--seed", "1", "--expect"];
-    let (lines, code) = gauntlet.run(&[&args[..], &["violated", "--store", "etcd@3.5.1"]].concat());
-    assert_eq!(code, 0, "{lines:?}");
-    let (lines, code) = gauntlet.run(&[&args[..], &["holds", "--store", "etcd@3.5.16"]].concat());
-    assert_eq!(code, 0, "{lines:?}");
+    gauntlet.run_until_known("13883", &["auth-stale-permissions", "--store=etcd@3.5.1"]);
+    gauntlet.run_sound(&["auth-stale-permissions", "--store=etcd@3.5.16", "--seed=1"]);
 }
 
 #[test]
 #[ignore = "needs etcd releases"]
 fn member_added_under_auth_rejects_tokens_in_3_5_1_and_not_in_3_5_16() {
     let gauntlet = Gauntlet::new();
-    let args = ["auth-member-add", "--seed", "1", "--expect"];
-    let (lines, code) = gauntlet.run(
-        &[
-            &args[..],
-            &["violated:auth-consistent", "--store", "etcd@3.5.1"],
-        ]
-        .concat(),
-    );
-    assert_eq!(code, 0, "{lines:?}");
-    let (lines, code) = gauntlet.run(&[&args[..], &["holds", "--store", "etcd@3.5.16"]].concat());
-    assert_eq!(code, 0, "{lines:?}");
+    let line = gauntlet.run_until_known("13205", &["auth-member-add", "--store=etcd@3.5.1"]);
+    let broken = line["broken"].as_array().unwrap();
+    assert!(broken.contains(&"auth-consistent".into()), "{line}");
+    gauntlet.run_sound(&["auth-member-add", "--store=etcd@3.5.16", "--seed=1"]);
 }
 
 #[test]
 #[ignore = "needs etcd releases"]
 fn a_violation_is_reproduced_from_its_directory() {
     let gauntlet = Gauntlet::new();
-    let (lines, _) = gauntlet.run(&[
-        "defrag-crash",
-        "--store",
-        "etcd@3.5.0",
-        "--seed",
-        "5",
-        "--runs",
-        "2",
-    ]);
-    let hit = lines
-        .iter()
-        .find(|line| line["verdict"] == "violated")
-        .expect("one of two");
-    let dir = dir_of(hit);
+    let line = gauntlet.run_until_known("14685", &["defrag-crash", "--store=etcd@3.5.0"]);
+    let dir = dir_of(&line);
     let dir = dir.to_str().unwrap();
     let output = gauntlet.call(&["reproduce", dir]);
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();

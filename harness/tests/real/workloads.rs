@@ -13,7 +13,7 @@ fn assert_finds_the_defragmentation_bug(arguments: &str, expected_code: i32) {
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs x86-64")]
+#[ignore = "needs ptrace on x86-64"]
 fn the_defragmentation_workload_finds_the_planted_bug() {
     assert_finds_the_defragmentation_bug("--bug=14685", 1);
 }

@@ -10,6 +10,7 @@ use checker::run::{About, Recorded, Run};
 use checker::verdict::{Finding, FindingKind, Guarantee};
 use reports::Story;
 use store::bugs::Bug;
+use testkit::{Extent, sweep};
 
 use self::Cause::{CutLink, Fault, Traffic};
 use super::{RUNS, proofs, unpack};
@@ -266,11 +267,10 @@ fn false_statements(dir: &Path, cause: Cause) -> Vec<String> {
     wrong
 }
 
-#[test]
-fn every_planted_bug_is_proved_on_a_faulty_member_after_its_cause() {
+fn every_planted_bug_is_proved_on_a_faulty_member_after_its_cause(extent: Extent) {
     let mut unrecorded = BTreeSet::from_iter(Bug::ALL.iter().map(|bug| bug.id()));
     let mut wrong = BTreeMap::new();
-    for (name, cause) in CAUSES {
+    for (name, cause) in extent.cases(CAUSES, 8) {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&Path::new(RUNS).join(format!("{name}.tar.gz")), dir.path());
         let plan = harness::judging::read_plan(dir.path()).expect("a plan");
@@ -282,7 +282,8 @@ fn every_planted_bug_is_proved_on_a_faulty_member_after_its_cause() {
     wrong.retain(|_, statements| !statements.is_empty());
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert!(
-        unrecorded.is_empty(),
+        unrecorded.is_empty() || !extent.is_full(),
         "record a run with each of {unrecorded:?}"
     );
 }
+sweep!(every_planted_bug_is_proved_on_a_faulty_member_after_its_cause);

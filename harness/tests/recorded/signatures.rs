@@ -9,6 +9,7 @@ use checker::verdict::{Finding, Guarantee, Kind};
 use scenarios::bugs::{self, Bug};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use testkit::{Extent, sweep};
 
 use super::causes::Script;
 use super::{runs, unpack};
@@ -67,8 +68,7 @@ fn add_overlaps(
     overlaps.extend(others.map(|other| (own.id.as_str(), other.id.as_str())));
 }
 
-#[test]
-fn a_violation_matches_only_its_bug_and_only_with_its_cause() {
+fn a_violation_matches_only_its_bug_and_only_with_its_cause(extent: Extent) {
     let mut overlaps = BTreeSet::new();
     let mut problems = Vec::new();
     for bug in bugs::record() {
@@ -78,7 +78,7 @@ fn a_violation_matches_only_its_bug_and_only_with_its_cause() {
         }
     }
     let mut recorded_bugs = BTreeSet::new();
-    for archive in runs() {
+    for archive in extent.cases(runs(), 12) {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&archive, dir.path());
         for (bug, problem) in check_recorded(dir.path(), &mut overlaps) {
@@ -87,15 +87,23 @@ fn a_violation_matches_only_its_bug_and_only_with_its_cause() {
             problems.extend(problem.map(|problem| format!("{name}: {bug} {problem}")));
         }
     }
-    for pair in overlaps.symmetric_difference(&OVERLAPS.iter().copied().collect()) {
+    let mut listed = BTreeSet::from_iter(OVERLAPS.iter().copied());
+    if !extent.is_full() {
+        listed.retain(|pair| overlaps.contains(pair));
+    }
+    for pair in overlaps.symmetric_difference(&listed) {
         problems.push(format!(
             "overlap, or listed as one: {} and {}",
             pair.0, pair.1
         ));
     }
     assert!(problems.is_empty(), "{problems:#?}");
-    assert!(recorded_bugs.len() >= 25, "{recorded_bugs:?}");
+    assert!(
+        recorded_bugs.len() as u64 >= extent.count(25, 25),
+        "{recorded_bugs:?}"
+    );
 }
+sweep!(a_violation_matches_only_its_bug_and_only_with_its_cause);
 
 /// Checks a signature on the smallest records that have its causes. Returns what is wrong.
 fn check_scripted(

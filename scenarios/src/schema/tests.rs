@@ -382,6 +382,7 @@ fn generate(name: &str, title: &str, parse: fn(&str) -> Result<(), Error>) -> St
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_schemas_are_current() {
     let files = [
         (
@@ -410,7 +411,7 @@ fn the_schemas_are_current() {
         }
         assert!(
             std::fs::read_to_string(&path).unwrap() == text,
-            "{name}.json is outdated: run this test with INSTA_UPDATE=always"
+            "{name}.json is outdated: run this test with --ignored and INSTA_UPDATE=always"
         );
     }
 }

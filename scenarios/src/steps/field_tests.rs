@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use testkit::{Extent, sweep};
+
 use super::ACTIONS;
 use crate::draft::Draft;
 use crate::error::Error;
@@ -202,10 +204,9 @@ damage_files how = 'flip': at files paths target
 damage_files how = 'zero': at files paths target
 ";
 
-#[test]
-fn every_field_changes_the_plan_or_is_reported() {
+fn every_field_changes_the_plan_or_is_reported(extent: Extent) {
     let mut table = String::new();
-    for action in ACTIONS {
+    for action in extent.cases(ACTIONS, 8) {
         let bare = with(&StepText::new(), "do", &format!("'{}'", action.name));
         let fields = fields_of(&bare);
         let mut untested: BTreeSet<_> = fields.keys().collect();
@@ -236,5 +237,8 @@ fn every_field_changes_the_plan_or_is_reported() {
         }
         assert!(untested.is_empty(), "{}: {untested:?}", action.name);
     }
-    assert_eq!(table, FIELDS_BY_WORD, "\n{table}");
+    if extent.is_full() {
+        assert_eq!(table, FIELDS_BY_WORD, "\n{table}");
+    }
 }
+sweep!(every_field_changes_the_plan_or_is_reported);

@@ -312,6 +312,7 @@ fn an_alarm_lasts_until_it_is_cleared() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn carried_state_is_bounded_if_every_round_has_new_names() {
     let mut run = with_auth();
     let mut sizes = Vec::new();

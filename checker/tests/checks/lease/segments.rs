@@ -5,6 +5,7 @@ use checker::run::{About, Conformance};
 use checker::verdict::Guarantee::Lease;
 use checker::verdict::Verdict;
 use testkit::cluster::{ALL, End, NO_LEASE, Sim, get, put, put_lease};
+use testkit::{Extent, sweep};
 
 use super::{GRANT, RENEW, REVOKE, SECOND, asked, left, respond};
 use crate::checks::segmented::{agree, boundary, counted, problems, reports, reports_on};
@@ -142,18 +143,20 @@ fn a_key_with_its_own_ttl_must_expire_in_a_later_segment() {
     }
 }
 
-#[test]
-fn a_checkpoint_of_an_earlier_segment_binds_a_new_leader_unless_a_request_timed_out() {
+fn a_checkpoint_of_an_earlier_segment_binds_a_new_leader_unless_a_request_timed_out(
+    extent: Extent,
+) {
     let mut store = Conformance::full();
     store.release = "3.6.17".into();
     store.flags = vec!["--experimental-enable-lease-checkpoint".into()];
     // The checkpoint is due after 300 s, and is certain several segments later.
-    for (event, ttl, expected) in [
+    let cases = [
         (None, 999, &["lease-response"][..]),
         (None, 690, &[]),
         (Some((320, RENEW, &[][..])), 999, &[]),
         (Some((300, put("k", "slow"), ALL)), 999, &[]),
-    ] {
+    ];
+    for (event, ttl, expected) in extent.cases(cases, 4) {
         let mut sim = asked(&[(Request::LeaseGrant { id: 7, ttl: 1000 }, End::Ok)]);
         let seconds = event.as_ref().map_or(300, |(at, ..)| *at);
         serve(&mut sim, seconds, &[7]);
@@ -183,6 +186,7 @@ fn a_checkpoint_of_an_earlier_segment_binds_a_new_leader_unless_a_request_timed_
         assert_eq!(problems(&reports), expected, "{:?}", reports.last());
     }
 }
+sweep!(a_checkpoint_of_an_earlier_segment_binds_a_new_leader_unless_a_request_timed_out);
 
 #[test]
 fn membership_changes_of_earlier_segments_reset_the_ttl_only_if_two_can_still_arrive() {

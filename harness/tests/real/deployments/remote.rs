@@ -5,6 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::{GAUNTLET, etcd, example, results};
+use crate::pairs::assert_sound;
 use crate::support::{Gauntlet, dir_of, text};
 
 /// A command that runs beside the hosts.
@@ -54,8 +55,8 @@ fn the_ssh_example_survives_kills_and_partitions() {
         &store,
         &["random-kills", "partitions", "power-loss", "--seed", "1"],
     );
-    let verdicts = Vec::from_iter(runs.iter().map(|run| &run["verdict"]));
-    assert_eq!(verdicts, ["holds", "holds", "skipped"], "{runs:#?}");
+    runs[..2].iter().for_each(assert_sound);
+    assert_eq!(runs[2]["verdict"], "skipped", "{runs:#?}");
     let log = text(&dir_of(&runs[1]).join("members/m2/log"));
     assert_eq!(log.matches("starting an etcd server").count(), 1);
 }

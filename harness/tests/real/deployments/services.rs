@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::{etcd, example, results, verdict_on};
+use crate::pairs::assert_sound;
 use crate::support::{Gauntlet, dir_of, processes_naming, text};
 
 /// Runs the `ci` job of an example with its known-bug file, and with `programs` first in `PATH`.
@@ -40,11 +41,8 @@ fn the_member_behind_grpc_proxies_is_a_target_of_faults() {
     let scenario = "examples/grpc-proxy/backend-faults.toml";
     let mut command = gauntlet.command(&["run", "--json", scenario, "--store", &store]);
     let runs = results(command.env("PATH", etcd(&gauntlet, "3.7.4").parent().unwrap()));
-    assert_eq!(
-        (&runs[0]["verdict"], &runs[0]["faults"]),
-        (&"holds".into(), &6.into()),
-        "{runs:#?}"
-    );
+    assert_sound(&runs[0]);
+    assert_eq!(runs[0]["faults"], 6, "{runs:#?}");
     let dir = dir_of(&runs[0]);
     assert!(text(&dir.join("plan.toml")).contains("wrapped_etcd = \"3.7.4\""));
     let log = text(&dir.join("services/etcd/log"));

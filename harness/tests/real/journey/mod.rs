@@ -12,6 +12,7 @@ use std::time::Instant;
 use tempfile::TempDir;
 
 use crate::pairs::Installation;
+use crate::support::KEPT_IN;
 use rows::Row;
 use stages::{Journey, STAGES};
 
@@ -36,7 +37,7 @@ fn test_row(name: &str, row: &Row) -> Vec<String> {
         }
     }
     if !wrong.is_empty() {
-        println!("files of {ROW_VARIABLE}={name}: {}", dir.keep().display());
+        println!("{ROW_VARIABLE}={name}: {KEPT_IN} {}", dir.keep().display());
         // The wrappers start its programs.
         std::mem::forget(installation);
     }

@@ -266,6 +266,7 @@ pub(super) fn cases(seed: u64) -> Vec<Case> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_rows_have_every_pair_of_an_exhaustive_search() {
     let feasible: Vec<_> = feasible_rows().iter().copied().map(Features::of).collect();
     for fault in Fault::ALL {

@@ -15,6 +15,7 @@ mod case;
 mod episodes;
 mod faults;
 mod faulty;
+mod live;
 mod machine;
 mod oracle;
 mod run;
@@ -26,10 +27,13 @@ use std::time::Instant;
 
 pub(crate) use case::ScenarioFile;
 use case::{Case, Truth};
+pub(crate) use live::assert_sound;
 pub(crate) use machine::Installation;
 use machine::Machine;
 use oracle::Outcome;
 use run::Run;
+
+use crate::support::KEPT_IN;
 
 const SEED_VARIABLE: &str = "GAUNTLET_PAIRS_SEED";
 const CASE_VARIABLE: &str = "GAUNTLET_PAIRS_CASE";
@@ -129,7 +133,7 @@ fn test_case(installation: &Installation, case: &Case, seed: u64) -> Outcome {
         .map(|path| format!("{BINARY_VARIABLE}={path} "))
         .unwrap_or_default();
     println!(
-        "{outcome:?} {title}\n  {}\n  harm: {}\n  files: {}\n  repeat: {binary}{SEED_VARIABLE}={seed} {CASE_VARIABLE}={} \
+        "{outcome:?} {title}\n  {}\n  harm: {}\n  {KEPT_IN} {}\n  repeat: {binary}{SEED_VARIABLE}={seed} {CASE_VARIABLE}={} \
          cargo test --test real -- --ignored --nocapture pairs::\n    {}",
         run.headline,
         run.harm.as_deref().unwrap_or("none"),

@@ -1,7 +1,7 @@
 //! Runs a case once, and collects what gauntlet said and what the store recorded.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use checker::history::{FaultAction, FaultRecord};
 use checker::run::Recorded;
@@ -12,7 +12,7 @@ use super::case::{Case, Truth};
 use super::faults::SKIP;
 use super::machine::Installation;
 
-const RUN_DIR: &str = "runs/latest";
+pub(super) const RUN_DIR: &str = "runs/latest";
 
 #[derive(Clone)]
 pub(super) struct Run {
@@ -52,9 +52,7 @@ impl Run {
         match case.truth {
             Truth::Planted(bug) => {
                 command.args(["--bug", &bug.id]);
-                let variable = store::harm::DIR_VARIABLE;
-                scenario =
-                    scenario.set(&format!("cluster.env = ['{variable}={}']", notes.display()));
+                scenario = scenario.set(&format!("cluster.env = ['{}']", harm_variable(&notes)));
             }
             Truth::Faulty(fault) => {
                 wrapper_script = fault.script(case.store, installation, &harm_file)
@@ -69,28 +67,48 @@ impl Run {
         );
 
         let output = case.machine.output(&mut command);
-        let printed = [output.stderr, output.stdout].concat();
-        let printed = String::from_utf8_lossy(&printed);
+        let printed = printed_by(&output);
         std::fs::write(dir.join("output"), format!("{command:?}\n{printed}")).unwrap();
-        let judgement = runner::judging::read_verdict(&dir.join(RUN_DIR)).ok();
+        let mut run = Self::read(
+            &installation.gauntlet(),
+            &dir.join(RUN_DIR),
+            output.status.code(),
+            &printed,
+        );
+        run.harm = recorded_harm(&notes).or_else(|| first_skip(&dir.join(RUN_DIR)));
+        run
+    }
+
+    /// Reads the run in `dir`, for which gauntlet returned `code` and printed `printed`. It has no record of harm.
+    pub(super) fn read(gauntlet: &Path, dir: &Path, code: Option<i32>, printed: &str) -> Self {
+        let judgement = runner::judging::read_verdict(dir).ok();
         let summary = judgement
             .as_ref()
             .map_or(printed.trim().to_owned(), headline);
-        let code = output.status.code();
         Self {
             exit: code
                 .map(|code| Exit::of(code as u8))
                 .filter(|exit| code == Some(exit.code().into())),
-            headline: format!("{}: {summary}", output.status),
+            headline: format!("exit code {code:?}: {summary}"),
             judgement,
-            checked: check_again(installation, &dir),
-            harm: first_line(&harm_file).or_else(|| first_skip(&dir.join(RUN_DIR))),
+            checked: check_again(gauntlet, dir),
+            harm: None,
         }
     }
 }
 
-fn first_line(file: &Path) -> Option<String> {
-    let text = std::fs::read_to_string(file).ok()?;
+/// The entry of `cluster.env` that makes the embedded store record its harm in `notes`.
+pub(super) fn harm_variable(notes: &Path) -> String {
+    format!("{}={}", store::harm::DIR_VARIABLE, notes.display())
+}
+
+pub(super) fn printed_by(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stderr[..], &output.stdout].concat()).into_owned()
+}
+
+/// The first harm that a store or its wrapper has recorded in `notes`.
+pub(super) fn recorded_harm(notes: &Path) -> Option<String> {
+    let text = std::fs::read_to_string(notes.join(store::harm::FILE)).ok()?;
     text.lines().next().map(str::to_owned)
 }
 
@@ -126,10 +144,10 @@ fn headline(judgement: &Judgement) -> String {
         .clone()
 }
 
-fn check_again(installation: &Installation, dir: &Path) -> Option<Judgement> {
-    let output = Command::new(installation.gauntlet())
-        .args(["check", "--json", RUN_DIR])
-        .current_dir(dir)
+fn check_again(gauntlet: &Path, dir: &Path) -> Option<Judgement> {
+    let output = Command::new(gauntlet)
+        .args(["check", "--json"])
+        .arg(dir)
         .output()
         .unwrap();
     let checked = Judgement::read(&output.stdout).ok()?;

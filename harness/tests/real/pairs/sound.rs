@@ -7,6 +7,7 @@ use scenarios::plan::{Action, Plan};
 use scenarios::stream::Stream;
 use scenarios::workloads::is_workload;
 use scenarios::{PROFILES, TOPICS};
+use testkit::{Extent, sweep};
 
 use super::array::{cover, missing_pairs, shuffle};
 use super::bugs::copy_of;
@@ -214,9 +215,8 @@ pub(super) fn workload_cases(seed: u64) -> Vec<Case> {
     cases
 }
 
-#[test]
-fn only_infeasible_pairs_are_missing() {
-    for seed in 1..=2 {
+fn only_infeasible_pairs_are_missing(extent: Extent) {
+    for seed in 1..=extent.count(2, 2) {
         assert_eq!(
             missing_pairs(SIZES, &rows(seed), |row| Features::of(row).labels()),
             [
@@ -229,6 +229,7 @@ fn only_infeasible_pairs_are_missing() {
         );
     }
 }
+sweep!(only_infeasible_pairs_are_missing);
 
 #[test]
 fn every_action_is_in_a_valid_episode_or_is_omitted_for_a_reason() {

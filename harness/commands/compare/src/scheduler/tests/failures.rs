@@ -71,22 +71,24 @@ fn fail_if(fails: bool, failed: &Observation) -> Observation {
 
 /// The first scenario is a search, in which the base build runs only if it must.
 fn simulations(limits: &[Option<u64>]) -> impl Iterator<Item = Simulation> {
-    (0..24).zip(limits.iter().cycle()).map(|(seed, limit)| {
-        let mut simulation = Simulation {
-            time: limit.map(Duration::from_secs),
-            seed,
-            jobs: 1 + seed as usize % 3,
-            ..Simulation::of_releases([RELEASE; 2])
-        };
-        let search = "name = 'search'\ntitle = 'A'\ncluster = { members = 1, crash_states = 2 }";
-        simulation.scenarios[0] = Scenario::parse("search.toml", search).unwrap();
-        simulation
-    })
+    let search = "name = 'search'\ntitle = 'A'\ncluster = { members = 1, crash_states = 2 }";
+    let search = Scenario::parse("search.toml", search).unwrap();
+    (0..24)
+        .zip(limits.iter().cycle())
+        .map(move |(seed, limit)| {
+            let mut simulation = Simulation {
+                time: limit.map(Duration::from_secs),
+                seed,
+                jobs: 1 + seed as usize % 3,
+                ..Simulation::of_releases([RELEASE; 2])
+            };
+            simulation.scenarios[0] = search.clone();
+            simulation
+        })
 }
 
-#[test]
-fn a_plan_that_only_the_new_build_always_fails_rules_out_a_pass() {
-    for (name, failed) in failed_runs() {
+fn a_plan_that_only_the_new_build_always_fails_rules_out_a_pass(extent: Extent) {
+    for (name, failed) in extent.cases(failed_runs(), 8) {
         let mut failing_comparisons = 0;
         for simulation in simulations(&[
             None,
@@ -130,11 +132,11 @@ fn a_plan_that_only_the_new_build_always_fails_rules_out_a_pass() {
         assert!(failing_comparisons >= 10, "{name}");
     }
 }
+sweep!(a_plan_that_only_the_new_build_always_fails_rules_out_a_pass);
 
-#[test]
-fn a_failure_that_always_repeats_is_confirmed_if_there_is_time() {
+fn a_failure_that_always_repeats_is_confirmed_if_there_is_time(extent: Extent) {
     for (name, failed) in failed_runs() {
-        for simulation in simulations(&[None, Some(60)]).take(6) {
+        for simulation in extent.cases(simulations(&[None, Some(60)]).take(6), 5) {
             let comparison = simulation.compare(|scenario, build| match (scenario, build) {
                 ("search", NEW) | ("scenario-2", _) => failed.clone(),
                 _ => Observation::default(),
@@ -147,12 +149,12 @@ fn a_failure_that_always_repeats_is_confirmed_if_there_is_time() {
         }
     }
 }
+sweep!(a_failure_that_always_repeats_is_confirmed_if_there_is_time);
 
-#[test]
-fn a_definite_failure_of_the_new_build_alone_never_passes_at_any_rate() {
+fn a_definite_failure_of_the_new_build_alone_never_passes_at_any_rate(extent: Extent) {
     let mut failures = failed_runs();
     failures.retain(|(name, _)| !WARNINGS.contains(name));
-    for (name, failed) in failures {
+    for (name, failed) in extent.cases(failures, 4) {
         let limits = [None, Some(10), Some(40)];
         for (simulation, percent) in simulations(&limits).zip([5, 10, 20, 35, 50, 75, 100]) {
             let mut stream = Stream::new(simulation.seed, name);
@@ -167,14 +169,14 @@ fn a_definite_failure_of_the_new_build_alone_never_passes_at_any_rate() {
         }
     }
 }
+sweep!(a_definite_failure_of_the_new_build_alone_never_passes_at_any_rate);
 
-#[test]
-fn a_failure_that_both_builds_have_equally_often_rarely_prevents_a_pass() {
+fn a_failure_that_both_builds_have_equally_often_rarely_prevents_a_pass(extent: Extent) {
     for name in ["listed bug", "violation", "expectation"] {
         let failed = failed_run(name);
-        for percent in [5, 20, 50, 100] {
+        for percent in extent.cases([100, 5, 20, 50], 2) {
             let mut red = 0;
-            for simulation in simulations(&[Some(120)]).take(12) {
+            for simulation in extent.cases(simulations(&[Some(120)]).take(12), 6) {
                 let mut stream = Stream::new(simulation.seed, name);
                 let (comparison, unresolved) =
                     simulation.conclude(|_, _| fail_if(stream.below(100) < percent, &failed));
@@ -191,12 +193,12 @@ fn a_failure_that_both_builds_have_equally_often_rarely_prevents_a_pass() {
         }
     }
 }
+sweep!(a_failure_that_both_builds_have_equally_often_rarely_prevents_a_pass);
 
-#[test]
-fn a_failure_has_the_same_result_in_the_first_and_in_the_last_seconds() {
+fn a_failure_has_the_same_result_in_the_first_and_in_the_last_seconds(extent: Extent) {
     for (name, failed) in failed_runs() {
         let seconds = [0, 2, 5, 9, 25, 26, 27, 28];
-        for (mut simulation, second) in simulations(&[Some(30)]).zip(seconds) {
+        for (mut simulation, second) in extent.cases(simulations(&[Some(30)]).zip(seconds), 7) {
             simulation.stops_runs = true;
             for is_shared in [false, true] {
                 let mut plan = None;
@@ -217,6 +219,7 @@ fn a_failure_has_the_same_result_in_the_first_and_in_the_last_seconds() {
         }
     }
 }
+sweep!(a_failure_has_the_same_result_in_the_first_and_in_the_last_seconds);
 
 #[test]
 fn a_known_bug_is_retested_although_no_further_trial_fits() {

@@ -12,6 +12,7 @@ use measure::{Measurement, Tolerance, Unit, Worse};
 use runner::campaign::Jobs;
 use runner::subject::Subject;
 use scenarios::Scenario;
+use testkit::{Extent, sweep};
 
 use super::*;
 use crate::AcceptedDifferences;
@@ -404,11 +405,11 @@ fn a_bug_that_looks_different_in_each_run_is_confirmed() {
     assert!(comparison.differences[0].is_regression());
 }
 
-#[test]
-fn noise_and_a_flaky_bug_of_both_builds_are_rarely_a_regression() {
+fn noise_and_a_flaky_bug_of_both_builds_are_rarely_a_regression(extent: Extent) {
     let (simulation, mut stream) = (Simulation::new(""), Stream::new(1, "noise"));
+    let comparisons = extent.count(200, 20);
     let mut dismissed = 0;
-    let has_false_alarm = |_: &u32| {
+    let has_false_alarm = |_: &u64| {
         let comparison = simulation.compare(|_, _| {
             let mut run = write_pause(0.1 * 1.5_f64.powi(stream.below(10) as i32));
             run.signals
@@ -418,9 +419,10 @@ fn noise_and_a_flaky_bug_of_both_builds_are_rarely_a_regression() {
         dismissed += comparison.coverage.dismissed;
         comparison.differences.iter().any(Difference::is_regression)
     };
-    assert!((0..200).filter(has_false_alarm).count() <= 2);
-    assert!(dismissed > 100);
+    assert!((0..comparisons).filter(has_false_alarm).count() <= 2);
+    assert!(dismissed > comparisons / 2);
 }
+sweep!(noise_and_a_flaky_bug_of_both_builds_are_rarely_a_regression);
 
 #[test]
 fn a_build_that_does_not_start_is_a_regression() {
@@ -434,10 +436,9 @@ fn a_build_that_does_not_start_is_a_regression() {
     );
 }
 
-#[test]
-fn a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass() {
+fn a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass(extent: Extent) {
     let simulation = Simulation::new("");
-    for failing_run in 1..50 {
+    for failing_run in extent.cases(1..50, 6) {
         let (mut new_runs, mut stream) = (0, Stream::new(failing_run, "noise"));
         let comparison = simulation.compare(|_, build| {
             new_runs += u64::from(build == NEW);
@@ -454,6 +455,7 @@ fn a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass() 
         assert!(comparison.coverage.retests >= 118 - 2 * failing_run);
     }
 }
+sweep!(a_single_violation_in_any_run_gets_the_remaining_time_and_rules_out_a_pass);
 
 #[test]
 fn only_a_known_bug_of_the_base_build_excuses_a_violation() {
