@@ -196,12 +196,17 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
         let (file, text) = survey::FILES[index];
         return Scenario::built_in(file, text);
     }
+    // Only this file is parsed, since parsing all of them would delay the start of every run.
+    let mut own_files = names().into_iter().zip(files());
+    if let Some((_, (file, text))) = own_files.find(|(name, _)| *name == name_or_path) {
+        return Scenario::built_in(file, text);
+    }
     let built_in = || LIBRARY.iter().chain(client_scenarios());
-    let names: Vec<_> = built_in().map(|s| s.name.as_str()).collect();
+    let known: Vec<_> = built_in().map(|s| s.name.as_str()).collect();
     let found = built_in().find(|scenario| scenario.name == name_or_path);
     found.cloned().ok_or_else(|| Error::UnknownScenario {
         name: name_or_path.into(),
-        hint: suggest_scenarios(name_or_path, &names),
+        hint: suggest_scenarios(name_or_path, &known),
     })
 }
 

@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
+use ring::digest::{Context, SHA256};
 use semver::Version;
-use sha2::{Digest, Sha256};
 use ureq::Agent;
 use ureq::http::Request;
 
@@ -226,7 +226,7 @@ impl FailedRequest {
 /// Downloads `url` to the file `into` and returns its SHA-256.
 fn download(url: &str, into: &Path) -> Result<String, SourceError> {
     let body = get(url, MAX_ARCHIVE_BYTES).map_err(|failure| failure.describe(url))?;
-    let mut digest = Sha256::new();
+    let mut digest = Context::new(&SHA256);
     copy(
         body,
         into,
@@ -235,7 +235,7 @@ fn download(url: &str, into: &Path) -> Result<String, SourceError> {
             digest.update(part);
         },
     )?;
-    Ok(hex(&digest.finalize()))
+    Ok(hex(digest.finish().as_ref()))
 }
 
 /// Copies a stream into a file. A write error, such as a full disk, is not blamed on the source.

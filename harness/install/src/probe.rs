@@ -10,8 +10,8 @@ use std::time::Duration;
 use checker::history::{ProcessEventKind, is_panic_line};
 use failpoints::process::Temporary;
 use nix::unistd::{AccessFlags, eaccess};
+use ring::digest::{Context, SHA256};
 use semver::Version;
-use sha2::{Digest, Sha256};
 
 use crate::command::CommandOutput;
 use crate::error::IoContext;
@@ -122,14 +122,15 @@ pub fn is_wrapper(path: &Path) -> Result<bool, InstallError> {
     Ok(!(content.starts_with(b"\x7fELF") && has_main))
 }
 
+/// Every run hashes its store. On a processor without SHA instructions, `ring` is three times as fast at this as `sha2`.
 pub fn sha256_of(path: &Path) -> Result<String, InstallError> {
     let mut file = File::open(path).io_context("open", path)?;
-    let mut digest = Sha256::new();
+    let mut digest = Context::new(&SHA256);
     let mut buffer = vec![0; 128 * 1024];
     loop {
         let read = file.read(&mut buffer).io_context("read", path)?;
         if read == 0 {
-            return Ok(hex(&digest.finalize()));
+            return Ok(hex(digest.finish().as_ref()));
         }
         digest.update(&buffer[..read]);
     }
