@@ -33,11 +33,8 @@ jobs:
       - uses: actions/checkout@v5
       - run: cargo test --workspace --locked
       - run: sudo target/debug/gauntlet selftest --quick
-      # One test at a time, since the generated combinations need an idle machine.
-      - run: >-
-          sudo env "PATH=$PATH" "HOME=$HOME" GAUNTLET_THOROUGH=1
-          cargo test --workspace --locked --bins --test real --
-          --ignored --nocapture --test-threads=1 pairs:: journey:: tables:: _not_in_3_5_16
+      - run: cargo install --locked cargo-nextest
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" GAUNTLET_THOROUGH=1 .ci/tier-2 thorough
 
   tier-2:
     runs-on: ubuntu-latest
