@@ -45,6 +45,7 @@ fn is_dead(pid: i32) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs ptrace"]
 async fn a_process_that_starts_paused_runs_nothing_until_it_is_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let spec = spec(dir.path(), "/bin/sh", &["-c", "exit 7"]);

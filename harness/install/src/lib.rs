@@ -50,6 +50,7 @@ pub mod flag_set;
 pub mod http;
 mod module;
 mod names;
+mod own_hash;
 mod probe;
 mod store;
 mod wheel;
@@ -68,6 +69,8 @@ pub use self::module::{Block, coverage_tool, reached};
 #[doc(hidden)]
 pub use self::names::check_supported;
 pub use self::names::{Wanted, exact_spec, parse_version, releases};
+#[doc(hidden)]
+pub use self::own_hash::own_sha256;
 #[doc(hidden)]
 pub use self::probe::version_of;
 pub use self::probe::{has_gofail, is_wrapper, output_of, release_among, sha256_of};
@@ -91,14 +94,7 @@ impl Options {
     /// Uses all sources, the base URL in [`BASE_URL_VARIABLE`] (or [`DEFAULT_BASE_URL`]) and a cache in
     /// `$XDG_CACHE_HOME` (or `~/.cache`).
     pub fn from_env() -> Result<Self, InstallError> {
-        let absolute = |name| {
-            env::var_os(name)
-                .map(PathBuf::from)
-                .filter(|path| path.is_absolute())
-        };
-        let caches = absolute("XDG_CACHE_HOME")
-            .or_else(|| Some(absolute("HOME")?.join(".cache")))
-            .ok_or(InstallError::NoCacheDir)?;
+        let caches = user_cache_dir().ok_or(InstallError::NoCacheDir)?;
         let base_url = env::var(BASE_URL_VARIABLE).unwrap_or_default();
         Ok(Self {
             base_url: if base_url.is_empty() {
@@ -110,6 +106,16 @@ impl Options {
             sources: Source::ALL.to_vec(),
         })
     }
+}
+
+/// `$XDG_CACHE_HOME`, or else `~/.cache`.
+fn user_cache_dir() -> Option<PathBuf> {
+    let absolute = |name| {
+        env::var_os(name)
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute())
+    };
+    absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")))
 }
 
 /// A place to get etcd from.

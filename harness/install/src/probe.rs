@@ -122,7 +122,7 @@ pub fn is_wrapper(path: &Path) -> Result<bool, InstallError> {
     Ok(!(content.starts_with(b"\x7fELF") && has_main))
 }
 
-/// Every run hashes its store. On a processor without SHA instructions, `ring` is three times as fast at this as `sha2`.
+/// Every run hashes its store. On a processor without SHA instructions, `ring` is about twice as fast at this as `sha2`.
 pub fn sha256_of(path: &Path) -> Result<String, InstallError> {
     let mut file = File::open(path).io_context("open", path)?;
     let mut digest = Context::new(&SHA256);

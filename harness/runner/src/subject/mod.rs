@@ -117,7 +117,7 @@ fn embedded() -> Result<(StorePin, Program), SubjectError> {
     let pin = StorePin {
         spec: EMBEDDED.into(),
         version: store::ETCD_VERSION.into(),
-        sha256: install::sha256_of(&executable)?,
+        sha256: install::own_sha256(&executable)?,
         kind: StoreKind::Embedded,
         points: true,
         ..StorePin::default()

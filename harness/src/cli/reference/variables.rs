@@ -14,7 +14,7 @@ const SECTIONS: &[(&str, &str, &[Row])] = &[
         ("GAUNTLET_ETCD_BASE_URL", "a mirror of etcd's release archives"),
         ("http_proxy https_proxy HTTPS_PROXY all_proxy ALL_PROXY no_proxy NO_PROXY", "the [proxy](../etcd-builds.md#mirrors-and-proxies) for downloads and uploads, as for curl"),
         ("CURL_CA_BUNDLE", "a PEM file of further CAs to trust in downloads and uploads"),
-        ("XDG_CACHE_HOME HOME", "releases are installed in `$XDG_CACHE_HOME/gauntlet/etcd`, by default in `~/.cache/gauntlet/etcd`"),
+        ("XDG_CACHE_HOME HOME", "releases are installed in `$XDG_CACHE_HOME/gauntlet/etcd`, by default in `~/.cache/gauntlet/etcd`; `gauntlet-executable.sha256` beside `gauntlet` caches the checksum of the embedded store"),
         ("PATH", "where commands are found, such as `go` and those of a `cmd:` store"),
     ]),
     ("Runs", "", &[
