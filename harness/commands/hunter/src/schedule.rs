@@ -256,6 +256,8 @@ impl<'a> Hunt<'a> {
 
     /// Runs sessions until the time is up or a signal arrives, and calls `on_progress` after each.
     pub fn run(&mut self, mut on_progress: impl FnMut(&Self)) -> anyhow::Result<()> {
+        // On a busy machine, opening the hunt can take all the time of a short one.
+        self.end = Instant::now() + self.progress.left();
         let (jobs, out, runners) = (self.options.jobs, self.out, self.runners);
         let hunt = RefCell::new(self);
         let cells = std::iter::from_fn(|| hunt.borrow_mut().next());
