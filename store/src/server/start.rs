@@ -25,6 +25,7 @@ use crate::replication::{self, Node, PeerTls};
 use crate::request::{Body, Publish};
 use crate::watch::Hub;
 
+const PUBLISH_AGAIN_AFTER: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of over-quota requests that wait for the NOSPACE alarm to be raised.
 const MAX_OVER_QUOTA: usize = 64;
@@ -161,24 +162,38 @@ impl Server {
     /// Publishes this member's name and client URLs to the cluster, retrying until it succeeds. The member
     /// is then ready for clients.
     pub async fn publish(&self) {
-        loop {
+        while let Err(error) = self.try_publish().await {
+            crate::warning!("failed to publish local member to cluster through raft",
+                "local-member-id": format!("{:x}", self.id), "error": error.to_string());
+            tokio::time::sleep(super::leader::RETRY).await;
+        }
+        crate::info!("published local member to cluster through raft",
+            "local-member-id": format!("{:x}", self.id),
+            "cluster-id": format!("{:x}", self.cluster_id));
+    }
+
+    /// A restarted member can hear from the leader before its own link to the leader is connected, and then loses its
+    /// proposal. So it makes a second one soon, instead of waiting for the request timeout.
+    async fn try_publish(&self) -> Result<(), crate::Error> {
+        let propose = || {
             let published = Publish {
                 member_id: self.id,
                 name: self.config.name.clone(),
                 client_urls: self.config.advertise_client_urls.clone(),
             };
-            match self.request_as::<()>(None, Body::Publish(published)).await {
-                Ok(()) => break,
-                Err(error) => {
-                    crate::warning!("failed to publish local member to cluster through raft",
-                        "local-member-id": format!("{:x}", self.id), "error": error.to_string());
-                    tokio::time::sleep(super::leader::RETRY).await;
-                }
-            }
+            self.request_as::<()>(None, Body::Publish(published))
+        };
+        let propose_again = async {
+            let deadline = tokio::time::Instant::now() + self.request_limit();
+            self.wait_leader(deadline).await?;
+            tokio::time::sleep(PUBLISH_AGAIN_AFTER).await;
+            propose().await
+        };
+        tokio::select! {
+            biased;
+            result = propose() => result,
+            result = propose_again => result,
         }
-        crate::info!("published local member to cluster through raft",
-            "local-member-id": format!("{:x}", self.id),
-            "cluster-id": format!("{:x}", self.cluster_id));
     }
 
     /// Applies the entries that the WAL marks as committed. The member is then ready for local reads, which need no token,
