@@ -11,7 +11,6 @@ use std::path::Path;
 use crate::error::IoContext as _;
 use crate::{InstallError, sha256_of, user_cache_dir};
 
-/// It is directly in the user's cache directory, so that a run under `sudo` creates no directory that root owns.
 const FILE: &str = "gauntlet-executable.sha256";
 
 const HEX_DIGITS: usize = 64;
@@ -46,7 +45,11 @@ fn cached_sha256(executable: &Path, dir: &Path) -> Result<String, InstallError> 
     Ok(hash)
 }
 
+/// Writes only into an existing directory of the current user, so that `sudo` leaves no file of root in another user's home.
 fn store(dir: &Path, entry: &str) -> io::Result<()> {
+    if fs::metadata(dir)?.uid() != nix::unistd::geteuid().as_raw() {
+        return Ok(());
+    }
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
     file.write_all(entry.as_bytes())?;
     file.persist(dir.join(FILE))?;
