@@ -331,8 +331,15 @@ fn commands_without_a_report_quote_a_crash() {
 
 #[test]
 fn an_audit_reports_a_store_that_panics_in_a_proof() {
-    let (code, printed) = call(&prepare(PANIC, 1, ""), "audit ./etcd --prove");
-    assert_eq!(code, 1, "{printed}");
+    let gauntlet = prepare(PANIC, 1, "");
+    // A proof with an upgrade would download a release. With a file as the cache, it is skipped at once.
+    let output = gauntlet
+        .command(&["audit", "./etcd", "--prove"])
+        .env("XDG_CACHE_HOME", gauntlet.out.path().join("s.toml"))
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(1), "{printed}");
     assert!(
         printed.contains("matches no known bug: m1 crashed"),
         "{printed}"
