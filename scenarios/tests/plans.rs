@@ -21,10 +21,11 @@ fn plan_of_seed_42_is_stable() {
     let mut plan = drawn(&everything(), 42);
     plan.build = "any".into();
     let text = plan.to_toml();
-    let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/everything-42.plan.toml");
-    std::fs::write(path, &text).unwrap();
-    let expected = include_str!("seeds/everything-42.plan.toml");
-    assert!(text == expected, "the plan differs; it is now in {path}");
+    if text != include_str!("seeds/everything-42.plan.toml") {
+        let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/everything-42.plan.toml");
+        std::fs::write(path, &text).unwrap();
+        panic!("the plan differs; it is now in {path}");
+    }
     assert_eq!(SEED_SCHEME, "chacha20-named-streams-1");
 }
 

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use checker::history::{
     ClockPair, FaultRecord, Folder, Footer, Header, ObservationRecord, ReadError, Record,
@@ -14,13 +14,6 @@ use flate2::write::GzEncoder;
 use crate::checks::judge;
 use crate::checks::judge::everything_broken;
 use testkit::cluster::{End, Sim, put};
-
-fn directory(name: &str) -> PathBuf {
-    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("checks-{name}"));
-    let _ = std::fs::remove_dir_all(&dir);
-    std::fs::create_dir_all(&dir).unwrap();
-    dir
-}
 
 fn header(stream: Stream, major: u32) -> Header {
     let clock = ClockPair {
@@ -84,10 +77,11 @@ fn write(records: &Recorded, dir: &Path) {
 #[test]
 fn run_directory_round_trips_with_the_same_verdict() {
     let mut records = everything_broken();
-    let dir = directory("whole");
-    write(&records, &dir);
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    write(&records, dir);
     records.add_implied_requests();
-    let loaded = Recorded::read(&dir).unwrap();
+    let loaded = Recorded::read(dir).unwrap();
     assert_eq!(loaded, records);
     assert_eq!(judge(&loaded), judge(&records));
 }
@@ -97,13 +91,14 @@ fn missing_and_truncated_streams_are_not_complete() {
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");
     let records = sim.finish();
-    let dir = directory("cut");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
     let path = dir.join("history.jsonl");
-    write(&records, &dir);
+    write(&records, dir);
     let text = std::fs::read_to_string(&path).unwrap();
     for cut in [text.len() - 5, text.len() / 2, 10, 0] {
         std::fs::write(&path, &text[..cut]).unwrap();
-        let loaded = Recorded::read(&dir).unwrap();
+        let loaded = Recorded::read(dir).unwrap();
         let whole = loaded.troubles().map(|(_, trouble)| trouble.is_none());
         assert_eq!(
             whole.collect::<Vec<_>>(),
@@ -113,14 +108,15 @@ fn missing_and_truncated_streams_are_not_complete() {
         assert_eq!(judge(&loaded).verdict, Verdict::Inconclusive);
     }
     std::fs::remove_file(&path).unwrap();
-    let missing = Recorded::read(&dir).unwrap();
+    let missing = Recorded::read(dir).unwrap();
     assert!(!missing.history.is_whole() && missing.judgeable().is_ok());
 }
 
 #[test]
 fn trailing_blank_lines_in_a_stream_are_ignored() {
-    let dir = directory("blank-end");
-    write(&everything_broken(), &dir);
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    write(&everything_broken(), dir);
     let read = |name: &str, text: &str, is_compressed: bool| {
         let mut files = BTreeMap::new();
         if is_compressed {
@@ -156,9 +152,10 @@ fn history_truncated_at_any_byte_keeps_earlier_violations() {
     sim.client("m1", None, put("k", "lost"), &[], End::Ok);
     let proved = sim.history.len();
     sim.put("m2", "k", "later");
-    let dir = directory("any-byte");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
     let path = dir.join("history.jsonl");
-    write(&sim.finish(), &dir);
+    write(&sim.finish(), dir);
     let text = std::fs::read_to_string(&path).unwrap();
     let lines = text.split_inclusive('\n').take(1 + proved);
     let proved = lines.map(str::len).sum::<usize>() - 1;
@@ -170,7 +167,7 @@ fn history_truncated_at_any_byte_keeps_earlier_violations() {
             false => Verdict::Violated,
         };
         assert_eq!(
-            judge(&Recorded::read(&dir).unwrap()).verdict,
+            judge(&Recorded::read(dir).unwrap()).verdict,
             expected,
             "cut at {cut}"
         );
@@ -180,14 +177,15 @@ fn history_truncated_at_any_byte_keeps_earlier_violations() {
 #[test]
 fn records_before_a_corrupt_line_are_loaded_but_not_checked() {
     let records = everything_broken();
-    let dir = directory("spoilt");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
     let path = dir.join("history.jsonl");
-    write(&records, &dir);
+    write(&records, dir);
     let text = std::fs::read_to_string(&path).unwrap();
     let mut lines: Vec<_> = text.lines().collect();
     lines[4] = "{}";
     std::fs::write(&path, lines.join("\n") + "\n").unwrap();
-    let loaded = Recorded::read(&dir).unwrap();
+    let loaded = Recorded::read(dir).unwrap();
     assert_eq!(loaded.history.list, records.history.list[..3]);
     let error = loaded.judgeable().unwrap_err().to_string();
     assert!(error.starts_with("history.jsonl line 5"), "{error}");
@@ -195,15 +193,16 @@ fn records_before_a_corrupt_line_are_loaded_but_not_checked() {
 
 #[test]
 fn missing_lines_extra_lines_and_foreign_files_are_reported_as_damage() {
-    let dir = directory("damaged");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
     let records = everything_broken();
-    write(&records, &dir);
+    write(&records, dir);
     let whole = std::fs::read_to_string(dir.join("history.jsonl")).unwrap();
     let lines: Vec<_> = whole.split_inclusive('\n').collect();
     let last = lines.len();
     let refused = |name: &str, text: String| {
         std::fs::write(dir.join(name), text).unwrap();
-        let error = Recorded::read(&dir).unwrap().judgeable().unwrap_err();
+        let error = Recorded::read(dir).unwrap().judgeable().unwrap_err();
         error.to_string()
     };
     for gone in 1..last - 1 {
@@ -225,7 +224,7 @@ fn missing_lines_extra_lines_and_foreign_files_are_reported_as_damage() {
     };
     let first = serde_json::to_string(&Record::Header(began(100))).unwrap() + "\n";
     std::fs::write(dir.join("history.jsonl"), first + &lines[1..].concat()).unwrap();
-    assert!(Recorded::read(&dir).unwrap().judgeable().is_ok());
+    assert!(Recorded::read(dir).unwrap().judgeable().is_ok());
     let of_another = Header {
         stream: Stream::Observations,
         ..began(102)
@@ -240,12 +239,13 @@ fn missing_lines_extra_lines_and_foreign_files_are_reported_as_damage() {
 
 #[test]
 fn newer_format_version_is_rejected() {
-    let dir = directory("newer");
-    write(&Sim::new().finish(), &dir);
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    write(&Sim::new().finish(), dir);
     let newer = serde_json::to_string(&FaultRecord::Header(header(Stream::Faults, 2))).unwrap();
     std::fs::write(dir.join("faults.jsonl"), newer + "\n").unwrap();
     assert!(matches!(
-        Recorded::read(&dir),
+        Recorded::read(dir),
         Err(ReadError::FutureVersion { found: 2, .. })
     ));
 }

@@ -1,11 +1,10 @@
 //! Reports of etcd's robustness test: a legal one, and each way to break it.
 
-use std::path::PathBuf;
-
 use checker::verdict::{Exit, Verdict};
 use foreign::export::own_jsonl;
 use foreign::import::judge::{Judged, Options};
 use foreign::import::{EtcdHistory, Format, History, judge, read_bytes, read_path};
+use tempfile::TempDir;
 
 /// One operation as Go writes it: `(client, call, return, input, output)`.
 type Op = (u32, u64, u64, String, String);
@@ -22,21 +21,20 @@ fn rendered(ops: &[Op], client: Option<u32>) -> String {
         .collect()
 }
 
-fn report(name: &str, ops: &[Op], watch: &str) -> PathBuf {
-    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("report-{name}"));
-    let _ = std::fs::remove_dir_all(&dir);
+fn report(name: &str, ops: &[Op], watch: &str) -> TempDir {
+    let dir = TempDir::with_prefix(format!("report-{name}-")).expect("a directory");
     for client in [1, 2] {
-        let dir = dir.join(format!("client-{client}"));
+        let dir = dir.path().join(format!("client-{client}"));
         std::fs::create_dir_all(&dir).expect("a directory");
         let operations = rendered(ops, Some(client));
         std::fs::write(dir.join("operations.json"), operations).expect("a file");
     }
-    std::fs::write(dir.join("client-2/watch.json"), watch).expect("a file");
+    std::fs::write(dir.path().join("client-2/watch.json"), watch).expect("a file");
     dir
 }
 
 fn read(name: &str, ops: &[Op], watch: &str) -> History {
-    let (format, history) = read_path(&report(name, ops, watch), None).expect("a report");
+    let (format, history) = read_path(report(name, ops, watch).path(), None).expect("a report");
     assert_eq!(format, Format::EtcdRobustness);
     history
 }
@@ -678,11 +676,12 @@ fn incomplete_reports_are_violated_only_by_self_contained_evidence() {
     );
 
     // A file that ends within an operation.
-    let dir = report("cut", &legal(), WATCH);
+    let temporary = report("cut", &legal(), WATCH);
+    let dir = temporary.path();
     let file = dir.join("client-2/operations.json");
     let whole = std::fs::read_to_string(&file).expect("a file");
     std::fs::write(&file, &whole[..whole.len() - 40]).expect("a file");
-    let (_, history) = read_path(&dir, None).expect("a report");
+    let (_, history) = read_path(dir, None).expect("a report");
     assert_eq!(judged(&history).exit(), Exit::Inconclusive);
     assert!(
         history
