@@ -193,6 +193,20 @@ fn a_wrong_read_before_the_defect_is_new() {
     assert_eq!(Exit::of(judged(sim).exit), Exit::Violated);
 }
 
+/// Judges a run of a wrapper script around etcd 3.5.1, whose only known bug has this symptom.
+fn judge_behind_wrapper(sim: Sim, symptom: DefectSymptom) -> Judgement {
+    let records = sim.finish();
+    let mut run = Run::of(&records, About::default());
+    run.conformance.release = "3.5.1".into();
+    run.conformance.format_minor = Some(13);
+    run.conformance.has_own_command = true;
+    let options = Options {
+        bugs: vec![bug_with(symptom)],
+        ..Options::default()
+    };
+    judge(&mut run, &options)
+}
+
 #[test]
 fn behind_a_wrapper_a_signature_stands_in_for_a_logged_defect_unless_the_log_would_show_it() {
     for (has_info_lines, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
@@ -202,16 +216,7 @@ fn behind_a_wrapper_a_signature_stands_in_for_a_logged_defect_unless_the_log_wou
                 record(&mut sim, member, EffectKind::LogsSnapshots);
             }
         }
-        let records = sim.finish();
-        let mut run = Run::of(&records, About::default());
-        run.conformance.release = "3.5.1".into();
-        run.conformance.format_minor = Some(13);
-        run.conformance.has_own_command = true;
-        let options = Options {
-            bugs: vec![bug_with(DefectSymptom::MissingPermissions)],
-            ..Options::default()
-        };
-        let judgement = judge(&mut run, &options);
+        let judgement = judge_behind_wrapper(sim, DefectSymptom::MissingPermissions);
         assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
     }
 }
@@ -229,16 +234,7 @@ fn a_member_behind_a_wrapper_may_have_copied_the_damage_unless_its_log_would_say
         }
         sim.tick();
         drop_write_on(&mut sim, &["m2"]);
-        let records = sim.finish();
-        let mut run = Run::of(&records, About::default());
-        run.conformance.release = "3.5.1".into();
-        run.conformance.format_minor = Some(13);
-        run.conformance.has_own_command = true;
-        let options = Options {
-            bugs: vec![bug_with(DefectSymptom::LostEntry)],
-            ..Options::default()
-        };
-        let judgement = judge(&mut run, &options);
+        let judgement = judge_behind_wrapper(sim, DefectSymptom::LostEntry);
         assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
     }
 }

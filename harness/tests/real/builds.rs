@@ -115,8 +115,11 @@ fn an_upgrade_leads_to_the_store_under_test() {
 fn a_minor_bug_is_avoided_except_in_its_own_scenario() {
     let gauntlet = Gauntlet::new();
     let line = gauntlet.run_sound(&["steady", "--store=etcd@3.7.4"]);
-    let story = text(&dir_of(&line).join("story.json"));
-    assert!(story.contains("keys-only reads"), "{story}");
+    let (_, printed) = call(&gauntlet, &format!("check {}", dir_of(&line).display()));
+    assert!(
+        printed.contains("Not covered  keys-only reads"),
+        "{printed}"
+    );
     let (code, printed) = call(&gauntlet, "run keys-only --store etcd@3.7.4");
     assert_eq!(code, 5, "{printed}");
     assert!(printed.contains("#22209"), "{printed}");

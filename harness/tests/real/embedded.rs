@@ -79,6 +79,26 @@ fn planted_bug_is_detected_named_and_reproduced() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn expect_succeeds_only_for_the_verdict_of_the_run() {
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("contended.toml"), CONTENDED).unwrap();
+    let planted = &["--bug=prev-kv"][..];
+    for (bug, expected, exit) in [
+        (&[][..], "holds", 0),
+        (&[], "violated", 1),
+        (planted, "holds", 1),
+        (planted, "violated", 0),
+        (planted, "violated:linearizable", 0),
+        (planted, "violated:quota", 1),
+    ] {
+        let args = [&["contended.toml", "--seed=1", "--expect", expected], bug].concat();
+        let (lines, code) = gauntlet.run(&args);
+        assert_eq!(code, exit, "{args:?}: {lines:?}");
+    }
+}
+
+#[test]
 fn other_commands_describe_a_pass_with_a_planted_bug_truthfully() {
     let gauntlet = Gauntlet::new();
     let line = gauntlet.run_sound(&[

@@ -177,9 +177,20 @@ async fn kv_requests_get_the_same_responses_as_on_etcd() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lease_expiry_deletes_attached_keys() {
+    assert_lease_expires(1, "--election-timeout=500").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn lease_expiry_deletes_attached_keys_on_every_member() {
+    assert_lease_expires(3, "--election-timeout=3300").await;
+}
+
+/// The election timeout sets the minimum TTL.
+async fn assert_lease_expires(size: usize, election_timeout: &str) {
     // The planted bug keeps the short lease until its key is attached, however long that takes.
     let no_expiry = "--bug=lease-stays";
-    let mut cluster = Cluster::start(1, &[no_expiry]).await;
+    let mut cluster = Cluster::with_stable_leader(size, &[no_expiry, election_timeout]).await;
     for (key, ttl) in [("short", 1), ("long", 600)] {
         let grant = pb::LeaseGrantRequest { ttl, id: 0 };
         let granted = cluster.members[0].lease().lease_grant(grant).await;
@@ -189,19 +200,22 @@ async fn lease_expiry_deletes_attached_keys() {
         };
         cluster.members[0].kv().put(put).await.unwrap();
     }
-    cluster.kill(0);
+    (0..size).for_each(|member| cluster.kill(member));
     cluster.remove_flag(no_expiry);
     let start = Instant::now();
-    cluster.restart(0).await;
-    while !cluster.get(0, "short").await.unwrap().is_empty() {
-        assert!(start.elapsed() < PATIENCE, "it never expires");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    (0..size).for_each(|member| cluster.run(member, "new", &[]));
+    for member in 0..size {
+        cluster.ready(member).await;
+        while !cluster.get(member, "short").await.unwrap().is_empty() {
+            assert!(start.elapsed() < PATIENCE, "it never expires");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert!(
+            start.elapsed() >= Duration::from_secs(1),
+            "it expires too early"
+        );
+        assert_eq!(cluster.get(member, "").await.unwrap(), ["long"]);
     }
-    assert!(
-        start.elapsed() >= Duration::from_secs(1),
-        "it expires too early"
-    );
-    assert_eq!(cluster.get(0, "").await.unwrap(), ["long"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
