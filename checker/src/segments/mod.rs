@@ -11,6 +11,38 @@
 //!
 //! Two more words appear in names. A *kept* request owns its data, so that it can be stored as any of the three.
 //! *Earlier* is a segment's view of its carryover, in types that the lowest layers know.
+//!
+//! # What is forgotten
+//!
+//! * Of writes and lock calls that timed out, 512 each and 8 MiB are kept. A violation that a forgotten request could
+//!   explain is inconclusive.
+//! * Of old versions of keys, 2,048 and 1 MiB are kept, and none for a store with declared differences. Reads of
+//!   forgotten versions are not judged.
+//! * Of watch events, 4,096 (32,768 if a watch lags) and 1 MiB are kept. Older events are checked only for their order.
+//! * Of rejected writes, 512 and 1 MiB are kept. A forgotten write that takes effect violates `linearizable` or
+//!   `durable` instead of `refused-has-no-effect`.
+//! * Of compactions, 1,024 are kept. A watch's cancellation because of a forgotten one is not checked.
+//! * Of expired or revoked leases, 1,024 are kept. A member may return a forgotten lease if it could lag so far that
+//!   some forgotten lease still existed in its state.
+//! * Of leases that may or may not exist, 16,384 are kept. Unknown leases are not judged.
+//! * Of membership changes that timed out, 1,000 are kept. If there are more, later member lists are not judged.
+//! * Former users, roles and permissions are kept for one segment. Responses that depend on older ones are not judged.
+//!
+//! # Checks that are weaker than in a short run
+//!
+//! * A timed-out write that is applied twice, in two segments, is missed if no response in the earlier one showed it.
+//! * A member that cannot be read at a boundary is not compared there, and the header revisions of its last watch
+//!   messages cannot be shown to be too high.
+//! * Of the hashes from earlier segments, only the last is remembered.
+//! * The permission for a lease's keys is checked only for keys that were attached in the same segment.
+//! * After the first segment, an isolation anomaly of the profile `lists` violates `linearizable`, but is not named.
+//! * A known bug that is recognised by a write just before a kill or `--force-new-cluster` needs that write in the
+//!   failing segment.
+//!
+//! # Checks that wait for the end of the run
+//!
+//! More than half of the rounds must have completed, and each armed fault must have been triggered. If watches asked
+//! for progress notifications, one must have arrived. The members must agree on their current and compacted revisions.
 
 mod open;
 mod precedents;

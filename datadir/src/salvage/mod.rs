@@ -8,6 +8,20 @@
 //! 5. Unless step 3 has verified it, [`verify`] compares the result with other members' databases and with backups.
 //!
 //! The new file gets a valid checksum whatever it holds, so all that is lost, doubtful or unverified must be reported.
+//!
+//! Damaged input is handled as follows:
+//!
+//! * The last WAL entries are applied even if they are not known to be committed. Of a damaged WAL, the entries before
+//!   the damage are applied.
+//! * A request is omitted if it is unknown, or if members or releases disagree on whether to reject it.
+//! * A backup with a wrong or missing checksum is used, but any value may be wrong. Bytes after the checksum are
+//!   dropped.
+//! * If a meta page is damaged, the data is used, but the last transaction may be wrong.
+//! * Lost leaves and damaged rows are replaced by old copies, if the file has any. Otherwise the rows are missing.
+//! * If a restored member has lost its database, its whole WAL is applied to a backup from before the restore. The
+//!   result is exact if the member was restored from that backup, without `--bump-revision`.
+//! * The first member's data is kept if another input differs, or has later writes that no WAL leads to. It is also
+//!   kept if the member was removed, has a `CORRUPT` alarm, or has wrong data.
 
 mod apply;
 mod contents;

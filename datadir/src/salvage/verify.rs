@@ -1,4 +1,7 @@
 //! Verifies salvaged data against other members' databases and against backups.
+//!
+//! Lease TTLs of up to 75 s are not compared, because etcd itself may raise them. Nor are the hashes of passwords that
+//! were set on etcd 3.4, because each member computes its own.
 
 use std::io;
 

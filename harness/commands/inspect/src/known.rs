@@ -1,4 +1,8 @@
 //! Matches the state of members' files against known bugs.
+//!
+//! One bug is named only if the files fit no other bug of that release. If a compaction has removed the revision at
+//! which the members diverged, and no replay shows it, the bugs that fit are only listed. No bug is suggested if a
+//! restore could explain the member's data.
 
 use api::pb::storagepb::InternalRequest;
 use checker::known::{DiskSymptom, writes_with_rejectable_read};

@@ -4,6 +4,10 @@
 //! its rows can be a prefix of the others' although it is about to apply the same writes again. A member lags only if
 //! it has the data that the other had *at its consistent index*. The other's replay shows that if it reaches back so
 //! far. Otherwise the entries in between are applied to the member's database, and must yield the other's.
+//!
+//! If the keys at that index differ, the members have diverged, even though a snapshot from the leader might overwrite
+//! the difference. If they cannot be compared, a note says so. After a restore, the result is then inconclusive, unless
+//! both members have a write from after the restore at the same revision.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,8 @@
 //! Checks whether a release can start on a member's files.
+//!
+//! 3.6 rejects v2 keys, and v2 requests after the last Raft snapshot, even quorum reads. It also takes the member list
+//! from the database. That list may still mark promoted members as learners (etcd #19557), or have members that are not
+//! in Raft's configuration (etcd #20967).
 
 use checker::known::DiskSymptom;
 use datadir::{Error, Membership, RowKind, SnapFile};

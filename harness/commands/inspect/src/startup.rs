@@ -1,5 +1,14 @@
 //! Predicts how one member starts, by taking the steps that etcd takes.
 //!
+//! A member is predicted to start only if every WAL entry that it has yet to apply is understood. An unknown request,
+//! field or value, or a downgrade, makes the result inconclusive. The prediction is also unknown if the release may
+//! overlook the damage, or notices it only when it hears from the leader.
+//!
+//! A half-written last WAL record is healthy unless it is known to be committed, and so are files that etcd ignores,
+//! such as `db.tmp.*` and `._*`. A WAL that lacks entries which the database has applied is always a finding, unless
+//! the files look like a copy of a running member. The leader might repair that WAL, but until then the member can vote
+//! for a candidate that lacks acknowledged writes.
+//!
 //! Sources: `NewServer` in `etcdserver/server.go` of 3.4 and 3.5, and `etcdserver/bootstrap.go` of 3.6 and 3.7.
 
 use std::fs::File;

@@ -1,4 +1,7 @@
 //! Adds up the space that keys use, by Kubernetes kind and namespace.
+//!
+//! It is shown if the cluster holds Kubernetes objects or has a `NOSPACE` alarm. Encrypted objects of less common kinds
+//! are listed by the resource name in their key, such as `example.com/widgets`.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};

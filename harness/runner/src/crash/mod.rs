@@ -16,6 +16,33 @@
 //!
 //! The result is one observation, from which the checker derives the verdict. `kept` saves one bad state, and
 //! `restart::demonstration` adds what shows its problem without gauntlet.
+//!
+//! The method follows the research tools ALICE, PACE and `CrashMonkey`. Some restarted members also get the cluster's
+//! next entries, which reveals hidden damage, such as a key that is no longer attached to its lease.
+//!
+//! # The model of the disk
+//!
+//! * A sector of 512 bytes is written completely or not at all. A torn write is cut after its first sector, before its
+//!   last, or at a random sector.
+//! * A sync covers only what was written before it began. A write with `O_SYNC` or `O_DSYNC` syncs only its own data.
+//! * A kill syncs nothing, so the changes are still unsynced when the member starts again. Only the strict model lets a
+//!   later power loss drop them, and never as a second crash, because no etcd release syncs its files at startup.
+//! * A power loss while bbolt creates a database is not tried: bbolt documents that it can corrupt the file (etcd
+//!   #16596).
+//!
+//! # Limits of the recording
+//!
+//! It ends when a step changes a member's files, at 64 MiB for one process, at 512 MiB for the run, or once the history
+//! of a long run has about 400,000 records. The result says that later states were not checked.
+//!
+//! The result is inconclusive if a replay does not give the directory that the member left, if the member uses a
+//! writable memory mapping or asynchronous I/O, which ptrace does not see, or if it keeps syncing files outside its
+//! data directory.
+//!
+//! # The settings of the `states-*` scenarios
+//!
+//! `brief_holds` delays some file operations, and `shrink` replaces the constants that `cluster::shrink` lists.
+//! The steps wait for a number of writes, not for a time, so a slow machine does not make a run test less.
 
 mod acknowledged;
 mod export;

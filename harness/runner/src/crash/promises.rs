@@ -7,6 +7,10 @@
 //!
 //! A leader may send entries before it has synced them, so its appends promise nothing.
 //!
+//! If the voters are unknown, as after a membership change that timed out, one member must have synced a client's
+//! change. The files of other stores cannot be decoded, so their voter counts as having a change once it has written
+//! and synced any data since the request was sent.
+//!
 //! Source: `(*raftNode).start` in `etcdserver/raft.go`, which sends after `Save` unless the member leads, and
 //! `raft.MustSync`. Both are the same in 3.4 to 3.7.
 

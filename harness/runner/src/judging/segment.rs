@@ -1,4 +1,8 @@
 //! Loads one segment of a run for checking. A short run is a single segment.
+//!
+//! A large preload is written in transactions of up to 128 keys, before the watchers start. A read records each range
+//! of intact keys as one digest, and up to 20 corrupt values. A finding counts such a range as one key, and may shorten
+//! preloaded values. The keys inside digests are counted separately, as `digested key-value`.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,24 @@
 //! Splits a long run into segments, and checks each while the next is recorded.
+//!
+//! At a boundary, faults are healed and clients pause. The members must serve requests and enforce permissions, and
+//! their keys and hashes are compared at one revision. Watches, leases and logins continue. If checking falls behind,
+//! the clients wait. The runs of `gauntlet test` and a hunt's request sequences are never split.
+//!
+//! A very long round gets a boundary between two steps, if the cluster has a quorum. Faults then stay active, so only
+//! the members that respond are compared. Different hashes are accepted if the keys are equal, because a fault may have
+//! delayed a compaction.
+//!
+//! # What a long run discards
+//!
+//! * Revisions before the last sealed segment are compacted, unless the clients compact or the cluster was already
+//!   running.
+//! * The clients' leases from before the last two segments are revoked, except for the oldest 200. Each election
+//!   restarts all TTLs, so they might never expire.
+//! * Members' logs, and the files of removed members, are kept for two sealed segments. A running member's log is kept
+//!   whole if a step searches it. If gauntlet is killed, the discarded part of a log reads as NUL bytes.
+//! * `commands.log` is limited to 4 MiB.
+//!
+//! `segments.jsonl` keeps growing. So does the number of network namespaces, which outlive removed members.
 
 mod policy;
 mod progress;

@@ -1,6 +1,17 @@
 //! Decides which source a repair starts from: the one that has every write of the others.
 //!
 //! The number of members that agree plays no part. It only selects the cheapest procedure among equal sources.
+//!
+//! One restored member can have more data than two that started empty. A damaged source is considered only if it may
+//! have writes that the intact ones lack. The source determines the procedure:
+//!
+//! * If a quorum has its data, each other member is removed, and added again without its files.
+//! * An intact voter whose WAL marks all its writes as committed is copied, and started with `--force-new-cluster`.
+//! * An intact backup is restored, if no WAL continues it with later writes.
+//! * Any other source, such as a learner or a member that was killed right after a write, is salvaged and restored.
+//!
+//! Before 3.5.25 and 3.6.6, `--force-new-cluster` can leave a learner in the member list, or crash. A cluster with a
+//! learner is therefore salvaged and restored, unless `--release` rules that out.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,11 @@
 //! Repairs that discard no member's data: another release, a restart, or disarming an alarm.
+//!
+//! etcd does not defragment a running learner, and a learner that is over the quota raises `NOSPACE` again. So the
+//! repair stops it after the compaction, and defragments it offline.
+//!
+//! Before 3.5.31 and 3.6.12, an update of a learner's peer URLs lists it as a voter. Later releases of 3.6 do the same
+//! to a promoted member, if they replay its update and promotion. Such a member does not vote and cannot be promoted,
+//! so the repair adds it again as a learner.
 
 use std::path::Path;
 

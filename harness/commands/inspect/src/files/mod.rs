@@ -1,4 +1,7 @@
 //! Finds members' files and backups: in directories at any depth, in archives, and on standard input.
+//!
+//! Formats are recognised by content. In a directory, files that are not etcd's are named and skipped, an empty backup
+//! counts as damaged, and an unreadable file that may be a backup makes the result inconclusive.
 
 mod format;
 mod scratch;

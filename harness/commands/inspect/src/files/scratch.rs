@@ -1,4 +1,6 @@
 //! The private temporary directory for unpacked files. They hold a cluster's secrets, so they must not be left behind.
+//!
+//! It is removed on exit, even after Ctrl-C. After SIGKILL, the next command that uses `TMPDIR` removes it.
 
 use std::fs::{self, File, Permissions};
 use std::io;

@@ -1,4 +1,8 @@
 //! Inspects running members, using only read requests.
+//!
+//! Keys are compared at the newest revision that every member has. If the revisions have diverged, or the members have
+//! formed separate clusters, each member's current keys are compared instead. Several URLs of one member count once. A
+//! learner rejects a login, so it is not compared with `--user`. The printed `etcdctl` commands go only to voters.
 
 mod differences;
 mod keys;

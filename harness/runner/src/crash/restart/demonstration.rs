@@ -6,6 +6,9 @@
 //! voters. The member then elects itself.
 //!
 //! The commands start etcd with its defaults. A query is offered only if the problem also occurs with those.
+//!
+//! No query shows a wrong member list or a new cluster, because the message itself changes the membership. Nor does one
+//! show a lost vote whose term survived, or a lease's wrong TTL, which is read from the database file.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -7,6 +7,11 @@
 //!   [reason](Uncompared), and the checker decides which reasons allow a pass.
 //! * A state is restarted a second time, on its own, only if the machine or another restart may have spoilt the first.
 //! * A member is blamed only if its [control](Restarter::control) starts.
+//!
+//! A state does not prevent a pass if its member had no data yet or had been removed. Nor does a state of another store
+//! that does not serve without its peers, or whose keys the history does not account for, as after a preload or 50,000
+//! requests. A member that exits while `TMPDIR` has less than 160 MiB free is not blamed, and the result is
+//! inconclusive.
 
 mod demonstration;
 mod etcd;
