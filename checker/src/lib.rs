@@ -56,6 +56,21 @@
 //!
 //! [`history`] defines a run's files, and [`model`] is the sequential store.
 //! Background: M. Herlihy and J. Wing, *Linearizability*, TOPLAS 1990. Each engine's module names its own sources.
+//!
+//! # Design notes
+//!
+//! * A refused TCP connection is a definite failure, like a listed error, because nothing was sent.
+//! * One finding does not hide another. Responses that are not linearizable are reported by kind and removed, and the
+//!   rest is checked again (`run/left_out.rs`). Such a run never passes.
+//! * etcd does not checksum values, so a violation that injected bit flips can have caused is inconclusive, unless a
+//!   known bug explains it (`judge/excuses.rs`).
+//! * A known bug is recognised by its defect if it has one. Diverged members can have equal revisions, and the faulty
+//!   ones can be the majority, so responses cannot tell the cause.
+//! * A client's cache needs no check of its own. Linearizability covers the list, and the watch check covers the stream
+//!   up to its last event or progress notification.
+//! * If no order is found, [`transactions`] can still decide the history. [`zones`] serves other tools' histories.
+//! * `foreign/tests/oracle` compares the engines on small histories with stateright's tester, a plain search and an
+//!   enumeration of all orders.
 #![forbid(unsafe_code)]
 
 pub mod checks;

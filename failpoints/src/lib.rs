@@ -31,6 +31,18 @@
 //! [`ports`] reserves loopback ports, and [`memory`] returns freed memory to the system after a run.
 //!
 //! Linux only: the crate reads `/proc` and relies on parent-death signals.
+//!
+//! # Design notes
+//!
+//! * Breakpoints are `int3` bytes, because reloading debug registers at each thread switch costs up to a quarter of the
+//!   throughput in a virtual machine.
+//! * Whether a function can be skipped is inferred from its callers, and can be unknown. Compared with DWARF for gofmt
+//!   built by Go 1.19 and 1.27, 6 of 857 and 15 of 1,114 classified functions were marked skippable although they have
+//!   results. In those examined, every caller ignores the result (`Close`, `Remove`).
+//! * A simulated disk is mounted over its own backing directory. Outside the mount namespace, the data is always
+//!   ordinary files. Tests compare the disk's undo and redo records with a model that keeps every version.
+//! * A proxy identifies the dialler by its socket, because requests do not always name their sender, and TLS would hide
+//!   it. A change of rules waits for transfers in progress, so no byte passes after a cut is reported.
 
 #![deny(unsafe_code)]
 

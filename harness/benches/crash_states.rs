@@ -1,6 +1,9 @@
 //! The speed and cost of crash states, against the faults of `random-kills`.
 //!
 //! `cargo bench -p gauntlet --bench crash_states`; `GAUNTLET=/path/to/gauntlet` measures another build.
+//!
+//! Measured with etcd 3.7.4 on two idle vCPUs: a state takes 6.9 ms of gauntlet's processor time, and 33.6 ms of the
+//! member's. With 100 states, 13.7 times the operations take 3.7 times as long.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -2,6 +2,8 @@
 //! revisions, and on three data directories with whole WALs. The files are written below `CARGO_TARGET_TMPDIR`.
 //!
 //! `cargo bench -p gauntlet --bench inspect`, with `-- snapshots` or `-- members` for only one of the two.
+//!
+//! On two vCPUs, three members with 20,000 revisions (78 MiB each) take 1.9 s of processor time and 24 MiB.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

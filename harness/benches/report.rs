@@ -1,4 +1,15 @@
 //! The size of a report, and the time to write, open, filter and zoom it, by the number of requests. Needs Chromium.
+//!
+//! `cargo bench --profile dev -p gauntlet --bench report` simulates a run with 40 clients. Times are the page's
+//! processor time until it is redrawn. Filtering is the range over six filters, each a median of five. On two busy
+//! vCPUs:
+//!
+//! | requests | rows | size | opening | filtering | zooming |
+//! | --- | --- | --- | --- | --- | --- |
+//! | 10,000 | 12,970 | 0.43 MB | 0.3 s | 22–43 ms | 44 ms |
+//! | 100,000 | 125,044 | 2.74 MB | 1.0 s | 51–90 ms | 54 ms |
+//!
+//! `docs/performance.md` has the figures for a million requests.
 
 #[allow(dead_code, reason = "shared with the browser tests")]
 #[path = "../tests/browser/devtools.rs"]

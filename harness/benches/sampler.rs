@@ -6,6 +6,8 @@
 //!
 //! `cargo bench -p gauntlet --bench sampler`. `BENCH_PAIRS` sets the number of compared pairs of seconds (60), and
 //! `BENCH_STORE` the store (`etcd@3.7.4`, installed on first use).
+//!
+//! It needs an idle machine, and fails if the cost is above 5 %.
 
 mod statistics;
 

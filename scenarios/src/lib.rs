@@ -47,6 +47,19 @@
 //! stream, a default range, the algorithm) requires a new [`plan::SEED_SCHEME`], so that an old seed never silently
 //! yields a different plan. `tests/plans.rs` enforces this with a stored plan. Changing a scenario file does not
 //! require a new scheme: a run is reproduced from its saved plan, not from its seed.
+//!
+//! # Design notes
+//!
+//! * One call reads, validates, samples and records a field. Each plan parses the text again, so actions need no
+//!   intermediate representation.
+//! * Default transactions stay within one prefix. Before etcd 3.7, members other than the proposer drop a transaction's
+//!   reads before they check permissions. One member then rejects a permitted write with a forbidden read, and the
+//!   others apply it (the cause of etcd #18667). The scenario `auth-txn-read` tests this separately.
+//! * Only dedicated watchers request progress, because etcd before 3.4.25 and 3.5.8 reports it incorrectly under any
+//!   load (etcd #15220).
+//! * A long plan lists only its first rounds. The rest are generated during the run.
+//! * A plan stores the expectations that the known-bug list had when the plan was generated. The list's release ranges
+//!   come from etcd's source at each tag, unless an entry says otherwise.
 #![forbid(unsafe_code)]
 
 mod avoid;

@@ -13,6 +13,20 @@
 //! * [`campaign`] schedules many runs, for the commands that repeat or compare them.
 //!
 //! Nothing here depends on the command line.
+//!
+//! # Design notes
+//!
+//! * The harness bypasses the proxies, so network faults do not block its observations.
+//! * A planted bug is active from startup: the member stays stopped after exec until the skip is armed.
+//! * A failpoint is preferred to a breakpoint if the binary has one. A kill there is a SIGKILL during gofail's sleep.
+//! * If a tracer dies, its leftover breakpoints could crash the member, so the run exits with 70.
+//! * An exit record has the process's last message and the faults that affected it, so `check` can judge it again.
+//! * A segment starts from a recorded read, not from the model's state, because several orders can explain one history
+//!   and end in different states. Members are compared at that read's revision, because leases keep expiring.
+//! * The number of parallel runs follows the available processor time. A scenario needs half a core to two cores, the
+//!   machine may be shared, and starved members trigger elections.
+//! * `doctor` and every run probe the machine's capabilities in the same way.
+//! * A coverage build writes its counters while it runs, so SIGKILL loses only a third of a second of them.
 #![forbid(unsafe_code)]
 // These macros panic on a closed pipe: use `system::console`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]

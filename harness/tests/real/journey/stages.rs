@@ -1,6 +1,18 @@
 //! The commands of a user whose job failed, and what each must print.
 //!
 //! The job runs in a directory that is gone afterwards. The user has only its log, its archive and the builds.
+//!
+//! * Control run: the sound build passes the scenario, or fails it if the row has `shares_bug`.
+//! * Job: `ci` or `ci --against` exits with 1 and names the failure.
+//! * The commands in the log and in the report reproduce the failure beside the archive.
+//! * `reproduce` repeats the failure from the unpacked archive, and the sound build passes the resulting run.
+//! * `shrink` writes an issue page that names the failure. The shrunk run fails only on the faulty build.
+//! * `bisect` names the faulty release. For wrappers, `git bisect run` names the faulty commit.
+//! * `--expect holds` exits with 1 for the faulty build, 0 for the sound one, and 125 for an unrelated build that does
+//!   not start.
+//! * If the row has `compares_fix`, the sound build passes a comparison with the faulty one as its base.
+//!
+//! A row runs all its stages. It prints the command and output of each wrong one, and then keeps its files.
 
 use std::fs;
 use std::path::Path;

@@ -3,6 +3,10 @@
 //! These scenarios need their full traffic, so a run for each pair of bug and addition would take too long. Instead,
 //! one run gets all additions that the planner accepts. It is renamed, as a user's copy would be, so that gauntlet
 //! cannot recognise the bug by the scenario. Each known bug also runs in the built-in scenario itself, as in a suite.
+//!
+//! These cases are named `planted-ID`, `known-ID` and `built-in-ID`. A planted bug runs beside a damaged member, and
+//! the embedded store records its wrong results in the directory that `GAUNTLET_STORE_HARM` names. A known bug must be
+//! named, and nothing may be new.
 
 use checker::verdict::Guarantee;
 use scenarios::bugs::{self, Bug};

@@ -2,6 +2,9 @@
 //!
 //! A fault is either in the store's wrapper, which records its harm in a file, or is a function of etcd that a step skips.
 //! The hit of that step is then the record.
+//!
+//! The faults make a recovery exit, lose data, or revive a permission or a lease. Others skip or delay syncs, or drop a
+//! write, a watch's events or a lease's expiry.
 
 use std::path::Path;
 

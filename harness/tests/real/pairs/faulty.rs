@@ -1,4 +1,7 @@
 //! Cases that run a faulty store beside each feature that excuses or pauses a check.
+//!
+//! The cases `faulty-NN` cover every feasible pair of fault, kind of store, excuse (a known bug, damage, replaced
+//! damage or delays), outage (a kill, a power loss, either restore or crash states), cluster shape, auth and segments.
 
 use std::sync::LazyLock;
 

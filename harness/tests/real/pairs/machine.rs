@@ -1,4 +1,7 @@
 //! Installs the programs under test, and runs gauntlet as on a plain or a hostile machine.
+//!
+//! A machine is plain, has no root, has a small tmpfs as `TMPDIR`, or has two busy threads for a run's first 10 s. The
+//! first two kinds are healthy.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;

@@ -8,6 +8,9 @@
 //! * [`bugs`]: each planted and each known bug, in its own scenario with unrelated additions.
 //!
 //! [`oracle`] has the properties, and `docs/testing.md` the variables that select the cases.
+//!
+//! On a healthy machine, 95 % of the runs on sound stores must be conclusive, and 90 % of those with a fault or a
+//! planted bug. The default sample of every fifth case needs 60 %.
 
 mod array;
 mod bugs;

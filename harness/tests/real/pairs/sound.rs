@@ -1,4 +1,10 @@
 //! Cases that run a sound store in every feasible pair of features.
+//!
+//! The dimensions of `sound-NN` are the topic of the steps, the kind of store, the traffic profile, the cluster's
+//! shape, the machine, TLS, auth, crash states and segments. A pair is infeasible if the planner rejects it, the store
+//! lacks a feature, or this test states a reason. A test checks that no other pair is missing.
+//!
+//! `workload-NAME` runs each generated workload, on the embedded store or on a release.
 
 use std::collections::BTreeSet;
 
