@@ -1,4 +1,7 @@
 //! Reads the intended differences in a `--known` file.
+//!
+//! An accepted difference is still listed, but is not retested. Accepting a crash also accepts that the member is then
+//! unavailable, and the step that fails for that reason.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

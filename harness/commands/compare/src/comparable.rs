@@ -1,4 +1,14 @@
 //! Decides which values of a pair of runs can be compared, and describes those that cannot.
+//!
+//! A run that crashed or ended early did less work, so its logs and measurements are not compared. It proves nothing
+//! about the step of its crash or any later step. Nor does a run that goes on after a crash which the other build does
+//! not have. These are not compared either:
+//!
+//! - a survey with an election, a timeout or a failed step, since the members may be in different states;
+//! - times, random IDs, and values that vary between runs of the base build;
+//! - responses after a write that only one build accepts, since the builds then hold different data.
+//!
+//! `results.json` lists the gaps in `coverage.skipped` and `coverage.not_checked`.
 
 use std::collections::BTreeSet;
 

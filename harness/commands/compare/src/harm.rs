@@ -1,4 +1,13 @@
 //! Decides whether a difference makes the new build worse, and how serious it is.
+//!
+//! These differences are not known to harm anyone. They are labelled "Changed", and fail only with `--strict`:
+//!
+//! - A metric is added, or counts a different amount of internal work.
+//! - An unstable metric differs, unless it becomes negative.
+//! - A metric differs after random traffic rather than in a survey, unless it falls to 0.
+//! - The database is smaller, there are fewer data files, or only one build has a file.
+//! - An error disappears from the log, or a check becomes conclusive.
+//! - An HTTP endpoint returns 2xx only on the new build, in a scenario rather than a survey.
 
 use measure::{Measurement, Worse};
 use reports::suite::comparison::{DifferenceKind, Effect};

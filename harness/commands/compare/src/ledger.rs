@@ -6,6 +6,15 @@
 //! it, but it cannot lose a failure.
 //!
 //! Retests can still confirm that the new build has a shared or cleared failure more often. That is a regression.
+//!
+//! A *failure* is a violation, a failed step or an inconclusive check. The last two are *timeouts*, which a busy
+//! machine can cause, unless the store rejected the step's request. A known bug of the base build does not hide an
+//! unexplained violation of the same kind, such as another lost write. A failure is shared even if the new build has it
+//! at an earlier step, or exceeds the same limit by more.
+//!
+//! In `results.json`, `comparison.runs` lists every run with its `build`, `plan`, `purpose`, `start_ms`, `duration_ms`
+//! and `failures`. `comparison.failures` has the `resolution` of each entry: `open`, `shared`, `accepted`, or `cleared`
+//! for a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 

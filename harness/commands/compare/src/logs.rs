@@ -1,4 +1,7 @@
 //! Counts the errors in members' logs by message.
+//!
+//! A warning with an `error` field counts as an error. The new build is worse if it logs a new error, or an old one
+//! over ten times as often.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -6,6 +6,13 @@
 //! the violation soonest.
 //!
 //! A pair's variant depends only on earlier runs and is the same for both builds, so the test keeps its error rate.
+//!
+//! If the violation came from a crash state, both builds start from that state. Retests of a hang do not wait the full
+//! time again. Without a deadlock, they count a *stall*: two timed-out reads on an idle member that has a quorum. If
+//! the base build stalls too, both builds get the full time.
+//!
+//! The retests get all the remaining time, or up to 40 pairs without `--for`. A violation that stays too rare makes the
+//! comparison inconclusive: it did happen, but the base build may have the same rare bug.
 
 use std::collections::BTreeSet;
 use std::path::Path;

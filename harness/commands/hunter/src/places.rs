@@ -1,4 +1,7 @@
 //! Finds the etcd functions that traffic executes, and generates scenarios that briefly pause a thread in each.
+//!
+//! Each function is paused at its entry or its return: first under full traffic, and then without traffic, while the
+//! member is defragmented and compacted. Functions that run only at a member's start are not paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,4 +1,7 @@
 //! A hunt's progress, saved to a file so that a stopped hunt can resume.
+//!
+//! For each call, the file has four numbers: requests accepted, rejected and timed out, and microseconds spent. The
+//! output lists the calls that were never accepted as not covered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

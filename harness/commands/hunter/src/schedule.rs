@@ -1,4 +1,7 @@
 //! Schedules a hunt's sessions, and stores their findings.
+//!
+//! A session that the machine spoiled, for example with a full disk, has no findings. A new finding is uploaded as soon
+//! as it is shrunk. The others are uploaded when the hunt ends or gets SIGTERM.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;

@@ -1,4 +1,9 @@
 //! Writes a sequence as a bash script that needs nothing but etcd and curl, or another store and grpcurl.
+//!
+//! The script sends one request at a time, although a session may have had eight clients, and only approximates the
+//! faults `crash` and `cut`. Another store is started with its configured command, and gets its requests from grpcurl,
+//! because it may lack etcd's JSON gateway. The finding's `etcd.protoset` describes the API to grpcurl. There is no
+//! script if the store needs helper processes, environment variables or a setup command.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,8 @@
 //! Records that a shard of a hunt ran, so that collected findings can be checked for missing shards.
+//!
+//! A record is uploaded as `shard-I-of-N-ID`. `hunt --list` exits with 2 if a shard is missing, ran twice, stopped
+//! early or tested other builds. If the directory also has a local hunt, it exits with 2 if that hunt stopped early,
+//! and with 4 if it tested nothing.
 
 use std::path::{Path, PathBuf};
 

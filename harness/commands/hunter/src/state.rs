@@ -1,4 +1,7 @@
 //! Compares members' complete visible state: keys, leases, users, roles, membership, alarms and hashes.
+//!
+//! A write that timed out can take effect later, and a lease can expire. Keys, leases and hashes are therefore not
+//! compared if a write timed out, or if the short leases could not be revoked.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,13 @@
 //! Adapts requests to the features that a store has, so that a hunt does not report features that are declared as
 //! missing.
+//!
+//! This also applies to `--replay`. A response field that the store file declares as different is not compared.
+//!
+//! - Without `txn`, only the transactions that Kubernetes uses are sent.
+//! - Without `all-keys` or `empty-start`, all keys are under `/registry/pods/default/`.
+//! - Without `consecutive-revisions` or `empty-start`, a twin's revisions are not compared.
+//! - Without `validation`, no unusual values are generated.
+//! - Without `lease` or `atomic-expiry`, no leases are used.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -3,6 +3,10 @@
 //! A quarter of the sequences have a twin. Half of the sessions avoid the request that triggers a shrunk finding, and
 //! nearly all do if it crashes a member at once. On etcd, a third of the composed plans kill a member in a function that
 //! changes its files.
+//!
+//! Two minor releases may respond differently by design. If they do, the requests are repeated on a mixed cluster, and
+//! only a violation there is a finding. It is matched against the known bugs of the release that the faulty member
+//! runs. Releases that are further apart are neither mixed nor compared, since no upgrade runs them together.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

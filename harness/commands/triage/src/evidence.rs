@@ -1,4 +1,43 @@
 //! Classifies a rerun. `reproduce`, `shrink` and `bisect` all use [`Evidence::of`], so they mean the same failure.
+//!
+//! # The same failure
+//!
+//! `Failure::likeness` in the checker compares two failures. Keys, revisions, members and times never matter. Here it
+//! does not matter either whether a failure is a known bug.
+//!
+//! - A crash is the same if it has the same phase (startup, serving or shutdown) and function. Without a stack trace,
+//!   the exit status and message decide. It is a *variant* if its function was moved or renamed.
+//! - A hang is the same if it has the same phase and kind, and a variant if only its kind differs.
+//! - A bad crash state after a power loss is the same if it loses the same change and, for lost data, has the same
+//!   symptom. It is a variant if it only loses the same data.
+//! - A bad crash state after a kill is the same if it has the same symptom, and the same file operation at an end of
+//!   its window. It is a variant if it has one of the two.
+//! - An expectation or a limit must have the same subject and observation, apart from numbers. A failed step must have
+//!   the same action and error. These have no variants.
+//! - Any other violation is the same if it has the same guarantee, kind, request and field. It is a variant if it
+//!   violates the same guarantee, where `linearizable`, `durable` and `converges` count as one.
+//!
+//! A comparison tells failed steps apart only by their action. A hunt also groups crashes that state the same reason.
+//!
+//! # The target
+//!
+//! The *target* is the failure to reproduce: the run's new violations or, if it has none, its known bugs or its failed
+//! step. For a comparison's run it is the regression. That run stores its target, and the failures that the base build
+//! has too, in `target.json` and in its report. Reruns and shrunk runs inherit both.
+//!
+//! # Passes
+//!
+//! A rerun passes if it was checked for the target and has no violation. It also passes if it has only unrelated known
+//! bugs, the original's other known bugs, failures of a comparison's base build, or other crash states that need the
+//! strict disk model. Another failure can hide the target, so these reruns are not evidence of a fix:
+//!
+//! - a rerun with a different new failure, after which `reproduce` does not report the build as fixed;
+//! - an inconclusive rerun, or one that skipped a limit or an expectation that the original checked;
+//! - a rerun with the same known bug, but an unrelated symptom;
+//! - a rerun whose failure resembles the target as much as it resembles a failure of the base build, or another known
+//!   bug of the original.
+//!
+//! `reproduce` repeats such an attempt. It gives up when there are at least three, and they outnumber the passes.
 
 use checker::known::{Likeness, Relation, Target};
 use checker::verdict::{CheckReport, Exit, FailurePhase, Guarantee, Verdict};

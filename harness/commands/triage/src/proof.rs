@@ -1,4 +1,11 @@
 //! Decides how many reruns must pass to show that a failure is gone.
+//!
+//! For a 1 % chance of a miss, a rate of 20/20 needs 2 passes, 50 % needs 7, 10/20 needs 9, 1/2 needs 22, and a single
+//! failed run needs 99. A percentage is taken as exact, while a count of runs is only an estimate.
+//!
+//! Without `--rate`, `reproduce` measures the rate with up to 30 runs of the faulty build. That build must be an
+//! installed release, or the same binary as in the failed run. If it never fails, passes would prove nothing, so
+//! `reproduce` stops.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,8 @@
 //! Prepares a stored plan for a rerun. Executes nothing except etcd releases unless the user allows it.
+//!
+//! The user must also allow each environment variable, flag or URL in the plan that could name a file or an address.
+//! For the same reason, the commands that `gauntlet check` suggests have a placeholder instead of a stored binary's
+//! path.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

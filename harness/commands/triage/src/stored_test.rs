@@ -1,6 +1,10 @@
 //! Recognises the runs of `gauntlet test`, and compares their results.
 //!
 //! The user's command sent the traffic of such a run, so its plan alone repeats nothing. The command is in `test.json`.
+//!
+//! Each attempt repeats the whole test with its stored flags and seed, one attempt at a time. It reproduces the failure
+//! if the command ends as it did before: with the same exit code or signal, or by a timeout. `reproduce` does not
+//! measure the failure rate of a test. `shrink` and `bisect` reject such a run.
 
 use checker::history::words::printable;
 use checker::verdict::Exit;

@@ -1,4 +1,27 @@
 //! Aggregates Go code coverage by package, function and scenario.
+//!
+//! The measured scenarios do not reach this code:
+//!
+//! - the gRPC proxy, the gateway, discovery, v2 requests and configuration files;
+//! - the code for a member that can verify auth tokens but not sign them, because all members get the same flags;
+//! - the handling of more than 512 slow watches;
+//! - upgrades and downgrades, because only one release is instrumented;
+//! - operating system errors, panics for impossible states, and debug strings.
+//!
+//! The other measure of coverage is `scenarios/skipped.sh`. On etcd 3.6.17, it can skip these functions without a
+//! violation:
+//!
+//! - `treeIndex.Compact`: a compaction then deletes revisions that it should keep. The member crashes if a client reads
+//!   one of them, but not every run has such a read.
+//! - `WAL.Save`: the member recovers the Raft log from its peers.
+//! - `commitTo` and `maybeCommit`: writes wait until the function is no longer skipped, and no response is wrong.
+//! - `BackendQuota.Available`: no member raises the alarm that the scenario waits for, so the run is inconclusive.
+//!
+//! These functions go unnoticed too, and are not in `scenarios/skipped.txt`:
+//!
+//! - `store.scheduleCompaction`, `backend.defrag` and `WAL.cut`: skipping them only wastes space.
+//! - `batchTxBuffered.unsafeCommit` and `WAL.saveState`: the member recovers the unsaved state from the Raft log.
+//! - `watchStream.Cancel`: no check requires etcd to confirm that a watch was canceled.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};

@@ -2,6 +2,20 @@
 //!
 //! The *required* trials are the suite, the surveys and a few request sequences. All others come from the `sources`, among
 //! which one rule divides the time: the `listed` scenarios, and the `generated` trials, which `steering` aims at the change.
+//!
+//! The search draws on these workloads:
+//!
+//! - generated scenarios: as they are, with delayed threads in the changed functions or in the requests that race with
+//!   them, or with crash states under either disk model;
+//! - built-in scenarios and surveys, the closest to the change first, with other seeds and etcd settings;
+//! - scenarios of overlapping requests, with and without delays in the changed functions;
+//! - built-in scenarios that reach the change: with crash states, delays, a kill in a changed function, or a file
+//!   operation that fails once with EIO if changed lines handle that error;
+//! - generated requests, whose responses are compared exactly.
+//!
+//! The strict disk model is omitted if no changed function itself opens, renames or syncs a file. Otherwise a run first
+//! records which writes the base build leaves unsynced at moments such as a rename or an acknowledgement. The new build
+//! is then restarted from the states that lose a write which only it leaves unsynced.
 
 mod generated;
 mod listed;

@@ -2,6 +2,8 @@
 //!
 //! A race has two sides: the changed code, and the code of the requests that run against it. The second is learnt from
 //! generated trials. It consists of the nearby functions that keep running during traffic, unlike those of the startup.
+//!
+//! Added delays last as long as the traffic, even past a `heal` step.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

@@ -1,4 +1,13 @@
 //! Tracks the functions and lines that differ between the builds, and which of them the runs reach.
+//!
+//! The changes come from the machine code of the two binaries, so no source is needed, and stripped binaries work. A
+//! new function counts wherever the compiler has inlined it. Go's standard library gets no breakpoints. Whole functions
+//! are tracked instead of lines if too much differs, or if Go is older than 1.20. Without ptrace or an x86-64 Go binary
+//! nothing is tracked, and the scenarios run in random order.
+//!
+//! A line's count is a lower bound: it counts at most once in 50 ms, and only once in a run whose measurements are
+//! compared. `results.json` has the counts in `comparison.line_counts`, and the processor time of each source of trials
+//! in `comparison.time_uses`.
 
 mod delays;
 mod error_paths;

@@ -1,4 +1,9 @@
 //! Queues the runs of a pair, and decides after the first whether the second is needed.
+//!
+//! Most trials run on the new build first, and on the base build only if something goes wrong. That also holds for a
+//! scenario of the suite, once others have compared the builds on each changed line that it reaches. Its logs and
+//! measurements are then listed as not covered. Measurements are compared only in runs without added faults, delayed
+//! threads or crash states.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

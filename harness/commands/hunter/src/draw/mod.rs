@@ -1,4 +1,14 @@
 //! Generates request sequences from etcd's protobuf descriptors.
+//!
+//! Requests therefore cover every call and field. These inputs are never generated:
+//!
+//! - flags for discovery, tracing, log files, the v2 API and connections;
+//! - requests to the JSON gateway and the HTTP endpoints;
+//! - a second watch on one stream, which the scenario `watch-starved` covers.
+//!
+//! Random choices rarely produce a snapshot from the leader combined with auth, watches or defragmentation, an expiring
+//! lease, a slow watcher that falls behind a compaction, or a user who reads forbidden data through a transaction or
+//! lease. Generation is not guided by code coverage, which gave no measured benefit.
 
 mod fields;
 mod follow;

@@ -1,6 +1,14 @@
 //! Writes a plan as a bash script: its cluster, users, traffic and steps, and checks of the violated guarantees.
 //!
 //! A plan may be untrusted. Its text enters the script only through [`super::shell`], or in base64.
+//!
+//! The script needs etcd, curl, bash 4.2, coreutils and grep. `ETCD` chooses the binary, and `PORT` the first port. It
+//! exits with 1 if it reproduced the failure, and with 0 if it did not. It exits with 2 if it could not run, or if it
+//! omitted steps and found nothing.
+//!
+//! It cannot inject faults into etcd's functions, the disk or the network, use TLS, or switch releases. It also omits
+//! steps such as `request` and `restore`. There is no script for a guarantee that needs the checker, for a store other
+//! than etcd, or for a plan whose flags or variables need `--allow-command`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,14 @@
 //! Loads the run that is to be repeated, from a job's artifact, a run directory, a plan or a report.
+//!
+//! If an artifact has several failed runs, the default depends on what wrote it:
+//!
+//! - For `gauntlet ci` on one build, it is a failure that no known bug explains, from a scenario or from the hunt.
+//! - For a comparison, it is a violation or failed step of the new build, preferably a confirmed one. It is never a run
+//!   of the base build.
+//! - For plain runs, it is a new failure or, if there is none, a known bug.
+//!
+//! Among those, the latest run on the build that `--store` names comes first. A run whose cluster did not recover
+//! counts as failed, and so does a failed `gauntlet test`. With a run's path, `--run` selects any run.
 
 mod artifact;
 

@@ -1,4 +1,6 @@
 //! Derives the control plans, which show whether the failure needs each kind of fault.
+//!
+//! A fault that an expectation or a limit may depend on gets no control plan.
 
 use std::collections::BTreeSet;
 

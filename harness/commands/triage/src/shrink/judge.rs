@@ -1,4 +1,7 @@
 //! Decides by real runs whether a smaller plan is still about the bug, and fails about as reliably as the original.
+//!
+//! A smaller plan is kept once it has failed ten times, at 95 % or more of the original's rate. If the time runs out
+//! before that, it needs as many failures and as high a rate as the plan that it replaces.
 
 use std::time::Instant;
 

@@ -3,6 +3,9 @@
 //! A guarantee holds under any plan. An expectation or a limit is only true of the plan that it was written for: without
 //! the put, a sound store fails "the read returns the key". Plans do not state these premises, so everything that
 //! happens before an expectation is checked counts as one.
+//!
+//! A `request`, `expect` or `token_lifetime` step, or the step that failed, therefore keeps all earlier steps with
+//! their delays, all clients and all members. Such a step in the background, or a limit, keeps everything.
 
 use checker::known::{Failure, Target};
 use checker::verdict::{FindingKind, Guarantee};

@@ -1,4 +1,10 @@
 //! Finds a reference: a build that passes the original plan, and so must pass a smaller one.
+//!
+//! Unless the user names one, it is the first of these that passes the original plan:
+//!
+//! 1. The base build of the comparison that the run came from, if it is on this machine and allowed.
+//! 2. The same store without the planted bug, if the run had `--bug`.
+//! 3. An installed release that has the fix, if the failure is a known bug.
 
 use std::cmp::Reverse;
 use std::path::Path;

@@ -1,4 +1,13 @@
 //! The result of shrinking on a terminal.
+//!
+//! With `--json`, the result is one object instead. Its counts omit the runs that the time limit cut short.
+//!
+//! - `exit` is the exit code, and `complete` says whether the search finished.
+//! - `original`, `smallest` and `controls` are plans, each with `plan`, `runs` and `reproduced`.
+//! - `passes_on` is the reference that passed the original and the smallest plan, or `null`.
+//! - `dir`, `page` and `script` are paths, or `null`.
+//! - `script_runs` has the counts `runs`, `reproduced` and `could_not_run`, and the script's `output`.
+//! - `script_omits` lists the parts of the plan that the script does not perform.
 
 use checker::history::words::count;
 use reports::rows;

@@ -1,4 +1,12 @@
 //! Executes a suite's runs in parallel, and records the result of each.
+//!
+//! A new violation is never retried, because a later pass would not disprove it. An inconclusive scenario is retried
+//! alone, since a busy machine is the usual cause. It is not retried if it reproduced the known bug that it is meant to
+//! reproduce, which can leave other checks inconclusive. A different bug does not make up for a missed one.
+//!
+//! Each parallel run needs 512 MiB of free memory, and waits until the disk has 800 MiB for it. A known bug's run is
+//! kept without the members' data directories, so that the artifact stays small. The nightly suite extends one of each
+//! scenario's ten runs to three minutes, and spends the last third of `--for` on its hunt.
 
 pub(crate) mod split;
 
