@@ -9,6 +9,19 @@
 //!
 //! An invocation is queued for the file before its request is sent, so every prefix of a file is a
 //! legal history: a response can only be in it after its invocation.
+//!
+//! Besides those requests, the observations have fatal log lines, notes, and these records:
+//!
+//! * problems: `starved`, `exhausted`, `no_exit` and `hang`;
+//! * samples for measurements: `resources`, `health` and `scheduler`;
+//! * results: `log_matches`, `expectation`, `not_checked` and `crash_states`;
+//! * changes of members' files (`files`), and delayed threads (`held`, `never_held`);
+//! * deadlocks, defects, possible causes of known bugs, and the revisions in members' databases (`effect`);
+//! * a test's clients (`external_clients`, `client`), and the revisions in a running cluster (`own_revisions`).
+//!
+//! With `more_rounds`, faults outside the plan have steps from 1,000,000,000 on. Faults that a test requested follow
+//! the plan's steps. Listers' reads have the purpose `list`. In hunts and tests, Status, hashes, Defragment and
+//! Downgrade have the `op` `maintenance`.
 #![forbid(unsafe_code)]
 
 pub mod archive;
@@ -90,6 +103,36 @@ use serde::{Deserialize, Serialize};
 /// ignores unknown fields.
 pub const SCHEMA_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
+///
+/// A reader can rely on these files and fields of a run directory from the following versions on:
+///
+/// * 1.2: compression, checkpoints and `story.json`.
+/// * 1.5: padded values, `meanwhile`, `values_dropped`, and an exit's `causes`.
+/// * 1.6: findings' `facts`, a crash's `site`, and `evidence.json`.
+/// * 1.7: `starved`.
+/// * 1.8: `coverage`, measurements, `no_exit`, `exhausted`, `client`, `own_revisions`, `no_effect`, `test.json`, watch
+///   messages after a cancellation, and `facts.general_kind`, which earlier versions have as the kind.
+/// * 1.9: segments (`boundary`, `continued`), `preload`, `page`, `survey.jsonl`, `stacks`, `lock` and `observe` calls,
+///   and an expectation's `outcome`.
+/// * 1.10: crash states, `gap`, `coverage.rules_off`, `facts.assumes`, and a hashed value's length.
+/// * 1.11: `files`, `not_checked`, `external_clients`, `held`, `restore.log`, four more causes of exits, the `gap` of
+///   unjudged cases, and the story's `not_covered`. Crash states have `uncompared`, `compares_only_keys` and
+///   `missing_syncs`, and a kept state has `raft-message`. A window has `lost`, `needs_strict_model`, `has_one_voter`,
+///   `loss_depth`, `problem.index`, `example`, `query` and `failed_control`.
+/// * 1.12: `effect`, `never_held`, `held` for `arm`, `target.json`, the story's `allowed_exits`, and `avoidable` in
+///   `coverage.rules_off`. `facts` has `resembles`, `circumstances` and `follows_violation`. `files` has
+///   `bumped_revision`, `repaired` and `read_flipped_bits`.
+/// * 1.13: the effects `defect`, `read_files`, `unread_files`, `stored_revisions` and `logs_snapshots`, a crash's whole
+///   first stack in `last_lines`, and `damaged_members` and `early_end` in the verdict's `options`.
+///
+/// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
+/// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
+/// `cluster.member`, a request's `call` and `no_success_ms`, a client's `only`, a watcher's `user` and `stagger_ms`,
+/// and a store's `is_wrapper`. From 1.11, a `call` has its keys and values as text.
+///
+/// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
+/// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
+/// `runs`, `failures`, `time_uses` and `line_counts`.
 pub const SCHEMA_MINOR: u32 = 13;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -1,4 +1,7 @@
 //! Measures latency and errors for each kind of call.
+//!
+//! A step gets the calls that were sent in its window. Latency includes timeouts. A value needs 10 calls, and a 90th
+//! percentile 50.
 
 use std::collections::BTreeMap;
 

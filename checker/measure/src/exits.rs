@@ -1,4 +1,7 @@
 //! Measures how members exited after SIGTERM or removal.
+//!
+//! The time of a forced exit is the time until gauntlet gave up. Removed members that a fault kept from exiting are
+//! omitted, and so is a run's final SIGKILL.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! Measures what the health endpoints said during traffic.
+//!
+//! Endpoints are probed once per second, or twice if a limit names them, with a timeout of 2 s. Faults are healed only
+//! after a limit's last probe. Failures between a planned stop and the next response do not count. A probe reads from
+//! the store, so none is sent while clients are paused, and with `arm` or `gofail` only those that limits name.
 
 use std::collections::BTreeMap;
 

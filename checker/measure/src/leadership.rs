@@ -1,4 +1,7 @@
 //! Measures elections, and how require-leader watches ended.
+//!
+//! Watchers with `start = "listed"` require a leader. If a step's target keeps such a watch open,
+//! `leader_watch_end_time` is the length of the step's window.
 
 use std::collections::BTreeMap;
 

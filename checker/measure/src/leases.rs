@@ -2,6 +2,9 @@
 //!
 //! A member's list of leases is no older than its last linearizable read. So a listed lease was alive when that read was
 //! sent.
+//!
+//! The result is a lower bound. The lists are polled five times per second if a limit names `lease_lifetime`. A lease
+//! stops counting at a renewal that timed out, or at the end of its segment.
 
 use std::collections::HashMap;
 

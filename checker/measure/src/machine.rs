@@ -1,4 +1,9 @@
 //! Estimates how much the test machine delayed the members, so that its load is not held against the store.
+//!
+//! Once per second, or four times with limits, the harness records how long members' threads waited for a CPU or the
+//! real disk, and how late it was itself. Measurements are reported as observed. A broken limit on traffic is
+//! inconclusive if it would be met without that waiting, or if a thread was stalled for half an election timeout during
+//! or just before the measured period. Limits that are met, and limits at rest, are unaffected.
 
 use checker::history::{ObservationRecord, SchedulerSample};
 use checker::run::Run;

@@ -1,4 +1,10 @@
 //! Measures how long clients waited for a write or a linearizable read.
+//!
+//! A member's pause lasts from a request that has to wait until its next success. The cluster's pause ends at any
+//! success. Time without requests does not count, and a step gets the part that lies in its window.
+//!
+//! After a failed read, a client tries a write. After a failed write, it sends only linearizable reads until one
+//! succeeds, which counts as `write_pause`. If a limit names `write_pause`, it alternates between the two instead.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,10 @@
 //! Measures the resources that members hold once they have settled after traffic, and the growth since its start.
 //! Also measures what they hold for unhelpful clients during a step.
+//!
+//! A `held_*` value is the growth of `open_files`, `goroutines` or `watchers` until just before those clients leave.
+//! `open_files` and `memory` come from `/proc`, the counts of files from the data directory, and the rest from HTTP;
+//! `db_size` can also come from Status. A store without HTTP endpoints has none of those values. `wal_files` and
+//! `snapshot_files` need a `*.wal` file. A restart resets a member's counters.
 
 use std::collections::BTreeMap;
 

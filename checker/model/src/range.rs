@@ -1,4 +1,7 @@
 //! Evaluates range requests: selection, order and counts.
+//!
+//! A range is sorted before its limit applies, in ascending order if it has a sort target but no order. Ties may come
+//! in any order.
 
 use std::ops::Bound;
 use std::rc::Rc;

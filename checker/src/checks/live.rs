@@ -9,6 +9,9 @@
 //!
 //! A member is not judged if the plan causes it to reject requests ([`refusal`]) or never restarted it. While any
 //! member is starved of CPU time, a missed deadline proves nothing.
+//!
+//! The limit is wall-clock time. A member is starved if its threads waited for a CPU for three quarters of that time,
+//! and ran for less than an eighth of it.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! Counts the seconds in which the store served requests. Only these count towards the checks' time limits, such as
 //! those for lease expiry and for the delivery of watch events.
+//!
+//! The measured time for which `arm` or `delay_threads` held a thread of the member, or of a leader, is subtracted. For
+//! failed system calls, that is the time from the first to the last recorded hit.
 
 use serde::{Deserialize, Serialize};
 

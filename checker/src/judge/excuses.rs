@@ -2,6 +2,21 @@
 //!
 //! Each rule declares what it [assumes](Assumption), such as intact data. An assumption is false only if that is proven:
 //! by another violation, or by a record of damage, an untracked write or an exhausted machine.
+//!
+//! * A new violation that proves wrong data or accounts covers the rules that assume them, on the faulty members, from
+//!   the first request of its proof. For a known bug's violation, see [`of_bug`].
+//! * Flipped bits in a WAL, or an unprotected change of files, cover all but `limits` on all members. They cover the
+//!   crashes of only the damaged member, until its files are repaired.
+//! * A forced new cluster or a restore that may lack a change of accounts or leases covers `permitted`, or the state of
+//!   leases, from that step on.
+//! * A write that a long run stopped tracking covers `durable`, `watch`, `lease`, `locks` and `errors` in its segment.
+//! * A lack of disk space or memory covers `live` in its segment.
+//!
+//! The rules that assume intact data concern header revisions, hashes, downgrades, the state of leases, errors about
+//! keys, and locks. For watches, they concern headers, the order within a revision, and deletes that no response lists.
+//! The rules that assume intact accounts concern logins, auth errors and lists of accounts.
+//!
+//! A response from before the end of a cause stays covered, even if it is contradicted only later.
 
 use super::mixed_restore;
 use super::planned::flipped;

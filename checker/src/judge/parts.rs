@@ -1,6 +1,9 @@
 //! Merges the judgements of the parts of a run: its segments, and a history that a restore discarded.
 //!
 //! Each part is judged against its own records, since only they have the preconditions of its known bugs.
+//!
+//! A check gets the worst verdict of any part, and one segment suffices for a scenario's `tests`. Findings of earlier
+//! parts start with `in segment N:` or `before the restore:`.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,12 @@
 //! A member whose state is wrong violates most guarantees, and no rule can say which of its wrong responses are consequences.
 //! So none tries. The member is [left out](Run::records_without) from its damage on, and the checks run again. The violations
 //! that are gone belong to the cause of the damage, which is a known bug or a corrupted value. Those that remain do not.
+//!
+//! A damaged member's failed expectations belong to the bug too. So do its crashes, if the defect was recorded and no
+//! signature matches. Damage ends with a restore from a sound member; injected damage also ends when the database is
+//! replaced. Without etcd's `info` log, every member that joined or fell behind counts as having received a snapshot.
+//! If a bug loses the last writes of the whole cluster, only the responses from those writes to the restart are left
+//! out.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,22 @@
 //! Attributes to known bugs the violations that no [defect](super::defects) accounts for. A violation may match a bug's
 //! signature, be a consequence of one that does, or occur in a scenario that is known to reproduce the bug.
+//!
+//! A consequence comes after the signature's last precondition, and is on a member that the matching finding blames. If
+//! it blames none, or the bug breaks `converges`, the members that meet the preconditions count too.
+//!
+//! A bug *damages state* if it breaks a guarantee for which `Guarantee::is_of_state` is true. Damaged state can cause
+//! almost any symptom, so such a bug explains any violation of its `breaks`, except a crash. But a signature without
+//! `says`, `site` or `after` describes the symptom completely, so a bug with such a signature must match it. Other bugs
+//! only make responses wrong. Their consequences are only what their `causes` describe.
+//!
+//! Attribution by scenario has three more conditions, so that a known bug does not hide a new one:
+//!
+//! * If the bug has `marks`, the run must have a finding of one of those kinds.
+//! * If a bug that breaks `converges` has a signature with only `what` and `after`, the run must have a finding of the
+//!   kind `revision` or `content`, or of a kind that the bug's signatures list.
+//! * A bug that breaks `converges` explains only later violations of the members that met the first precondition of one
+//!   of its signatures. If none did, it explains nothing, unless a signature has no precondition or starts with an
+//!   action.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;

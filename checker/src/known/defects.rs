@@ -5,6 +5,14 @@
 //!
 //! Some runs cannot show a defect, because they are older or a member's files were not read. A violation that matches one of
 //! the bug's signatures then stands in for it, and every member that meets the preconditions counts as damaged.
+//!
+//! If a release has a bug whose symptom is in files, the harness copies a member's database and WAL after each exit,
+//! and checks the copy once the member restarts. A run cannot show such a defect if:
+//!
+//! * its format is older than 1.13;
+//! * the store does not have etcd's files or log, or runs on other machines;
+//! * the database and the WAL have more than 32 MiB of data together, or a step has damaged them;
+//! * the WAL cannot be replayed up to the consistent index, or changes accounts or alarms from there on.
 
 use std::cmp::Reverse;
 

@@ -1,5 +1,12 @@
 //! Preconditions: events that must occur in a run before a finding for it to match a known bug's signature. This module
 //! defines them and searches the run's records for them.
+//!
+//! Preconditions are found in requests, responses, log lines, exits and verified faults, whichever step or client
+//! caused them. A crash state counts as a kill or a power loss. Snapshots are read from the `info` lines of a member's
+//! log; before format 1.12, a member that joined or was away counts as having received one.
+//!
+//! A transaction that only deletes keys which never existed does not meet `refused-read-in-txn`. For an event that a
+//! watch skipped, `damaged-database` needs an event from before the damage.
 
 mod carry;
 mod compaction;

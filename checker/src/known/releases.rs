@@ -1,4 +1,9 @@
 //! Finds the releases that produced a finding, in a run whose members run different releases.
+//!
+//! The member that produced a finding must have run an affected release at that time. For a signature with
+//! preconditions, any time since the last of them counts, and for attribution by scenario any earlier time. After
+//! `refused-read-in-txn` and `promoted-in-upgrade` every member counts, because affected members can outvote a correct
+//! one, or send it a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 

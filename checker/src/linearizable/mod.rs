@@ -22,6 +22,14 @@
 //! has been excluded.
 //!
 //! A later segment of a long run starts from the [`StartState`](crate::history::StartState) among its observations.
+//!
+//! A wrong response is reported, and the rest of the history is still checked. After a write with a wrong effect, only
+//! contradictions between two responses are reported, and the rest of the check is inconclusive, so that a known bug
+//! cannot make it pass. An omitted lease in a keys-only range, or a limit applied before the sort, hides nothing else
+//! in that response.
+//!
+//! A malformed response has the wrong kind, no revision, or not one result for each executed operation. It is a
+//! violation of the kind `shape`, or inconclusive if the store or an imported history omits fields.
 
 mod blame;
 mod budget;

@@ -2,6 +2,14 @@
 //!
 //! It is the only source of facts about known bugs: scenario expectations, the bugs that can be planted, the bugs
 //! that the self-test must detect, and the bugs that verdicts name.
+//!
+//! A built-in signature needs evidence of its bug's cause. It names no action in `after`, because an action, like
+//! `away`, only says that a step began. Without a precondition, it must name the crash's `site`, or the wrong `request`
+//! or `field`, or have a kind or message that states the cause. A bug whose cause nobody knows has the precondition
+//! `unknown-cause`.
+//!
+//! The `scenarios` and `sometimes` of a built-in entry mean only built-in scenarios and identical files. Another file
+//! with such a name gets `shadows_built_in = true` in its plan. A user's entries apply to every scenario of that name.
 
 mod by_design;
 mod expect;

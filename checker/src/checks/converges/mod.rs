@@ -6,6 +6,10 @@
 //! Status does not read the applied index and the revision atomically, so a member counts as settled only if both were
 //! the same in two rounds. Members are compared only at the same applied index or the same revision, since each of
 //! these determines the state. At the end of a sealed segment, they are read and hashed at one fixed revision.
+//!
+//! Differences that time alone can cause are not violations. Leases expire or are revoked before members are compared;
+//! a hunt that cannot confirm this skips keys, leases and hashes. With auto-compaction, compact revisions are not
+//! compared. Requests with expired tokens are repeated after a new login.
 
 mod content;
 mod hash;

@@ -3,6 +3,19 @@
 //! Evidence: every request with its outcome. The checks of auth, leases, locks, members and alarms compare their own
 //! errors with the state, and the linearizability check orders the errors of reads at an explicit revision. Paths in
 //! this module's comments are relative to etcd's `server` directory.
+//!
+//! * A call returns only the errors that `api::errors::RULES` lists for it.
+//! * A request is rejected, with the matching error, for an empty key, a value with `ignore_value`, a lease with
+//!   `ignore_lease`, too many operations, or a put of a key that its branch also writes. These errors need that defect.
+//! * Size errors follow `--max-txn-ops` and `--max-request-bytes`. They are not judged with a custom command or a
+//!   configuration file, nor for auth requests and transactions with comparisons.
+//! * "Compacted" and "future revision" need a requested revision. A RangeStream of the current revision fails as
+//!   compacted only during a compaction.
+//! * A revision that a process reported linearizably is never "future" to its serializable reads.
+//! * "Key not found" needs `ignore_value` or `ignore_lease`, and a key that may be missing or has a lease.
+//! * A watch gets the ID that its client chose. TimeToLive lists keys only on request.
+//!
+//! Timeouts, unavailability and unknown messages are not judged.
 
 mod calls;
 mod shape;

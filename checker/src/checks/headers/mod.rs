@@ -3,6 +3,24 @@
 //! Evidence: every response and watch message, process starts and exits, and the harness's member lists. Most fields are
 //! counters, which earlier responses bound from below and later responses from above. Paths in this module's comments
 //! are relative to etcd's `server/etcdserver`.
+//!
+//! * No term, revision or index decreases while a member runs.
+//! * The cluster ID is the same everywhere, and the member ID is the receiver's. Defragment, MoveLeader, Snapshot and
+//!   Alarm may omit the header.
+//! * After three consecutive writes, an etcd member reports every term that was seen before them.
+//! * Each term has one leader, which is a member. Since etcd may pair a new leader with an old term, later requests
+//!   must show that the term had not ended.
+//! * A call through Raft sees every revision that was reported before it. The revisions inside a transaction increase
+//!   with its first change.
+//! * The commit index and the applied index increase with writes, and only committed entries are applied.
+//! * The version is one of the run's releases. The storage version lies between 3.5.0 and the newest of them.
+//! * etcd's sizes are whole pages, the size in use is at most the size, and the quota matches its flag.
+//! * HashKV's revisions and errors fit the member's revision and the compactions. Until the first compaction, hashes of
+//!   one revision are equal.
+//! * A snapshot is a multiple of 512 bytes, plus a checksum. `gauntlet test` does not record snapshots.
+//! * A downgrade targets an older release, is in progress only once it was enabled, and excludes another downgrade.
+//!
+//! The rules start anew after `restore` and `force_new_cluster`.
 
 mod contradictions;
 mod downgrades;

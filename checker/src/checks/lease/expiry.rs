@@ -4,6 +4,9 @@
 //! therefore looks for a period with a stable leader in which a lease outlived that extended TTL. Lateness is counted
 //! only in seconds in which the store acknowledged a write, because etcd cannot revoke a lease without a quorum.
 //! It is not counted while the store works through a backlog of revocations, whose pace depends on the machine.
+//!
+//! The deadline restarts with each term, member start and membership change. On a store without terms, it restarts with
+//! every fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 

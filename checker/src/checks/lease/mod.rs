@@ -10,6 +10,24 @@
 //! * It expires soon after that: see [`expiry`].
 //! * Every other response and error fits a state that the lease may have had: see [`claims`], [`fields`] and
 //!   [`checkpoints`].
+//!
+//! On etcd and on stores that conform to it, these rules apply too:
+//!
+//! * A grant returns the requested ID and TTL. The TTL is raised to at least 1.5 election timeouts.
+//! * The errors "lease not found", "lease already exists" and "too large lease TTL" occur exactly with their cause.
+//! * A renewal returns the ID and the granted TTL, and fails once the TTL has passed under one leader.
+//! * TimeToLive returns the ID, granted TTL and keys, from a state no older than the slowest member's. Since 3.6 they
+//!   are current, if the leader is stable and no write exceeds 4 KiB.
+//! * Under the granting leader, the remaining TTL counts down from the last grant or renewal.
+//! * A list has each lease once, and is no older than the member's last linearizable response.
+//!
+//! At the end of a run, the harness waits for leases to expire if `lease_ttl` is at most 5 s, or 30 s if the scenario
+//! tests `lease`. Otherwise it revokes them, and their expiry is not judged. Nor is it judged after a renewal that
+//! timed out, which may take effect at any time. If elections or outages keep all leases from expiring, the check is
+//! inconclusive.
+//!
+//! In a long run, leases keep their deadlines across segments, and the list at each boundary shows which have expired.
+//! If no leader lasts for a TTL, expiry is not judged, but the check is not inconclusive.
 
 mod by_key;
 mod carried;

@@ -3,6 +3,21 @@
 //! Evidence: the calls of the Lock and Election services, and the reads, watch events and lease requests that concern
 //! their keys. The rules follow `mutex.go`, `election.go` and `key.go` in etcd's `client/v3/concurrency`, which the
 //! services run inside the server.
+//!
+//! Lock and Campaign create the key `name/lease`, and return when it is the oldest under the name. The client is then a
+//! holder until a request that can delete the key is sent, or its lease may have expired.
+//!
+//! * Holders of one name do not overlap, and each gets a higher revision than the last.
+//! * Lock, Leader and Observe name the oldest key. Observe may skip leaders, but never goes back.
+//! * Lock fails if its key was deleted while it waited. Campaign succeeds even if its lease is gone, but that client is
+//!   not a holder, and its Proclaim fails.
+//! * Unlock, Proclaim and Resign take effect at their header's revision. Returned keys agree with reads and watches.
+//! * Lock, Campaign and Proclaim put their key only with an existing lease.
+//! * "No leader", "not leader", "session is expired" and "lease not found" need a possible cause.
+//!
+//! Other checks see the writes and renewals behind these calls as requests with unknown outcomes, so the late expiry of
+//! a lock's lease may not be judged. Calls without a lease are not modelled. Runs on the embedded store or with
+//! `--endpoints` use neither service.
 
 mod carried;
 mod holders;

@@ -2,6 +2,18 @@
 //!
 //! Source: etcd's runtime reconfiguration guide. A membership change goes through Raft like a write. Each rule names
 //! its source in etcd's server/etcdserver.
+//!
+//! * A member list has the current members, sorted by ID, with their roles and peer URLs. The response to a change
+//!   includes that change.
+//! * A new member has no name or client URLs. Once it serves, it keeps both.
+//! * A change fails, with the matching error, for a missing member, a taken peer URL, too many learners, or the
+//!   promotion of a voter. These errors need that cause.
+//! * MoveLeader succeeds only on the leader, and only to a voter.
+//! * Learners, and only they, say so in Status and reject writes and linearizable reads.
+//!
+//! The errors "unhealthy cluster" and "in sync with leader" depend on connections and replication, so only a step's
+//! expectation can judge them. Requests during `restore` and `force_new_cluster`, or after a failed membership step,
+//! are not judged. With `--endpoints`, others may change the cluster, so only the final member lists are compared.
 
 mod agreement;
 mod learners;

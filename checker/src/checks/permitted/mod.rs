@@ -2,6 +2,32 @@
 //!
 //! [`keys`] judges access to keys, [`successes`] other requests that had to be rejected, [`rejections`] auth errors,
 //! and [`listings`] the responses that describe accounts. All of them use one model, [`Accounts`].
+//!
+//! Writes, linearizable reads and Auth calls see every acknowledged change. Other calls see local state, which is no
+//! older than the process's last linearizable request. A restored cluster has exactly the accounts of its snapshot.
+//!
+//! 1. Users read, write and watch only what their roles allow.
+//! 2. A login succeeds only with the current password, which is never rejected as wrong.
+//! 3. Only the root role changes accounts, or reads those of other users.
+//! 4. Membership changes, defragmentation, hashes and snapshots need the root role. On newer releases, so do
+//!    compactions and other maintenance changes.
+//! 5. A transaction needs the permissions of both branches.
+//! 6. A change fails if its object is missing, already exists or is protected. Forged and outdated tokens are rejected.
+//!    Every auth error has a possible cause.
+//! 7. Lock and Election calls need write permission for their key. Leader needs read permission for the prefix.
+//! 8. Lists and AuthStatus match the changes, which the auth revision counts.
+//!
+//! Rules 4 to 8 apply only to etcd, the embedded store and stores that declare `accounts`. With initial data, only rule
+//! 1 applies. A grant replaces the role's permission on the same range; a response that only the old permission
+//! explains has the field `replaced_permission`.
+//!
+//! The check does not judge:
+//!
+//! * the order of lists;
+//! * "invalid auth token" and "revision of auth store is old" for a request with a token, whose age is not recorded;
+//! * "permission denied" for Lock, Campaign and Observe, whose internal watch may report a bad token that way;
+//! * passwords that contain NUL or approach bcrypt's 72 bytes, since different ones can be equivalent;
+//! * clients' passwords that were set as hashes, or that `gauntlet test` recorded before format 1.9.
 
 mod keys;
 mod listings;

@@ -4,6 +4,10 @@
 //! cluster then serves only reads and deletes until space is freed and the alarm is cleared (apply/capped.go in
 //! server/etcdserver). A CORRUPT alarm forbids all writes (apply/corrupt.go). A member that reports a database size over
 //! the quota must also reject writes, even before the alarm. The `live` check verifies that writes work again afterwards.
+//!
+//! Alarm calls and Status must report the active alarms, and an error that names an alarm needs a possible alarm. The
+//! cause of an alarm is not judged if members may raise it themselves: with `--quota-backend-bytes`, a database over
+//! 512 MiB, hash checks, a restore, a custom command or another store.
 
 mod reports;
 mod sizes;

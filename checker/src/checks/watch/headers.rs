@@ -3,6 +3,9 @@
 //! A response to a request has the member's current revision (`recvLoop` in `v3rpc/watch.go`, `progressIfSync`). A message
 //! with events has the revision up to which they were collected (`notify` and `syncWatchers` in
 //! `mvcc/watchable_store.go`).
+//!
+//! The events of one revision are ordered by operation, and then by key (`storeTxnWrite`). On etcd itself, a message
+//! has all events up to its revision, within a batch of 1,000 revisions.
 
 use std::collections::VecDeque;
 

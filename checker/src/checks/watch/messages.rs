@@ -2,6 +2,17 @@
 //!
 //! Source: `recvLoop`, `sendLoop` and `sendFragments` in etcd's `v3rpc/watch.go`, and `watchStream.Watch` in
 //! `mvcc/watcher.go`.
+//!
+//! * A watch's first message confirms its creation, and a cancellation is its last. Only a cancel request may still be
+//!   confirmed after a cancellation for compaction.
+//! * A watch is rejected only for an empty range, a negative revision, a duplicate ID or by auth. It is canceled only
+//!   on request or by a compaction.
+//! * Fragments, previous values and periodic progress come only on request. A cancel reason or compact revision comes
+//!   only with its kind of cancellation.
+//!
+//! These rules are off for imported histories, and for run directories before format 1.8 (1.9 for hunts and tests). A
+//! creation response does not name its request, so clients create a stream's watches one at a time, except on etcd and
+//! on the embedded store without a store file.
 
 use api::errors::messages::{is_permission_denied, is_stale_token};
 

@@ -7,6 +7,14 @@
 //! The time limit for events also applies to progress requests. etcd drops such a request if a watch on the stream is
 //! unsynced or starts in the future (`progressIfSync` in `watchable_store.go`). One ignored request therefore proves
 //! nothing: the client must keep sending requests for the whole time limit, while the entire stream is silent.
+//!
+//! The limit must also cover a run's last events. So holds, slow disks and slow links end with the traffic, and a
+//! watcher that lacks an event stays open and keeps reading from its member. Slow or canceling watchers and ordinary
+//! clients just close their watches. A watcher that is still behind within the limit makes the check inconclusive,
+//! unless it was receiving, or its member was unavailable or held for a second.
+//!
+//! In a long run, a watch that has been silent for 10 s is reported at the segment's end. If it shares its stream, was
+//! read slowly or was only created, it is reported with its next message, or when it closes.
 
 use std::collections::{BTreeMap, HashMap};
 

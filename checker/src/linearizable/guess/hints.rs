@@ -1,4 +1,8 @@
 //! Collects what records other than responses say about the write behind a gap. A faulty member's records may be wrong.
+//!
+//! The hints are watch events, the time at which a client gave up, and the revisions in members' databases. The last
+//! cover the revisions since the last compaction, in local etcd databases of up to 32 MiB. None of them helps with a
+//! store that skips revisions.
 
 use hashbrown::HashMap;
 
