@@ -1,4 +1,6 @@
 //! Detects harm from retrying a write whose first attempt had an unknown outcome but took effect.
+//!
+//! Nothing is reported for a write, such as a heartbeat, that the program repeats even after a successful response.
 
 use std::collections::BTreeMap;
 

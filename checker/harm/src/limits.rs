@@ -1,4 +1,7 @@
 //! Describes what the checks of a run could not cover.
+//!
+//! The search for an order can reach its step limit if many writes of the same value time out, or a hundred leases
+//! expire at once. `linearizable` is then inconclusive, and expired leases and repeated writes are not looked for.
 
 use checker::history::words::{and, count, printable};
 use checker::history::{ClientEventKind, UnmodelledEffect};

@@ -1,4 +1,9 @@
 //! Validates a store file (the TOML file of `--store cmd-file:FILE`) that describes a deployment.
+//!
+//! In a deployment, a program with a relative path is looked up in the store file's directory first. A `command`
+//! without `{data_dir}` runs in the member's data directory. If a command has no `{initial_cluster}`, the first member
+//! starts before the others. The plan holds none of the file's commands or passwords, so reproducing a run needs the
+//! unchanged file.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,34 @@
 //! Prepares a run's records for the checker, if the store differs from etcd in ways that its plan declares, has other
 //! writers, or was restored at a higher revision. Only the checker's input is changed, not the stored records.
+//!
+//! # Stores that expire keys one by one
+//!
+//! If a store lacks `atomic-expiry`, clients use leases only as Kubernetes does, even if it also lacks `lease`. A lease
+//! ID may be granted several times, so a key's TTL starts at the last grant before the key was put. A key must expire
+//! within 5 s after its TTL, and those 5 s start again whenever another key expires. A range's `count` may include
+//! expired keys, and several expiries may share one revision.
+//!
+//! # kine 0.17.6
+//!
+//! kine is the main example of such a store. It lacks key versions, serializable reads, general transactions and most
+//! lease calls. In a watch event, the previous value carries the key's new lease. These violations are kine's bugs, and
+//! must not be normalised. The counts are of runs on SQLite, most of which also killed and restarted kine.
+//!
+//! * Recreating a key returns the store's latest revision (50 of 54 runs with deletes). `Create` in `pkg/logstructured`
+//!   retries the write, and discards the revision of the retry.
+//! * Creating a key that exists can return an outdated state (2 of 23 runs without deletes). `update` in `pkg/server`
+//!   reads at one revision, but reports a later one.
+//! * A streamed list that reaches its limit reports a later revision than it was read at (2 of 40 runs of
+//!   `kubernetes`). `RangeStream` counts the keys afterwards, and returns the revision at which it counted.
+//! * Progress notifications lag when two writes finish together (7 of 23 runs without deletes). `Append` in `sqllog`
+//!   can record the older revision as the latest.
+//! * A canceled watch gets empty responses (10 of 10 runs of `kubernetes`). `watch` treats each read from the closed
+//!   channel of progress requests as a new request.
+//! * Power loss loses acknowledged writes (5 of 5 runs, and 0 of 5 with `_synchronous=FULL`). Clients soon overwrite
+//!   the lost keys, so the loss may appear as a revision that is used twice.
+//!
+//! On PostgreSQL 15, kine skips revisions after crashes and conflicting updates. The violations of 20 runs without
+//! compaction were confirmed against the rows that kine had stored there.
 #![forbid(unsafe_code)]
 
 mod bumps;

@@ -1,4 +1,7 @@
 //! Shortens long runs of unused revisions, because the checker needs memory for every revision.
+//!
+//! Violations are reported with the new numbers, and `history.jsonl` keeps the real ones. If the shortened gaps still
+//! total over about 2 million revisions, the run is inconclusive.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,7 @@
 //! Translates a store's own error messages into etcd's, as its store file declares.
+//!
+//! A translated error also gets etcd's gRPC code, so a message that is mapped to itself corrects only the code. The
+//! recorded history keeps the store's message, but reports of violations quote etcd's.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Downloads etcd's official release archives from a server with GitHub's URL layout.
+//!
+//! A download is tried three times if a request times out, the connection drops or the server is busy.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,4 +1,7 @@
 //! Detects a watch that was interrupted and never reopened, although its process kept running.
+//!
+//! It is a finding only if the run without faults kept the same watch open to the end. Nothing is reported if the
+//! process was still connecting, or read the keys instead of watching them.
 
 use checker::run::Class;
 

@@ -1,4 +1,7 @@
 //! Detects events that a client missed because it reopened an interrupted watch at too high a revision.
+//!
+//! A program that itself cancels watches of these keys, and restarts them at the current revision, is assumed not to
+//! need every event. A read just before the process exits gives a note, since it may be a test's final assertion.
 
 use checker::history::Request;
 use checker::history::words::count;

@@ -2,6 +2,8 @@
 //!
 //! Short runs are recorded, and checked with and without each area's rules. The store conforms in an area if a run
 //! exercised it, and its rules add no finding.
+//!
+//! An area that does not conform is printed with the reason, and does not change the exit code.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! Starts the store and runs the probes. If a probe crashes or hangs the store, the rest run on a fresh instance.
+//!
+//! A probe has three attempts, since an election or overload may disturb it. If all are disturbed, its row is
+//! inconclusive. A request counts as having no response after 5 s, or after up to 20 s on a busy machine.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

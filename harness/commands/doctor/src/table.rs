@@ -1,4 +1,17 @@
 //! The table of how a store conforms to etcd's API, and the missing features that are derived from it.
+//!
+//! A difference is declared under `without` if a feature describes it. Two kinds are not, so that runs still report
+//! them:
+//!
+//! * Wrong data. A store that accepts a request must return and write the right values. The exceptions are wrong
+//!   results for ranges that are open-ended or span key prefixes, ignored watch filters, and maintenance calls that do
+//!   nothing.
+//! * What Kubernetes needs. Declaring `compact` as missing would let the `kubernetes` scenario pass without compacting,
+//!   so that feature is withheld. `watch` is declared, because the scenario is then skipped and cannot pass.
+//!
+//! With `--json`, `doctor` prints `store`, `command`, `without`, `withheld`, `errors`, `areas` and `rows`. An area has
+//! `area`, `conforms` and `detail`. A row has `name`, `about`, `needed_by_kubernetes`, `result`, `detail`, the
+//! `request` that differed, and all `requests`.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,7 @@
 //! The store that is probed, and the TOML file that describes it (its store file).
+//!
+//! If the target is itself a store file, its `without` and `[errors]` are kept, its `conforms` is tested again, and its
+//! comments are dropped. `--write` overwrites only a file that still starts with the generated header.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,4 +1,7 @@
 //! Learns a store's own error messages from the requests that it had to reject.
+//!
+//! A message is mapped only if it stands for exactly one of etcd's errors, and its gRPC code blames the request, as
+//! `NotFound` does. Kubernetes itself needs etcd's exact messages for compacted and future revisions.
 
 use dialect::wording::{Wordings, etcd_codes, is_specific, matches, pattern_of};
 use tonic::Code;

@@ -4,6 +4,36 @@
 //! and a run directory of its own, so that it never sees the keys of an earlier one. The test command can request
 //! faults through [`control`]. For tests that start etcd themselves, [`envtest`] presents a cluster as one `etcd`
 //! process.
+//!
+//! The user's command may enable auth; gauntlet then logs in with the `root` password that the command set. The command
+//! may also remove or kill members, and killed members are restarted at the end.
+//!
+//! # How faults are confirmed
+//!
+//! A client-facing fault hits the member with the most watches, or else the one with the latest request. Flapping is
+//! confirmed by counting resets, a lost response by seeing the discarded response, a compaction by a rejected read, a
+//! blackhole by the peer traffic that passes the proxies, an outage by the leases' TTLs, and token expiry by a rejected
+//! token.
+//!
+//! # How client libraries react
+//!
+//! Each library was tested once per fault, on etcd 3.7.4 with seed 1. The program watches a prefix on one member, puts
+//! keys through another, and keeps a 3 s lease alive. It then compares its events with the stored keys.
+//!
+//! * Go clientv3 3.6.17 gets all events when connections flap, and returns errors for a lost response and a compaction.
+//!   In a blackhole, a watch that requires a leader gets "no leader". It reports a lost lease, and recovers from token
+//!   expiry.
+//! * jetcd 0.8.7 loses events when connections flap, and closes the watch after "no leader". After token expiry, a put
+//!   and a new watch fail. Otherwise it reacts like clientv3.
+//! * Node's etcd3 1.1.2 loses events when connections flap, writes twice after a lost response or a blackhole, and
+//!   cancels a compacted watch without a reason. It reports a lost lease, and cannot add watches after token expiry.
+//! * python-etcd3 0.12.0 returns errors, and does not resume watches. It sees TTL 0 after an outage, and cannot use
+//!   passwords.
+//! * etcd3gw 2.8.0 blocks in its watch after flapping, a compaction or an outage. It returns an error for a lost
+//!   response, sees TTL -1 after an outage, and has no password option.
+//!
+//! The last three get events late in a blackhole. Two nodes of Patroni 4.1.5 that competed for the leader key kept
+//! their caches current, registered again after the outage, and recovered from token expiry.
 #![forbid(unsafe_code)]
 // These macros panic on a closed pipe: use `runner::system::console`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]

@@ -2,6 +2,8 @@
 //!
 //! If the test command finished before any fault affected it, it runs again with the first fault timed to hit its first
 //! request. If it exited before all client-facing faults were injected, it runs again with the remaining ones.
+//!
+//! A command that exits before the `--after` delay is not repeated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

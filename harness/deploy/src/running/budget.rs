@@ -1,5 +1,9 @@
 //! Limits how much the runs of one command add to the database of a running cluster. A key prefix cannot do that: the
 //! quota is cluster-wide, and deleted keys use space until the cluster is compacted.
+//!
+//! The budget is a third of the free quota of the fullest member, after up to about 18 MiB are set aside. If the quota
+//! is not reported, it is 16 MiB, or less if the database is close to etcd's default quota. In a run of 30 s or more,
+//! the clients slow down to make the budget last. A budget that is too small for a scenario's setup is a usage error.
 
 use api::pb::etcdserverpb as pb;
 use client::calls::Call;

@@ -1,4 +1,8 @@
 //! Injects faults into the links between remote members, and verifies their effects.
+//!
+//! * `probe` must succeed before the first partition, fail after `partition`, and succeed again after `heal`.
+//! * `slow` must print evidence of its change. If the command ignores one of its three parameters, the result says so.
+//! * `reset` must print the connections that it closed, at least once per run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

@@ -1,4 +1,8 @@
 //! Starts, stops and pauses remote members, and verifies each command by its effect on the client port.
+//!
+//! The port must open after `start`, and close after `kill` or `stop`. A member must be silent for a second after
+//! `pause`, and respond after `resume`. Only the targeted member is verified: if a command stops another too, that one
+//! is reported as crashed or unavailable. A `kill` command that sends SIGTERM goes unnoticed.
 
 use std::fs::{File, OpenOptions};
 use std::hash::{DefaultHasher, Hasher as _};

@@ -1,4 +1,11 @@
 //! Runs the commands of a deployment during one run.
+//!
+//! Commands such as `setup` run in the store file's directory, with gauntlet's environment plus `env`. They get a
+//! variable of `env` only if every placeholder in its value applies to them. `commands.log` in the run directory has
+//! their durations, exit codes and error output.
+//!
+//! A run cleans up with `heal`, `resume`, `kill` and `teardown` as needed, also after Ctrl-C, SIGTERM or SIGHUP. A
+//! second signal, or SIGKILL, skips that.
 
 mod links;
 mod members;

@@ -1,5 +1,8 @@
 //! Members that are controlled through the commands in a `cmd-file:` store file. [`Site`] runs and verifies the
 //! commands; this module records their effects in the same form as for local processes.
+//!
+//! A member whose port closes unexpectedly is recorded as crashed, with exit status -1. The recorded `pid` is not a
+//! process ID, but a counter that rises whenever any member starts.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,5 +1,10 @@
 //! Services: processes that a store depends on, such as its SQL database. A `cmd-file:` store file declares them. They
 //! run like members, but are not part of the cluster.
+//!
+//! Services start in the file's order, before the members. Each logs to `services/NAME/log`, and has a row in the
+//! report's timeline. `kill`, `pause` and `resume` signal the service and all of its descendants. `restart` always
+//! waits until the service is ready. A `cut` that isolates a member from all its peers also cuts it off from the
+//! services.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,18 @@
 //! Stores that are started by a user-supplied command.
+//!
+//! A command implies missing features by the placeholders that it does not use:
+//!
+//! * `{initial_cluster}`: `clusters` (unless the store file has `members`), `membership`, `learner`, `move-leader` and
+//!   `peer-proxies`
+//! * `{advertised_peer_url}`: `peer-proxies`
+//! * `{cert_file}`: `tls`
+//! * `{etcd_flags}`: `force-new-cluster`, `etcd-log` and `monitoring`
+//!
+//! `{etcd_flags}` expands to the flags of the `etcd` binary that the command names, or else to those of 3.5.16.
+//!
+//! A scenario is skipped if a missing feature is needed by its steps, its watches, a guarantee in its `tests`, requests
+//! that it adds to its profile, or most of its traffic. Otherwise the plan lists the omitted requests as
+//! `traffic.left_out`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,20 @@
 //! Adapts a plan to the flags that its members' binaries accept.
+//!
+//! A rejected flag is tried with and without the `experimental-` prefix, and as a feature gate. If no spelling works:
+//!
+//! * A flag of the user's, or one for a member's name, directory or addresses, is a usage error.
+//! * A flag that a built-in scenario, a step or TLS needs causes the scenario to be skipped.
+//! * For `--snapshot-count`, `--heartbeat-interval` and `--election-timeout`, etcd's default is used. A scenario that
+//!   sets another value is skipped.
+//! * A flag that the harness adds by itself, or that a hunt picks, is omitted.
+//!
+//! In three cases a scenario runs without a flag that it sets, and the result says so: the flag is known to be newer
+//! than the binary; it is `--max-snapshots`, which etcd's main branch has dropped; or it only makes an event more
+//! frequent in a built-in `states-*` scenario.
+//!
+//! A wrapper script or a `cmd:` store may change etcd's flags, so the checks that depend on them are off. They cover
+//! the quota, the causes of alarms and compactions, limits on requests and learners, client URLs, the minimum lease
+//! TTL, and lease checkpoints.
 
 use install::{FlagSet, Spelling};
 use scenarios::plan::{Action, ConfiguredBy, ListenerKind, Plan, StoreKind};

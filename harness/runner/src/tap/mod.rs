@@ -7,6 +7,18 @@
 //!
 //! A request that the history cannot represent is recorded as [`ClientEventKind::Unmodelled`], which limits the checks
 //! that it can affect.
+//!
+//! These requests limit the checks:
+//!
+//! * Lock or Campaign with a lease: clients' expired leases are not looked for, in the whole run.
+//! * A Lock or Election call without a lease, or a `WebSocket` that writes: the checks of keys, watches, leases and
+//!   locks, and of clients' expired leases and repeated writes.
+//! * A `WebSocket` that renews leases: the checks of leases.
+//! * Adding, updating or promoting a member, changing an alarm, or a downgrade: `live`, if the cluster does not
+//!   recover.
+//! * A member that the user's command starts, a `WebSocket` that changes auth, membership or alarms, or malformed HTTP:
+//!   all but `converges`, `serializable` and `process-stays-up`.
+//! * A `WebSocket` that reads or watches, or a response over 256 MiB (8 MiB with `--values`): only that request.
 
 mod calls;
 mod cluster_changes;

@@ -2,6 +2,15 @@
 //!
 //! rustls follows the rules of the public web. etcd's clients follow Go's, which also allow P-521 keys, version 1
 //! client certificates, and server certificates that are marked as a CA or are trusted directly.
+//!
+//! A member's certificate must be trusted directly or chain to a trusted CA, be within its validity period, allow
+//! server authentication, and have the endpoint's host among its subject alternative names. The supported formats are:
+//!
+//! * Files: PEM, with an unencrypted PKCS #1, PKCS #8 or SEC 1 key. Client and root certificates may be X.509 version
+//!   1.
+//! * Keys: RSA with 2048, 3072 or 4096 bits (members and CAs: 2048 to 8192); ECDSA P-256, P-384 and P-521; Ed25519.
+//! * Hashes: SHA-256 and SHA-384. SHA-512 works too, unless the issuer's key is P-256 or P-384.
+//! * Protocols: TLS 1.3, and TLS 1.2 with ECDHE and AES-GCM or `ChaCha20`.
 
 mod p521;
 #[cfg(test)]

@@ -2,6 +2,10 @@
 //!
 //! [`VARIABLE`] holds `http://127.0.0.1:PORT/SECRET`. A `POST` to `…/ACTION` or `…/ACTION/TARGET`, with the action's
 //! other fields in the query or as a form, responds with a [`FaultReceipt`] in JSON once the fault has taken effect.
+//!
+//! `lose_response` responds once it is waiting for the next write, and `blackhole_member` once traffic is being
+//! dropped, so that the test can send requests meanwhile. An invalid action, secret or method gets the status 400, 403
+//! or 405.
 
 mod server;
 

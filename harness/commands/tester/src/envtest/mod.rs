@@ -2,6 +2,9 @@
 //!
 //! [`install_program`] writes a script named `etcd`, which calls gauntlet to [`serve`]. Fixtures ignore the exit code of
 //! that process, so [`wrap_command`] runs the whole test command and combines the results of all its clusters.
+//!
+//! The script logs `ready to serve client requests`, as etcd does. The test command runs once, and its result also
+//! covers clusters that did not start. After SIGKILL, only what was already recorded can be checked.
 
 mod flags;
 mod serve;
