@@ -3,6 +3,9 @@
 //! In ordinary traffic every client soon waits for a write, so none enters the window of a race with the apply loop. Here
 //! the [readers](READERS) are clients of their own. Each kind meets every [change](CHANGES), in two workloads: one member
 //! serves far more requests than three, so it gets all changes that need no cluster.
+//!
+//! The `-cluster` scenarios need ptrace, because they set `shrink`. The readers `serializable` and `logins` run with
+//! auth on, while permissions change.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,8 @@
 //! The scenarios and the scopes of the `survey` step, which records values for exact comparison.
+//!
+//! IDs, ports and versions are replaced by names, and revisions are relative to the current one. Of sizes, durations
+//! and Raft indexes, only the presence or the sign is kept. A survey stops at a request that times out, and is
+//! discarded if an election interrupts it. A member without a quorum gets only the reads.
 
 use serde::{Deserialize, Serialize};
 

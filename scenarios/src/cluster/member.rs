@@ -2,6 +2,9 @@
 //!
 //! They follow those of `[cluster]`, and the last value of a setting counts. Code that depends on a setting therefore
 //! asks for one member's flags if the setting acts locally, and for every member's if it affects the whole cluster.
+//!
+//! Quotas, request limits and token TTLs act locally. If one member has a flag that turns a rule off, such as
+//! auto-compaction, the rule is off for the cluster, and the verdict lists it.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,10 @@
 //! This is swarm testing (Groce et al., ISSTA 2012). A scenario that has every feature spends little time on each, and one
 //! feature often suppresses the bug of another. So each scenario omits many rows, and sends the rest concurrently at a few
 //! keys. A caller that learns which rows matter can change their probabilities.
+//!
+//! A scenario has one member unless a row asks for more. Short steps repeat throughout, up to two faults run once, and
+//! a restore or damaged files come last. The triggers of unfixed bugs are left out. So are the faults for clients, and
+//! steps that need a particular binary, breakpoint or expectation.
 
 mod episodes;
 mod rows;

@@ -1,4 +1,7 @@
 //! The JSON Schemas of the files that users write. A test generates them from the parsers and the manual.
+//!
+//! In a `[[step]]`, taplo offers the fields of all actions, each with the actions that take it. taplo 0.10 cannot
+//! complete within `[[step.steps]]`.
 
 #[cfg(test)]
 mod editor_tests;

@@ -1,4 +1,7 @@
 //! Variations of a scenario: other settings, idle time and further steps, each as a patch of the scenario's TOML.
+//!
+//! Stores other than an etcd binary get only added steps, and upgrades only added clients. A variation that changes
+//! timing or responses is skipped for scenarios with limits, expectations, events, breakpoints or disk faults.
 
 mod idle;
 mod patch;

@@ -1,4 +1,18 @@
 //! Actions that change members' databases: corrupting a value, repairing it, and saving and restoring snapshots.
+//!
+//! A restore tool runs once for each member. If it fails, the step changes no data and the run is inconclusive. Keys,
+//! leases or accounts that differ from the snapshot's are a violation. If the tool bumps the revision, the verdict and
+//! the report renumber the revisions so that the bump takes two, and the stored records keep the real ones. Any other
+//! gap in the revisions stays a violation.
+//!
+//! `keep_ids` keeps the initial members' IDs, and the cluster ID if the cluster has exactly those members. If restored
+//! and unrestored members then run together, they may panic with `tocommit(…) is out of range`, or apply entries twice
+//! and diverge. etcd does not support that (etcd #9096), so only earlier violations count.
+//!
+//! A backup brings back its accounts, auth status, leases and alarms. A restored majority leaves two histories. The
+//! final one, which the report shows, omits each member's requests between backup and restore. The discarded one is
+//! checked only for `linearizable`, `watch`, `lease`, `locks`, `serializable`, `permitted`, `refused-has-no-effect` and
+//! `errors`.
 
 use std::io::Write as _;
 use std::path::Path;

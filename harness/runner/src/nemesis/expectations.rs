@@ -2,6 +2,11 @@
 //!
 //! The result is recorded as an observation, which the `limits` check reports. If the store's behaviour cannot be
 //! established, the step fails instead, and the run is inconclusive.
+//!
+//! A slow machine must only make the run inconclusive. So the time in which members waited for a CPU or the disk is
+//! subtracted from a late result. Timeouts and errors such as "no leader" are retried for another 20 s, after which the
+//! timeouts of a running, connected voter count as late. A result that stays wrong is a violation only if no member was
+//! starved of CPU.
 
 use std::fmt;
 use std::sync::atomic::Ordering;

@@ -2,6 +2,21 @@
 //!
 //! Raft assumes that a member keeps what it has acknowledged. A member that has lost entries does no harm as long as every
 //! majority has a member with all committed ones. Each step establishes that before it acts, or records that it could not.
+//!
+//! Later violations are inconclusive if it could not. A member without a WAL is started with
+//! `--initial-cluster-state=existing`.
+//!
+//! What a member may do on changed files follows from etcd's source:
+//!
+//! * After `damage_files` or `roll_back` it may exit or never serve: `decodeRecord` checks CRCs, and `commitTo` panics
+//!   on lost entries. Wrong data from a damaged database is the known bug `14102`.
+//! * A restored minority with a new cluster ID never serves, because `checkClusterCompatibilityFromHeader` rejects that
+//!   ID. It must not crash.
+//! * A removed member that is restarted may exit (`EtcdServer.run`). It gets reads, and is killed after 8 s.
+//! * `force_new_cluster` on a removed member must start it, although later writes may be lost. etcd panics instead,
+//!   which is the known bug `13848` (`GetEffectiveNodeIDsFromWALEntries`).
+//!
+//! A member that gets its original files back has no excuse for an exit, unless it had served or logged entries since.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,10 @@
 //! The `request` action: sends requests that must succeed, must be rejected, or must not succeed for a time.
 //!
 //! The arguments of named requests are chosen so that a request does little harm if a store wrongly accepts it.
+//!
+//! Requests about keys use [`KEY`], and those about users and roles [`ACCOUNT`]. `member_add` and `learner_add` name a
+//! reserved loopback port, whose member never starts. The `_duplicate` membership requests use the target's peer URL,
+//! alarm requests name its NOSPACE alarm, and `compact` and `downgrade_validate` have an invalid revision or version.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};

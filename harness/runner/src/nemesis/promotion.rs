@@ -2,6 +2,9 @@
 //!
 //! A follower forwards a promotion to the leader. It relays three of the leader's errors, and retries after any other
 //! until the request times out. Only the leader's log has the reason then.
+//!
+//! The step's result quotes that log. If the leader denied a user who had logged in, that violates `limits`, for
+//! `member_promote` as for a `request`.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
 //! Decides whether an error is a member's response to a step's request, or says nothing about the store.
+//!
+//! An error that etcd returns for the request itself, such as "permission denied", is the response at once. Other
+//! errors must be steady. "not leader" counts only for the target `"follower"`. Older releases reject a new member
+//! while voters are down, even if the others would be a quorum after the addition (known bug `PR 21641`).
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,9 @@
 //! The `unhelpful_clients` action: stalls connections, cancels and abandons calls, and samples what a member holds for
 //! them.
+//!
+//! Stalled connections go to each client listener and, unless members have network namespaces, to the peer port. They
+//! send nothing, part of the TLS handshake (without TLS, of the HTTP/2 preface), or part of an HTTP request. Of each
+//! kind of stream, `count` are never read, and as many are canceled together.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -3,6 +3,33 @@
 //!
 //! A check fails only on positive evidence, such as a response, and never on a timeout. A slow machine therefore
 //! cannot fail it.
+//!
+//! Signals go to the process group of the store's command, which is killed when the command exits. Two cases are not
+//! detected: a forwarder in the group whose store is outside it, and members in namespaces that do not use the network.
+//!
+//! A step must change at least one target, except `heal` and the steps of generated scenarios. Besides the cases in
+//! `super::ineffective`, a step fails for these reasons:
+//!
+//! * A step that stops a member: its client port still responds after the exit.
+//! * `pause`: a process outside the member's group serves the client port.
+//! * `kill`: the member has already exited, unless from an injected error or corruption.
+//! * `restart`: another process has the member's port, or the member does not become ready.
+//! * `cut`, `slow_link`, `drop_connections`: the link does not exist, or a serving member bypassed the proxies.
+//! * `power_loss`, `disk_fault`: the member served without writing to its simulated disk.
+//! * `arm`, `delay_threads`, `disk_fault`, `gofail`: the fault never triggers and is not `optional`. gofail before 0.2
+//!   cannot be verified.
+//! * `swap`: no member starts afterwards.
+//! * `move_leader`: the target keeps reporting the old leader.
+//! * `alarm_raise`, `corrupt_alarm`: the response lists no alarm.
+//! * `corrupt_value`: the database lacks the key.
+//! * `damage_files`, `roll_back`, `restore_backup`: the member runs, no file matches, there is no differing copy, or
+//!   the member was restored before.
+//! * `restore`, `backup`: the revision changes during every attempt at a snapshot, or a restored member does not become
+//!   ready.
+//! * `inspect`: a hash request gets no response, or etcd (not another store) serves none of the pages.
+//! * Any other request is not acknowledged. A kill may interrupt a defragmentation, however.
+//!
+//! A pass prints how many faults took effect, which is `faults` in `story.json`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,24 @@
 //! Notices a store that hangs during traffic, so that its run ends soon and with a verdict.
+//!
+//! Reads are not probed if a step can block members; traffic then lasts its planned time. A hang also shows in other
+//! ways:
+//!
+//! * A store does not serve within 50 s of its first start. Setup faults are healed, and it gets another 30 s. The run
+//!   is inconclusive if the store is starved, or is a command that does not listen or has several members, since its
+//!   addresses may be wrong.
+//! * Steps fail after a long wait (see `crate::nemesis`).
+//! * A member does not exit within 20 s plus four election timeouts of SIGTERM, or up to four times as long if it is
+//!   starved. It is killed, and the remaining steps are skipped. This only fails the step if the member had a fault
+//!   meanwhile, was starved, or is a command.
+//!
+//! After a hang, the run keeps its data. Its summary names the missing quorum, with each member's term, vote, last and
+//! committed index and member list from its files.
+//!
+//! If goroutines of a hung member wait for locks, the hang is a deadlock, and `facts.circumstances.blocked` in
+//! `verdict.json` lists their functions. `reproduce`, `shrink`, `bisect` and a comparison's retests do not wait 30 s
+//! for it again. They take the stacks of an idle member once two reads in a row have each exceeded an election timeout
+//! by 1 s. The run violates `live` if most of the blocked functions are the same, and is inconclusive otherwise. Plans
+//! with a step that can block members, other than `delay_threads`, wait the full time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

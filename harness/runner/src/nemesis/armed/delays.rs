@@ -1,4 +1,9 @@
 //! The `delay_threads` step: an armed fault that outlasts restarts, and whose every hold is recorded.
+//!
+//! The delays begin within half a second, and again after each restart of a target. They end with `disarm`, `heal` or
+//! the traffic, before watchers wait for their last events. Before Go 1.20, threads are held after calls, and an offset
+//! replaces the line number. A line takes one to three breakpoints, and a scenario that needs more than 1,900 is
+//! skipped. So is one that names Go's standard library, in which breakpoints are not safe.
 
 use std::sync::Arc;
 use std::time::Duration;

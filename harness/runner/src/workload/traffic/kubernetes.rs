@@ -3,6 +3,8 @@
 //! An object is written on the condition that its mod revision is the one the server knows. On a conflict, the
 //! response contains the current object and the server retries. All pages of a list use the first page's revision.
 //! Servers take turns compacting: the version of one key shows whether another server compacted first.
+//!
+//! Events are updates under the last prefix, with a lease that up to 1,000 keys share for a twentieth of its TTL.
 
 use std::time::{Duration, Instant};
 

@@ -2,6 +2,9 @@
 //!
 //! With a user, the watcher and each of its readers have their own token. A stream keeps the token with which it was
 //! opened, as in etcd's client, so a new login takes effect with the next stream.
+//!
+//! A staggered watch may therefore be rejected because that token has expired. After a rejection, the watcher logs in
+//! again. Half of the watches set `prev_kv`. One in ten filters out puts, and one in ten deletes.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
