@@ -1,6 +1,7 @@
 //! `gauntlet check FILE` and `gauntlet history convert`, through the real command.
 
 pub(crate) mod report;
+mod robustness;
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -83,6 +84,58 @@ fn violation_is_printed_with_its_proof() {
     let output = gauntlet(&["check", "jepsen.log"], dir.path());
     assert_eq!(code(&output), 1, "{}", stderr(&output));
     assert_eq!(stdout(&output), include_str!("check_file/stale.txt"));
+}
+
+#[test]
+fn a_read_of_a_failed_write_cites_that_write() {
+    let log = |operations: &[(&str, &str, &str, &str)]| -> String {
+        let lines = operations.iter().map(|(f, sent, end, received)| {
+            format!("0 :invoke :{f} {sent}\n0 :{end} :{f} {received}\n")
+        });
+        lines.collect()
+    };
+    let write = |value, end| ("write", value, end, value);
+    let read = |value| ("read", "nil", "ok", value);
+    for (operations, is_cited) in [
+        (
+            &[write("7", "ok"), write("41", "fail"), read("41")][..],
+            true,
+        ),
+        (
+            &[
+                ("add", "7", "ok", "7"),
+                ("add", "41", "fail", "41"),
+                read("#{7 41}"),
+            ],
+            true,
+        ),
+        (
+            &[
+                write("[:a 7]", "ok"),
+                write("[:b 41]", "fail"),
+                ("read", "[:a nil]", "ok", "[:a 41]"),
+            ],
+            false,
+        ),
+        (&[write("7", "ok"), read("41"), write("41", "fail")], false),
+        (
+            &[
+                write("7", "ok"),
+                write("41", "fail"),
+                write("41", "ok"),
+                write("7", "ok"),
+                read("41"),
+            ],
+            false,
+        ),
+    ] {
+        let dir = files(&[("log", &log(operations))]);
+        let output = gauntlet(&["check", "log"], dir.path());
+        let text = stdout(&output);
+        assert_eq!(code(&output), 1, "{text}{}", stderr(&output));
+        assert_eq!(text.contains("recorded as :fail"), is_cited, "{text}");
+        assert_eq!(text.contains("is from lines 3 and 4"), is_cited, "{text}");
+    }
 }
 
 #[test]

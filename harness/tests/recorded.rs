@@ -247,7 +247,7 @@ fn row(tables: &mut Tables, name: &str, dir: &Path) {
     }
 }
 
-/// Appends a run's headline, fix, explanation and proof, with faulty members in brackets.
+/// Appends a run's headline, guarantees, fix, explanation and proofs, with faulty members in brackets.
 fn reported(table: &mut String, name: &str, story: &Story) {
     let marked = |text: &str| -> String {
         let parts = story.parts(text).into_iter();
@@ -258,15 +258,19 @@ fn reported(table: &mut String, name: &str, story: &Story) {
         parts.collect()
     };
     writeln!(table, "{name}").expect("text");
-    let proof = story.proof.iter();
-    let lead = proof.clone().map(|proof| &proof.lead);
-    let texts = [&story.sentence, &story.fix, &story.about].into_iter();
-    for text in texts.chain(lead).filter(|text| !text.is_empty()) {
+    let guarantees = story.guarantees.line();
+    let texts = [&story.sentence, &guarantees, &story.fix, &story.about];
+    for text in texts.into_iter().filter(|text| !text.is_empty()) {
         writeln!(table, "  {}", marked(text)).expect("text");
     }
-    for one in proof.flat_map(|proof| &proof.requests) {
-        let (odd, at) = (if one.odd { " <" } else { "" }, reports::moment(one.from));
-        writeln!(table, "    {:<3} {at:>8}  {}{odd}", one.member, one.text).expect("text");
+    for proof in story.guarantees.counterexample.iter().chain(&story.proof) {
+        if !proof.lead.is_empty() {
+            writeln!(table, "  {}", marked(&proof.lead)).expect("text");
+        }
+        for one in &proof.requests {
+            let (odd, at) = (if one.odd { " <" } else { "" }, reports::moment(one.from));
+            writeln!(table, "    {:<3} {at:>8}  {}{odd}", one.member, one.text).expect("text");
+        }
     }
     table.push('\n');
 }

@@ -3,6 +3,8 @@
 //! Such a history is a run without a plan, faults, logs or a final state, so the page omits those sections. A history of
 //! etcd has the same records as a run. Any other has only [`Operation`]s in words, and an order in place of times.
 
+pub mod index;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{Invoke, Record, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
@@ -21,6 +23,9 @@ pub(crate) const ANY_MEMBER: &str = "etcd";
 /// The heading above the lanes of [`Operation`]s.
 pub(crate) const PROCESSES: &str = "Processes";
 
+pub(crate) const MEMBERS_NOT_CHECKED: &str =
+    "The members' files were not checked. To compare them:";
+
 /// A checked history.
 #[derive(Debug)]
 pub struct History {
@@ -38,6 +43,12 @@ pub struct History {
     pub cut: Option<String>,
     /// For a log, a sentence that counts the lines that were read as operations.
     pub lines_read: Option<String>,
+    /// The command that compares the members' files, if a robustness report has them.
+    pub inspect_command: Option<String>,
+    /// Whether the clients of `records` have the numbers of a robustness report's directories.
+    pub has_client_dirs: bool,
+    /// The file and line of each record that a finding cites.
+    pub places: BTreeMap<u64, String>,
     /// Empty unless this is a history of etcd.
     pub records: run::Recorded,
     /// Empty for a history of etcd. Findings cite them by index.
@@ -160,7 +171,7 @@ impl History {
     }
 
     /// A robustness report names a member only in a response. A failed request joins the lane of its client's other
-    /// requests, if those all went to one member. The report numbers the clients of watches separately.
+    /// requests, if those all went to one member. A watch may have gone to another member.
     fn infer_members(&mut self) {
         let mut members: BTreeMap<u32, BTreeSet<String>> = BTreeMap::new();
         for request in self.requests().filter(|request| !request.member.is_empty()) {

@@ -76,8 +76,8 @@ pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
 #[doc(hidden)]
 pub use story::focus;
 pub use story::{
-    Bug, Context, ContextEvent, Part, Proof, RaftState, RaftStates, Relevance, Request, Story,
-    store_of,
+    Bug, Context, ContextEvent, Guarantees, Part, Proof, RaftState, RaftStates, Relevance, Request,
+    Story, store_of,
 };
 #[doc(hidden)]
 pub use story::{DatabaseEvidence, WrongWrite};

@@ -47,7 +47,7 @@ fn describe_inconclusive(check: &CheckReport, exit: Exit) -> Option<String> {
         }
         _ => "inconclusive",
     };
-    Some(format!("the {} check ({why})", check.guarantee))
+    Some(format!("the `{}` check ({why})", check.guarantee))
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
         let mut judgement = Judgement::read(judgement.to_string().as_bytes()).unwrap();
         assert_eq!(
             not_checked(&judgement),
-            ["the watch check (inconclusive)", "2 limits (too old)"]
+            ["the `watch` check (inconclusive)", "2 limits (too old)"]
         );
 
         let mut reason = checker::verdict::Finding::default();
@@ -77,7 +77,7 @@ mod tests {
         judgement.checks[1].findings.push(reason);
         assert_eq!(
             not_checked(&judgement)[0],
-            "the watch check (the known bug may have caused what it found)"
+            "the `watch` check (the known bug may have caused what it found)"
         );
         judgement.exit = Exit::Violated.code();
         assert_eq!(not_checked(&judgement), ["2 limits (too old)"]);

@@ -96,6 +96,33 @@ impl<'a> Recorded<'a> {
         self.import.map_or(&[], |history| &history.operations)
     }
 
+    /// The lines of an imported operation, and their file if the history has several.
+    pub(crate) fn place_in_file(&self, id: u64) -> Option<&'a str> {
+        match self.operations().get(id as usize) {
+            Some(operation) => Some(&operation.lines),
+            None => self.import?.places.get(&id).map(String::as_str),
+        }
+    }
+
+    /// What precedes the number in a client's name.
+    pub(crate) fn client_prefix(&self) -> &'static str {
+        match self.import {
+            Some(history) if history.has_client_dirs => "client-",
+            _ if !self.operations().is_empty() => "p",
+            _ => "c",
+        }
+    }
+
+    /// Renames the client with which `text` starts, such as `c3`, as the history's files name it.
+    pub(crate) fn name_client(&self, text: &str) -> String {
+        match text.strip_prefix('c') {
+            Some(rest) if rest.starts_with(|first: char| first.is_ascii_digit()) => {
+                format!("{}{rest}", self.client_prefix())
+            }
+            _ => text.to_owned(),
+        }
+    }
+
     /// Formats a time, with enough digits to distinguish times that are `apart` nanoseconds apart.
     pub(crate) fn describe_time(&self, at: u64, apart: u64) -> String {
         if self.has_times {

@@ -1,11 +1,12 @@
 //! Renders a run as text, for the terminal and for `witness.txt`.
 
 use checker::history::words::{Detail, answer, count, printable};
-use checker::verdict::{Finding, Judgement, Verdict};
+use checker::verdict::{Finding, Guarantee, Judgement, Verdict};
 use scenarios::Comparison;
 use scenarios::plan::{Expectation, ExpectedVerdict};
 
 use crate::recorded::{Recorded, asked, who};
+use crate::story::NOT_LINEARIZABLE;
 use crate::text::{Text, TextStyle};
 use crate::{Context, Proof, Report, Story, clock, commands, members, test_result};
 
@@ -48,8 +49,16 @@ fn write_pass(text: &mut Text<'_>, story: &Story) {
     text.add(TextStyle::Plain, &story.sentence);
     text.add(TextStyle::Dim, &format!("   {}", extent.join(", ")));
     text.end();
+    write_guarantees(text, story);
     if !story.about.is_empty() {
         text.summary((TextStyle::Plain, "  "), &story.about, &TextStyle::Plain);
+    }
+}
+
+fn write_guarantees(text: &mut Text<'_>, story: &Story) {
+    let line = story.guarantees.line();
+    if !line.is_empty() {
+        text.paragraph("  ", &line);
     }
 }
 
@@ -63,6 +72,7 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
         _ => (TextStyle::Bold, "? "),
     };
     text.summary(sign, &story.sentence, &TextStyle::Bold);
+    write_guarantees(text, story);
     if !story.fix.is_empty() {
         text.paragraph("  ", &story.fix);
     }
@@ -87,9 +97,9 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
             )));
         }
     }
-    if let Some(proof) = &story.proof {
+    for (guarantee, proof) in story.proofs() {
         text.end();
-        write_proof(text, proof);
+        write_proof(text, guarantee, proof);
     }
     if let Some(context) = &story.context {
         write_context(text, story, context);
@@ -137,8 +147,14 @@ fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
 }
 
 /// Lists the requests that prove a violation, in order. A wrong response has a sign, since logs have no colour.
-fn write_proof(text: &mut Text<'_>, proof: &Proof) {
-    let lead = format!("{} {}", proof.lead, proof.question);
+fn write_proof(text: &mut Text<'_>, guarantee: &str, proof: &Proof) {
+    let is_counterexample = guarantee == Guarantee::Linearizable.name();
+    let verdict = if is_counterexample {
+        NOT_LINEARIZABLE
+    } else {
+        ""
+    };
+    let lead = format!("{verdict} {} {}", proof.lead, proof.question);
     if !lead.trim().is_empty() {
         text.paragraph("  ", lead.trim());
     }

@@ -12,6 +12,7 @@ pub(crate) fn story() -> Story {
         "scenario": "apply-crash",
         "store": "etcd 3.4.23",
         "sentence": "m3 has different data from m1 and m2.",
+        "guarantees": { "violated": ["linearizable", "durable"], "lost_writes": [67] },
         "mend": "Not a known bug.",
         "about": "k/1 is <script>alert(1)</script> on m3.",
         "odd": ["m3"],
@@ -34,7 +35,11 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         outcome,
         exit,
         summary: summary.into(),
-        broken: Vec::new(),
+        broken: match outcome {
+            Outcome::New => vec!["linearizable".into(), "durable".into()],
+            Outcome::Known => vec!["converges".into()],
+            _ => Vec::new(),
+        },
         missing: Vec::new(),
         unchecked_limits: false,
         not_checked: Vec::new(),
@@ -200,15 +205,13 @@ fn the_log_is_short_however_large_the_suite() {
     let mut suite = suite(many(Known).chain(many(NotRun)).collect());
     let log = text(&suite, "runs");
     assert_fits(&log, 8);
-    assert!(
-        log.contains("#1           runs/Known-1/report.html"),
-        "{log}"
-    );
+    let known_bugs = reports::suite::known_bugs_text(&suite, "runs");
+    assert_eq!(known_bugs.matches("/report.html\n").count(), 200);
     assert!(
         log.contains("200 scenarios; parts of 400 scenarios"),
         "{log}"
     );
-    assert!(html(&suite).contains("Known-199/report.html\">#199<"));
+    assert!(html(&suite).contains("Known-199/report.html\">Known bug #199<"));
 
     suite.cells.extend(many(Undecided).chain(many(New)));
     suite.finds = vec!["Compact hangs".into(); 50];
@@ -433,4 +436,29 @@ fn every_summary_says_what_was_not_checked() {
         }
     }
     assert_eq!(html(&suite).matches("✓*").count(), 2);
+}
+
+#[test]
+fn every_known_bug_has_its_title_and_report() {
+    let mut cell = cell("defrag-crash", 0, &[Outcome::Known]);
+    cell.runs[0].dir = Some("defrag-crash/1".into());
+    cell.runs[0].story = Some(Story {
+        bugs: cell.bugs.clone(),
+        ..Story::default()
+    });
+    let suite = suite(vec![cell]);
+    for rendered in [
+        reports::suite::known_bugs_text(&suite, "runs"),
+        html(&suite),
+        github::summary(&suite),
+    ] {
+        for part in [
+            "Defragmentation commits data",
+            "Fixed in",
+            "converges",
+            "defrag-crash/1/report.html",
+        ] {
+            assert!(rendered.contains(part), "{part}: {rendered}");
+        }
+    }
 }

@@ -3,8 +3,8 @@
 //!
 //! A `held_*` value is the growth of `open_files`, `goroutines` or `watchers` until just before those clients leave.
 //! `open_files` and `memory` come from `/proc`, the counts of files from the data directory, and the rest from HTTP;
-//! `db_size` can also come from Status. A store without HTTP endpoints has none of those values. `wal_files` and
-//! `snapshot_files` need a `*.wal` file. A restart resets a member's counters.
+//! `db_size` can also come from Status. A store without HTTP endpoints lacks only the values from HTTP. `wal_files`
+//! and `snapshot_files` need a `*.wal` file. A restart resets a member's counters.
 
 use std::collections::BTreeMap;
 

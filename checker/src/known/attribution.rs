@@ -7,7 +7,8 @@
 //! A bug *damages state* if it breaks a guarantee for which `Guarantee::is_of_state` is true. Damaged state can cause
 //! almost any symptom, so such a bug explains any violation of its `breaks`, except a crash. But a signature without
 //! `says`, `site` or `after` describes the symptom completely, so a bug with such a signature must match it. Other bugs
-//! only make responses wrong. Their consequences are only what their `causes` describe.
+//! only make responses wrong. Their consequences are only what their `causes` describe. In its own scenario, such a bug
+//! with signatures explains only what its `shows` and `causes` describe.
 //!
 //! Attribution by scenario has three more conditions, so that a known bug does not hide a new one:
 //!

@@ -11,12 +11,17 @@ pub enum ApiArea {
     Headers,
     /// Status, hashes, snapshots and downgrades.
     Status,
+    /// Member lists, and the errors of membership changes.
     Members,
+    /// Alarm lists, and "no space" errors.
     Alarms,
+    /// Lists of users and roles, and auth errors.
     Accounts,
+    /// The fields of lease responses.
     Leases,
     /// Which invalid requests are rejected, and with which error.
     Errors,
+    /// The fields of watch messages.
     Watches,
 }
 

@@ -19,24 +19,41 @@ pub fn jepsen(
     format: Format,
     workload: Workload,
 ) -> Result<History, ImportError> {
+    read(input, format, workload, Failures::Definite)
+}
+
+/// How to take the outcome of an operation that is recorded as `:fail`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failures {
+    Definite,
+    /// Except for a compare-and-set that saw another value.
+    Unknown,
+}
+
+pub(super) fn read(
+    input: impl BufRead,
+    format: Format,
+    workload: Workload,
+    failures: Failures,
+) -> Result<History, ImportError> {
     Ok(match workload {
-        Workload::Register => History::Registers(objects(input, format, "register")?),
+        Workload::Register => History::Registers(objects(input, format, "register", failures)?),
         Workload::VersionedRegister => {
-            History::VersionedRegisters(objects(input, format, "register with versions")?)
+            History::VersionedRegisters(objects(input, format, "register with versions", failures)?)
         }
         Workload::MultiRegister => {
-            History::MultiRegisters(objects(input, format, "multi-register")?)
+            History::MultiRegisters(objects(input, format, "multi-register", failures)?)
         }
-        Workload::Set => History::Sets(objects(input, format, "set")?),
-        Workload::Queue => History::Queues(objects(input, format, "queue")?),
-        Workload::Mutex => History::Mutexes(objects(input, format, "mutex")?),
+        Workload::Set => History::Sets(objects(input, format, "set", failures)?),
+        Workload::Queue => History::Queues(objects(input, format, "queue", failures)?),
+        Workload::Mutex => History::Mutexes(objects(input, format, "mutex", failures)?),
         Workload::ListAppend => History::ListAppend(list_append(input, format)?),
     })
 }
 
 /// Reads a log of a compare-and-set register.
 pub fn jepsen_log(input: impl BufRead) -> Result<Objects<CasRegisterOp>, ImportError> {
-    objects(input, Format::JepsenLog, "register")
+    objects(input, Format::JepsenLog, "register", Failures::Definite)
 }
 
 type Keyed<'a, Request> = (Option<&'a Form>, Request);
@@ -69,6 +86,7 @@ fn objects<Op: FromJepsen>(
     input: impl BufRead,
     format: Format,
     what: &str,
+    failures: Failures,
 ) -> Result<Objects<Op>, ImportError> {
     let mut builder: Builder<Op, (bool, Op::Request)> = Builder::new();
     let mut values = Values::default();
@@ -90,7 +108,11 @@ fn objects<Op: FromJepsen>(
             return Ok(true);
         }
         builder.complete(event.process, place, |(has_key, request)| {
-            if event.kind == Kind::Info {
+            let saw_other_value =
+                event.f == "cas" && (event.error.is_none() || event.is_error(OTHER_VALUE));
+            let is_doubted =
+                event.kind == Kind::Fail && failures == Failures::Unknown && !saw_other_value;
+            if event.kind == Kind::Info || is_doubted {
                 return Ok(Op::unknown(request));
             }
             let value = if has_key {

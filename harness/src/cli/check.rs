@@ -7,17 +7,18 @@ use checker::history::Folder;
 use checker::history::words::printable;
 use checker::verdict::{Exit, Judgement, Verdict};
 use clap::Args;
-use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
+use foreign::import::{OF_JEPSEN, of_jepsen};
 use reports::quoted;
 use runner::judging::{self, Sealed, StoredRun};
 use runner::run::SearchStatus;
-use runner::run::archive::{Archive, TruncatedArchive};
+use runner::run::archive::{Archive, TruncatedArchive, has_robustness_reports};
 use runner::run::run_dir::if_readable;
 use runner::run::{measurements, segments};
 use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::usage::usage;
 use triage::rerun::run_directory;
 
+use super::robustness::{self, Results};
 use super::{KnownBugs, check_file as file};
 use crate::cli::conclusion::{Conclusion, Coverage};
 
@@ -28,7 +29,7 @@ Examples:
   gauntlet check store/latest            a run directory of Jepsen
   gauntlet check run.tar.xz              an archive of a run: .zip, .tar, .tar.gz, .tar.xz, .tar.zst
   gauntlet check jepsen.log --timeout 1m --json
-  gauntlet check /tmp/TestRobustness     a report directory of etcd's robustness test
+  gauntlet check results.zip             a job of etcd's robustness tests, or any directory in it
 
 Formats of files, detected by content:
   history-jsonl    gauntlet's own history.jsonl
@@ -44,12 +45,12 @@ Each may be compressed by gzip, xz or zstd.";
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArgs {
-    /// A run directory, a history file, an archive of either, or an output directory of Jepsen or etcd's robustness test.
+    /// A run directory, a history file, an output directory of Jepsen or etcd's robustness tests, or an archive of any of these.
     path: PathBuf,
     /// Write the verdict, the counterexample and the report into the run directory.
     #[arg(long)]
     write: bool,
-    /// Print the verdict as one JSON object.
+    /// Print the verdict as one JSON object, or one per line for several reports of etcd's robustness tests.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -63,6 +64,8 @@ pub(super) struct Input {
     pub(super) archive: Option<Archive>,
     /// False for another tool's history.
     pub(super) is_run: bool,
+    /// Set for the results of etcd's robustness tests.
+    pub(super) results: Option<Results>,
 }
 
 impl Input {
@@ -74,35 +77,69 @@ impl Input {
                 "{name} does not exist; pass a file or directory"
             )));
         }
-        let archive = if path.is_file() {
-            match Archive::read(path, &in_archives()) {
-                Ok(archive) => archive,
+        if path.is_file() {
+            return match Self::open_file(path) {
+                Ok(input) => Ok(Some(input)),
                 Err(error) if error.is::<TruncatedArchive>() => {
                     errln!("gauntlet: inconclusive: {name}: {error:#}");
-                    return Ok(None);
+                    Ok(None)
                 }
-                Err(error) => return Err(usage(format!("{name}: {error:#}"))),
-            }
-        } else {
+                Err(error) => Err(usage(printable(&format!("{name}: {error:#}")))),
+            };
+        }
+        let has_plan = path.join("plan.toml").exists();
+        let is_jepsen = !has_plan && of_jepsen(path).is_some();
+        let results = if has_plan || is_jepsen || !path.is_dir() {
             None
+        } else {
+            Results::in_dir(path)?
         };
-        let is_run = match &archive {
-            Some(archive) => archive.files.contains_key("plan.toml"),
-            None => !is_of_another_tool(path),
+        Ok(Some(Self {
+            archive: None,
+            is_run: !is_jepsen && results.is_none(),
+            results,
+        }))
+    }
+
+    fn open_file(path: &Path) -> anyhow::Result<Self> {
+        let (archive, results) = match Archive::read(path, &in_archives()) {
+            Err(error) if has_robustness_reports(&error) => {
+                let results = Results::in_archive(path)?;
+                (
+                    None,
+                    Some(results.context("its operations.json is not in a directory client-N")?),
+                )
+            }
+            archive => (archive?, None),
         };
-        Ok(Some(Self { archive, is_run }))
+        let is_run = archive
+            .as_ref()
+            .is_some_and(|archive| archive.files.contains_key("plan.toml"));
+        Ok(Self {
+            archive,
+            is_run,
+            results,
+        })
     }
 }
 
 pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
     args.known.read()?;
-    let Some(Input { archive, is_run }) = Input::open(&args.path)? else {
+    let Some(Input {
+        archive,
+        is_run,
+        results,
+    }) = Input::open(&args.path)?
+    else {
         return Ok(Conclusion::failure(Exit::Inconclusive));
     };
     if args.write && (archive.is_some() || !is_run) {
         return Err(usage(
             "--write needs a run directory, not an archive or another tool's history: omit it, or use gauntlet report",
         ));
+    }
+    if let Some(results) = results {
+        return robustness::check(&results, &args.file, args.json);
     }
     if !is_run {
         return file::check(&args.path, archive.as_ref(), &args.file, args.json);
@@ -191,12 +228,6 @@ fn in_archives() -> Vec<&'static str> {
         "observations.jsonl",
     ];
     of_a_run.into_iter().chain(OF_JEPSEN).collect()
-}
-
-/// Whether a path is a file or another tool's directory, as opposed to a gauntlet run directory.
-fn is_of_another_tool(path: &Path) -> bool {
-    let is_theirs = || etcd_report::is_report(path) || of_jepsen(path).is_some();
-    path.is_file() || !path.join("plan.toml").exists() && is_theirs()
 }
 
 fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use checker::history::words::{printable, verb};
 use checker::history::{Folder, open_lines};
 use checker::verdict::{Exit, Verdict};
-use foreign::import::judge::{Judged, MODELS, Options, judge_bare};
+use foreign::import::judge::{Judged, MODELS, Options, cite_failed_write, judge_bare};
 use foreign::import::{
     Format, History, LogLines, OF_JEPSEN, compression_cut, file_compression_cut, judge, log_lines,
     of_jepsen, read_from, read_path,
@@ -26,7 +26,7 @@ use runner::system::usage::usage;
 
 use crate::cli::conclusion::{Conclusion, Coverage};
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(super) struct Args {
     /// Format of the file [default: detected from its content].
     #[arg(long)]
@@ -156,16 +156,18 @@ pub(super) fn read_and_judge(
         }
         read => read?,
     };
-    tracing::debug!(?format, operations = history.len(), "checking a history");
-    let _timer = SearchTimer::with_flag(args.timeout(), stop.clone());
-    let _status = SearchStatus::show();
-    let read = Read {
-        format,
-        operations: history.len(),
-        lines,
-        cut: history.cut().map(ToString::to_string),
-        judged: judge(&history, &args.options(stop)).map_err(|e| usage(e.to_string()))?,
-    };
+    let mut read = Read::judge(format, &history, lines, args, stop)?;
+    match archive {
+        Some(archive) => {
+            let name = history_in(path, archive)?;
+            let folder = Folder::Files(&archive.files);
+            cite_failed_write(&history, format, || folder.open(name), &mut read.judged);
+        }
+        None => {
+            let file = of_jepsen(path).unwrap_or_else(|| path.to_owned());
+            cite_failed_write(&history, format, || open_lines(&file), &mut read.judged);
+        }
+    }
     Ok(Some((read, history)))
 }
 
@@ -198,9 +200,10 @@ pub(super) fn check(
     if json {
         outln!("{}", object(path, &read, conclusion.exit()));
     } else {
+        let text = describe(path, &read, &args.command("report", path));
         out(format_args!(
-            "{}",
-            text(path, &read, &args.command("report", path))
+            "{text}verdict: {}\n",
+            read.judged.verdict().name()
         ));
     }
     Ok(conclusion)
@@ -208,13 +211,34 @@ pub(super) fn check(
 
 pub(super) struct Read {
     pub(super) format: Format,
-    operations: usize,
+    pub(super) operations: usize,
     /// Where and why the file is truncated, if it is.
     pub(super) cut: Option<String>,
     /// Counts of the lines that were read and ignored. Only for Jepsen logs, the one format in which lines may be
     /// ignored.
     pub(super) lines: Option<LogLines>,
     pub(super) judged: Judged,
+}
+
+impl Read {
+    pub(super) fn judge(
+        format: Format,
+        history: &History,
+        lines: Option<LogLines>,
+        args: &Args,
+        stop: &Arc<AtomicBool>,
+    ) -> anyhow::Result<Self> {
+        tracing::debug!(?format, operations = history.len(), "checking a history");
+        let _timer = SearchTimer::with_flag(args.timeout(), stop.clone());
+        let _status = SearchStatus::show();
+        Ok(Self {
+            format,
+            operations: history.len(),
+            lines,
+            cut: history.cut().map(ToString::to_string),
+            judged: judge(history, &args.options(stop)).map_err(|e| usage(e.to_string()))?,
+        })
+    }
 }
 
 /// Reads a history from a file or a directory; for a Jepsen log, also counts its lines.
@@ -254,22 +278,29 @@ fn plainly_holds(path: &Path, args: &Args, stop: &Arc<AtomicBool>) -> Option<(Ju
     file_compression_cut(path).ok()?.is_none().then_some(holds)
 }
 
-fn in_archive(
-    path: &Path,
-    archive: &Archive,
-    format: Option<Format>,
-) -> anyhow::Result<(Format, History, Option<LogLines>)> {
+/// The name of an archive's history file.
+fn history_in<'a>(path: &Path, archive: &'a Archive) -> anyhow::Result<&'a str> {
     let folder = Folder::Files(&archive.files);
     let mut names = ["history.jsonl"].into_iter().chain(OF_JEPSEN);
     let files = &archive.files;
     let sole = files.keys().next().filter(|_| files.len() == 1);
     let found = names.find(|name| folder.open(name).is_ok());
-    let name = found.or(sole.map(String::as_str)).ok_or_else(|| {
+    found.or(sole.map(String::as_str)).ok_or_else(|| {
         usage(format!(
             "{} is an archive without a run or a history.edn: unpack it, and pass the history file",
             path.display()
         ))
-    })?;
+    })
+}
+
+fn in_archive(
+    path: &Path,
+    archive: &Archive,
+    format: Option<Format>,
+) -> anyhow::Result<(Format, History, Option<LogLines>)> {
+    let files = &archive.files;
+    let folder = Folder::Files(files);
+    let name = history_in(path, archive)?;
     let read = read_from(&path.join(name), || folder.open(name), format);
     let (format, mut history) = read.map_err(|error| usage(error.to_string()))?;
     if let Some(bytes) = files.get(&format!("{name}.gz")).or(files.get(name))
@@ -280,7 +311,7 @@ fn in_archive(
     Ok((format, history, count_lines(format, || folder.open(name))?))
 }
 
-fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
+pub(super) fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
     let judged = &read.judged;
     serde_json::json!({
         "build": runner::BUILD,
@@ -300,11 +331,12 @@ fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
     })
 }
 
-fn text(path: &Path, read: &Read, report_command: &str) -> String {
+/// Describes each check, without the last line, which has the verdict.
+pub(super) fn describe(path: &Path, read: &Read, report_command: &str) -> String {
     let judged = &read.judged;
     let mut text = format!(
         "{}: {}, {} {}, model {}\n",
-        path.display(),
+        printable(&path.to_string_lossy()),
         read.format,
         read.operations,
         verb(read.operations, "operation", "operations"),
@@ -337,6 +369,5 @@ fn text(path: &Path, read: &Read, report_command: &str) -> String {
     if judged.verdict() == Verdict::Violated {
         let _ = writeln!(text, "  Timeline      {}", printable(report_command));
     }
-    let _ = writeln!(text, "verdict: {}", judged.verdict().name());
     text
 }

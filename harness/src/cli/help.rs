@@ -9,17 +9,15 @@ use clap::builder::StyledStr;
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
         "Start here",
-        &["run", "ci", "audit", "inspect", "test", "fault"],
+        &["run", "list", "ci", "reproduce", "check", "report"],
     ),
     (
-        "Find and narrow down bugs",
-        &["hunt", "reproduce", "shrink", "bisect"],
+        "Examine your cluster or client",
+        &["audit", "inspect", "test", "fault"],
     ),
-    (
-        "Work with recorded runs",
-        &["check", "report", "serve", "history", "prune"],
-    ),
-    ("Set up", &["list", "etcd", "doctor", "completions", "man"]),
+    ("Find and narrow down bugs", &["hunt", "shrink", "bisect"]),
+    ("Work with recorded runs", &["serve", "history", "prune"]),
+    ("Set up", &["etcd", "doctor", "completions", "man"]),
     (
         "Maintain gauntlet and its scenarios",
         &[
@@ -27,6 +25,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
 ];
+
+const EXAMPLE: &str = "\
+Catch a real etcd bug, planted in the embedded store:
+  gauntlet run defrag-crash --bug 14685";
 
 const CONNECTION: &str =
     "endpoints cacert cert key insecure-skip-tls-verify insecure-transport user password";
@@ -88,7 +90,9 @@ pub(super) fn with_flag_headings(mut command: Command) -> Command {
 pub(super) fn with_groups(command: Command) -> Command {
     let styles = command.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());
-    let mut template = StyledStr::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    let mut template = StyledStr::from(format!(
+        "{{about-with-newline}}\n{EXAMPLE}\n\n{{usage-heading}} {{usage}}\n"
+    ));
     for (heading, names) in GROUPS {
         let _ = writeln!(template, "\n{header}{heading}:{header:#}");
         for subcommand in names

@@ -129,21 +129,21 @@ fn bug_json(bug: &Bug) -> Value {
 }
 
 fn list_scenarios() {
+    let width = built_in()
+        .map(|scenario| scenario.name.len())
+        .max()
+        .unwrap_or(0);
     for scenario in built_in() {
-        outln!("{}", scenario.name);
-        outln!("    {}", scenario.title);
-        if !scenario.issue.is_empty() {
-            outln!("    {}", scenario.issue);
-        }
-        for bug in bugs::record() {
-            let is = |name: &String| *name == scenario.name;
-            if shown_in(bug).iter().any(is) {
-                outln!("    reproduces {bug}: {}", affected_releases(bug));
-            } else if bug.sometimes.iter().any(is) {
-                outln!("    can show {bug}: {}", affected_releases(bug));
-            }
-        }
-        outln!();
+        let reproduced: Vec<_> = bugs::record()
+            .iter()
+            .filter(|bug| shown_in(bug).contains(&scenario.name))
+            .map(|bug| bug.id.as_str())
+            .collect();
+        let ids = match reproduced.as_slice() {
+            [] => String::new(),
+            ids => format!(" [{}]", ids.join(", ")),
+        };
+        outln!("{:width$}  {}{ids}", scenario.name, scenario.title);
     }
 }
 

@@ -25,6 +25,7 @@ mod reference;
 mod report;
 mod reproduce;
 mod rerun;
+mod robustness;
 mod run;
 mod selftest;
 mod serve;
@@ -49,7 +50,10 @@ use crate::cli::conclusion::Conclusion;
 
 /// Printed when gauntlet is called without arguments.
 const INTRODUCTION: &str = "\
-gauntlet tests etcd, and stores with its API, for lost data and wrong responses under faults.
+gauntlet injects faults into a cluster of etcd, or of a store with its API, and checks that its history is linearizable.
+
+What does a failure look like?
+  gauntlet run defrag-crash --bug 14685
 
 Is my release affected by known bugs?
   gauntlet audit 3.5.12
@@ -74,7 +78,7 @@ Exit codes:
   64  invalid flags, files or names
   70  gauntlet itself failed";
 
-/// Tests etcd and compatible stores for lost data and wrong responses under faults.
+/// Injects faults into etcd and compatible stores, and checks that their histories are linearizable.
 #[derive(Debug, Parser)]
 #[command(name = "gauntlet", version = runner::VERSION, after_help = EXIT_CODES)]
 struct Cli {

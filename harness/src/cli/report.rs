@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use checker::history::Folder;
 use checker::history::words::printable;
+use checker::history::{Folder, Record};
 use checker::verdict::{Exit, Judgement, Verdict};
-use foreign::import::History;
 use foreign::import::judge::list_operations;
+use foreign::import::{EtcdHistory, History};
 use reports::imported;
 use runner::judging::{self, Sealed, StoredRun};
 use runner::run::SearchStatus;
@@ -18,13 +18,13 @@ use runner::system::usage::usage;
 use triage::rerun::run_directory;
 
 use super::check::{Input, read_stored_verdict};
-use super::check_file as file;
+use super::{check_file as file, robustness};
 use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet report runs/latest-violated
-  gauntlet report /tmp/TestRobustness    a report directory of etcd's robustness test
+  gauntlet report results.zip            a job of etcd's robustness tests, or any directory in it
   gauntlet report jepsen.log --out history.html";
 
 #[derive(Debug, clap::Args)]
@@ -39,7 +39,12 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
-    let Some(Input { archive, is_run }) = Input::open(&args.path)? else {
+    let Some(Input {
+        archive,
+        is_run,
+        results,
+    }) = Input::open(&args.path)?
+    else {
         return Ok(Conclusion::failure(Exit::Inconclusive));
     };
     if is_run {
@@ -58,9 +63,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         None => default_output(&args.path)?,
     };
     let output = Output::create(&path, OutputKind::Page, std::slice::from_ref(&args.path))?;
-    let page = match &archive {
-        Some(archive) if is_run => Some(render_archived_run(args, archive)?),
-        archive => render_history(args, archive.as_ref())?,
+    let page = match (&results, &archive) {
+        (Some(results), _) => Some(robustness::report(results, &args.file, &path)?),
+        (None, Some(archive)) if is_run => Some(render_archived_run(args, archive)?),
+        (None, archive) => render_history(args, archive.as_ref())?,
     };
     let Some(page) = page else {
         return Ok(Conclusion::failure(Exit::Inconclusive));
@@ -101,6 +107,19 @@ fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Opti
     else {
         return Ok(None);
     };
+    let command = args.file.command("check", &args.path);
+    Ok(Some(imported::html(to_page(
+        &args.path, command, &read, history,
+    ))))
+}
+
+/// The content of a history's page. `command` checks the history at `path`.
+pub(super) fn to_page(
+    path: &Path,
+    command: String,
+    read: &file::Read,
+    history: History,
+) -> imported::History {
     let operations = list_operations(&history)
         .into_iter()
         .map(|listed| imported::Operation {
@@ -112,23 +131,45 @@ fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Opti
             text: listed.text,
             lines: listed.origin.to_string(),
         });
-    Ok(Some(imported::html(imported::History {
-        file: args.path.display().to_string(),
+    let mut page = imported::History {
+        file: path.display().to_string(),
         format: read.format.name(),
         model: read.judged.model,
         build: runner::BUILD,
-        command: args.file.command("check", &args.path),
+        command,
         verdict: read.judged.verdict(),
         exit: read.judged.exit(),
         checks: read.judged.checks().cloned().collect(),
-        cut: read.cut,
+        cut: read.cut.clone(),
         lines_read: read.lines.map(file::describe_lines),
+        inspect_command: None,
+        has_client_dirs: false,
+        places: Default::default(),
         operations: operations.collect(),
-        records: match history {
-            History::Etcd(history) => *history.recorded,
-            _ => Default::default(),
-        },
-    })))
+        records: Default::default(),
+    };
+    if let History::Etcd(history) = history {
+        add_records(&mut page, history);
+    }
+    page
+}
+
+/// Moves an etcd history into its page. The clients of a robustness report get the numbers of their directories.
+fn add_records(page: &mut imported::History, mut history: EtcdHistory) {
+    let findings = page.checks.iter().flat_map(|check| &check.findings);
+    let cited = findings.flat_map(|finding| &finding.operations);
+    page.places = cited
+        .filter_map(|id| Some((*id, history.place(*id)?)))
+        .collect();
+    page.records = *std::mem::take(&mut history.recorded);
+    for record in &mut page.records.history.list {
+        if let Record::Invoke(invoke) = record
+            && let Some(number) = history.client_dir(invoke.id)
+        {
+            invoke.client = number;
+            page.has_client_dirs = true;
+        }
+    }
 }
 
 fn regenerate(args: &Args) -> anyhow::Result<Conclusion> {

@@ -2,14 +2,18 @@
 
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use checker::history::words::printable;
+use failpoints::process::Temporary;
 use runner::campaign::runtime;
 use runner::run::archive;
 use runner::system::console::outln;
 use runner::system::usage::usage;
+use tempfile::TempDir;
 use tokio::net::TcpListener;
 
+use super::robustness::{self, Results};
 use crate::cli::conclusion::Conclusion;
 use crate::serve::{ARCHIVE_FILES, RunIndex, serve};
 
@@ -17,6 +21,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet serve                       every run below runs/
   gauntlet serve artifact.zip          the runs of a CI job
+  gauntlet serve results.zip           a job of etcd's robustness tests
   gauntlet serve nights --port 8080    results that were collected from pipelines
 
 The page lists and searches runs and suites, shows how often each scenario violated a guarantee, compares two \
@@ -24,7 +29,7 @@ runs side by side, and follows a run in progress. The server listens on loopback
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Directory or archive to search recursively for run directories.
+    /// Directory or archive to search recursively for run directories, or else for reports of etcd's robustness tests.
     #[arg(value_name = "DIR", default_value = "runs")]
     dir: PathBuf,
     /// Port to listen on [default: a free port].
@@ -54,7 +59,16 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             "{dir} is one run: open its report.html, or pass its parent directory"
         )));
     }
-    let shelf = RunIndex::new(root, dir.to_string())?;
+    let mut shelf = RunIndex::new(root, dir.to_string())?;
+    let site = if shelf.is_empty() {
+        render_robustness_reports(&args.dir)?
+    } else {
+        None
+    };
+    if let Some(site) = &site {
+        shelf = RunIndex::new(site.path(), dir.to_string())?;
+        shelf.front_page = Some("/index.html");
+    }
     runtime()?.block_on(async {
         let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = bound.map_err(|error| match error.kind() {
@@ -70,4 +84,21 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         outln!("{dir} is at http://{address}/ until Ctrl-C");
         match serve(shelf, listener).await {}
     })
+}
+
+/// Checks the reports of etcd's robustness tests, and returns a directory with their pages. `None` if there are none.
+fn render_robustness_reports(path: &Path) -> anyhow::Result<Option<Temporary<TempDir>>> {
+    let results = if path.is_file() {
+        Results::in_archive(path)
+            .map_err(|error| usage(printable(&format!("{}: {error:#}", path.display()))))?
+    } else {
+        // A directory that cannot be searched whole may still get runs later.
+        Results::in_dir(path).unwrap_or(None)
+    };
+    let Some(results) = results else {
+        return Ok(None);
+    };
+    let site = Temporary::create(tempfile::tempdir)?;
+    robustness::write_site(&results, site.path())?;
+    Ok(Some(site))
 }

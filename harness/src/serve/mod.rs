@@ -126,6 +126,9 @@ fn reply(shelf: &RunIndex, method: &Method, host: &str, uri: &Uri) -> HttpRespon
     if path != "/" {
         return file(shelf, &path);
     }
+    if let Some(address) = shelf.front_page {
+        return redirect(address);
+    }
     let (mut search, mut dirs) = (Search::default(), Vec::new());
     for (name, value) in fields(uri.query().unwrap_or_default()) {
         match name {

@@ -18,10 +18,10 @@ use hunter::find::HuntFinding;
 use hunter::progress;
 use hunter::progress::Progress;
 use nix::fcntl::OFlag;
-use reports::Story;
 use reports::browse::{self, Entry, Going, Hunt, Job, Search, Side};
 use reports::suite::comparison::Results;
 use reports::suite::{Outcome, Suite};
+use reports::{Guarantees, Story};
 use runner::run::run_dir;
 use runner::run::segments::{SEGMENTS_DIR, SUMMARIES};
 use scenarios::plan::Plan;
@@ -37,6 +37,8 @@ const TEXT_MAX: usize = 300;
 pub(crate) struct RunIndex {
     pub(super) root: PathBuf,
     pub(super) place: String,
+    /// The URL of a stored page that replaces the list of runs.
+    pub(crate) front_page: Option<&'static str>,
     known: Mutex<HashMap<String, CachedRuns>>,
 }
 
@@ -86,8 +88,20 @@ impl RunIndex {
         Ok(Self {
             root: std::fs::canonicalize(dir)?,
             place,
+            front_page: None,
             known: Mutex::default(),
         })
+    }
+
+    /// Whether there is no run, job or hunt to list.
+    pub(crate) fn is_empty(&self) -> bool {
+        let mut found = ScanResult::default();
+        self.walk("", 0, &mut found);
+        let is_job = |dir: &String| {
+            self.of_suite(dir, &join_path(dir, "results.json"), None)
+                .is_some_and(|cached| cached.job.is_some())
+        };
+        found.runs.is_empty() && found.hunts.is_empty() && !found.others.iter().any(is_job)
     }
 
     /// Renders a page of the runs that match a search.
@@ -380,6 +394,13 @@ impl RunIndex {
         let Some(story) = story else {
             return place.entry("This build cannot read its verdict.");
         };
+        // Earlier releases stored the guarantees only in the verdict.
+        let mut guarantees = story.guarantees.clone();
+        if guarantees == Guarantees::default()
+            && let Some(judgement) = judgement()
+        {
+            guarantees = Guarantees::of(&judgement);
+        }
         let mut outcome = story.outcome();
         let mut bugs: Vec<_> = story
             .bugs
@@ -408,7 +429,8 @@ impl RunIndex {
             outcome: Some(outcome),
             bugs,
             took_ms: story.took / 1_000_000,
-            ..place.entry(&with_notes(&story.sentence, &story.not_checked))
+            sentence: describe_result(&story.sentence, &story.not_checked, &guarantees),
+            ..place.entry("")
         }
     }
 
@@ -499,7 +521,11 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         store: store_label(store, run.planted.as_deref()),
         seed: truncate_text(&run.seed),
         outcome: Some(run.outcome),
-        sentence: truncate_text(&with_notes(&run.summary, &run.not_checked)),
+        sentence: describe_result(
+            &run.summary,
+            &run.not_checked,
+            &Guarantees::of_names(&run.broken),
+        ),
         bugs: match run.outcome {
             Outcome::Known => cell
                 .bugs
@@ -511,6 +537,12 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         took_ms: run.time_to_verdict_ms,
     });
     entries.map(Arc::new).collect()
+}
+
+/// The text of [`Entry::sentence`].
+fn describe_result(sentence: &str, not_checked: &[String], guarantees: &Guarantees) -> String {
+    let headline = truncate_text(&with_notes(sentence, not_checked));
+    format!("{headline}\n{}", truncate_text(&guarantees.line()))
 }
 
 /// Ends a run's sentence with what it did not check. The list has no room for the reasons, which the report has.

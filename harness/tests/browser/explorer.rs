@@ -133,6 +133,7 @@ fn filters_and_zoom_choose_the_rows() {
     }
     assert!(of_client > 0 && leased > 0);
     let mut page = Explorer::open("filters", &run.html_with(&member_files()));
+    page.click("[data-view=whole]");
     assert!(page.count("request") > 500 && page.texts("#rows .line").len() < 60);
     for (name, value, expected) in [
         ("client", "3", [of_client, 0, 0]),
@@ -186,6 +187,7 @@ fn selecting_moves_nothing_and_a_link_restores_the_view() {
         .map((node) => [node.offsetLeft, node.offsetTop, node.offsetWidth, node.offsetHeight]))";
     const VIEW: &str = "#details, #status, #tabs [aria-pressed=true], #rows [aria-selected=true]";
     let mut page = Explorer::open("link", &synthetic::defrag_crash().html());
+    page.click("[data-view=whole]");
     let boxes = page.0.run(BOXES);
     page.click("[data-tab=request]");
     page.filter("text", "put");
@@ -237,7 +239,7 @@ fn wrong_response_is_beside_the_expected_one_and_leads_to_the_history_of_its_key
 #[ignore = "needs Chromium"]
 fn watch_finding_leads_to_its_message() {
     let mut page = Explorer::of_recorded("3.5.1/watch-tombstone");
-    page.click("#details .related");
+    page.click("[data-view=whole]");
     page.click("#details .related:last-of-type");
     assert_eq!(page.text("#details h3"), "Watch message");
     assert_ne!(page.text(".expected p"), "");
@@ -245,6 +247,35 @@ fn watch_finding_leads_to_its_message() {
     page.click(".shortcuts button:last-child");
     assert_eq!(page.count("request"), 1);
     assert!((1..all).contains(&page.count("watch")));
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_timeline_opens_on_the_counterexample_and_draws_the_chosen_finding() {
+    const TOP_LANES: &str = "new Promise(requestAnimationFrame).then(() => new Promise(requestAnimationFrame)).then(() => {
+        const { data } = document.querySelector('#figure canvas').getContext('2d').getImageData(0, 22, 1200, 80);
+        return data.filter((red, i) => i % 4 === 0 && red === 0xc5 && data[i + 1] === 0x34).length;
+    })";
+    let mut page = Explorer::of_recorded("3.5.1/defrag-crash");
+    assert!(page.text("#details").contains("linearizable: violated"));
+    let drawn = page.text("#counterexample");
+    assert!(
+        drawn.contains(" ended before ") && drawn.contains("Impossible: "),
+        "{drawn}"
+    );
+    let red_pixels = page.0.run(TOP_LANES);
+    assert!(red_pixels.as_u64().unwrap() > 50, "{red_pixels}");
+    assert_eq!(page.texts(".end thead th")[1], page.text("h1 .odd"));
+
+    page.0.run(
+        "{ const chooser = document.getElementById('finding');
+        chooser.value = [...chooser.options].find(({ text }) => text.startsWith('converges')).value;
+        chooser.dispatchEvent(new Event('change')); }",
+    );
+    assert!(page.text("#details").contains("converges: violated"));
+    assert_ne!(page.text("#counterexample"), drawn);
+    assert_ne!(page.0.run(TOP_LANES), red_pixels);
+    assert_eq!(page.0.complaints(), [""; 0]);
 }
 
 #[test]

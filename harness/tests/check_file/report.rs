@@ -215,3 +215,30 @@ fn a_known_bug_keeps_its_headline_as_the_target_of_a_comparison() {
     let (_, targeted) = judging::judge(dir.path()).unwrap();
     assert_eq!(targeted.sentence, usual.sentence);
 }
+
+#[test]
+fn a_run_names_its_guarantees_in_the_terminal_and_in_one_list_of_checks() {
+    let dir = unpack("3.5.1/defrag-crash");
+    let output = gauntlet(&["check", ".", "--write"], dir.path());
+    let text = stdout(&output);
+    assert!(
+        text.lines()
+            .nth(1)
+            .unwrap()
+            .starts_with("  Violated: linearizable, "),
+        "{text}"
+    );
+    assert!(text.contains("The history is not linearizable."), "{text}");
+    let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
+    assert!(proof(&page).contains("The history is not linearizable."));
+    let (_, checks) = page.split_once(r#"id="checks-head""#).unwrap();
+    let (_, first) = checks.split_once("<details").unwrap();
+    assert!(first[..80].contains(r#"id="check-linearizable" data-verdict="violated""#));
+
+    let output = gauntlet(&["check", "."], unpack("3.6.17/defrag-crash").path());
+    let line = stdout(&output).lines().nth(1).unwrap();
+    assert!(
+        line.starts_with("  The history of ") && line.ends_with(" operations is linearizable."),
+        "{line}"
+    );
+}

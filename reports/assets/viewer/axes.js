@@ -1,5 +1,5 @@
-// The figure's layout and time axis. From the top: curves, leaders, faults, findings, and each member's marks and lanes.
-import { run } from "./data.js";
+// The figure's layout and time axis. From the top: the evidence of a finding, curves, leaders, faults, findings, and each member's marks and lanes.
+import { allFindings, evidenceOf, run } from "./data.js";
 import { state } from "./state.js";
 import { count, moment, sourceOf } from "./words.js";
 /** @import { Row } from "./data.js" */
@@ -10,19 +10,22 @@ import { count, moment, sourceOf } from "./words.js";
  * @typedef {{ name: string, top: number, height: number, rows: Row[] }} Band A track of marks, or a lane of requests.
  */
 
-export const ROOM = { axis: 22, top: 36, right: 8, track: 18, lane: 12, labelledLane: 10, lanes: 480 };
+export const ROOM = { axis: 22, top: 36, right: 8, track: 18, lane: 12, labelledLane: 10, lanes: 480, evidence: 40 };
 
 /**
- * The height depends on neither the zoom nor the filters, so nothing below the figure moves.
+ * The height depends on neither the zoom, the filters nor the selection, so nothing below the figure moves.
  * @param {number} width
  * @param {number} plot The height of the curves.
  */
 export function layout(width, plot) {
   const [from, until] = state.view, narrow = width < 600, highest = run.curves.at(-1)?.revision.at(-1) ?? 0;
   const left = Math.max(narrow ? 54 : 64, 10 + 7 * Math.min(count(highest).length, 13));
-  const scale = (width - left - ROOM.right) / (until - from), floor = run.generic ? 0 : ROOM.top + plot;
+  const scale = (width - left - ROOM.right) / (until - from);
+  const ceiling = Math.max(0, ...allFindings().map((finding) => evidenceOf(finding).length)) * ROOM.evidence;
+  const floor = ceiling + (run.generic ? 0 : ROOM.top + plot);
+  const evidence = evidenceOf(state.finding).map((row, i) => ({ name: sourceOf(row), rows: [row], top: ROOM.axis + i * ROOM.evidence, height: ROOM.evidence }));
   return {
-    from, until, plot, narrow, left, scale, floor,
+    from, until, plot, narrow, left, scale, ceiling, floor, evidence,
     ...stackBands(floor + 8 + ROOM.track),
     right: width - ROOM.right,
     x: (/** @type {number} */ time) => left + (Math.min(Math.max(time, from), until) - from) * scale,

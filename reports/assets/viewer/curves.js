@@ -28,11 +28,11 @@ export function drawCurves(sheet, paint) {
     paint.text(count(revision), left - 8, y(revision) + 4);
   }
   ctx.textAlign = "left";
-  paint.text("Revision", 0, ROOM.top);
+  paint.text("Revision", 0, sheet.ceiling + ROOM.top);
 
   ctx.save();
   ctx.beginPath();
-  ctx.rect(left, ROOM.axis, right - left + ROOM.right, floor + 6 - ROOM.axis);
+  ctx.rect(left, sheet.ceiling + ROOM.axis, right - left + ROOM.right, floor + 6 - sheet.ceiling - ROOM.axis);
   ctx.clip();
   /** @param {number} time */
   const x = (time) => left + (time - from) * sheet.scale;

@@ -7,7 +7,7 @@
  * @typedef {{ key: string, value: string | null, modified: number, created: number, version: number, lease: string | null }} Version
  * @typedef {{ role: typeof ROLES[number], version: Version }} Shown
  * @typedef {{ of: RowId, text: string, peer: RowId | null }} Expected
- * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[] }} Extra
+ * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[], impossible: RowId | null }} Extra
  * @typedef {{ client: number | null, member: string, rows: Row[] }} Lane
  * @typedef {(number | [number])[]} Deltas
  */
@@ -52,6 +52,8 @@
  * @property {number[]} wrong The indexes of the members that sent the wrong responses of the proof.
  * @property {number | null} since When they diverged.
  * @property {number | null} moment The time of the violation.
+ * @property {number | null} opening The number of the finding on which the timeline opens.
+ * @property {string} prefix What precedes the number in a client's name.
  * @property {number} start When this segment of a long run began, or 0.
  * @property {number} end
  * @property {number | null} tick The time between consecutive events, if the history has only their order.
@@ -157,6 +159,31 @@ export function findRow([kind, number]) {
 
 /** @param {RowId[]} ids */
 export const findRows = (ids) => ids.flatMap((id) => findRow(id) ?? []);
+
+export const allFindings = () => run.byKind.get("finding") ?? [];
+
+/** Violations precede inconclusive results. */
+export const sortedFindings = () => allFindings().toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error") || a.at - b.at);
+
+/** @param {Row} row */
+export const isWatchRequest = (row) => row.watch !== null && row.kind !== "watch";
+
+/** @param {Row | null} finding */
+export const impossibleOf = (finding) => (finding?.extra?.impossible ? findRow(finding.extra.impossible) : null);
+
+/** The maximum number of requests that are drawn for one finding. */
+const EVIDENCE_MAX = 5;
+
+/**
+ * The requests and watch messages to draw for a finding, sorted by time. A cited message stands for its watch.
+ * @param {Row | null} finding
+ */
+export function evidenceOf(finding) {
+  const cited = findRows(finding?.extra?.cites ?? []), impossible = impossibleOf(finding);
+  const rows = cited.filter((row) => !isWatchRequest(row) || !cited.some(({ kind, watch }) => kind === "watch" && watch === row.watch));
+  const first = [...new Set(rows)].sort((a, b) => Number(b === impossible) - Number(a === impossible)).slice(0, EVIDENCE_MAX);
+  return first.sort((a, b) => a.at - b.at);
+}
 
 /**
  * The revision in a member's last response before `time`, or undefined if it had not responded yet.

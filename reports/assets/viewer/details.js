@@ -1,5 +1,5 @@
 // The pane that shows the selected row in full.
-import { findRow, findRows, run } from "./data.js";
+import { allFindings, findRow, findRows, run, sortedFindings } from "./data.js";
 import { button, byId, element } from "./dom.js";
 import { reveal, select, state, update } from "./state.js";
 import { count, countPadding, lasting, moment, sourceOf, unpadded, valueText } from "./words.js";
@@ -13,8 +13,6 @@ const TITLES = {
 };
 /** The maximum number of shortcuts to keys, and of shortcuts to leases. */
 const SHORTCUTS_MAX = 3;
-
-const allFindings = () => run.byKind.get("finding") ?? [];
 
 /** @param {Row} row */
 const isRequest = ({ kind }) => kind === "request" || kind === "harness";
@@ -132,7 +130,7 @@ export function showDetails() {
   if (row) {
     pane.replaceChildren(...headline(row), shortcuts(row), ...(row.kind === "finding" ? findingDetails(row) : recordDetails(row)));
   } else {
-    const findings = allFindings().toSorted((a, b) => a.at - b.at);
+    const findings = sortedFindings();
     const hint = element("p", "quiet", "Select a row, a bar or a mark to see it in full.");
     pane.replaceChildren(hint, ...titled(`Findings (${count(findings.length)})`, findings.map(rowLink)));
   }

@@ -1,5 +1,6 @@
 // The figure on screen and on paper, and the line above it that describes what is under the pointer.
 import { ROOM, drawAxes, layout } from "./axes.js";
+import { drawCounterexample } from "./counterexample.js";
 import { drawCurves } from "./curves.js";
 import { revisionAt, run } from "./data.js";
 import { byId, element } from "./dom.js";
@@ -31,7 +32,7 @@ function draw(width = figure.clientWidth, plot = figure.closest(".full") ? 90 : 
   const ctx = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
   ctx.scale(density, density);
   const paint = painter(ctx);
-  for (const layer of [drawOutages, drawAxes, drawCurves, drawLeaders, drawTracks, drawLanes]) layer(drawn, paint);
+  for (const layer of [drawOutages, drawAxes, drawCurves, drawLeaders, drawTracks, drawLanes, drawCounterexample]) layer(drawn, paint);
   axisCanvas.width = canvas.width;
   axisCanvas.height = Math.round(ROOM.axis * density);
   if (canvas.width) axisCanvas.getContext("2d")?.drawImage(canvas, 0, 0);
@@ -97,7 +98,10 @@ export function startFigure() {
   byId("axis").append(axisCanvas);
   draw();
   hover(null);
-  observers.push(({ view, filters }) => (view || filters ? redraw() : outlineSelection()));
+  observers.push(({ view, filters }) => {
+    if (!view && !filters) outlineSelection();
+    redraw();
+  });
   new ResizeObserver(redraw).observe(figure);
   matchMedia("(prefers-color-scheme: dark)").onchange = redraw;
   addEventListener("beforeprint", () => {

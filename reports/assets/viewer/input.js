@@ -3,7 +3,7 @@ import { findRow, run } from "./data.js";
 import { byId, onKeys, selectAll } from "./dom.js";
 import { drawn, figure, hover, overlays, place } from "./figure.js";
 import { rowAt } from "./lanes.js";
-import { clampView, isInTabs, observers, pan, reveal, select, state, update, viewSpan, zoom } from "./state.js";
+import { clampView, isInTabs, momentMargin, observers, pan, reveal, select, state, update, viewSpan, zoom } from "./state.js";
 
 /** The keys that work in both the figure and the list. */
 export const VIEW_KEYS = {
@@ -74,7 +74,7 @@ function stepInTime(direction) {
 /** @returns {Record<string, number[] | null>} */
 function presetViews() {
   const requests = run.rows.filter(({ client }) => client !== null), last = requests.at(-1);
-  const margin = Math.min(Math.max((run.end - run.start) / 16, 10_000), 2e6);
+  const margin = momentMargin();
   return {
     whole: [run.start, run.end],
     traffic: last ? [Math.max(requests[0].at, run.start), last.until] : null,

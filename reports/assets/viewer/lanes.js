@@ -1,7 +1,8 @@
-// Draws every client's requests and watch messages. Rows that the filters exclude are faded.
+// Draws every client's requests and watch messages. Rows that the filters exclude are faded, and so are those
+// that do not prove the selected finding.
 import { ROOM } from "./axes.js";
-import { run } from "./data.js";
-import { isInView } from "./state.js";
+import { findRows, isWatchRequest, run } from "./data.js";
+import { isInView, state } from "./state.js";
 import { unpadded } from "./words.js";
 /** @import { Band, Sheet } from "./axes.js" */
 /** @import { Row } from "./data.js" */
@@ -9,9 +10,6 @@ import { unpadded } from "./words.js";
 
 /** The width in pixels from which a bar has a label. */
 const LABELLED_BAR = 36;
-
-/** @param {Row} row */
-const isWatchRequest = (row) => row.watch !== null && row.kind !== "watch";
 
 /**
  * The part of a lane that has one colour. `thick` and `thin` hold the left and right edges of unlabelled bars.
@@ -25,10 +23,12 @@ const emptyLayer = () => ({ thick: [], thin: [], watches: [], labelled: [] });
 export function drawLanes(sheet, paint) {
   const bands = sheet.members.flatMap(({ lanes }) => lanes), hasLabels = bands.every(({ height }) => height >= ROOM.labelledLane);
   const layers = run.lanes.map(() => ({ faded: emptyLayer(), plain: emptyLayer(), cited: emptyLayer() }));
+  const proving = new Set(findRows(state.finding?.extra?.cites ?? [])), isFocused = state.selected === state.finding && proving.size > 0;
   // One pass over all rows is several times faster than one per lane, whose rows are scattered in memory.
   for (const row of run.rows) {
     if (row.lane < 0 || !isInView(row)) continue;
-    const { faded, plain, cited } = layers[row.lane], layer = !row.isMatch ? faded : row.isCited ? cited : plain;
+    const { faded, plain, cited } = layers[row.lane], isCited = state.finding ? proving.has(row) : row.isCited;
+    const layer = !row.isMatch ? faded : isCited ? cited : isFocused ? faded : plain;
     const a = sheet.x(row.at), b = sheet.x(row.until);
     if (isWatchRequest(row)) layer.watches.push(row);
     else if (hasLabels && b - a >= LABELLED_BAR) layer.labelled.push(row);
@@ -71,28 +71,28 @@ function drawLayer(sheet, paint, lane, layer, isCited) {
   }
   drawSpans(layer.thin, least);
   drawSpans(layer.thick, Math.max(lane.height * (isCited ? 0.9 : 0.55), 1));
-  for (const row of layer.labelled) drawLabelledBar(paint, lane, row, sheet.x(row.at), sheet.x(row.until) - sheet.x(row.at) - 0.8);
+  for (const row of layer.labelled) drawLabelledBar(paint, lane, row, sheet.x(row.at), sheet.x(row.until) - sheet.x(row.at) - 0.8, isCited);
 }
 
-/** @type {(paint: Paint, lane: Band, row: Row, x: number, width: number) => void} */
-function drawLabelledBar(paint, { top, height }, row, x, width) {
+/** @type {(paint: Paint, lane: Band, row: Row, x: number, width: number, isCited: boolean) => void} */
+function drawLabelledBar(paint, { top, height }, row, x, width, isCited) {
   const { ctx, colour } = paint, words = unpadded(row.text).slice(0, width / 3), y = top + height / 2;
   ctx.save();
   ctx.beginPath();
   ctx.rect(x, top, width - 1, height + 1);
   ctx.clip();
   if (row.severity === "normal") {
-    paint.fill(row.isCited ? colour.odd : colour.line, x, top + 0.5, width, height - 1);
-    paint.text(words, x + 3, y + 3.5, row.isCited ? colour.page : colour.ink);
+    paint.fill(isCited ? colour.odd : colour.line, x, top + 0.5, width, height - 1);
+    paint.text(words, x + 3, y + 3.5, isCited ? colour.page : colour.ink);
   } else {
-    paint.fill(row.isCited ? colour.odd : colour.faint, x, top + height - 1, width - 2, 1);
-    paint.text(words, x + 3, y + 2.5, row.isCited ? colour.odd : colour.soft);
+    paint.fill(isCited ? colour.odd : colour.faint, x, top + height - 1, width - 2, 1);
+    paint.text(words, x + 3, y + 2.5, isCited ? colour.odd : colour.soft);
   }
   ctx.restore();
 }
 
 /** @param {Sheet} sheet */
-export const bandsOf = (sheet) => [...sheet.tracks, ...sheet.members.flatMap(({ track, lanes }) => [track, ...lanes])];
+export const bandsOf = (sheet) => [...sheet.tracks, ...sheet.members.flatMap(({ track, lanes }) => [track, ...lanes]), ...sheet.evidence];
 
 /**
  * The row at a point of the figure. Cited rows are drawn on top, and a watch lies below its messages.

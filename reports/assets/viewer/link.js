@@ -2,7 +2,7 @@
 import { findRow, run } from "./data.js";
 import { byId } from "./dom.js";
 import { FILTERS } from "./filter.js";
-import { observers, state, update, viewSpan } from "./state.js";
+import { observers, state, update, viewOf, viewSpan } from "./state.js";
 
 /** Browsers limit how often a page may change its address. */
 const LINK_DELAY_MS = 150;
@@ -13,11 +13,14 @@ function readLink() {
   const params = new URLSearchParams(location.hash.slice(1));
   const [from, until] = (params.get("time") ?? "").split("-").map((seconds) => Number(seconds) * 1e6);
   const [kind, number] = (params.get("row") ?? "").split("-");
+  // Without a link to another view, the timeline opens on the first violation.
+  const finding = findRow(["finding", Number(params.get("finding") ?? run.opening ?? NaN)]), opening = isViewLink() ? null : finding;
   update({
-    view: from < until ? [from, until] : [run.start, run.end],
+    finding,
+    view: opening ? viewOf(opening) : from < until ? [from, until] : [run.start, run.end],
     tabs: (params.get("show") ?? "").split(",").filter((tab) => run.byKind.has(tab)),
     filters: Object.fromEntries([...params].filter(([name]) => Object.hasOwn(FILTERS, name))),
-    selected: findRow([kind, Number(number)]),
+    selected: opening ?? findRow([kind, Number(number)]),
     historyKey: params.get("history"),
   });
   if (isViewLink()) requestAnimationFrame(() => byId("explorer").scrollIntoView({ block: "end" }));
@@ -26,12 +29,13 @@ function readLink() {
 const isViewLink = () => location.hash.includes("=");
 
 function writeLink() {
-  const { view, tabs, filters, selected, historyKey } = state;
+  const { view, tabs, filters, selected, finding, historyKey } = state;
   const parts = {
     time: viewSpan() < run.end - run.start ? view.map((edge) => edge / 1e6).join("-") : "",
     show: tabs.join(","),
     ...filters,
     history: historyKey ?? "",
+    finding: finding && finding !== selected && finding.number !== run.opening ? String(finding.number) : "",
     row: selected ? `${selected.kind}-${selected.number}` : "",
   };
   const params = new URLSearchParams(Object.entries(parts).filter(([, value]) => value));

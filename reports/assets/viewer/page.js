@@ -1,4 +1,5 @@
 // Starts the viewer.
+import { startCounterexample } from "./counterexample.js";
 import { load, run } from "./data.js";
 import { byId, selectAll } from "./dom.js";
 import { startExplorer } from "./explorer.js";
@@ -16,6 +17,7 @@ async function start() {
   startExplorer();
   startInput();
   startWindow();
+  startCounterexample();
   startLink();
   startFigure();
   figure.dataset.ready = "true";

@@ -1,5 +1,5 @@
 // The view that the reader has chosen. All of it is in the URL, and every change goes through `update`.
-import { run } from "./data.js";
+import { evidenceOf, isWatchRequest, run } from "./data.js";
 import { applyFilters, tabOf } from "./filter.js";
 /** @import { Row } from "./data.js" */
 /** @import { Filters } from "./filter.js" */
@@ -10,11 +10,12 @@ import { applyFilters, tabOf } from "./filter.js";
  * @property {string[]} tabs The listed kinds of rows; empty for all.
  * @property {Filters} filters
  * @property {Row | null} selected
+ * @property {Row | null} finding The finding that is drawn: the one that was selected last.
  * @property {string | null} historyKey The key whose history replaces the list.
  */
 
 /** @type {State} */
-export const state = { view: [0, 1], tabs: [], filters: {}, selected: null, historyKey: null };
+export const state = { view: [0, 1], tabs: [], filters: {}, selected: null, finding: null, historyKey: null };
 
 /** @type {((changes: Partial<State>) => void)[]} */
 export const observers = [];
@@ -22,6 +23,7 @@ export const observers = [];
 /** @param {Partial<State>} changes */
 export function update(changes) {
   Object.assign(state, changes);
+  if (changes.selected?.kind === "finding") state.finding = changes.selected;
   if (changes.view) state.view = clampView(changes.view);
   if (changes.filters) applyFilters(changes.filters);
   for (const observe of observers) observe(changes);
@@ -59,12 +61,31 @@ export function zoom(factor, anchor) {
 /** @param {number} time */
 export const pan = (time) => update({ view: state.view.map((edge) => edge + time) });
 
+/** The time that the view has on each side of a violation without requests. */
+export const momentMargin = () => Math.min(Math.max((run.end - run.start) / 16, 10_000), 2e6);
+
 /**
- * Selects a row, and pans to it if it is out of view.
+ * The time range that shows a row, or the evidence of a finding.
+ * @param {Row} row
+ */
+export function viewOf(row) {
+  if (row.kind !== "finding") {
+    const margin = Math.max((row.until - row.at) * 2, 60_000);
+    return [row.at - margin, row.until + margin];
+  }
+  const times = evidenceOf(row).flatMap((cited) => [cited.at, isWatchRequest(cited) ? row.at : cited.hasEnd ? cited.until : cited.at]);
+  if (!times.length) return row.extra?.untimed ? [run.start, run.end] : [row.at - momentMargin(), row.at + momentMargin()];
+  const from = Math.min(...times, row.at), until = Math.max(...times, row.at), margin = Math.max((until - from) / 4, run.tick ?? 2000);
+  return [from - margin, until + margin];
+}
+
+/**
+ * Selects a row, and moves the view if the row or its evidence is outside.
  * @param {Row | null} row
  */
 export function select(row) {
-  if (row && !isInView(row)) pan(row.at - state.view[0] - viewSpan() / 2);
+  if (row?.kind === "finding" && !evidenceOf(row).every(isInView)) update({ view: viewOf(row) });
+  else if (row && !isInView(row)) pan(row.at - state.view[0] - viewSpan() / 2);
   update({ selected: row });
 }
 
@@ -73,10 +94,9 @@ export function select(row) {
  * @param {Row} row
  */
 export function reveal(row) {
-  const margin = Math.max((row.until - row.at) * 2, 60_000);
   update({
     selected: row,
-    view: [row.at - margin, row.until + margin],
+    view: viewOf(row),
     historyKey: null,
     filters: row.isMatch ? state.filters : {},
     tabs: isInTabs(row) ? state.tabs : [],

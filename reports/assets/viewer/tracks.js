@@ -20,7 +20,7 @@ export function drawOutages(sheet, paint) {
     const odd = members.find((member) => run.odd.includes(member));
     if (odd === undefined) continue;
     paint.fill(paint.colour.fill, x, ROOM.axis, width, sheet.floor - ROOM.axis);
-    if (width > 90) paint.text(`${run.members[odd]} ${why}`, x + 8, ROOM.top);
+    if (width > 90) paint.text(`${run.members[odd]} ${why}`, x + 8, sheet.ceiling + ROOM.top);
   }
 }
 

@@ -56,7 +56,7 @@ export const versionText = (version) => `${version.key}${version.value === null 
  * The client that sent or received a row, or else the row's kind.
  * @param {Row} row
  */
-export const sourceOf = ({ client, kind }) => (client !== null ? (run.generic ? "p" : "c") + client : kind === "harness" ? "gauntlet" : kind);
+export const sourceOf = ({ client, kind }) => (client !== null ? run.prefix + client : kind === "harness" ? "gauntlet" : kind);
 
 /**
  * A row's result for one line, with its first key-values.

@@ -45,6 +45,7 @@ pub struct Entry {
     pub seed: String,
     /// The run's outcome; `None` while it is in progress.
     pub outcome: Option<Outcome>,
+    /// The headline, and optionally a second line that names the guarantees.
     pub sentence: String,
     /// The known bugs that reproduced, such as `#14685`.
     pub bugs: Vec<String>,
@@ -90,12 +91,17 @@ impl Entry {
 
     /// The run's headline, linked to its page, and its known bugs.
     fn result(&self) -> Markup {
+        let (headline, guarantees) = self
+            .sentence
+            .rsplit_once('\n')
+            .unwrap_or((&self.sentence, ""));
         html! {
             @match self.address() {
-                Some(address) => a href=(address) { (self.sentence) },
-                None => (self.sentence),
+                Some(address) => a href=(address) { (headline) },
+                None => (headline),
             }
             @if !self.bugs.is_empty() { " " span.small { (self.bugs.join(", ")) } }
+            @if !guarantees.is_empty() { br; span.small { (guarantees) } }
         }
     }
 

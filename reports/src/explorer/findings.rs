@@ -1,24 +1,33 @@
 //! Converts findings to rows, and pairs each wrong response with what was expected.
 
 use checker::run::Op;
-use checker::verdict::{CheckReport, Finding, Verdict};
+use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
 use harm::ClientFinding;
 
 use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
 use crate::recorded::{CITED_MAX, Recorded};
+use crate::story::{faulty_members, first_violation, wrong_response};
 use crate::{Story, capital, clip};
 
 /// The maximum number of lines, keys and revisions kept of one finding.
 const ITEMS_MAX: usize = 16;
 
-pub(super) fn rows<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Row<'a>> {
+/// Returns the rows, and the number of the one on which the timeline opens.
+pub(super) fn rows<'a>(recorded: &Recorded<'a>, story: &'a Story) -> (Vec<Row<'a>>, Option<u64>) {
     let mut rows = Vec::new();
+    let mut opening = None;
+    let first = first_violation(recorded.report.judgement);
     let next_id = |rows: &[Row<'_>]| RowId(Kind::Finding, rows.len() as u64);
     for check in &recorded.report.judgement.checks {
         if matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
             for finding in &check.findings {
-                rows.push(store_row(next_id(&rows), recorded, check, finding));
+                let mut row = store_row(next_id(&rows), recorded, check, finding);
+                if first.is_some_and(|first| std::ptr::eq(first, finding)) {
+                    opening = Some(row.id.1);
+                    cite_proof(&mut row, recorded, story);
+                }
+                rows.push(row);
             }
         }
     }
@@ -35,7 +44,38 @@ pub(super) fn rows<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Row<'a>
             }
         }
     }
-    rows
+    (rows, opening)
+}
+
+/// The proof of a single impossible operation also has the operations before it.
+fn cite_proof(row: &mut Row<'_>, recorded: &Recorded<'_>, story: &Story) {
+    if !recorded.operations().is_empty() && row.cites().len() == 1 {
+        let requests = story.proof.iter().flat_map(|proof| &proof.requests);
+        let ids = requests.filter_map(|request| request.operation);
+        row.extra().cites = ids.map(RowId::request).collect();
+    }
+}
+
+/// See [`Extra::impossible`](super::row::Extra::impossible).
+fn impossible(
+    recorded: &Recorded<'_>,
+    guarantee: Guarantee,
+    finding: &Finding,
+    cited: &[&Op<'_>],
+) -> Option<RowId> {
+    let faulty = faulty_members(recorded.report.judgement, finding);
+    if let Some(index) = wrong_response(guarantee, finding, &faulty, cited) {
+        return Some(cited[index].id.into());
+    }
+    if guarantee != Guarantee::Linearizable {
+        return None;
+    }
+    let of_etcd = cited.iter().map(|op| (op.ret, op.id.into()));
+    let of_others = finding.operations.iter().filter_map(|index| {
+        let operation = recorded.operations().get(*index as usize)?;
+        Some((operation.ret, RowId::request(*index)))
+    });
+    of_etcd.chain(of_others).max().map(|(_, id)| id)
 }
 
 fn store_row<'a>(
@@ -77,7 +117,12 @@ fn store_row<'a>(
         let expected = cited
             .iter()
             .filter_map(|op| expected(recorded, check, finding, &cited, op));
-        row.extra().expected = expected.collect();
+        let extra = row.extra();
+        extra.expected = expected.collect();
+        let mut blamed = extra.expected.iter().map(|expected| expected.of);
+        let message = blamed.find(|id| id.0 == Kind::Watch);
+        extra.impossible =
+            message.or_else(|| impossible(recorded, check.guarantee, finding, &cited));
     }
     let extra = row.extra();
     extra.untimed = at.is_none();

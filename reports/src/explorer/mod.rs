@@ -46,6 +46,8 @@ pub(crate) struct Explorer<'a> {
     pub(crate) interest: Vec<u64>,
     /// The time of the violation, if there is one.
     pub(crate) moment: Option<u64>,
+    /// The number of the finding on which the timeline opens.
+    pub(crate) opening: Option<u64>,
 }
 
 impl<'a> Explorer<'a> {
@@ -54,7 +56,7 @@ impl<'a> Explorer<'a> {
         story: &'a Story,
         files: &'a MemberFiles,
     ) -> Self {
-        let findings = findings::rows(recorded, story);
+        let (findings, opening) = findings::rows(recorded, story);
         let proof = story.proof.iter().flat_map(|proof| &proof.requests);
         let proof = proof.filter_map(|request| request.operation.map(RowId::request));
         let cited = findings.iter().flat_map(Row::cites).copied();
@@ -78,6 +80,7 @@ impl<'a> Explorer<'a> {
             findings,
             interest,
             moment,
+            opening,
         }
     }
 

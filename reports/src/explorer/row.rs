@@ -98,6 +98,8 @@ pub(super) struct Extra {
     pub(super) untimed: bool,
     pub(super) cites: Vec<RowId>,
     pub(super) expected: Vec<Expected>,
+    /// The cited response that is wrong or, if any of them may be, that is impossible after the others.
+    pub(super) impossible: Option<RowId>,
 }
 
 /// What a finding expected in place of a response.

@@ -36,6 +36,10 @@ struct Figure<'a> {
     since: Option<u64>,
     /// The time of the violation.
     moment: Option<u64>,
+    /// The number of the finding on which the timeline opens.
+    opening: Option<u64>,
+    /// What precedes the number in a client's name.
+    prefix: &'static str,
     start: u64,
     end: u64,
     /// The time between consecutive events, if the history has only their order.
@@ -78,6 +82,8 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
             .collect(),
         since: story.since.map(us),
         moment: explorer.moment.map(us),
+        opening: explorer.opening,
+        prefix: recorded.client_prefix(),
         start: us(recorded.start),
         end: us(recorded.end),
         tick: (!recorded.has_times).then_some(us(crate::imported::EVENT_NS)),

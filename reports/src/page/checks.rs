@@ -21,21 +21,6 @@ const ORDER: [(Verdict, &str); 4] = [
     (Verdict::NotRun, "did not apply"),
 ];
 
-/// Renders the violated checks, whose evidence needs the page's full width.
-pub(super) fn violations(recorded: &Recorded<'_>, story: &Story) -> Markup {
-    let checks = recorded.report.judgement.checks.iter();
-    let violated = Vec::from_iter(checks.filter(|check| check.verdict == Verdict::Violated));
-    html! {
-        @if !violated.is_empty() {
-            section.checks.violations aria-labelledby="violations-head" {
-                h2 #violations-head { "Violated guarantees" }
-                @for check in violated { (line(recorded, check)) }
-                (known_bugs(recorded, story))
-            }
-        }
-    }
-}
-
 fn known_bugs(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let known = &recorded.report.judgement.known;
     html! {
@@ -70,7 +55,7 @@ fn has_diverged_member(recorded: &Recorded<'_>, story: &Story) -> bool {
     differ && of_release && story.odd.len() == 1
 }
 
-/// Counts all checks, and renders those that were not violated.
+/// Lists all checks, with the violated ones first.
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let checks = &recorded.report.judgement.checks;
     let of = |verdict| checks.iter().filter(move |check| check.verdict == verdict);
@@ -85,7 +70,8 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
         section.checks aria-labelledby="checks-head" {
             h2 #checks-head { "Checks" }
             p.small { @if checks.is_empty() { "No check ran." } @else { "Guarantees: " (counts) } }
-            @for check in ORDER[1..].iter().flat_map(|(verdict, _)| of(*verdict)) { (line(recorded, check)) }
+            @for check in ORDER.iter().flat_map(|(verdict, _)| of(*verdict)) { (line(recorded, check)) }
+            (known_bugs(recorded, story))
             @if !story.not_covered.is_empty() {
                 h3 #not-covered { "Not covered" }
                 ul.small { @for gap in &story.not_covered { li { (clip(gap)) } } }
@@ -96,15 +82,22 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
 
 fn line(recorded: &Recorded<'_>, check: &CheckReport) -> Markup {
     let left = check.findings.len().saturating_sub(FINDINGS_MAX) as u64 + check.findings_omitted;
+    // The summary of a violated check also qualifies the rest of the history, which would distract from the violation.
+    let violation = check
+        .findings
+        .first()
+        .filter(|_| check.verdict == Verdict::Violated);
+    let text = violation.map_or(&check.summary, |finding| &finding.title);
     html! {
-        details.quiet[check.verdict == Verdict::NotRun] data-verdict=(check.verdict.name()) {
+        details.quiet[check.verdict == Verdict::NotRun] id={ "check-" (check.guarantee.name()) } data-verdict=(check.verdict.name()) {
             summary {
                 i.odd[check.verdict == Verdict::Violated] title=(check.verdict.name()) { (mark(check.verdict)) }
                 span.name { (check.guarantee.name()) }
-                span.what { (clip(&check.summary)) }
+                span.what { (clip(text)) }
             }
             div.found {
                 p.small { "The guarantee: " (check.guarantee.promise()) "." }
+                @if *text != check.summary { p.small { "In all: " (clip(&check.summary)) "." } }
                 @if check.verdict != Verdict::NotRun {
                     @for found in check.findings.iter().take(FINDINGS_MAX) { (finding(recorded, found)) }
                 }
@@ -151,10 +144,11 @@ fn request(recorded: &Recorded<'_>, op: &Op<'_>) -> Markup {
                     None => button type="button" data-harness=(op.id.number()) title="Show it in the figure" { (time) },
                 }
             }
-            td { (who(op)) }
+            td { (recorded.name_client(&who(op))) }
             td { (op.member) }
             td.words { (asked(op)) }
             td.words { (answer(op.outcome, Detail::SHORT)) }
+            @if let Some(place) = recorded.place_in_file(op.id.number()) { td { (place) } }
             td { @if let Some(revision) = op.revision() { "revision " (clock::grouped(revision.unsigned_abs())) } }
         }
     }

@@ -18,7 +18,9 @@ const VALUES: Detail = Detail {
 };
 
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
-    let rows = members::rows(recorded);
+    let mut rows = members::rows(recorded);
+    // A phone has room for only the first columns.
+    rows.sort_by_key(|row| (!story.odd.iter().any(|odd| odd == row.name), !row.is_odd()));
     let held = Contents::of(recorded, KEYS_MAX);
     html! {
         section.end aria-labelledby="end-head" {

@@ -29,7 +29,27 @@ pub(super) fn header(subject: &str, story: &Story) -> Markup {
         }
         h1.long[story.sentence.chars().count() > LONG] {
             (headline(story))
-            @if !story.fix.is_empty() { " " small { (describe(story, &story.fix)) } }
+        }
+        (guarantees(story))
+        @if !story.fix.is_empty() { p.fix { (describe(story, &story.fix)) } }
+    }
+}
+
+/// The line below the headline, with a link to each violated check.
+fn guarantees(story: &Story) -> Markup {
+    let guarantees = &story.guarantees;
+    html! {
+        @if !guarantees.violated.is_empty() {
+            p.guarantees.odd {
+                "Violated: "
+                @for (index, name) in guarantees.violated.iter().enumerate() {
+                    @if index > 0 { ", " }
+                    a href={ "#check-" (name) } { (name) } (guarantees.extent(name))
+                }
+                "."
+            }
+        } @else if guarantees.operations.is_some() {
+            p.guarantees { (guarantees.line()) }
         }
     }
 }
@@ -56,13 +76,11 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
 /// The picture that proves the headline. It is empty for a pass.
 fn evidence(recorded: &Recorded<'_>, story: &Story) -> Markup {
     if let Some(strip) = crash_states::picture(recorded, story) {
-        return strip;
+        return html! { (strip) (proof::pictures(recorded, story)) };
     }
     html! {
-        @match &story.proof {
-            Some(proof) => (proof::picture(proof, story, &proof::time_labels(recorded, proof))),
-            None => (context::preceding_events(story)),
-        }
+        (proof::pictures(recorded, story))
+        @if story.proof.is_none() { (context::preceding_events(story)) }
         @if let Some(raft) = story.telling_raft_states() {
             div.scroll.raft {
                 p { (describe(story, &raft.quorum)) }

@@ -4,7 +4,7 @@ use checker::history::words::verb;
 use maud::html;
 
 use super::{around, checks, first, proof, viewer};
-use crate::imported::History;
+use crate::imported::{History, MEMBERS_NOT_CHECKED};
 use crate::recorded::Recorded;
 use crate::story::imported::explanation;
 use crate::{MemberFiles, Story, clip, document, figure, grouped};
@@ -28,7 +28,7 @@ pub(crate) fn html(recorded: &Recorded<'_>, history: &History, story: &Story) ->
         div.first {
             @if !story.about.is_empty() { p.lede { (story.about) } }
             div.evidence {
-                @if let Some(proof) = &story.proof { (proof::picture(proof, story, &proof::time_labels(recorded, proof))) }
+                (proof::pictures(recorded, story))
                 @if !explanation.is_empty() {
                     div.context {
                         pre.explanation tabindex="0" { @for line in explanation.iter().take(EXPLANATION_LINES_MAX) { (clip(line)) "\n" } }
@@ -36,12 +36,15 @@ pub(crate) fn html(recorded: &Recorded<'_>, history: &History, story: &Story) ->
                 }
             }
             (document::command(&history.command))
+            @if let Some(command) = &history.inspect_command {
+                p.small { (MEMBERS_NOT_CHECKED) }
+                (document::command(command))
+            }
             @if let Some(lines) = &history.lines_read { p.small { (lines.trim()) "." } }
             @if let Some(cut) = &history.cut { p.small { "The file is truncated: " (clip(cut)) "." } }
         }
         (viewer::section(recorded, story, &packed))
-        (checks::violations(recorded, story))
-        div.last { (checks::section(recorded, story)) }
+        (checks::section(recorded, story))
     };
     around(recorded, story, &body, &packed.data)
 }

@@ -1,7 +1,7 @@
 //! Renders `report.html`.
 //!
 //! The first screen has the headline, the picture that proves it, and the command. The timeline follows, and then the
-//! circumstances, the members' final state, the checks and the collapsed details.
+//! circumstances, the checks, the members' final state and the collapsed details.
 
 mod chart;
 mod checks;
@@ -70,13 +70,10 @@ pub fn html_with_segments(
         (viewer::section(&recorded, story, &packed))
         (crash_states::section(&recorded))
         (context::section(story))
-        (checks::violations(&recorded, story))
+        (checks::section(&recorded, story))
         (plots::section(&recorded))
         @if is_violated { (whole_run) }
-        div.last {
-            (end::section(&recorded, story))
-            (checks::section(&recorded, story))
-        }
+        (end::section(&recorded, story))
         (folded::section(&recorded, story, measurements))
     };
     around(&recorded, story, &body, &packed.data)
@@ -134,7 +131,7 @@ fn around(recorded: &Recorded<'_>, story: &Story, body: &Markup, data: &str) -> 
     })
 }
 
-pub(super) fn mark(verdict: Verdict) -> &'static str {
+pub(crate) fn mark(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Holds => "✓",
         Verdict::Violated => "✕",

@@ -4,25 +4,51 @@
 //! before the second began, which is the order that the store must respect. On a phone, the requests form a list.
 
 use checker::history::words::printable;
+use checker::verdict::Guarantee;
 use maud::{Markup, html};
 
 use super::{describe, member};
 use crate::recorded::Recorded;
+use crate::story::NOT_LINEARIZABLE;
 use crate::{Proof, Request, Story};
 
-/// Labels each request with its time or, if it is an imported operation, with its lines.
-pub(super) fn time_labels(recorded: &Recorded<'_>, proof: &Proof) -> impl Fn(&Request) -> String {
-    let resolution = time_resolution(proof);
-    move |request| match request
-        .operation
-        .and_then(|index| recorded.operations().get(index as usize))
-    {
-        Some(operation) => operation.lines.clone(),
-        None => recorded.describe_time(request.from, resolution),
+/// Draws each proof of a run's summary.
+pub(super) fn pictures(recorded: &Recorded<'_>, story: &Story) -> Markup {
+    html! {
+        @for (guarantee, proof) in story.proofs() {
+            @let resolution = time_resolution(proof);
+            (picture(proof, story, guarantee, &|request| label(recorded, request, resolution)))
+        }
     }
 }
 
-pub(super) fn picture(proof: &Proof, story: &Story, label: &dyn Fn(&Request) -> String) -> Markup {
+/// A request's time, and its lines if it is imported.
+fn label(recorded: &Recorded<'_>, request: &Request, resolution: u64) -> String {
+    let time = recorded.describe_time(request.from, resolution);
+    match request.operation.and_then(|id| recorded.place_in_file(id)) {
+        Some(place) if recorded.operations().is_empty() => format!("{time}, {place}"),
+        Some(place) => place.to_owned(),
+        None => time,
+    }
+}
+
+fn picture(
+    proof: &Proof,
+    story: &Story,
+    guarantee: &str,
+    label: &dyn Fn(&Request) -> String,
+) -> Markup {
+    let is_counterexample = guarantee == Guarantee::Linearizable.name();
+    // If any of the responses may be the wrong one, the last is impossible after the others.
+    let is_undecided = is_counterexample && proof.requests.iter().all(|request| !request.odd);
+    let last = proof.requests.iter().max_by_key(|request| request.until);
+    let mark = |request: &Request| {
+        if request.odd {
+            Some("wrong")
+        } else {
+            (is_undecided && Some(request) == last).then_some("impossible")
+        }
+    };
     let lanes = proof.members();
     let columns = proof.columns();
     let orders: Vec<_> = columns
@@ -31,7 +57,11 @@ pub(super) fn picture(proof: &Proof, story: &Story, label: &dyn Fn(&Request) -> 
         .collect();
     html! {
         div.proof {
-            p { (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) } }
+            p {
+                @if is_counterexample { b { (NOT_LINEARIZABLE) } " " }
+                @else if !guarantee.is_empty() { b { (guarantee) ":" } " " }
+                (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) }
+            }
             div.lanes {
                 div.names aria-hidden="true" { @for name in &lanes { div { (member(story, name)) } } }
                 @for (index, column) in columns.iter().enumerate() {
@@ -39,7 +69,7 @@ pub(super) fn picture(proof: &Proof, story: &Story, label: &dyn Fn(&Request) -> 
                         @for name in &lanes {
                             div {
                                 @for request in column.iter().filter(|request| request.member == *name) {
-                                    (message(request, &label(request)))
+                                    (message(request, &label(request), mark(request)))
                                 }
                             }
                         }
@@ -47,7 +77,10 @@ pub(super) fn picture(proof: &Proof, story: &Story, label: &dyn Fn(&Request) -> 
                     @if let Some(Some((earlier, later))) = orders.get(index) { (arrow(&lanes, earlier, later)) }
                 }
             }
-            @if orders.iter().any(Option::is_some) { p.small { "Arrow: ended before the next began" } }
+            p.small {
+                @if is_counterexample { "Linearizable: " (Guarantee::Linearizable.promise()) ". " }
+                @if orders.iter().any(Option::is_some) { "Arrow: ended before the next began." }
+            }
         }
     }
 }
@@ -93,11 +126,11 @@ fn arrow(lanes: &[&str], earlier: &Request, later: &Request) -> Markup {
 }
 
 /// Renders a request and its response, linked to its bar in the timeline.
-fn message(request: &Request, label: &str) -> Markup {
+fn message(request: &Request, label: &str, mark: Option<&str>) -> Markup {
     html! {
-        p.message.odd[request.odd] {
+        p.message.odd[mark.is_some()] {
             small { b { (printable(&request.member)) " " } (label) } " "
-            @if request.odd { em { "wrong" } " " }
+            @if let Some(mark) = mark { em { (mark) } " " }
             @match request.operation {
                 Some(id) => button type="button" data-request=(id) title="Show it in the timeline" { (printable(&request.text)) },
                 None => span { (printable(&request.text)) },
@@ -123,7 +156,7 @@ mod tests {
                 requests: requests.into(),
                 ..Proof::default()
             };
-            let markup = picture(&proof, &Story::default(), &|_| String::new()).into_string();
+            let markup = picture(&proof, &Story::default(), "", &|_| String::new()).into_string();
             assert_eq!(markup.contains("<svg"), has_arrow, "{markup}");
         }
     }

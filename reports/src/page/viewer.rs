@@ -11,7 +11,7 @@ use crate::story::is_about_outage;
 use crate::{Story, clock, members};
 
 /// The script's modules, each after those that it imports.
-const MODULES: [&str; 20] = [
+const MODULES: [&str; 21] = [
     include_str!("../../assets/copy.js"),
     include_str!("../../assets/viewer/data.js"),
     include_str!("../../assets/viewer/words.js"),
@@ -24,6 +24,7 @@ const MODULES: [&str; 20] = [
     include_str!("../../assets/viewer/tracks.js"),
     include_str!("../../assets/viewer/curves.js"),
     include_str!("../../assets/viewer/lanes.js"),
+    include_str!("../../assets/viewer/counterexample.js"),
     include_str!("../../assets/viewer/figure.js"),
     include_str!("../../assets/viewer/input.js"),
     include_str!("../../assets/viewer/list.js"),
@@ -78,6 +79,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -
                     ", from " (clock::moment(recorded.start)) " to " (clock::moment(recorded.end)) "."
                 }
             }
+            select #finding aria-label="Finding to draw" hidden {}
             div.read {
                 span #note {}
                 span.views #views hidden {
@@ -95,6 +97,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -
                 div #axis {}
                 div #figure tabindex="0" role="application" aria-labelledby="figure-head" aria-describedby="figure-text" {}
             }
+            p.sr #counterexample aria-live="polite" {}
             input #place type="range" min="0" max="1000" aria-label="Visible part of the run" disabled;
             (explorer())
             (omissions(recorded, packed))
@@ -160,7 +163,7 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
     ) {
         ([odd], Some(at)) if differs(odd) && !is_about_outage(recorded.report.judgement) => {
             // The member may have diverged long before any response showed it.
-            format!("{odd} had diverged by {}", clock::moment(at))
+            format!("{odd} was first seen to diverge at {}", clock::moment(at))
         }
         (_, Some(_)) if story.proof.is_some() => "What happened around these requests".into(),
         (_, Some(at)) => format!("What happened at {}", recorded.describe_time(at, u64::MAX)),
@@ -178,7 +181,7 @@ fn legend(recorded: &Recorded<'_>, story: &Story) -> Markup {
         } @else {
             "Operations that cannot affect the verdict are omitted. Of the others, bars have a result, thin lines failed or have an unknown outcome"
         }
-        @if story.verdict != Verdict::Holds { ", and highlighted ones are cited by a check" } ". "
+        @if story.verdict != Verdict::Holds { ", and highlighted ones prove the chosen finding. The top lanes repeat those requests, with an arrow wherever one ended before another began" } ". "
         @if recorded.run.traffic().is_empty() && recorded.operations().is_empty() { "The history has no requests. " }
         span.keys { "Press ? for the keys. The page's address links to the current view." }
     }

@@ -105,10 +105,8 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
         Guarantee::AuthConsistent => {
             sentences.extend(describe_permission_change(recorded, finding))
         }
-        Guarantee::Live => sentences.extend(describe_safety_violation(recorded, finding)),
         Guarantee::ProcessStaysUp => {
             sentences.extend(fatal_message(finding));
-            sentences.extend(describe_safety_violation(recorded, finding));
             sentences.extend(describe_other_exits(recorded, check, finding));
         }
         Guarantee::Limits => {
@@ -237,23 +235,6 @@ fn describe_other_exits(
         format!("{member} exited unexpectedly at {at}.")
     });
     others.collect()
-}
-
-/// Names the violated guarantees that a headline about an outage would hide.
-fn describe_safety_violation(recorded: &Recorded<'_>, outage: &Finding) -> Option<String> {
-    use Guarantee::{Limits, Live, ProcessStaysUp};
-    let is_related = |other: &Finding| other.kind.is_some() && other.issue == outage.issue;
-    let names: Vec<_> = recorded
-        .report
-        .judgement
-        .checks
-        .iter()
-        .filter(|check| !matches!(check.guarantee, Limits | Live | ProcessStaysUp))
-        .filter(|check| check.verdict == Verdict::Violated && check.findings.iter().any(is_related))
-        .map(|check| check.guarantee.name())
-        .collect();
-    let checks = verb(names.len(), "check", "checks");
-    (!names.is_empty()).then(|| format!("The run also fails the {} {checks}.", and(&names)))
 }
 
 fn describe_lost_writes(finding: &Finding) -> Option<String> {

@@ -5,7 +5,7 @@ use checker::verdict::{Finding, Verdict};
 
 use super::proof::REQUESTS_MAX;
 use super::violation::Violation;
-use super::{DatabaseEvidence, Proof, Request, Story, sentence};
+use super::{DatabaseEvidence, Guarantees, Proof, Request, Story, sentence};
 use crate::imported::{ANY_MEMBER, History, Operation};
 use crate::recorded::{Recorded, who};
 use crate::{capital, clip, shorten};
@@ -16,6 +16,7 @@ const CHARS_MAX: usize = 240;
 pub(crate) fn of(recorded: &Recorded<'_>, history: &History) -> Story {
     let mut story = Story {
         verdict: history.verdict,
+        guarantees: Guarantees::of(recorded.report.judgement),
         ..Story::default()
     };
     let Some(violation) = Violation::of(recorded, &DatabaseEvidence::default()) else {
@@ -41,6 +42,9 @@ pub(crate) fn of(recorded: &Recorded<'_>, history: &History) -> Story {
     story.proof = violation
         .proof
         .or_else(|| prove(violation.finding, &history.operations));
+    for request in story.proof.iter_mut().flat_map(|proof| &mut proof.requests) {
+        request.text = recorded.name_client(&request.text);
+    }
     if let Some(proof) = &mut story.proof
         && proof.members().contains(&ANY_MEMBER)
     {
@@ -50,7 +54,7 @@ pub(crate) fn of(recorded: &Recorded<'_>, history: &History) -> Story {
                 .operation
                 .and_then(|id| recorded.run.op(OperationId::History(id)))
             {
-                request.member = who(op);
+                request.member = recorded.name_client(&who(op));
             }
         }
     }

@@ -5,11 +5,12 @@
 //! escape it. Show the fields in this order:
 //!
 //! 1. [`sentence`](Story::sentence), the headline: what is wrong, and on which member.
-//! 2. [`fix`](Story::fix): whether the bug is known, and which release fixes it.
-//! 3. [`about`](Story::about): after which event, what the member got wrong, and the known cause; may be empty.
-//! 4. [`proof`](Story::proof): two to five requests, by member and time.
-//! 5. [`context`](Story::context) and [`files`](Story::files): what was different about the faulty members.
-//! 6. [`command`](Story::command): reproduces the run.
+//! 2. [`guarantees`](Story::guarantees): which guarantees are violated.
+//! 3. [`fix`](Story::fix): whether the bug is known, and which release fixes it.
+//! 4. [`about`](Story::about): after which event, what the member got wrong, and the known cause; may be empty.
+//! 5. [`Guarantees::counterexample`] and [`proof`](Story::proof): two to five requests each, by member and time.
+//! 6. [`context`](Story::context) and [`files`](Story::files): what was different about the faulty members.
+//! 7. [`command`](Story::command): reproduces the run.
 //!
 //! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
 
@@ -20,6 +21,7 @@ mod event;
 #[doc(hidden)]
 pub mod focus;
 mod gaps;
+mod guarantees;
 pub(crate) mod imported;
 mod proof;
 mod raft;
@@ -34,6 +36,9 @@ use serde::{Deserialize, Serialize};
 
 pub use context::{Context, ContextEvent, Relevance};
 pub use divergence::{DatabaseEvidence, WrongWrite};
+pub use guarantees::Guarantees;
+pub(crate) use guarantees::{NOT_LINEARIZABLE, faulty_members, first_violation};
+pub(crate) use proof::wrong_response;
 pub use proof::{Proof, Request};
 pub use raft::{RaftState, RaftStates};
 
@@ -52,6 +57,8 @@ pub struct Story {
     pub store: String,
     /// The headline: "m3 has different data from m1 and m2."
     pub sentence: String,
+    #[serde(default)]
+    pub guarantees: Guarantees,
     /// Whether the bug is known and fixed: "A known bug, fixed in etcd 3.5.6: #14685." Empty without a violation.
     #[serde(default, rename = "mend")]
     pub fix: String,
@@ -147,6 +154,7 @@ impl Story {
         let judgement = report.judgement;
         let (fix, bugs) = about::fix(report);
         let mut story = Self {
+            guarantees: Guarantees::of_records(&recorded),
             fix,
             bugs,
             command: commands::run_again(report),
@@ -193,6 +201,7 @@ impl Story {
             exit: judgement.exit,
             scenario: plan.scenario.clone(),
             store: store_of(plan),
+            guarantees: Guarantees::of(judgement),
             not_checked: crate::not_checked(judgement),
             not_covered: gaps::of_plan(plan, judgement),
             allowed_exits: about::allowed_exits(judgement),

@@ -297,7 +297,7 @@ fn cited(
 }
 
 /// The index of the response that is wrong. `None` if the responses conflict, and any of them may be the wrong one.
-fn wrong_response(
+pub(crate) fn wrong_response(
     guarantee: Guarantee,
     finding: &Finding,
     odd: &[String],

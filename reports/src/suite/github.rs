@@ -101,7 +101,8 @@ fn more(run: &Run) -> String {
     let Some(story) = run.violation() else {
         return String::new();
     };
-    let texts = [&story.fix, &story.about];
+    let violated = run.violated();
+    let texts = [&violated, &story.fix, &story.about];
     let parts = texts.iter().filter(|text| !text.is_empty()).map(|text| {
         let parts = story.parts(text).into_iter().map(|part| match part {
             Part::Plain(text) | Part::Odd(text) => escape(text),
@@ -144,6 +145,14 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
         let bugs = bugs.collect::<Vec<_>>().join(", ");
         let _ = writeln!(text, " {bugs} | {} |", row.holds_from().join(", "));
     }
+    for known in rows::known_bugs(suite) {
+        let name = escape(&known.bug.name);
+        let _ = write!(text, "\n* **{name}:** {}", escape(&known.description));
+        if let Some(dir) = known.dir {
+            let _ = write!(text, " Report: {}/report.html", escape(dir));
+        }
+        text.push('\n');
+    }
     text += &omission_list(&rows::omissions(suite));
     if !passed.is_empty() {
         let names: Vec<_> = passed.iter().map(|row| escape(row.scenario)).collect();
@@ -185,7 +194,12 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
         let (sentence, fix) = rows::describe(run);
         let title = format!("{} on {}", cell.scenario, suite.stores[cell.store].name);
         let mut message = truncate(sentence);
-        for more in fix.into_iter().chain(suite.command_for(cell).as_deref()) {
+        let violated = run.violated();
+        let repeat = suite.command_for(cell);
+        let details = [Some(violated.as_str()), fix, repeat.as_deref()]
+            .into_iter()
+            .flatten();
+        for more in details.filter(|line| !line.is_empty()) {
             let _ = write!(message, "\n{}", truncate(more));
         }
         lines.push(command("error", &title, &message));

@@ -69,7 +69,8 @@ fn case(suite: &Suite, cell: &Cell, class: &str) -> Markup {
         None if cell.runs.is_empty() => "it was not started",
         None => "the expected bugs reproduced in separate runs",
     };
-    let message = sanitize(message);
+    let violated = run.map(Run::violated).unwrap_or_default();
+    let message = sanitize(format!("{message} {violated}").trim_end());
     let details = run.map_or(String::new(), |run| {
         details(run, suite.reproduce_cell(cell))
     });
@@ -162,7 +163,9 @@ fn details(run: &Run, reproduce: Option<String>) -> String {
     let (sentence, fix) = describe(run);
     let mut text = format!("{}\n", sanitize(sentence));
     let about = run.story.as_ref().map(|story| story.about.as_str());
-    for more in fix.into_iter().chain(about) {
+    let violated = run.violated();
+    let lines = [Some(violated.as_str()), fix, about].into_iter().flatten();
+    for more in lines.filter(|line| !line.is_empty()) {
         let _ = writeln!(text, "{}", sanitize(more));
     }
     for (label, value) in [

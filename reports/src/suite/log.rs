@@ -8,7 +8,7 @@ use checker::history::words::printable;
 use super::Suite;
 use crate::text::{Text, wrap_words};
 
-const WIDTH: usize = 80;
+pub(super) const WIDTH: usize = 80;
 /// The width that remains beside a row's label.
 const ROW_WIDTH: usize = 65;
 const PASS_LINES: usize = 8;
@@ -53,9 +53,12 @@ impl Log {
         }
     }
 
+    /// Like [`Self::row`], but is shortened less.
     pub(super) fn headline_row(&mut self, label: &str, text: &str) {
-        let lines = self.limit.max(HEADLINE_LINES);
-        self.text.row(label, &shorten(text, ROW_WIDTH, lines));
+        if !text.is_empty() {
+            let lines = self.limit.max(HEADLINE_LINES);
+            self.text.row(label, &shorten(text, ROW_WIDTH, lines));
+        }
     }
 
     /// Adds a row, unless `text` is empty.

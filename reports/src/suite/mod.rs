@@ -6,7 +6,7 @@ pub mod comparison;
 pub mod github;
 pub(crate) mod junit;
 mod log;
-mod page;
+pub(crate) mod page;
 mod reproduce;
 pub(crate) mod rows;
 mod text;
@@ -16,10 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use checker::verdict::Exit;
 use serde::{Deserialize, Serialize};
 
-use crate::{Bug, Story};
+use crate::{Bug, Guarantees, Story};
 
 pub use junit::{FILE as JUNIT_FILE, junit};
 pub use page::html;
+#[doc(hidden)]
+pub use text::known_bugs_text;
 pub use text::text;
 
 /// The format version of `results.json`. Readers reject a newer `major` and ignore unknown fields.
@@ -172,6 +174,14 @@ impl Run {
     /// The summary of the run's new violation.
     fn violation(&self) -> Option<&Story> {
         self.story.as_ref().filter(|_| self.outcome == Outcome::New)
+    }
+
+    /// The line that names the violated guarantees. Empty if there are none.
+    fn violated(&self) -> String {
+        match &self.story {
+            Some(story) if !story.guarantees.violated.is_empty() => story.guarantees.line(),
+            _ => Guarantees::of_names(&self.broken).line(),
+        }
     }
 
     /// Whether known bugs explain all violations that the run may have.
@@ -437,12 +447,16 @@ impl Suite {
     /// The directory of the run that was kept for a known bug.
     #[doc(hidden)]
     pub fn run_of_bug(&self, bug: &Bug) -> Option<&str> {
+        self.kept_run(bug)?.dir.as_deref()
+    }
+
+    fn kept_run(&self, bug: &Bug) -> Option<&Run> {
         let has_bug = |story: &Story| story.bugs.iter().any(|other| other.name == bug.name);
         self.cells
             .iter()
             .flat_map(|cell| &cell.runs)
             .filter(|run| run.has_only_known_bugs() && run.story.as_ref().is_some_and(has_bug))
-            .find_map(|run| run.dir.as_deref())
+            .find(|run| run.dir.is_some())
     }
 
     /// The hunt's new findings: a title, and a directory if it is known.

@@ -7,11 +7,11 @@ use super::{Cell, Outcome, Suite};
 use crate::document::{self, Document, report};
 use crate::page::describe;
 
-pub(super) const STYLE: &str = concat!(
+pub(crate) const STYLE: &str = concat!(
     include_str!("../../assets/theme.css"),
     include_str!("../../assets/suite.css"),
 );
-pub(super) const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/copy.js"));
+pub(crate) const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/copy.js"));
 
 /// Renders the page. It links to the run directories next to it.
 pub fn html(suite: &Suite) -> String {
@@ -63,19 +63,14 @@ fn not_covered(suite: &Suite) -> Markup {
 }
 
 fn known_bugs(suite: &Suite) -> Markup {
-    let reports: Vec<_> = suite
-        .known_bugs()
-        .into_iter()
-        .filter_map(|bug| Some((bug, suite.run_of_bug(bug)?)))
-        .collect();
     html! {
-        @if !reports.is_empty() {
+        @for known in rows::known_bugs(suite) {
             p.note {
-                "Reports of known bugs: "
-                @for (index, (bug, dir)) in reports.iter().enumerate() {
-                    @if index > 0 { ", " }
-                    a href=(report(dir)) { (bug.name) }
+                @match known.dir {
+                    Some(dir) => a href=(report(dir)) { "Known bug " (known.bug.name) },
+                    None => { "Known bug " (known.bug.name) },
                 }
+                ": " (known.description)
             }
         }
     }
@@ -115,6 +110,7 @@ fn surprise(suite: &Suite, cell: &Cell) -> Markup {
                     None => { (heading) }
                 }
             }
+            @if !run.broken.is_empty() { p.odd { (run.violated()) } }
             @if let Some(story) = run.violation() {
                 p { (describe(story, &story.fix)) " " (describe(story, &story.about)) }
             }

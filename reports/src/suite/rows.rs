@@ -6,7 +6,7 @@ use checker::history::words::{and, count};
 use checker::verdict::Exit;
 
 use super::{Cell, Outcome, Run, Suite};
-use crate::{Bug, clock};
+use crate::{Bug, capital, clock};
 
 pub(super) struct Row<'a> {
     pub(super) scenario: &'a str,
@@ -215,6 +215,34 @@ pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
         ),
         None => (&run.summary, None),
     }
+}
+
+/// A known bug that reproduced, and the run that was kept for it.
+pub(super) struct KnownBug<'a> {
+    pub(super) bug: &'a Bug,
+    /// Its title, the release that fixes it, and the guarantees that the run violated.
+    pub(super) description: String,
+    pub(super) dir: Option<&'a str>,
+}
+
+pub(super) fn known_bugs(suite: &Suite) -> impl Iterator<Item = KnownBug<'_>> {
+    suite.known_bugs().into_iter().map(|bug| {
+        let title = scenarios::bugs::record()
+            .iter()
+            .find(|listed| listed.name().trim_start_matches("etcd ") == bug.name)
+            .map(|listed| format!("{}.", capital(&listed.title)));
+        let fix = match &bug.fixed_in {
+            Some(release) => format!("Fixed in {release}."),
+            None => "Not fixed yet.".to_owned(),
+        };
+        let violated = suite.kept_run(bug).map(Run::violated);
+        let sentences: Vec<_> = [title, Some(fix), violated].into_iter().flatten().collect();
+        KnownBug {
+            bug,
+            description: sentences.join(" ").trim_end().to_owned(),
+            dir: suite.run_of_bug(bug),
+        }
+    })
 }
 
 /// What a suite did not check, one sentence each: inconclusive and skipped scenarios, and parts of the others.

@@ -2,6 +2,7 @@
 
 use super::log::{self, Log};
 use super::{Bug, Cell, Outcome, Run, Suite, rows};
+use crate::Text;
 
 /// Renders the final summary. `place` is the directory of `results.json`.
 pub fn text(suite: &Suite, place: &str) -> String {
@@ -11,7 +12,7 @@ pub fn text(suite: &Suite, place: &str) -> String {
         log.text.line(&format!("{mark} {result}{runs}"));
         log.remarks(problems.iter().map(|problem| &problem.message));
         add_failures(log, suite, place);
-        add_known_bugs(log, suite, place);
+        add_known_bugs(log, suite);
         let exits = rows::allowed_exits(suite).into_iter();
         let exits: Vec<_> = exits.map(|exit| ("Allowed exit", exit)).collect();
         log.list(&exits);
@@ -50,6 +51,13 @@ fn add_failures(log: &mut Log, suite: &Suite, place: &str) {
             1 => String::new(),
             _ => format!(" on {}", suite.stores[cell.store].short),
         };
+        if let Some(run) = cell.deciding().filter(|run| !run.broken.is_empty()) {
+            let names = run.broken.join(", ");
+            return (
+                label(cell),
+                format!("{}{store} ({names}): {sentence}", cell.scenario),
+            );
+        }
         (label(cell), format!("{}{store}: {sentence}", cell.scenario))
     };
     let others: Vec<_> = failed
@@ -79,6 +87,7 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
     };
     log.text.end();
     log.headline_row(label(cell), without_label(run));
+    log.headline_row("", &run.violated());
     if let Some(story) = run.violation() {
         log.row("", &story.fix);
         log.row("Details", &story.about);
@@ -97,22 +106,29 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
     }
 }
 
-/// Names the known bugs that reproduced. A pass also has room for the paths of the first reports.
-fn add_known_bugs(log: &mut Log, suite: &Suite, place: &str) {
-    let bugs = suite.known_bugs();
-    let describe = |bug: &&Bug| match &bug.fixed_in {
+/// Names the known bugs that reproduced.
+fn add_known_bugs(log: &mut Log, suite: &Suite) {
+    let describe = |bug: &Bug| match &bug.fixed_in {
         Some(release) => format!("{} (fixed in {release})", bug.name),
         None => bug.name.clone(),
     };
-    let names: Vec<_> = bugs.iter().map(describe).collect();
+    let names: Vec<_> = suite.known_bugs().into_iter().map(describe).collect();
     log.text.list_row("Known bugs", &names);
-    if suite.exit != 0 {
-        return;
-    }
-    for bug in bugs.iter().take(log.limit) {
-        if let Some(dir) = suite.run_of_bug(bug) {
-            log.text
-                .path_row(&bug.name, &format!("{place}/{dir}/report.html"));
+}
+
+/// Describes each known bug that reproduced, and names its report. It precedes the summary, which must stay short.
+#[doc(hidden)]
+pub fn known_bugs_text(suite: &Suite, place: &str) -> String {
+    let mut text = Text::new(log::WIDTH);
+    for (index, known) in rows::known_bugs(suite).enumerate() {
+        if index == 0 {
+            text.line("Known bugs that reproduced:");
         }
+        text.row(&known.bug.name, &known.description);
+        if let Some(dir) = known.dir {
+            text.path_row("", &format!("{place}/{dir}/report.html"));
+        }
+        text.end();
     }
+    text.text(false)
 }

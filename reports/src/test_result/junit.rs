@@ -51,7 +51,9 @@ pub fn junit(test: &TestResult) -> String {
                 }
                 "\n"
                 testcase classname="gauntlet.test" name="the store's guarantees" {
-                    @if violation.is_some() { failure type="guarantee violated" message=(store) {} }
+                    @if let Some(run) = violation {
+                        failure type="guarantee violated" message=(store) { (sanitize(run.describe_violation().unwrap_or_default())) }
+                    }
                     @else if has_harness_failed { error type="harness failed" message=(store) {} }
                     @else if is_store_skipped { skipped message=(store) {} }
                 }

@@ -328,7 +328,10 @@ impl Story {
     /// [`TestResult::store`].
     pub fn lead_with(&mut self, mut test: TestResult) {
         let headline = std::mem::replace(&mut self.sentence, test.headline.clone());
-        let violation = || format!("{headline} {}", self.fix).trim_end().to_owned();
+        let violation = || {
+            let text = format!("{headline} {} {}", self.guarantees.line(), self.fix);
+            text.trim_end().to_owned()
+        };
         test.run.violation = test.is_store_at_fault().then(violation);
         test.store = match Exit::of(test.run.store_exit) {
             Exit::Holds if test.other_violations().next().is_some() => {

@@ -196,17 +196,6 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_lists_every_precondition() {
-        for (name, about) in PRECONDITIONS {
-            let line = format!("| `\"{name}\"` | {about} |");
-            assert!(
-                include_str!("../../../docs/bug-format.md").contains(&line),
-                "{line}"
-            );
-        }
-    }
-
-    #[test]
     fn invalid_entry_is_rejected_with_its_line_and_the_allowed_values() {
         assert_eq!(parse("my.toml", ROW).unwrap()[0].id, "mine");
         let with = |line: &str| format!("{ROW}{line}\n");

@@ -93,6 +93,22 @@ impl EtcdHistory {
         self.recorded.history.list.sort_by_key(time);
     }
 
+    /// The number of the directory `client-N` that has an operation. Its recorded client ID is another number, which
+    /// changes after each failed request.
+    #[doc(hidden)]
+    pub fn client_dir(&self, id: u64) -> Option<u32> {
+        let index = self
+            .lines
+            .binary_search_by_key(&id, |lines| lines.id)
+            .ok()?;
+        let file = self.files.get(self.lines[index].file)?;
+        file.strip_prefix("client-")?
+            .split('/')
+            .next()?
+            .parse()
+            .ok()
+    }
+
     /// Describes an operation's source location.
     pub fn place(&self, id: u64) -> Option<String> {
         let found = self.lines.binary_search_by_key(&id, |lines| lines.id);

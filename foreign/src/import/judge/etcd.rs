@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use super::{Judged, Options, implied, make_inconclusive, regardless};
+use super::{Judged, Options, implied, make_inconclusive, regardless, sources};
 use crate::import::EtcdHistory;
 use checker::checks;
 use checker::history::{Outcome, Record};
@@ -74,7 +74,7 @@ pub(super) fn judge(history: &EtcdHistory, options: &Options<'_>) -> Judged {
         }
     }
     for report in [&mut report].into_iter().chain(&mut watches) {
-        place(history, report);
+        sources::name(history, report);
     }
     Judged {
         model: "etcd",
@@ -175,20 +175,5 @@ fn may_lack_writes(report: &mut CheckReport) {
             .explanation
             .insert(0, format!("If nothing is missing: {contradiction}."));
         finding.title.clone_from(&report.summary);
-    }
-}
-
-/// Adds the source locations of each finding's operations to its explanation.
-fn place(history: &EtcdHistory, report: &mut CheckReport) {
-    for finding in &mut report.findings {
-        let mut placed = HashSet::new();
-        for id in &finding.operations {
-            if placed.insert(*id)
-                && let Some(place) = history.place(*id)
-            {
-                let line = format!("operation {id} is {place}");
-                finding.explanation.push(line);
-            }
-        }
     }
 }

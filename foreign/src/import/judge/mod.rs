@@ -2,6 +2,7 @@
 
 mod bare;
 mod etcd;
+mod failed_writes;
 mod implied;
 mod initial;
 mod listing;
@@ -9,9 +10,12 @@ mod lists;
 mod objects;
 mod observed;
 mod regardless;
+mod sources;
 mod words;
 
 pub use bare::judge_bare;
+#[doc(hidden)]
+pub use failed_writes::cite_failed_write;
 #[doc(hidden)]
 pub use listing::{ListedOperation, list_operations};
 

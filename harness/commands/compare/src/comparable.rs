@@ -6,7 +6,10 @@
 //!
 //! - a survey with an election, a timeout or a failed step, since the members may be in different states;
 //! - times, random IDs, and values that vary between runs of the base build;
-//! - responses after a write that only one build accepts, since the builds then hold different data.
+//! - responses after a write that only one build accepts, since the builds then hold different data;
+//! - responses in a run in which only the base build violates a guarantee, since it may be the build that is wrong;
+//! - the logs of a run in which a member's log cannot be read, since that log may contain errors;
+//! - `/metrics` after a violation or a failed step, since the builds then get different requests.
 //!
 //! `results.json` lists the gaps in `coverage.skipped` and `coverage.not_checked`.
 

@@ -8,6 +8,9 @@
 //!
 //! [`ErrorBudget`] gives each suspect its own `p`, so that all of them sum to less than [`FALSE_ALARM_RATE`]. A suspect
 //! gets it after its first match. A violation that the base build never had gets it at once, with the largest share.
+//!
+//! A violation that appears every time is confirmed after six pairs. One that appears only sometimes must appear about
+//! eleven times. Other differences need at least eight pairs.
 
 use std::collections::BTreeMap;
 

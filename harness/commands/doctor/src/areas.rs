@@ -3,6 +3,10 @@
 //! Short runs are recorded, and checked with and without each area's rules. The store conforms in an area if a run
 //! exercised it, and its rules add no finding.
 //!
+//! `headers`, `status`, `leases`, `watches` and `errors` are tested during a leader change, a kill and a restart, and
+//! `status` also with maintenance calls. `alarms` is tested with a NOSPACE alarm, `accounts` with changes of users and
+//! roles, and `members` with the addition, promotion and removal of a learner.
+//!
 //! An area that does not conform is printed with the reason, and does not change the exit code.
 
 use std::collections::BTreeMap;

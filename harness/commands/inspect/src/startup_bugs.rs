@@ -7,7 +7,7 @@
 //! | `max entry size limit exceeded` | The WAL ends inside a record, or has a record of 10 MiB or more. |
 //! | `tx closed` | The member has yet to install a snapshot from the leader. |
 //! | `state.commit N is out of range` | A `*.snap` file is after the WAL's commit index. |
-//! | a nil pointer in `PromoteMember` or `UpdateRaftAttributes` | The changed member was removed later. |
+//! | a nil pointer in `PromoteMember` or `UpdateRaftAttributes` | A replayed change names a member removed later. |
 //! | a nil pointer in `UserChangePassword` | etcd 3.3 created the user. |
 //! | `unmarshal should never fail` | 3.7 replays a request with which 3.5 published a member or the cluster version. |
 //!

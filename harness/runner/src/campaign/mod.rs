@@ -444,6 +444,9 @@ impl Outcome {
         // A pass also says what the run left out.
         let mut sentence = story.sentence.clone();
         if story.verdict == Verdict::Holds {
+            if story.guarantees.operations.is_some() {
+                sentence += &format!(" {}", story.guarantees.line());
+            }
             if !story.about.is_empty() {
                 sentence += &format!(" {}", story.about);
             }

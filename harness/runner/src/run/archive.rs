@@ -39,6 +39,17 @@ impl std::fmt::Display for TruncatedArchive {
 
 impl std::error::Error for TruncatedArchive {}
 
+/// The error of [`Archive::read`] for an archive that has reports of etcd's robustness tests.
+#[derive(Debug, thiserror::Error)]
+#[error("it has reports of etcd's robustness tests")]
+struct RobustnessReports;
+
+#[doc(hidden)]
+pub fn has_robustness_reports(error: &anyhow::Error) -> bool {
+    let cause = error.downcast_ref().and_then(io::Error::get_ref);
+    cause.is_some_and(|cause| cause.is::<RobustnessReports>())
+}
+
 #[derive(Debug, Default)]
 pub struct Archive {
     /// The directory of the files, unless it is a copy of a `latest` link.
@@ -125,9 +136,7 @@ impl Archive {
         let (dir, file) = name.rsplit_once('/').unwrap_or(("", &name));
         let is_wanted = names.is_empty() || is_named(&entry, names) || entry.is_only;
         if !is_wanted && file == "operations.json" && dir.contains("client-") {
-            return reject(
-                "it has a report of etcd's robustness tests: unpack it and pass the directory that contains client-1",
-            );
+            return Err(io::Error::other(RobustnessReports));
         }
         if !is_wanted || entry.kind == EntryKind::Directory {
             return Ok(());
@@ -158,18 +167,26 @@ impl Archive {
 /// Extracts the regular files with these names, at any depth, into a temporary directory. Returns `None` if the file
 /// is not an archive. All limits are checked before the first file is written.
 pub fn extract(path: &Path, names: &[&str]) -> anyhow::Result<Option<Temporary<TempDir>>> {
-    let describe =
-        |error: anyhow::Error| usage(printable(&format!("{}: {error:#}", path.display())));
-    let visit_files = |visit: &mut dyn FnMut(Entry<'_>) -> io::Result<()>| {
-        let result = visit_entries(path, &mut |entry| {
-            if entry.kind == EntryKind::File && is_named(&entry, names) {
+    let is_wanted = |entry: &Entry<'_>| Ok(entry.kind == EntryKind::File && is_named(entry, names));
+    extract_chosen(path, is_wanted)
+        .map_err(|error| usage(printable(&format!("{}: {error:#}", path.display()))))
+}
+
+/// Like [`extract`], for the files that `is_wanted` chooses. It sees each entry twice.
+#[doc(hidden)]
+pub fn extract_chosen(
+    path: &Path,
+    mut is_wanted: impl FnMut(&Entry<'_>) -> io::Result<bool>,
+) -> anyhow::Result<Option<Temporary<TempDir>>> {
+    let mut visit_files = |visit: &mut dyn FnMut(Entry<'_>) -> io::Result<()>| {
+        visit_entries(path, &mut |entry| {
+            if is_wanted(&entry)? {
                 visit(entry)?;
             }
             Ok(())
-        });
-        result.map_err(describe)
+        })
     };
-    let mut taken = Taken::none_of(path).map_err(|error| describe(error.into()))?;
+    let mut taken = Taken::none_of(path)?;
     if !visit_files(&mut |entry| taken.add(&entry))? {
         return Ok(None);
     }

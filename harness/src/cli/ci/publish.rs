@@ -65,11 +65,9 @@ fn write_reports(
 pub(super) fn publish(suite: &mut Suite, args: &Args) -> anyhow::Result<Conclusion> {
     let conclusion = write_files(suite, &args.out)?;
     report_to_github(&github::summary(suite), &github::annotations(suite), args)?;
-    print(
-        suite,
-        &suite::text(suite, &args.out.display().to_string()),
-        args,
-    )?;
+    let place = args.out.display().to_string();
+    let text = suite::known_bugs_text(suite, &place) + &suite::text(suite, &place);
+    print(suite, &text, args)?;
     Ok(conclusion.already_stated())
 }
 

@@ -284,6 +284,19 @@ fn built_in_scenarios() -> Vec<String> {
     ]
 }
 
+fn preconditions() -> Vec<String> {
+    let rows = checker::known::PRECONDITIONS
+        .iter()
+        .map(|(name, meaning)| [format!("`\"{name}\"`"), (*meaning).to_owned()]);
+    vec![
+        "# Preconditions".to_owned(),
+        "These are the conditions that `after` accepts in a [known-bug file](../bug-format.md). A faulty member is one that the \
+         finding blames. Snapshots are recognised only at the log level `info` or below."
+            .to_owned(),
+        table(["precondition", "meaning"], rows),
+    ]
+}
+
 #[test]
 fn the_reference_pages_are_current() {
     let mut outdated = Vec::new();
@@ -292,6 +305,7 @@ fn the_reference_pages_are_current() {
         ("exit-codes.md", exit_codes()),
         ("variables.md", variables::page()),
         ("findings.md", findings()),
+        ("preconditions.md", preconditions()),
         ("scenarios.md", built_in_scenarios()),
     ] {
         let path = root().join("docs/reference").join(name);

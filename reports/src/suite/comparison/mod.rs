@@ -321,10 +321,13 @@ impl Difference {
     /// The labelled values that reports list under the summary.
     fn facts(&self) -> Vec<(&'static str, String)> {
         let stories = self.story.iter();
-        let mut facts = Vec::from_iter(
-            stories
-                .flat_map(|story| [("Bug", story.fix.clone()), ("Details", story.about.clone())]),
-        );
+        let mut facts = Vec::from_iter(stories.flat_map(|story| {
+            [
+                ("Guarantees", story.guarantees.line()),
+                ("Bug", story.fix.clone()),
+                ("Details", story.about.clone()),
+            ]
+        }));
         facts.retain(|(_, value)| !value.is_empty());
         facts.extend(self.evidence());
         facts.push(("ID", self.id.clone()));

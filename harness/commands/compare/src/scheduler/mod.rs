@@ -1,8 +1,8 @@
 //! Decides which run starts next, and turns finished pairs of runs into differences and coverage.
 //!
 //! A confirmed regression usually ends the comparison, unless it concerns only a metric or a log line. The whole suite
-//! still runs if the builds are different releases, or if the changed functions are unknown, because the first
-//! difference is then rarely the worst.
+//! still runs if the builds differ by more than a patch (`is_patch`), or if the changed functions are unknown, because
+//! the first difference is then rarely the worst.
 //!
 //! If the base build crashes, or the crash is accepted, a required scenario runs again to its end, and a generated
 //! sequence is replaced. If the new build fixes that crash and fails later, the comparison passes only if the base

@@ -6,6 +6,7 @@
 //! exits with 1 if it reproduced the failure, and with 0 if it did not. It exits with 2 if it could not run, or if it
 //! omitted steps and found nothing.
 //!
+//! curl is slower than gauntlet's clients, and the checks are simpler (see `checks`), so the script can miss a failure.
 //! It cannot inject faults into etcd's functions, the disk or the network, use TLS, or switch releases. It also omits
 //! steps such as `request` and `restore`. There is no script for a guarantee that needs the checker, for a store other
 //! than etcd, or for a plan whose flags or variables need `--allow-command`.

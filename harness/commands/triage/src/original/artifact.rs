@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use checker::history::limits::DIRS_MAX;
 use checker::history::read_text;
-use checker::history::words::printable;
+use checker::history::words::{count, printable};
 use checker::known::Failure;
 use checker::verdict::{Exit, Verdict};
 use reports::quoted;
@@ -113,7 +113,14 @@ impl Candidate {
     fn describe(&self) -> String {
         let dir = quoted(&self.dir.to_string_lossy());
         match &self.outcome {
-            Some(run) => format!("{dir} on {}: {}", run.store, verdict_with_guarantees(run)),
+            Some(run) => {
+                let bugs: String = run.known.iter().flat_map(|bug| [", ", bug]).collect();
+                format!(
+                    "{dir} on {}: {}{bugs}",
+                    run.store,
+                    verdict_with_guarantees(run)
+                )
+            }
             None => format!("{dir}: no readable verdict"),
         }
     }
@@ -300,9 +307,21 @@ impl<'a> Artifact<'a> {
 
     fn no_failed_run(&self, selector: Selector<'_>, others: &[&Candidate]) -> anyhow::Error {
         let name = self.name;
-        let problem = match selector.run {
-            Some(run) => format!("--run {run}: {name} has no such failed run of the tested build"),
-            None => format!(
+        let known: Vec<_> = others
+            .iter()
+            .filter_map(|run| run.outcome.as_ref())
+            .filter(|outcome| !outcome.known.is_empty())
+            .collect();
+        let problem = match (selector.run, known.first()) {
+            (Some(run), _) => {
+                format!("--run {run}: {name} has no such failed run of the tested build")
+            }
+            (None, Some(first)) => format!(
+                "{name} has no new failure, but {} with known bugs; choose one, for example with --run {}",
+                count(known.len(), "run"),
+                quoted(&first.scenario)
+            ),
+            (None, None) => format!(
                 "{name} has no failed run to reproduce; gauntlet serve {} shows its results",
                 quoted(name)
             ),
@@ -339,10 +358,7 @@ fn name_alternatives(runs: &[&Candidate]) -> String {
 }
 
 fn list_alternatives(runs: &[&Candidate]) -> Vec<String> {
-    let mut lines = Vec::from_iter(
-        runs.first()
-            .map(|_| "To choose another run, pass:".to_owned()),
-    );
+    let mut lines = Vec::from_iter(runs.first().map(|_| "To choose a run, pass:".to_owned()));
     lines.extend(
         runs.iter()
             .take(LISTED_MAX)

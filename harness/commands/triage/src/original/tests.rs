@@ -93,6 +93,7 @@ fn select(
         let verdict = json!({
             "major": 1, "minor": 8, "build": "", "options": [], "complete": true, "operations": [],
             "verdict": verdict, "exit": exit,
+            "known": if exit == 5 { json!([{"issue": "etcd #14685", "title": "", "answers": 1}]) } else { json!([]) },
             "checks": [{"guarantee": guarantee, "verdict": check, "engine": "", "summary": "", "findings": []}],
         });
         files.push((format!("job/{dir}/{PLAN}"), text()));
@@ -139,6 +140,18 @@ fn a_suite_selects_its_own_failure_and_counts_conclusive_runs() {
     let cells = json!([{"scenario": "", "title": "", "store": 0, "outcome": "new", "bugs": [], "runs": runs}]);
     let selected = select(&[("1", 1), ("2", 1)], Some(results(cells)), None).unwrap();
     assert_eq!(selected, Some(("1".into(), HitCount { shown: 1, runs: 2 })));
+}
+
+#[test]
+fn a_job_with_only_known_bugs_offers_their_runs() {
+    let select = |run| select(&[("1", 5), ("2", 5)], Some(results(json!([]))), run);
+    let error = select(None).unwrap_err().to_string();
+    assert!(error.contains("2 runs with known bugs"), "{error}");
+    assert!(
+        error.contains("--run job/1") && error.contains("#14685"),
+        "{error}"
+    );
+    assert_eq!(select(Some("job/1")).unwrap().unwrap().0, "1");
 }
 
 #[test]

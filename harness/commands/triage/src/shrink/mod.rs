@@ -368,7 +368,7 @@ impl Shrinker<'_> {
             .filter(|control| control.runs > 0);
         for (index, control) in controls.enumerate() {
             let heading = if index == 0 {
-                " Control runs that failed:\n"
+                " How often control runs had the failure:\n"
             } else {
                 ""
             };

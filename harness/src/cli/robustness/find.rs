@@ -1,0 +1,212 @@
+//! Finds the reports in the results of etcd's robustness tests.
+//!
+//! A job writes each report to `TEST/TIME`, with a directory `client-N` for each client and `server-NAME` for each
+//! member. Prow publishes them as `results.zip`. Only the clients' files are extracted from an archive.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Component, Path, PathBuf};
+
+use checker::history::archive::{Entry, EntryKind};
+use checker::history::limits::DIRS_MAX;
+use failpoints::process::Temporary;
+use foreign::import::etcd_report::is_report;
+use reports::quoted;
+use runner::run::archive::extract_chosen;
+use runner::system::usage::usage;
+use tempfile::TempDir;
+
+pub(in crate::cli) struct Results {
+    /// The archive or directory, as the user passed it.
+    pub(super) source: PathBuf,
+    extracted: Option<Temporary<TempDir>>,
+    /// The reports' directories, relative to `source`. Never empty.
+    pub(super) reports: BTreeSet<PathBuf>,
+    /// The reports that have members' files.
+    with_members: BTreeSet<PathBuf>,
+}
+
+impl Results {
+    /// `None` if neither the directory nor one below it is a report.
+    pub(in crate::cli) fn in_dir(dir: &Path) -> anyhow::Result<Option<Self>> {
+        Self::search(dir, None, BTreeSet::new())
+    }
+
+    /// `None` if the file is not an archive, or has no report.
+    pub(in crate::cli) fn in_archive(path: &Path) -> anyhow::Result<Option<Self>> {
+        let mut with_members = BTreeSet::new();
+        let extracted = extract_chosen(path, |entry| {
+            with_members.extend(report_of_member_file(&entry.name));
+            is_client_file(entry)
+        })?;
+        match extracted {
+            Some(dir) => Self::search(path, Some(dir), with_members),
+            None => Ok(None),
+        }
+    }
+
+    fn search(
+        source: &Path,
+        extracted: Option<Temporary<TempDir>>,
+        with_members: BTreeSet<PathBuf>,
+    ) -> anyhow::Result<Option<Self>> {
+        let mut results = Self {
+            source: source.to_owned(),
+            extracted,
+            reports: BTreeSet::new(),
+            with_members,
+        };
+        let mut pending = vec![PathBuf::new()];
+        for _ in 0..DIRS_MAX {
+            let Some(relative) = pending.pop() else {
+                break;
+            };
+            pending.extend(results.visit(relative)?);
+        }
+        if !pending.is_empty() {
+            return Err(usage(format!(
+                "{} has more than {DIRS_MAX} directories: pass a run directory, or the results of one job",
+                source.display()
+            )));
+        }
+        if results.reports.is_empty() {
+            return Ok(None);
+        }
+        // A test that failed before its clients started has only members' files, and must not go unnoticed.
+        results.reports.extend(results.with_members.iter().cloned());
+        Ok(Some(results))
+    }
+
+    /// Records a directory if it is a report. Otherwise returns its subdirectories, unless it is a link or a run.
+    fn visit(&mut self, relative: PathBuf) -> anyhow::Result<Vec<PathBuf>> {
+        let dir = self.dir(&relative);
+        let entries = std::fs::read_dir(&dir)
+            .map_err(|error| usage(format!("cannot read {}: {error}", dir.display())))?;
+        let mut subdirs = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if entry.path().is_dir() {
+                subdirs.push(relative.join(entry.file_name()));
+            }
+        }
+        let is_member = |subdir: &PathBuf| {
+            let data = subdir.join("member");
+            report_of_member_file(&data).is_some() && self.dir(&data).is_dir()
+        };
+        let has_members = subdirs.iter().any(is_member);
+        let has_clients = is_report(&dir);
+        let is_link = dir.is_symlink() && !relative.as_os_str().is_empty();
+        if has_members {
+            self.with_members.insert(relative.clone());
+        }
+        if has_clients {
+            self.reports.insert(relative);
+        }
+        if has_members || has_clients || is_link || dir.join("plan.toml").exists() {
+            subdirs.clear();
+        }
+        Ok(subdirs)
+    }
+
+    /// Where a report's files are on this machine.
+    pub(super) fn dir(&self, report: &Path) -> PathBuf {
+        let root = self
+            .extracted
+            .as_ref()
+            .map_or(self.source.as_path(), |dir| dir.path());
+        join(root, report)
+    }
+
+    /// The path by which messages name a report.
+    pub(super) fn name(&self, report: &Path) -> PathBuf {
+        join(&self.source, report)
+    }
+
+    /// The path that selects a report in a command, as far as a path can.
+    pub(super) fn argument(&self, report: &Path) -> PathBuf {
+        match self.extracted {
+            Some(_) => self.source.clone(),
+            None => self.name(report),
+        }
+    }
+
+    /// The command that compares a report's members. `None` if it does not have their files.
+    pub(super) fn inspect_command(&self, report: &Path) -> Option<String> {
+        if !self.with_members.contains(report) {
+            return None;
+        }
+        let inspect = |dir: &Path| format!("gauntlet inspect {}/server-*", quote_path(dir));
+        if self.extracted.is_none() {
+            return Some(inspect(&self.name(report)));
+        }
+        let mut magic = [0; 2];
+        File::open(&self.source).ok()?.read_exact(&mut magic).ok()?;
+        let unpack = if magic == *b"PK" {
+            "unzip -qn"
+        } else {
+            "tar --skip-old-files -xf"
+        };
+        Some(format!(
+            "{unpack} {} && {}",
+            quote_path(&self.source),
+            inspect(report)
+        ))
+    }
+}
+
+/// Unlike [`Path::join`], adds no trailing slash for an empty path.
+fn join(root: &Path, relative: &Path) -> PathBuf {
+    if relative.as_os_str().is_empty() {
+        root.to_owned()
+    } else {
+        root.join(relative)
+    }
+}
+
+/// Quotes a path so that it is neither empty nor taken for a flag.
+fn quote_path(path: &Path) -> String {
+    match path.to_string_lossy().as_ref() {
+        "" => ".".to_owned(),
+        flag if flag.starts_with('-') => quoted(&format!("./{flag}")),
+        path => quoted(path),
+    }
+}
+
+/// The report that has a path `REPORT/server-NAME/member/…`.
+fn report_of_member_file(path: &Path) -> Option<PathBuf> {
+    let names: Vec<_> = path
+        .components()
+        .filter(|part| matches!(part, Component::Normal(_)))
+        .map(Component::as_os_str)
+        .collect();
+    let is_member = |pair: &[&std::ffi::OsStr]| {
+        pair[0].as_encoded_bytes().starts_with(b"server-") && pair[1] == "member"
+    };
+    let depth = names.windows(2).position(is_member)?;
+    // macOS adds a copy of the tree, with the files' attributes.
+    (names[0] != "__MACOSX").then(|| names[..depth].iter().collect())
+}
+
+/// Also chooses misnamed files, such as `watch.json.gz`, so that the reader rejects the report instead of missing them.
+fn is_client_file(entry: &Entry<'_>) -> io::Result<bool> {
+    let lowercase_name = |path: &Path| {
+        path.file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .to_lowercase()
+    };
+    let name = lowercase_name(&entry.name);
+    let is_record = (name.starts_with("operations.json") || name.starts_with("watch.json"))
+        && entry
+            .name
+            .parent()
+            .is_some_and(|dir| lowercase_name(dir).starts_with("client"));
+    if entry.kind == EntryKind::Link && (is_record || name.starts_with("client-")) {
+        return Err(io::Error::other(format!(
+            "{} is a link: unpack it and pass the directory",
+            entry.name.display()
+        )));
+    }
+    Ok(is_record && entry.kind == EntryKind::File)
+}

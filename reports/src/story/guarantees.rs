@@ -1,0 +1,183 @@
+//! Names the violated guarantees, and selects the requests that show that a history is not linearizable.
+//!
+//! The headline tells the one violation that best points to the cause, which is often a diverged member. Its clients
+//! usually saw a history that is not linearizable too, and that counterexample gets a proof of its own.
+
+use checker::history::words::verb;
+use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
+use serde::{Deserialize, Serialize};
+
+use super::{DatabaseEvidence, Proof, Story, proof, sentence};
+use crate::grouped;
+use crate::recorded::Recorded;
+
+pub(crate) const NOT_LINEARIZABLE: &str = "The history is not linearizable.";
+
+/// The guarantees that a run's verdict is about.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Guarantees {
+    /// The names of the violated guarantees.
+    pub violated: Vec<String>,
+    /// The name of the guarantee that [`Story::proof`] is about.
+    pub proved: String,
+    /// The number of missing acknowledged writes, for each group of members that lacks the same ones.
+    pub lost_writes: Vec<u64>,
+    /// For a pass, the number of operations in its linearizable history.
+    pub operations: Option<u64>,
+    /// The requests that fit no order, unless they are [`Story::proof`].
+    pub counterexample: Option<Proof>,
+}
+
+impl Guarantees {
+    /// Everything but the counterexample, which needs the history.
+    #[doc(hidden)]
+    pub fn of(judgement: &Judgement) -> Self {
+        let lost_writes = violations(judgement, Guarantee::Durable)
+            .filter(|finding| finding.finding_kind() == Some(FindingKind::Lost))
+            .map(|finding| finding.facts.writes as u64)
+            .filter(|writes| *writes > 0);
+        let operations = check(judgement, Guarantee::Linearizable, Verdict::Holds)
+            .filter(|_| judgement.verdict == Verdict::Holds)
+            .and_then(|check| check.figures.iter().find(|(name, _)| name == "operations"));
+        let proved = sentence::leading(judgement)
+            .filter(|(check, _)| check.verdict == Verdict::Violated)
+            .map(|(check, _)| check.guarantee.to_string());
+        Self {
+            violated: judgement.broken().map(|name| name.to_string()).collect(),
+            proved: proved.unwrap_or_default(),
+            lost_writes: lost_writes.collect(),
+            operations: operations.map(|(_, count)| *count),
+            counterexample: None,
+        }
+    }
+
+    /// Like [`Self::of`], with the counterexample.
+    pub(super) fn of_records(recorded: &Recorded<'_>) -> Self {
+        let judgement = recorded.report.judgement;
+        let mut guarantees = Self::of(judgement);
+        if guarantees.proved != Guarantee::Linearizable.name()
+            && let Some(finding) = smallest_counterexample(judgement)
+        {
+            let databases = DatabaseEvidence::default();
+            let guarantee = Guarantee::Linearizable;
+            guarantees.counterexample = proof::of(
+                recorded,
+                guarantee,
+                finding,
+                &faulty_members(judgement, finding),
+                &databases,
+            );
+        }
+        guarantees
+    }
+
+    /// For results that have only the names.
+    #[doc(hidden)]
+    pub fn of_names(violated: &[String]) -> Self {
+        Self {
+            violated: violated.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    /// The line below the headline: `Violated: linearizable, converges.` Empty for an inconclusive run.
+    pub fn line(&self) -> String {
+        if let Some(operations) = self.operations {
+            let noun = verb(operations as usize, "operation", "operations");
+            return format!(
+                "The history of {} {noun} is linearizable.",
+                grouped(operations)
+            );
+        }
+        if self.violated.is_empty() {
+            return String::new();
+        }
+        let names: Vec<_> = self
+            .violated
+            .iter()
+            .map(|name| format!("{name}{}", self.extent(name)))
+            .collect();
+        format!("Violated: {}.", names.join(", "))
+    }
+
+    /// What follows a guarantee's name in [`Self::line`].
+    pub(crate) fn extent(&self, name: &str) -> String {
+        match self.lost_writes.iter().max() {
+            Some(most) if name == Guarantee::Durable.name() => {
+                // The groups may lack some of the same writes.
+                let bound = if self.lost_writes.len() > 1 {
+                    "at least "
+                } else {
+                    ""
+                };
+                let noun = verb(*most as usize, "write", "writes");
+                format!(" ({bound}{} acknowledged {noun} missing)", grouped(*most))
+            }
+            _ => String::new(),
+        }
+    }
+}
+
+impl Story {
+    /// The proofs to show, each with the name of its guarantee.
+    pub(crate) fn proofs(&self) -> impl Iterator<Item = (&str, &Proof)> {
+        let guarantees = &self.guarantees;
+        [
+            (Guarantee::Linearizable.name(), &guarantees.counterexample),
+            (guarantees.proved.as_str(), &self.proof),
+        ]
+        .into_iter()
+        .filter_map(|(name, proof)| Some((name, proof.as_ref()?)))
+    }
+}
+
+fn check(judgement: &Judgement, guarantee: Guarantee, verdict: Verdict) -> Option<&CheckReport> {
+    judgement
+        .checks
+        .iter()
+        .find(|check| check.guarantee == guarantee && check.verdict == verdict)
+}
+
+fn violations(judgement: &Judgement, guarantee: Guarantee) -> impl Iterator<Item = &Finding> {
+    check(judgement, guarantee, Verdict::Violated)
+        .into_iter()
+        .flat_map(|check| &check.findings)
+        .filter(|finding| finding.kind.is_some())
+}
+
+/// The members that a finding blames or, if it blames none, those of its members that are known to have diverged.
+pub(crate) fn faulty_members(judgement: &Judgement, finding: &Finding) -> Vec<String> {
+    if !finding.odd.is_empty() {
+        return finding.odd.clone();
+    }
+    let has_diverged = |member: &&String| {
+        violations(judgement, Guarantee::Converges)
+            .any(|divergence| divergence.issue == finding.issue && divergence.odd.contains(member))
+    };
+    finding
+        .members
+        .iter()
+        .filter(has_diverged)
+        .cloned()
+        .collect()
+}
+
+/// The linearizability violation that cites the fewest requests, preferably one with the headline's cause.
+fn smallest_counterexample(judgement: &Judgement) -> Option<&Finding> {
+    let (_, headline) = sentence::leading(judgement)?;
+    violations(judgement, Guarantee::Linearizable)
+        .filter(|finding| finding.cited().next().is_some())
+        .min_by_key(|finding| (finding.issue != headline.issue, finding.cited().count()))
+}
+
+/// The violation of the first screen's first proof, on which the timeline opens.
+pub(crate) fn first_violation(judgement: &Judgement) -> Option<&Finding> {
+    let (check, headline) = sentence::leading(judgement)?;
+    match (check.verdict, check.guarantee) {
+        (Verdict::Violated, Guarantee::Linearizable) => Some(headline),
+        (Verdict::Violated, _) => smallest_counterexample(judgement).or(Some(headline)),
+        _ => None,
+    }
+}
