@@ -222,6 +222,6 @@ fn served_pages_fit_desktop_and_phone_widths() {
     // The sandbox of a served report must still allow it to draw its figure.
     browser.visit(&format!("{place}{one}/report.html"));
     browser.run("document.querySelector('[data-tab=fault]').click()");
-    browser.wait_for("location.hash === '#show=fault'");
+    browser.wait_for("location.hash.includes('show=fault')");
     assert_eq!(browser.complaints(), [""; 0]);
 }

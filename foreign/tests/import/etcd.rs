@@ -23,13 +23,18 @@ fn rendered(ops: &[Op], client: Option<u32>) -> String {
 
 fn report(name: &str, ops: &[Op], watch: &str) -> TempDir {
     let dir = TempDir::with_prefix(format!("report-{name}-")).expect("a directory");
-    for client in [1, 2] {
-        let dir = dir.path().join(format!("client-{client}"));
-        std::fs::create_dir_all(&dir).expect("a directory");
-        let operations = rendered(ops, Some(client));
-        std::fs::write(dir.join("operations.json"), operations).expect("a file");
+    for (name, text) in [
+        ("client-1/operations.json", rendered(ops, Some(1))),
+        ("client-2/operations.json", rendered(ops, Some(2))),
+        ("client-2/watch.json", watch.to_owned()),
+    ] {
+        let path = dir.path().join(name);
+        std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+        // Like etcd's test, this writes no empty file.
+        if !text.is_empty() {
+            std::fs::write(path, text).expect("a file");
+        }
     }
-    std::fs::write(dir.path().join("client-2/watch.json"), watch).expect("a file");
     dir
 }
 

@@ -72,20 +72,20 @@ impl Input {
     /// Returns `None`, and says why, for a truncated archive.
     pub(super) fn open(path: &Path) -> anyhow::Result<Option<Self>> {
         let name = path.display();
-        if !path.exists() {
-            return Err(usage(format!(
-                "{name} does not exist; pass a file or directory"
-            )));
-        }
-        if path.is_file() {
-            return match Self::open_file(path) {
-                Ok(input) => Ok(Some(input)),
+        // The path may continue inside an archive.
+        if let Some(file) = path.ancestors().find(|file| file.is_file()) {
+            return match Self::open_file(file, path.strip_prefix(file)?) {
                 Err(error) if error.is::<TruncatedArchive>() => {
                     errln!("gauntlet: inconclusive: {name}: {error:#}");
                     Ok(None)
                 }
-                Err(error) => Err(usage(printable(&format!("{name}: {error:#}")))),
+                opened => opened.map_err(|error| usage(printable(&format!("{name}: {error:#}")))),
             };
+        }
+        if !path.exists() {
+            return Err(usage(format!(
+                "{name} does not exist; pass a file or directory"
+            )));
         }
         let has_plan = path.join("plan.toml").exists();
         let is_jepsen = !has_plan && of_jepsen(path).is_some();
@@ -101,25 +101,43 @@ impl Input {
         }))
     }
 
-    fn open_file(path: &Path) -> anyhow::Result<Self> {
-        let (archive, results) = match Archive::read(path, &in_archives()) {
-            Err(error) if has_robustness_reports(&error) => {
-                let results = Results::in_archive(path)?;
-                (
-                    None,
-                    Some(results.context("its operations.json is not in a directory client-N")?),
-                )
+    fn open_file(file: &Path, inside: &Path) -> anyhow::Result<Option<Self>> {
+        if inside.as_os_str().is_empty() {
+            match Archive::read(file, &in_archives()) {
+                Err(error) if has_robustness_reports(&error) => {}
+                archive => {
+                    let archive = archive?;
+                    let is_run = archive
+                        .as_ref()
+                        .is_some_and(|archive| archive.files.contains_key("plan.toml"));
+                    return Ok(Some(Self {
+                        archive,
+                        is_run,
+                        results: None,
+                    }));
+                }
             }
-            archive => (archive?, None),
-        };
-        let is_run = archive
-            .as_ref()
-            .is_some_and(|archive| archive.files.contains_key("plan.toml"));
-        Ok(Self {
-            archive,
-            is_run,
-            results,
-        })
+        }
+        match Results::in_archive(file, inside) {
+            // What is left could lack whole clients, whose writes would then look like violations.
+            Err(error) if error.is::<TruncatedArchive>() => {
+                errln!(
+                    "gauntlet: inconclusive: {} is truncated: download it again",
+                    file.display()
+                );
+                Ok(None)
+            }
+            results => {
+                let results = results?.context(
+                    "it does not exist, or has no directory client-N of etcd's robustness tests",
+                )?;
+                Ok(Some(Self {
+                    archive: None,
+                    is_run: false,
+                    results: Some(results),
+                }))
+            }
+        }
     }
 }
 

@@ -79,7 +79,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 
 /// A file in the current directory or, if that is within the input, beside the input.
 fn default_output(input: &Path) -> anyhow::Result<PathBuf> {
-    let resolved = input.canonicalize()?;
+    // A path inside an archive cannot be resolved.
+    let resolved = input
+        .canonicalize()
+        .or_else(|_| std::path::absolute(input))?;
     let mut name = input
         .file_name()
         .or(resolved.file_name())

@@ -89,7 +89,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 /// Checks the reports of etcd's robustness tests, and returns a directory with their pages. `None` if there are none.
 fn render_robustness_reports(path: &Path) -> anyhow::Result<Option<Temporary<TempDir>>> {
     let results = if path.is_file() {
-        Results::in_archive(path)
+        Results::in_archive(path, Path::new(""))
             .map_err(|error| usage(printable(&format!("{}: {error:#}", path.display()))))?
     } else {
         // A directory that cannot be searched whole may still get runs later.

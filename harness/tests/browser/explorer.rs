@@ -253,7 +253,9 @@ fn watch_finding_leads_to_its_message() {
 #[ignore = "needs Chromium"]
 fn the_timeline_opens_on_the_counterexample_and_draws_the_chosen_finding() {
     const TOP_LANES: &str = "new Promise(requestAnimationFrame).then(() => new Promise(requestAnimationFrame)).then(() => {
-        const { data } = document.querySelector('#figure canvas').getContext('2d').getImageData(0, 22, 1200, 80);
+        const copy = new OffscreenCanvas(1200, 80).getContext('2d');
+        copy.drawImage(document.querySelector('#figure canvas'), 0, -22);
+        const { data } = copy.getImageData(0, 0, 1200, 80);
         return data.filter((red, i) => i % 4 === 0 && red === 0xc5 && data[i + 1] === 0x34).length;
     })";
     let mut page = Explorer::of_recorded("3.5.1/defrag-crash");
@@ -301,6 +303,8 @@ fn the_full_window_keeps_the_time_axis_above_the_list() {
     );
     page.press("Escape");
     assert_eq!(page.texts("#keys[hidden], #viewer.full").len(), 2);
+    page.press("Escape");
+    assert!(page.text("#details").starts_with("Select a row"));
     page.press("Escape");
     assert_eq!(page.texts("#viewer.full"), [""; 0]);
     assert_eq!(page.0.complaints(), [""; 0]);

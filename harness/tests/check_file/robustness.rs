@@ -39,7 +39,9 @@ fn the_archive_and_every_level_give_a_verdict_per_report_with_failures_first() {
     let (violated, holds) = ("violated", "holds");
     for (path, expected) in [
         ("results.zip", &[violated, holds][..]),
-        (".", &[violated, holds]),
+        ("results.zip/data/results/TestA", &[holds]),
+        ("results.zip/data/results/Test <B>/2", &[violated]),
+        (".", &[violated, "inconclusive", holds]),
         ("data/results", &[violated, holds]),
         ("data/results/Test <B>", &[violated]),
         ("data/results/Test <B>/2", &[violated]),
@@ -83,6 +85,9 @@ fn clients_requests_and_members_are_named_as_in_the_files() {
 
 #[test]
 fn a_report_that_cannot_be_checked_rules_out_a_pass() {
+    let fresh_read = STALE_READ
+        .replace(r#""a""#, r#""b""#)
+        .replace("Revision\":2", "Revision\":3");
     for broken in [
         &[("data/TestB/2/client-1/operations.json", "[not json")][..],
         &[(
@@ -90,6 +95,21 @@ fn a_report_that_cannot_be_checked_rules_out_a_pass() {
             &PUTS[..PUTS.len() - 9],
         )],
         &[("data/TestB/2/server-m0/member/snap/db", "")],
+        &[("data/TestB/2/jepsen.log", STALE_LOG)],
+        &[("data/TestB/2/plan.toml", "")],
+        &[("data/TestB/2.tar.xz", "")],
+        &[
+            ("data/TestB/2/client-1/operations.json", PUTS),
+            ("data/TestB/2/client-2/watch.json", ""),
+        ],
+        // The read returned a value of the put that is cut off.
+        &[
+            (
+                "data/TestB/2/client-1/operations.json",
+                &PUTS[..PUTS.len() - 9],
+            ),
+            ("data/TestB/2/client-2/operations.json", &fresh_read),
+        ],
         &[
             ("data/TestB/2/client-1/operations.json", PUTS),
             ("data/TestB/2/client-2/operations.json.xz", STALE_READ),

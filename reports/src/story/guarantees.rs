@@ -60,15 +60,7 @@ impl Guarantees {
         if guarantees.proved != Guarantee::Linearizable.name()
             && let Some(finding) = smallest_counterexample(judgement)
         {
-            let databases = DatabaseEvidence::default();
-            let guarantee = Guarantee::Linearizable;
-            guarantees.counterexample = proof::of(
-                recorded,
-                guarantee,
-                finding,
-                &faulty_members(judgement, finding),
-                &databases,
-            );
+            guarantees.counterexample = prove(recorded, finding);
         }
         guarantees
     }
@@ -145,6 +137,27 @@ fn violations(judgement: &Judgement, guarantee: Guarantee) -> impl Iterator<Item
         .into_iter()
         .flat_map(|check| &check.findings)
         .filter(|finding| finding.kind.is_some())
+}
+
+/// Names the finding's known bug if the headline is about another cause.
+fn prove(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
+    let judgement = recorded.report.judgement;
+    let faulty = faulty_members(judgement, finding);
+    let databases = DatabaseEvidence::default();
+    let mut proof = proof::of(
+        recorded,
+        Guarantee::Linearizable,
+        finding,
+        &faulty,
+        &databases,
+    )?;
+    let (_, headline) = sentence::leading(judgement)?;
+    if let Some(issue) = &finding.issue
+        && finding.issue != headline.issue
+    {
+        proof.lead += &format!(" This is {issue}, which does not explain the headline.");
+    }
+    Some(proof)
 }
 
 /// The members that a finding blames or, if it blames none, those of its members that are known to have diverged.

@@ -309,6 +309,10 @@ pub(crate) fn wrong_response(
         G::Watch => ops
             .iter()
             .position(|op| matches!(op.request, history::Request::Watch(_))),
+        // A member's earlier response may be from before it became faulty.
+        G::Linearizable if !odd.is_empty() => (0..ops.len())
+            .filter(|index| odd.iter().any(|name| name == ops[*index].member))
+            .max_by_key(|index| ops[*index].ret),
         _ if !odd.is_empty() => ops
             .iter()
             .rposition(|op| odd.iter().any(|name| name == op.member)),
@@ -343,7 +347,7 @@ fn impossible_order(kind: Option<FindingKind>, ops: &[&Op<'_>]) -> Option<String
             if first.latest() < second.call && later < earlier =>
         {
             Some(format!(
-                "The second request began after the first had ended at revision {earlier}, so it cannot be at the older revision {later}."
+                "The second request began after the first had ended, but the revision went back from {earlier} to {later}."
             ))
         }
         FindingKind::DuplicateRevision if earlier == later => Some(format!(

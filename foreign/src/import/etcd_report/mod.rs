@@ -213,11 +213,16 @@ pub fn read_dir(dir: &Path) -> Result<EtcdHistory, Error> {
         for name in CLIENT_FILES {
             let file = format!("client-{client}/{name}");
             let path = dir.join(&file);
-            let input = match open_lines(&path) {
+            let mut input = match open_lines(&path) {
                 Ok(input) => input,
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(unreadable(&path, &error)),
             };
+            let is_empty = input.fill_buf().is_ok_and(|start| start.is_empty());
+            if is_empty {
+                // The test writes a file only if it has records for it.
+                cut.get_or_insert(Position { line: 1, column: 1 }.cut("the file is empty"));
+            }
             let read = if name == "watch.json" {
                 watches(input, &file, client, &mut converter, &mut cut)
             } else {
@@ -241,6 +246,8 @@ pub fn read_dir(dir: &Path) -> Result<EtcdHistory, Error> {
         )));
     }
     let mut history = converter.finish();
+    // Each client has its own files, so the others may have seen the writes that a truncated copy lacks.
+    history.is_whole &= cut.is_none();
     history.cut = cut;
     Ok(history)
 }

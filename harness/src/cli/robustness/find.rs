@@ -1,7 +1,8 @@
 //! Finds the reports in the results of etcd's robustness tests.
 //!
 //! A job writes each report to `TEST/TIME`, with a directory `client-N` for each client and `server-NAME` for each
-//! member. Prow publishes them as `results.zip`. Only the clients' files are extracted from an archive.
+//! member. Prow publishes them as `results.zip`. Only the clients' files are extracted from an archive. A path may
+//! continue inside an archive, as in `results.zip/data/results/TEST`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,6 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use checker::history::archive::{Entry, EntryKind};
 use checker::history::limits::DIRS_MAX;
 use failpoints::process::Temporary;
+use foreign::import::OF_JEPSEN;
 use foreign::import::etcd_report::is_report;
 use reports::quoted;
 use runner::run::archive::extract_chosen;
@@ -21,8 +23,10 @@ pub(in crate::cli) struct Results {
     /// The archive or directory, as the user passed it.
     pub(super) source: PathBuf,
     extracted: Option<Temporary<TempDir>>,
-    /// The reports' directories, relative to `source`. Never empty.
+    /// The reports' directories and `others`, relative to `source`. Never empty.
     pub(super) reports: BTreeSet<PathBuf>,
+    /// The runs, histories and archives beside the reports. They are not checked, and so rule out a pass.
+    pub(super) others: BTreeSet<PathBuf>,
     /// The reports that have members' files.
     with_members: BTreeSet<PathBuf>,
 }
@@ -30,52 +34,69 @@ pub(in crate::cli) struct Results {
 impl Results {
     /// `None` if neither the directory nor one below it is a report.
     pub(in crate::cli) fn in_dir(dir: &Path) -> anyhow::Result<Option<Self>> {
-        Self::search(dir, None, BTreeSet::new())
+        Self::new(dir).search()
     }
 
-    /// `None` if the file is not an archive, or has no report.
-    pub(in crate::cli) fn in_archive(path: &Path) -> anyhow::Result<Option<Self>> {
-        let mut with_members = BTreeSet::new();
-        let extracted = extract_chosen(path, |entry| {
-            with_members.extend(report_of_member_file(&entry.name));
+    /// The reports below the directory `inside` of an archive. `None` if the file is not an archive, or there are none.
+    pub(in crate::cli) fn in_archive(path: &Path, inside: &Path) -> anyhow::Result<Option<Self>> {
+        let mut results = Self::new(path);
+        results.extracted = extract_chosen(path, |entry| {
+            let parts = entry.name.components();
+            let name: PathBuf = parts
+                .filter(|part| matches!(part, Component::Normal(_)))
+                .collect();
+            // macOS adds a copy of the tree, with the files' attributes.
+            if !name.starts_with(inside) || name.starts_with("__MACOSX") {
+                return Ok(false);
+            }
+            match report_of_member_file(&name) {
+                Some(report) if report.starts_with(inside) => {
+                    _ = results.with_members.insert(report)
+                }
+                Some(_) => {}
+                None => results.others.extend(other_input(&name)),
+            }
             is_client_file(entry)
         })?;
-        match extracted {
-            Some(dir) => Self::search(path, Some(dir), with_members),
-            None => Ok(None),
+        if results.extracted.is_none() {
+            return Ok(None);
+        }
+        results.search()
+    }
+
+    fn new(source: &Path) -> Self {
+        Self {
+            source: source.to_owned(),
+            extracted: None,
+            reports: BTreeSet::new(),
+            others: BTreeSet::new(),
+            with_members: BTreeSet::new(),
         }
     }
 
-    fn search(
-        source: &Path,
-        extracted: Option<Temporary<TempDir>>,
-        with_members: BTreeSet<PathBuf>,
-    ) -> anyhow::Result<Option<Self>> {
-        let mut results = Self {
-            source: source.to_owned(),
-            extracted,
-            reports: BTreeSet::new(),
-            with_members,
-        };
+    fn search(mut self) -> anyhow::Result<Option<Self>> {
         let mut pending = vec![PathBuf::new()];
         for _ in 0..DIRS_MAX {
             let Some(relative) = pending.pop() else {
                 break;
             };
-            pending.extend(results.visit(relative)?);
+            pending.extend(self.visit(relative)?);
         }
         if !pending.is_empty() {
             return Err(usage(format!(
                 "{} has more than {DIRS_MAX} directories: pass a run directory, or the results of one job",
-                source.display()
+                self.source.display()
             )));
         }
-        if results.reports.is_empty() {
+        if self.reports.is_empty() {
             return Ok(None);
         }
         // A test that failed before its clients started has only members' files, and must not go unnoticed.
-        results.reports.extend(results.with_members.iter().cloned());
-        Ok(Some(results))
+        self.reports.extend(self.with_members.iter().cloned());
+        self.others
+            .retain(|other| !other.ancestors().any(|dir| self.reports.contains(dir)));
+        self.reports.extend(self.others.iter().cloned());
+        Ok(Some(self))
     }
 
     /// Records a directory if it is a report. Otherwise returns its subdirectories, unless it is a link or a run.
@@ -88,6 +109,9 @@ impl Results {
             let entry = entry?;
             if entry.path().is_dir() {
                 subdirs.push(relative.join(entry.file_name()));
+            } else {
+                self.others
+                    .extend(other_input(&relative.join(entry.file_name())));
             }
         }
         let is_member = |subdir: &PathBuf| {
@@ -118,17 +142,9 @@ impl Results {
         join(root, report)
     }
 
-    /// The path by which messages name a report.
+    /// The path by which messages and commands name a report.
     pub(super) fn name(&self, report: &Path) -> PathBuf {
         join(&self.source, report)
-    }
-
-    /// The path that selects a report in a command, as far as a path can.
-    pub(super) fn argument(&self, report: &Path) -> PathBuf {
-        match self.extracted {
-            Some(_) => self.source.clone(),
-            None => self.name(report),
-        }
     }
 
     /// The command that compares a report's members. `None` if it does not have their files.
@@ -175,17 +191,28 @@ fn quote_path(path: &Path) -> String {
 
 /// The report that has a path `REPORT/server-NAME/member/…`.
 fn report_of_member_file(path: &Path) -> Option<PathBuf> {
-    let names: Vec<_> = path
-        .components()
-        .filter(|part| matches!(part, Component::Normal(_)))
-        .map(Component::as_os_str)
-        .collect();
+    let names: Vec<_> = path.iter().collect();
     let is_member = |pair: &[&std::ffi::OsStr]| {
         pair[0].as_encoded_bytes().starts_with(b"server-") && pair[1] == "member"
     };
     let depth = names.windows(2).position(is_member)?;
-    // macOS adds a copy of the tree, with the files' attributes.
-    (names[0] != "__MACOSX").then(|| names[..depth].iter().collect())
+    Some(names[..depth].iter().collect())
+}
+
+/// The run, history or archive that a file stands for, if `gauntlet check` takes it.
+fn other_input(file: &Path) -> Option<PathBuf> {
+    let name = file.file_name()?.to_str()?;
+    if name == "plan.toml" {
+        return file.parent().map(Path::to_owned);
+    }
+    let plain = [".gz", ".xz", ".zst"]
+        .iter()
+        .find_map(|suffix| name.strip_suffix(suffix))
+        .unwrap_or(name);
+    let is_archive = [".zip", ".tar", ".tgz"]
+        .iter()
+        .any(|suffix| plain.ends_with(suffix));
+    (is_archive || OF_JEPSEN.contains(&plain)).then(|| file.to_owned())
 }
 
 /// Also chooses misnamed files, such as `watch.json.gz`, so that the reader rejects the report instead of missing them.

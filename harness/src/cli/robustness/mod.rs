@@ -89,7 +89,9 @@ fn check_all(
     for (number, report) in (1..).zip(&results.reports) {
         let dir = results.dir(report);
         let mut page = Vec::new();
-        let history = if dir.exists() {
+        let history = if results.others.contains(report) {
+            Err("it is not a robustness report, and was not checked: pass it by itself".to_owned())
+        } else if dir.exists() {
             etcd_report::read_dir(&dir).map_err(|error| error.to_string())
         } else {
             Err("it has no client-N/operations.json".to_owned())
@@ -186,7 +188,7 @@ fn print(results: &Results, checked: &Checked, args: &Args) {
     let is_brief = is_one_of_several && checked.verdict() == Verdict::Holds;
     match &checked.read {
         Ok(read) if !is_brief => {
-            let command = args.command("report", &results.argument(&checked.report));
+            let command = args.command("report", &name);
             out(format_args!("{}", file::describe(&name, read, &command)));
         }
         _ => {
@@ -210,7 +212,7 @@ fn print(results: &Results, checked: &Checked, args: &Args) {
 }
 
 fn render(results: &Results, report: &Path, args: &Args, read: &Read, history: History) -> String {
-    let command = args.command("check", &results.argument(report));
+    let command = args.command("check", &results.name(report));
     imported::html(imported::History {
         inspect_command: results.inspect_command(report),
         ..to_page(&results.name(report), command, read, history)
