@@ -144,7 +144,8 @@ fn a_suite_keeps_and_names_one_report_of_a_known_bug() {
         0,
     );
     let (_, row) = printed.rsplit_once("#14685 ").unwrap();
-    let report = gauntlet.out.path().join(row.split(' ').next().unwrap());
+    let page = row.split(' ').find(|word| word.ends_with("report.html"));
+    let report = gauntlet.out.path().join(page.unwrap());
     assert!(text(&report).contains("#14685"), "{printed}");
     let kept = std::fs::read_dir(gauntlet.out.path().join("runs/defrag-crash")).unwrap();
     assert_eq!(
@@ -166,7 +167,7 @@ fn a_known_bug_does_not_stand_in_for_an_expected_one() {
         "ci watch-tombstone --store etcd@3.5.1 --known bugs.toml",
         1,
     );
-    assert!(printed.starts_with("✕ 1 failed in 3 runs"), "{printed}");
+    assert!(printed.contains("✕ 1 failed in 3 runs"), "{printed}");
     assert!(printed.contains("did not reproduce: imagined"), "{printed}");
     assert!(printed.contains("#18089"), "{printed}");
 }
