@@ -143,7 +143,7 @@ fn a_suite_keeps_and_names_one_report_of_a_known_bug() {
         "ci defrag-crash --store etcd@3.5.1 --runs 2 --seed 1",
         0,
     );
-    let (_, row) = printed.rsplit_once("#14685 ").unwrap();
+    let (_, row) = printed.split_once("#14685 ").unwrap();
     let page = row.split(' ').find(|word| word.ends_with("report.html"));
     let report = gauntlet.out.path().join(page.unwrap());
     assert!(text(&report).contains("#14685"), "{printed}");
