@@ -167,7 +167,12 @@ fn a_known_bug_does_not_stand_in_for_an_expected_one() {
         "ci watch-tombstone --store etcd@3.5.1 --known bugs.toml",
         1,
     );
-    assert!(printed.contains("✕ 1 failed in 3 runs"), "{printed}");
+    let (known_bugs, summary) = printed.split_at(printed.find('✕').expect(&printed));
+    assert!(
+        known_bugs.starts_with("Known bugs that reproduced:"),
+        "{printed}"
+    );
+    assert!(summary.starts_with("✕ 1 failed in 3 runs"), "{printed}");
     assert!(printed.contains("did not reproduce: imagined"), "{printed}");
     assert!(printed.contains("#18089"), "{printed}");
 }
