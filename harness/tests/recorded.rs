@@ -268,7 +268,8 @@ fn reported(table: &mut String, name: &str, story: &Story) {
             writeln!(table, "  {}", marked(&proof.lead)).expect("text");
         }
         for one in &proof.requests {
-            let (odd, at) = (if one.odd { " <" } else { "" }, reports::moment(one.from));
+            let odd = if one.odd { " <" } else { "" };
+            let at = reports::moment(one.from);
             writeln!(table, "    {:<3} {at:>8}  {}{odd}", one.member, one.text).expect("text");
         }
     }

@@ -104,7 +104,7 @@ impl<'a> Recorded<'a> {
         }
     }
 
-    /// What precedes the number in a client's name.
+    /// The text before the number in a client's name.
     pub(crate) fn client_prefix(&self) -> &'static str {
         match self.import {
             Some(history) if history.has_client_dirs => "client-",

@@ -119,7 +119,7 @@ impl Input {
             }
         }
         match Results::in_archive(file, inside) {
-            // What is left could lack whole clients, whose writes would then look like violations.
+            // A truncated archive could lack whole clients, whose writes would then look like violations.
             Err(error) if error.is::<TruncatedArchive>() => {
                 errln!(
                     "gauntlet: inconclusive: {} is truncated: download it again",

@@ -36,7 +36,8 @@ fn job(entries: &[(&str, &str)]) -> tempfile::TempDir {
 #[test]
 fn the_archive_and_every_level_give_a_verdict_per_report_with_failures_first() {
     let dir = job(&JOB);
-    let (violated, holds) = ("violated", "holds");
+    let violated = "violated";
+    let holds = "holds";
     for (path, expected) in [
         ("results.zip", &[violated, holds][..]),
         ("results.zip/data/results/TestA", &[holds]),

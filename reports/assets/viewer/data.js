@@ -53,7 +53,7 @@
  * @property {number | null} since When they diverged.
  * @property {number | null} moment The time of the violation.
  * @property {number | null} opening The number of the finding on which the timeline opens.
- * @property {string} prefix What precedes the number in a client's name.
+ * @property {string} prefix The text before the number in a client's name.
  * @property {number} start When this segment of a long run began, or 0.
  * @property {number} end
  * @property {number | null} tick The time between consecutive events, if the history has only their order.

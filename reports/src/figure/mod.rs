@@ -38,7 +38,7 @@ struct Figure<'a> {
     moment: Option<u64>,
     /// The number of the finding on which the timeline opens.
     opening: Option<u64>,
-    /// What precedes the number in a client's name.
+    /// The text before the number in a client's name.
     prefix: &'static str,
     start: u64,
     end: u64,

@@ -83,11 +83,10 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
 fn line(recorded: &Recorded<'_>, check: &CheckReport) -> Markup {
     let left = check.findings.len().saturating_sub(FINDINGS_MAX) as u64 + check.findings_omitted;
     // The summary of a violated check also qualifies the rest of the history, which would distract from the violation.
-    let violation = check
-        .findings
-        .first()
-        .filter(|_| check.verdict == Verdict::Violated);
-    let text = violation.map_or(&check.summary, |finding| &finding.title);
+    let text = match (check.verdict, check.findings.first()) {
+        (Verdict::Violated, Some(finding)) => &finding.title,
+        _ => &check.summary,
+    };
     html! {
         details.quiet[check.verdict == Verdict::NotRun] id={ "check-" (check.guarantee.name()) } data-verdict=(check.verdict.name()) {
             summary {

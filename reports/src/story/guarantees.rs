@@ -38,9 +38,12 @@ impl Guarantees {
             .filter(|finding| finding.finding_kind() == Some(FindingKind::Lost))
             .map(|finding| finding.facts.writes as u64)
             .filter(|writes| *writes > 0);
-        let operations = check(judgement, Guarantee::Linearizable, Verdict::Holds)
-            .filter(|_| judgement.verdict == Verdict::Holds)
-            .and_then(|check| check.figures.iter().find(|(name, _)| name == "operations"));
+        let operations = if judgement.verdict == Verdict::Holds {
+            check(judgement, Guarantee::Linearizable, Verdict::Holds)
+                .and_then(|check| check.figures.iter().find(|(name, _)| name == "operations"))
+        } else {
+            None
+        };
         let proved = sentence::leading(judgement)
             .filter(|(check, _)| check.verdict == Verdict::Violated)
             .map(|(check, _)| check.guarantee.to_string());
@@ -94,7 +97,7 @@ impl Guarantees {
         format!("Violated: {}.", names.join(", "))
     }
 
-    /// What follows a guarantee's name in [`Self::line`].
+    /// The text after a guarantee's name in [`Self::line`].
     pub(crate) fn extent(&self, name: &str) -> String {
         match self.lost_writes.iter().max() {
             Some(most) if name == Guarantee::Durable.name() => {

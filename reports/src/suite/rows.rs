@@ -235,12 +235,13 @@ pub(super) fn known_bugs(suite: &Suite) -> impl Iterator<Item = KnownBug<'_>> {
             Some(release) => format!("Fixed in {release}."),
             None => "Not fixed yet.".to_owned(),
         };
-        let violated = suite.kept_run(bug).map(Run::violated);
+        let run = suite.kept_run(bug);
+        let violated = run.map(Run::violated);
         let sentences: Vec<_> = [title, Some(fix), violated].into_iter().flatten().collect();
         KnownBug {
             bug,
             description: sentences.join(" ").trim_end().to_owned(),
-            dir: suite.run_of_bug(bug),
+            dir: run.and_then(|run| run.dir.as_deref()),
         }
     })
 }

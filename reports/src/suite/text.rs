@@ -51,14 +51,12 @@ fn add_failures(log: &mut Log, suite: &Suite, place: &str) {
             1 => String::new(),
             _ => format!(" on {}", suite.stores[cell.store].short),
         };
-        if let Some(run) = cell.deciding().filter(|run| !run.broken.is_empty()) {
-            let names = run.broken.join(", ");
-            return (
-                label(cell),
-                format!("{}{store} ({names}): {sentence}", cell.scenario),
-            );
-        }
-        (label(cell), format!("{}{store}: {sentence}", cell.scenario))
+        let violated = match cell.deciding() {
+            Some(run) if !run.broken.is_empty() => format!(" ({})", run.broken.join(", ")),
+            _ => String::new(),
+        };
+        let text = format!("{}{store}{violated}: {sentence}", cell.scenario);
+        (label(cell), text)
     };
     let others: Vec<_> = failed
         .map(brief)

@@ -29,7 +29,8 @@ pub fn cite_failed_write<R: BufRead>(
         format,
         Format::JepsenEdn | Format::JepsenLog | Format::JepsenJson
     );
-    if !is_jepsen || judged.report.verdict != Verdict::Violated {
+    let is_described = !matches!(history, History::Mutexes(_) | History::ListAppend(_));
+    if !is_jepsen || !is_described || judged.report.verdict != Verdict::Violated {
         return;
     }
     let read_again = || {

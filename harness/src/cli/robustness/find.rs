@@ -133,7 +133,7 @@ impl Results {
         Ok(subdirs)
     }
 
-    /// Where a report's files are on this machine.
+    /// A report's directory on this machine.
     pub(super) fn dir(&self, report: &Path) -> PathBuf {
         let root = self
             .extracted
