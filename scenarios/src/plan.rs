@@ -15,6 +15,8 @@ pub use crate::cluster::{
 };
 pub use crate::custom_call::CustomCall;
 pub use crate::more_rounds::{MoreRounds, Round, RoundGenerator};
+#[doc(hidden)]
+pub use crate::steps::stages::{STAGES, Stage, StagedOperation};
 pub use crate::steps::{
     About, Action, Arm, Binding, Clients, Cut, DiskFault, DropConnections, Event, Network, Place,
     PowerLoss, RecordPart, Shape, SlowLink, Step, StepPhase, Target, When, about,

@@ -11,6 +11,7 @@ mod expectation;
 mod field_tests;
 mod network;
 pub(crate) mod rounds;
+pub(crate) mod stages;
 mod step;
 mod table;
 mod target;
