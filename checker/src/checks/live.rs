@@ -7,6 +7,9 @@
 //! correct. A member has caught up if Status shows that, or if it served a write, linearizable read or login, for which
 //! it must first apply all earlier entries.
 //!
+//! With auth on, a probe is sent only after a login. A voter that serves no login has therefore failed its probes. One
+//! that rejects the password has not been tested.
+//!
 //! A member is not judged if the plan causes it to reject requests ([`refusal`]) or never restarted it. While any
 //! member is starved of CPU time, a missed deadline proves nothing.
 //!
@@ -15,14 +18,16 @@
 
 use std::collections::BTreeSet;
 
-use api::errors::{is_corrupt, is_no_space};
+use api::errors::{
+    is_auth_old_revision, is_corrupt, is_invalid_auth_token, is_learner, is_no_space,
+};
 
 use super::at_rest::{CatchUp, catch_up};
 use super::findings::Findings;
 use crate::history::words::{and, count, moment, ms};
 use crate::history::{
-    Asked, EffectKind, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase,
-    ProcessEventKind, Purpose, Request, Response, time_allowance,
+    Asked, EffectKind, ErrorOrigin, HangStage, MaintenanceRequest, ObservationRecord, Outcome,
+    Phase, ProcessEventKind, Purpose, Request, Response, time_allowance,
 };
 use crate::run::{Class, OptionalRule, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
@@ -61,15 +66,22 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let deadline = began.saturating_add(LIMIT_NS + allowance);
     let mut slowest = 0;
     for voter in &roster.voters {
+        let logins = unserved_logins(run, voter, began);
         for (purpose, what) in [
             (Purpose::LivenessWrite, "write"),
             (Purpose::LivenessRead, "linearizable read"),
         ] {
-            let asks: Vec<_> = run
+            let mut asks: Vec<_> = run
                 .asked_for(purpose)
                 .filter(|asked| asked.member == *voter && !is_serializable(asked))
                 .filter(|asked| asked.until >= run.segment_start())
                 .collect();
+            if !logins.is_empty() {
+                // A member needs no quorum to reject a token, and the login that followed went unserved.
+                asks.retain(|asked| !is_token_rejected(&asked.outcome));
+                let last = asks.last().map_or(0, |asked| asked.until);
+                asks.extend(logins.iter().filter(|login| login.until > last));
+            }
             if let Some(served) = serves(run, voter, what, began, deadline, &asks, findings) {
                 slowest = slowest.max(served.saturating_sub(began));
             }
@@ -144,6 +156,43 @@ fn is_serializable(asked: &Asked) -> bool {
     matches!(&asked.request, Request::Range(range) if range.serializable)
 }
 
+/// The harness's logins on a voter during the liveness phase, if the voter neither accepted nor rejected any of them.
+fn unserved_logins<'a>(run: &Run<'a>, voter: &str, began: u64) -> Vec<&'a Asked> {
+    let phase = began.max(run.segment_start())..next_phase(run).unwrap_or(u64::MAX);
+    let logins: Vec<_> = run
+        .asked_for(Purpose::Watchdog)
+        .filter(|asked| asked.member == voter && phase.contains(&asked.at))
+        .filter(|asked| matches!(asked.request, Request::Authenticate { .. }))
+        .collect();
+    if logins.iter().all(|login| is_unavailable(&login.outcome)) {
+        logins
+    } else {
+        Vec::new()
+    }
+}
+
+/// Whether a request got no response, or an error that says only that the member cannot serve now.
+fn is_unavailable(outcome: &Outcome) -> bool {
+    const DEADLINE_EXCEEDED: i32 = 4;
+    const UNAVAILABLE: i32 = 14;
+    let Outcome::Error {
+        code,
+        message,
+        origin,
+    } = outcome
+    else {
+        return false;
+    };
+    *origin != ErrorOrigin::Server
+        || message == "context deadline exceeded"
+        || matches!(*code, DEADLINE_EXCEEDED | UNAVAILABLE) && !is_learner(*code, message)
+}
+
+fn is_token_rejected(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Error { code, message, .. }
+        if is_invalid_auth_token(*code, message) || is_auth_old_revision(*code, message))
+}
+
 /// Checks that a voter served a liveness write or read after healing. Returns the time of the first success.
 fn serves(
     run: &Run<'_>,
@@ -188,7 +237,10 @@ fn serves(
         let found = Finding::new(title, explanation).accusing(&[voter]);
         found.observed([last.id]).seen(last.until)
     };
-    let answer = error_text(&last.outcome);
+    let mut answer = error_text(&last.outcome);
+    if matches!(last.request, Request::Authenticate { .. }) {
+        answer.push_str(", at the login");
+    }
     let asked = format!(
         "was asked {} between {} and {}; the last result was {answer}.",
         count(asks.len(), "time"),
@@ -279,8 +331,12 @@ fn too_slow(run: &Run<'_>, kind: FindingKind, mut finding: Finding, findings: &m
 
 /// The time until which the harness kept retrying: its last attempt, or the start of the next phase if that is later.
 fn watched_until(run: &Run<'_>, last: u64) -> u64 {
-    let next = run.phase_at(Phase::Final).or(run.phase_at(Phase::Stop));
-    last.max(next.unwrap_or(0))
+    last.max(next_phase(run).unwrap_or(0))
+}
+
+/// The time at which the liveness phase ended.
+fn next_phase(run: &Run<'_>) -> Option<u64> {
+    run.phase_at(Phase::Final).or(run.phase_at(Phase::Stop))
 }
 
 /// Whether the plan stopped the member and did not restart it.

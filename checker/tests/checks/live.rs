@@ -322,3 +322,65 @@ fn member_that_was_never_restarted_is_inconclusive() {
     assert_eq!(report.verdict, Inconclusive, "{report:#?}");
     says(&report, &["never restarted it"]);
 }
+
+/// A liveness phase in which every login on m2 ends alike, after m2 may have rejected a cached token.
+fn failing_logins(has_old_token: bool, end: impl Fn() -> End) -> Recorded {
+    let mut sim = Sim::new();
+    sim.phase(Phase::Liveness);
+    for member in ALL {
+        let write = (Purpose::LivenessWrite, put("l", member));
+        for (purpose, request) in [write, (Purpose::LivenessRead, get("l"))] {
+            if *member != "m2" {
+                sim.ask(purpose, 0, member, Some("root"), request, End::Ok);
+            } else if has_old_token {
+                let invalid = End::Error((16, "etcdserver: invalid auth token"));
+                sim.ask(purpose, 0, member, Some("root"), request, invalid);
+            }
+        }
+        sim.ask(Purpose::LivenessCatchUp, 0, member, None, status(), End::Ok);
+    }
+    for round in 0..31 {
+        let login = Request::Authenticate {
+            user: "root".into(),
+            password: "root".into(),
+        };
+        sim.ask(Purpose::Watchdog, round, "m2", None, login, end());
+        sim.now += 1_000_000_000;
+    }
+    sim.phase(Phase::Final);
+    sim.records()
+}
+
+#[test]
+fn voter_that_serves_no_login_violates_liveness() {
+    for end in [
+        || End::Timeout,
+        || End::Error((14, "etcdserver: request timed out")),
+    ] {
+        for has_old_token in [false, true] {
+            let recorded = failing_logins(has_old_token, end);
+            says(
+                &expect(&recorded, Live, Violated),
+                &["m2 served no write", "at the login"],
+            );
+            expect(&starved(recorded), Live, Inconclusive);
+        }
+    }
+}
+
+#[test]
+fn voter_that_rejects_the_password_does_not_violate_liveness() {
+    for error in [
+        (
+            3,
+            "etcdserver: authentication failed, invalid user ID or password",
+        ),
+        (
+            2,
+            "auth: authentication failed, password was given for no password user",
+        ),
+    ] {
+        let recorded = failing_logins(false, || End::Error(error));
+        says(&expect(&recorded, Live, Inconclusive), &["was not tested"]);
+    }
+}
